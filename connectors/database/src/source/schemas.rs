@@ -4,7 +4,7 @@
 //! deprecated property, because older records have it and views may select it.
 
 use super::{Column, Encoding, Format, Scope, Table, Type, debezium};
-use millstream_schema::Comparison;
+use millstream_schema::{Comparison, keyword};
 use serde_json::{Map, Value, json};
 
 const FORMAT_KEYWORD: &str = "millstream.format";
@@ -94,13 +94,13 @@ impl<'a> Schemas<'a> {
 
     fn property(&self, column: &Column, is_nullable: bool) -> Value {
         let mut property = self.typed(&column.kind, column.debezium, is_nullable);
-        property["millstream.native"] = json!(column.native);
+        property[keyword::NATIVE] = json!(column.native);
         let item = match &column.kind {
             Type::Array(_) => &property["items"],
             _ => &property,
         };
         // An encoded number compares correctly, and an encoded text not at all.
-        let comparison = match item.get("millstream.encoding") {
+        let comparison = match item.get(keyword::ENCODING) {
             Some(_) => (item["type"][0] == "string").then_some(Comparison::Opaque),
             None => column.comparison,
         };
@@ -111,53 +111,31 @@ impl<'a> Schemas<'a> {
     }
 
     fn typed(&self, kind: &Type, own: Option<&'static Encoding>, is_nullable: bool) -> Value {
-        let mut schema = json!({ "millstream.type": kind.name() });
+        let mut schema = keyword::property(&kind.column_type());
         let encoding = own.or_else(|| debezium::encoding(kind));
         let encoding = encoding.filter(|_| self.format == Format::Debezium);
-        let mut types = match (kind, encoding) {
-            (Type::Array(item), _) => {
-                schema["items"] = self.typed(item, own, true);
-                vec!["array"]
-            }
-            (_, Some(encoding)) => {
-                schema["millstream.encoding"] = json!(encoding.name);
-                vec![encoding.json_type]
-            }
-            (_, None) => json_types(kind).to_vec(),
-        };
-        types.extend(is_nullable.then_some("null"));
-        schema["type"] = json!(types);
+        if let Type::Array(item) = kind {
+            schema["items"] = self.typed(item, own, true);
+        } else if let Some(encoding) = encoding {
+            schema[keyword::ENCODING] = json!(encoding.name);
+            schema["type"] = json!([encoding.json_type]);
+        }
         match (kind, encoding) {
-            (Type::Decimal { precision, scale }, _) => {
-                schema["millstream.decimal"] = json!([precision, scale]);
-                if encoding.is_some() {
-                    schema["millstream.scale"] = json!(scale);
-                }
-            }
-            (Type::Numeric { scale: Some(scale) }, _) => schema["millstream.scale"] = json!(scale),
-            (Type::Bytes, None) => schema["contentEncoding"] = json!("base64"),
-            (Type::Date, None) => schema["format"] = json!("date"),
-            (Type::Timestamp { .. }, None) => schema["format"] = json!("date-time-local"),
-            // Debezium writes `infinity` too.
-            (Type::TimestampTz { .. }, None) if self.format == Format::Row => {
-                schema["format"] = json!("date-time");
-            }
+            (Type::Decimal { scale, .. }, Some(_)) => schema[keyword::SCALE] = json!(scale),
+            (Type::Numeric { scale: Some(scale) }, _) => schema[keyword::SCALE] = json!(scale),
             _ => {}
         }
-        schema
-    }
-}
-
-const fn json_types(kind: &Type) -> &'static [&'static str] {
-    match kind {
-        Type::Boolean => &["boolean"],
-        Type::Int16 | Type::Int32 | Type::Int64 => &["integer"],
-        Type::Float32 | Type::Float64 => &["number", "string"],
-        Type::Decimal { .. } => &["number"],
-        Type::Array(_) => &["array"],
-        Type::Numeric { .. } | Type::Text | Type::Json | Type::Uuid | Type::Bytes => &["string"],
-        Type::Date | Type::Time { .. } | Type::Timestamp { .. } | Type::TimestampTz { .. } => {
-            &["string"]
+        // Debezium writes `infinity` too.
+        let is_text = self.format == Format::Debezium && matches!(kind, Type::TimestampTz { .. });
+        if let Some(members) = schema
+            .as_object_mut()
+            .filter(|_| is_text || encoding.is_some())
+        {
+            members.retain(|name, _| name != "format" && name != "contentEncoding");
+        }
+        match is_nullable {
+            true => keyword::or_null(schema),
+            false => schema,
         }
     }
 }

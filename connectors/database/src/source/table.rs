@@ -210,27 +210,30 @@ impl Type {
         }
     }
 
-    /// Returns the name in registered schemas; stored: never rename.
-    #[must_use]
-    pub const fn name(&self) -> &'static str {
+    /// Returns the type in registered schemas, where the native type adds lengths and precisions.
+    pub(super) fn column_type(&self) -> millstream_schema::ColumnType {
+        use millstream_schema::ColumnType as T;
         match self {
-            Self::Boolean => "boolean",
-            Self::Int16 => "int16",
-            Self::Int32 => "int32",
-            Self::Int64 => "int64",
-            Self::Float32 => "float32",
-            Self::Float64 => "float64",
-            Self::Decimal { .. } => "decimal",
-            Self::Numeric { .. } => "numeric",
-            Self::Text => "text",
-            Self::Json => "json",
-            Self::Uuid => "uuid",
-            Self::Bytes => "bytes",
-            Self::Date => "date",
-            Self::Time { .. } => "time",
-            Self::Timestamp { .. } => "timestamp",
-            Self::TimestampTz { .. } => "timestamptz",
-            Self::Array(_) => "array",
+            Self::Boolean => T::Boolean,
+            Self::Int16 => T::Integer(16),
+            Self::Int32 => T::Integer(32),
+            Self::Int64 => T::Integer(64),
+            Self::Float32 => T::Float32,
+            Self::Float64 => T::Float64,
+            Self::Decimal { precision, scale } => T::Decimal {
+                precision: u32::from(*precision),
+                scale: u32::from(*scale),
+            },
+            Self::Numeric { .. } => T::Numeric,
+            Self::Text => T::Text,
+            Self::Json => T::Json,
+            Self::Uuid => T::Uuid,
+            Self::Bytes => T::Bytes,
+            Self::Date => T::Date,
+            Self::Time { .. } => T::Time(6),
+            Self::Timestamp { .. } => T::Timestamp(6),
+            Self::TimestampTz { .. } => T::TimestampTz(6),
+            Self::Array(item) => T::Array(Box::new(item.column_type())),
         }
     }
 }

@@ -8,7 +8,6 @@
 //! uses [`Reader`] and [`Changes`].
 #![expect(missing_docs, reason = "the names of the types of columns say it")]
 
-mod column_type;
 mod document;
 mod encoding;
 mod inference;
@@ -19,8 +18,8 @@ mod record_schema;
 mod rows;
 mod writer;
 
-pub use column_type::{ColumnType, type_arguments};
 pub use encoding::Form;
+pub use millstream_schema::{ColumnType, type_arguments};
 pub use reader::{Reader, Record};
 pub use record_schema::{Field, Native, RecordSchema};
 pub use rows::{Row, RowField, Rows};

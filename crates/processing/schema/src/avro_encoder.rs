@@ -1,7 +1,7 @@
 //! Encodes Arrow rows as Avro records, and derives their schema. Every field and item is nullable.
 
 use crate::decimal::shortest;
-use crate::{Comparison, Error, wire};
+use crate::{Comparison, Error, keyword, wire};
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::{
     ArrowPrimitiveType, DataType, Date32Type, Decimal128Type, Field, Fields, Float32Type,
@@ -60,6 +60,9 @@ fn record(name: &str, fields: &Fields, nested: &mut usize) -> Result<Value, Erro
         if let Some(comparison) = Comparison::of(field) {
             entry[Comparison::KEYWORD] = json!(comparison.name());
         }
+        if let Some(kind) = field.metadata().get(keyword::TYPE) {
+            entry[keyword::TYPE] = json!(kind);
+        }
         Ok(entry)
     };
     let fields = fields
@@ -70,8 +73,10 @@ fn record(name: &str, fields: &Fields, nested: &mut usize) -> Result<Value, Erro
 }
 
 fn type_of(field: &Field, nested: &mut usize) -> Result<Value, Error> {
+    let is_local = matches!(field.data_type(), DataType::Timestamp(_, None));
+    let zone = if is_local { "local-" } else { "" };
     let timestamp =
-        |unit: &str| json!({"type": "long", "logicalType": format!("timestamp-{unit}")});
+        |unit: &str| json!({"type": "long", "logicalType": format!("{zone}timestamp-{unit}")});
     Ok(match field.data_type() {
         DataType::Boolean => json!("boolean"),
         DataType::Int32 => json!("int"),

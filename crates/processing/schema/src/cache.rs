@@ -1,6 +1,7 @@
 //! Cache of compiled schemas, and the check of values against the schemas of a subject.
 
 use crate::{Error, JsonForm, Registered, Schema, SchemaLookup, SchemaType, wire};
+use std::borrow::Cow;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,11 +10,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 const CACHE_BYTES_MAX: usize = 16 << 20;
 /// Size that a short schema counts for.
 const ENTRY_BYTES_MIN: usize = 4 << 10;
+/// Maximum number of ids that a [`SubjectReader`] remembers.
+const IDS_MAX: usize = 1024;
 
 /// Compiled schemas by id. Each lookup consults the registry, so callers make one per batch.
+#[derive(Clone)]
 pub struct SchemaCache {
     lookup: Arc<dyn SchemaLookup>,
-    entries: Mutex<Entries>,
+    entries: Arc<Mutex<Entries>>,
 }
 
 #[derive(Default)]
@@ -27,7 +31,7 @@ impl SchemaCache {
     pub fn new(lookup: Arc<dyn SchemaLookup>) -> Self {
         Self {
             lookup,
-            entries: Mutex::default(),
+            entries: Arc::default(),
         }
     }
 
@@ -51,6 +55,16 @@ impl SchemaCache {
     pub fn latest(&self, subject: &str) -> Result<Option<Arc<JsonForm>>, Error> {
         let latest = self.lookup.latest(subject);
         latest.map(|latest| self.compile(latest)).transpose()
+    }
+
+    /// Begins to read one batch of the keys or values that a subject describes.
+    #[must_use]
+    pub fn reader(&self, subject: &str) -> SubjectReader {
+        SubjectReader {
+            cache: self.clone(),
+            subject: subject.to_owned(),
+            forms: BTreeMap::new(),
+        }
     }
 
     /// Begins the check of one batch of keys or values.
@@ -106,6 +120,43 @@ impl SchemaCache {
                 id,
                 subject: subject.to_owned(),
             }),
+        }
+    }
+}
+
+/// Chooses the schema of each key or value of a batch. It asks the registry once for each id.
+pub struct SubjectReader {
+    cache: SchemaCache,
+    subject: String,
+    forms: BTreeMap<Option<i32>, Result<Option<Arc<JsonForm>>, Error>>,
+}
+
+impl SubjectReader {
+    /// Returns the schema that a prefix names, and without a prefix the subject's latest, if any.
+    ///
+    /// # Errors
+    /// The errors of [`SchemaCache::by_id`].
+    pub fn form(&mut self, id: Option<i32>) -> Result<Option<Arc<JsonForm>>, Error> {
+        if self.forms.len() > IDS_MAX {
+            self.forms.clear();
+        }
+        let found = self.forms.entry(id).or_insert_with(|| match id {
+            Some(id) => self.cache.by_id(id).map(Some),
+            None => self.cache.latest(&self.subject),
+        });
+        found.clone()
+    }
+
+    /// Returns a key or value as JSON, or unchanged if it has no schema.
+    ///
+    /// # Errors
+    /// The errors of [`Self::form`] and [`JsonForm::decode`].
+    pub fn decode<'a>(&mut self, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, Error> {
+        let framed = wire::split(bytes);
+        match (self.form(framed.id)?, framed.id) {
+            (Some(form), Some(_)) => form.decode(framed.payload),
+            (Some(form), None) => form.decode_bare(bytes),
+            (None, _) => Ok(Cow::Borrowed(bytes)),
         }
     }
 }

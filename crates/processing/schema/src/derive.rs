@@ -1,39 +1,51 @@
 //! Derives the JSON Schema of rows written by [`crate::Encoder`]. It is registered for the topic of
 //! a stream.
 
-use crate::{Comparison, JSON_TEXT, decimal};
+use crate::keyword::{self, TYPE, or_null};
+use crate::{ColumnType, Comparison, Forms, JSON_TEXT, Shape, decimal};
 use arrow::datatypes::{DataType, Field, Schema};
 use serde_json::{Map, Value, json};
 
-/// Key in the metadata of a column of bytes whose writer uses base64, which readers decode. The
-/// hexadecimal digits of [`crate::Encoder`] stay text.
-pub const BASE64: &str = "millstream.base64";
 /// Key in the metadata of a column of `integer` or `smallint` that keeps its range, and the keyword
 /// with which readers give it 32 bits. All other integers of a JSON Schema have 64.
 pub const INT32: &str = "millstream.int32";
 
-/// Returns the text of a JSON Schema. The properties have the order of the columns and are all
-/// nullable.
+/// Returns the text of a JSON Schema for [`Forms::Row`]. The properties have the order of the
+/// columns and are all nullable.
 #[must_use]
 pub fn json_schema(title: &str, schema: &Schema) -> String {
-    json_schema_with_required(title, schema, &[])
+    Forms::Row.json_schema(title, schema)
 }
 
-/// Like [`json_schema`], but the columns `required` must be present and not null.
+/// Like [`json_schema`], but the columns `required` must be present and not null, and the object is
+/// closed, so that a new column is a compatible change.
 #[must_use]
-pub fn json_schema_with_required(title: &str, schema: &Schema, required: &[String]) -> String {
+pub fn closed_json_schema(title: &str, schema: &Schema, required: &[String]) -> String {
+    document(title, schema, required, Forms::Row).replacen(
+        '{',
+        r#"{"additionalProperties":false,"#,
+        1,
+    )
+}
+
+impl Forms {
+    /// Like [`json_schema`], for rows with these forms.
+    #[must_use]
+    pub fn json_schema(self, title: &str, schema: &Schema) -> String {
+        document(title, schema, &[], self)
+    }
+}
+
+fn document(title: &str, schema: &Schema, required: &[String], forms: Forms) -> String {
     let property = |field: &Field| {
-        let mut property = if required.contains(field.name()) {
-            of_field(field)
-        } else {
-            nullable(field)
-        };
-        if field.metadata().contains_key(BASE64) {
-            property["millstream.type"] = json!("bytes");
-        } else if let Some(comparison) = Comparison::of_encoded(field.data_type()) {
+        let mut property = of_field(field, forms);
+        if let Some(comparison) = Comparison::of_encoded(field.data_type(), forms) {
             property[Comparison::KEYWORD] = json!(comparison.name());
         }
-        property
+        match required.contains(field.name()) {
+            true => property,
+            false => or_null(property),
+        }
     };
     // The top level is written manually, because a JSON map would sort the properties.
     let properties: Vec<String> = schema
@@ -52,21 +64,31 @@ pub fn json_schema_with_required(title: &str, schema: &Schema, required: &[Strin
     )
 }
 
-fn nullable(field: &Field) -> Value {
-    match of_field(field) {
-        Value::Object(mut members) => {
-            if let Some(Value::String(word)) = members.get("type").cloned() {
-                members.insert("type".to_owned(), json!([word, "null"]));
-            }
-            Value::Object(members)
-        }
-        other => other,
-    }
+/// Returns the type of a field that needs the keyword, because JSON Schema has no word for it.
+fn named_type(field: &Field) -> Option<ColumnType> {
+    let kind = ColumnType::of(field);
+    let is_named = match kind {
+        ColumnType::Integer(bits) => bits < 64,
+        ColumnType::Decimal { .. } => !matches!(field.data_type(), DataType::Decimal128(..)),
+        ColumnType::Numeric | ColumnType::Float32 | ColumnType::Float64 => true,
+        ColumnType::Bytes | ColumnType::Time(_) => true,
+        _ => kind.mark(field.clone()).metadata().contains_key(TYPE),
+    };
+    is_named.then_some(kind)
 }
 
-fn of_field(field: &Field) -> Value {
-    let mut schema = of(field.data_type(), field.metadata().contains_key(JSON_TEXT));
-    if let Some(comparison) = Comparison::of(field) {
+fn of_field(field: &Field, forms: Forms) -> Value {
+    let kind = named_type(field).filter(|_| forms == Forms::Row);
+    let mut schema = match &kind {
+        Some(kind) => keyword::property(kind),
+        None => of(
+            field.data_type(),
+            field.metadata().contains_key(JSON_TEXT),
+            forms,
+        ),
+    };
+    let is_digits = kind.is_some_and(|kind| kind.is_number() && kind.shape() == Shape::Text);
+    if let Some(comparison) = Comparison::of(field).or(is_digits.then_some(Comparison::Number)) {
         schema[Comparison::KEYWORD] = json!(comparison.name());
     }
     if field.metadata().contains_key(INT32) {
@@ -81,15 +103,16 @@ fn of_field(field: &Field) -> Value {
     schema
 }
 
-fn of(data_type: &DataType, is_json: bool) -> Value {
+fn of(data_type: &DataType, is_json: bool, forms: Forms) -> Value {
     use DataType as T;
+    let nullable = |field: &Field| or_null(of_field(field, forms));
     match data_type {
         T::Null | T::Union(..) => json!({}),
         T::Boolean => json!({"type": "boolean"}),
         T::Int8 | T::Int16 | T::Int32 | T::Int64 | T::UInt8 | T::UInt16 | T::UInt32 | T::UInt64 => {
             json!({"type": "integer"})
         }
-        T::Float32 => json!({"type": "number", "millstream.type": "float32"}),
+        T::Float32 => json!({"type": "number", TYPE: "float32"}),
         T::Float16 | T::Float64 => json!({"type": "number"}),
         T::Decimal128(precision, scale @ 0..) => {
             json!({"type": "number", decimal::KEYWORD: [precision, scale]})
@@ -125,8 +148,8 @@ fn of(data_type: &DataType, is_json: bool) -> Value {
             };
             json!({"type": "object", "additionalProperties": value})
         }
-        T::Dictionary(_, value) => of(value, is_json),
-        T::RunEndEncoded(_, values) => of(values.data_type(), is_json),
+        T::Dictionary(_, value) => of(value, is_json, forms),
+        T::RunEndEncoded(_, values) => of(values.data_type(), is_json, forms),
         T::Utf8
         | T::LargeUtf8
         | T::Utf8View

@@ -1,18 +1,45 @@
 //! Encodes Arrow rows as JSON, for the records of a stream and for JSON lines.
 
-use crate::{Error, JSON_TEXT};
-use arrow::array::{Array, AsArray, RecordBatch, StringArray};
-use arrow::datatypes::{DataType, FieldRef, Float32Type, Float64Type};
+use crate::{ColumnType, Error, JSON_TEXT, Shape, UTC};
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray};
+use arrow::compute::{CastOptions, cast, cast_with_options};
+use arrow::datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type};
 use arrow::error::ArrowError;
 use arrow::json::writer::{
     Encoder as Encode, EncoderFactory, EncoderOptions, NullableEncoder, make_encoder,
 };
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use millstream_record::BinaryColumn;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+/// The way in which the records of a topic spell the values that JSON lacks. A topic keeps its
+/// forms, because another spelling of a key is another key. Stored: never rename.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Forms {
+    /// The forms of version 0.1.0: bytes are hexadecimal digits, and NaN is null.
+    #[default]
+    Original,
+    /// The forms of the capture format `row`: bytes are base64, NaN and decimals of more than 38
+    /// digits are strings, instants are in UTC, and times have no zeros at the end.
+    Row,
+}
+
+impl Forms {
+    #[must_use]
+    pub fn encoder(self) -> Encoder {
+        Encoder::with(CustomEncoders {
+            non_finite_as_text: self == Self::Row,
+            forms: self,
+        })
+    }
+}
+
 /// Encodes rows as JSON objects. Nulls are written too, so all rows have the same fields.
-/// Timestamps are RFC 3339 strings, bytes are hex strings, and columns with JSON text are inserted
-/// unchanged.
+/// Timestamps are RFC 3339 strings, and columns with JSON text are inserted unchanged. The default
+/// has [`Forms::Original`].
 pub struct Encoder(EncoderOptions);
 
 impl Default for Encoder {
@@ -24,9 +51,7 @@ impl Default for Encoder {
 impl Encoder {
     #[must_use]
     pub fn new() -> Self {
-        Self::with(CustomEncoders {
-            non_finite_as_text: false,
-        })
+        Forms::Original.encoder()
     }
 
     /// Creates an encoder for rows without a schema to match. It writes NaN and infinities as
@@ -35,6 +60,7 @@ impl Encoder {
     pub fn for_results() -> Self {
         Self::with(CustomEncoders {
             non_finite_as_text: true,
+            forms: Forms::Original,
         })
     }
 
@@ -128,6 +154,7 @@ fn nullable(encoder: &mut NullableEncoder<'_>, row: usize, out: &mut Vec<u8>) {
 #[derive(Debug)]
 struct CustomEncoders {
     non_finite_as_text: bool,
+    forms: Forms,
 }
 
 impl EncoderFactory for CustomEncoders {
@@ -153,8 +180,59 @@ impl EncoderFactory for CustomEncoders {
                 Ok(has_names
                     .then(|| NullableEncoder::new(Box::new(Floats(array)), array.nulls().cloned())))
             }
+            _ if self.forms == Forms::Row => Ok(row_strings(array)?
+                .map(|strings| NullableEncoder::new(Box::new(strings), array.logical_nulls()))),
             _ => Ok(None),
         }
+    }
+}
+
+/// Returns the strings of [`Forms::Row`] for a type that Arrow spells in another way.
+fn row_strings(array: &dyn Array) -> Result<Option<Strings>, ArrowError> {
+    let strict = CastOptions {
+        safe: false,
+        ..CastOptions::default()
+    };
+    let texts = |array: &dyn Array| cast_with_options(array, &DataType::Utf8, &strict);
+    let kind = ColumnType::of(&Field::new("", array.data_type().clone(), true));
+    let strings: ArrayRef = match array.data_type() {
+        DataType::Timestamp(unit, Some(_)) => {
+            texts(cast(array, &DataType::Timestamp(*unit, Some(UTC.into())))?.as_ref())?
+        }
+        DataType::Timestamp(..) | DataType::Time32(_) | DataType::Time64(_) => texts(array)?,
+        _ if kind.is_number() && kind.shape() == Shape::Text => texts(array)?,
+        _ if kind == ColumnType::Bytes => {
+            let bytes = cast(array, &DataType::Binary)?;
+            let encode = |bytes: Option<&[u8]>| Some(BASE64_STANDARD.encode(bytes?));
+            Arc::new(StringArray::from_iter(
+                bytes.as_binary::<i32>().iter().map(encode),
+            ))
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some(Strings {
+        texts: strings.as_string::<i32>().clone(),
+        are_times: array.data_type().is_temporal(),
+    }))
+}
+
+/// Strings that need no escapes.
+struct Strings {
+    texts: StringArray,
+    are_times: bool,
+}
+
+impl Encode for Strings {
+    fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
+        let text = self.texts.value(row);
+        let (text, zone) = match self.are_times && text.contains('.') {
+            true => (text.trim_end_matches(['0', 'Z']), text.ends_with('Z')),
+            false => (text, false),
+        };
+        out.push(b'"');
+        out.extend_from_slice(text.as_bytes());
+        out.extend(zone.then_some(b'Z'));
+        out.push(b'"');
     }
 }
 

@@ -1,7 +1,9 @@
 //! Validated schema with its references, canonical form and fingerprint.
 
 use crate::text::Json;
-use crate::{Error, Reference, Registered, SchemaLookup, SchemaType, avro, json, protobuf};
+use crate::{
+    Error, FieldShape, Reference, Registered, SchemaLookup, SchemaType, avro, json, protobuf,
+};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -98,6 +100,16 @@ impl Schema {
     #[must_use]
     pub const fn schema_type(&self) -> SchemaType {
         self.schema_type
+    }
+
+    /// Returns the columns, and whether values are objects. Any other value is one nameless column.
+    #[must_use]
+    pub fn fields(&self) -> (Vec<FieldShape>, bool) {
+        match &self.body {
+            Body::Json(parsed) => parsed.fields(),
+            Body::Avro(parsed) => parsed.fields(),
+            Body::Protobuf(parsed) => parsed.fields(),
+        }
     }
 
     /// Returns the descriptor of a Protobuf schema in base64.

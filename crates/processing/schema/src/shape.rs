@@ -1,6 +1,6 @@
-//! Column types that all types of schemas are converted to.
+//! Layouts in Arrow that all types of schemas are converted to.
 
-use crate::Comparison;
+use crate::{ColumnType, Comparison};
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, TimeUnit};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ pub const JSON_TEXT: &str = "millstream.json";
 /// time zone database.
 pub const UTC: &str = "+00:00";
 
-/// Type of a column. All columns are nullable, because a tombstone is a row with only nulls.
+/// Layout of a column. All columns are nullable, because a tombstone is a row with only nulls.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Shape {
     Boolean,
@@ -44,6 +44,7 @@ pub enum Shape {
 pub struct FieldShape {
     pub name: String,
     pub shape: Shape,
+    pub kind: ColumnType,
     /// The field must be present in each value.
     pub required: bool,
     /// The value can be null even if the field is required.
@@ -52,6 +53,27 @@ pub struct FieldShape {
 }
 
 impl FieldShape {
+    /// Creates an optional field with the logical type that its layout implies.
+    #[must_use]
+    pub fn new(name: &str, shape: Shape) -> Self {
+        Self {
+            name: name.to_owned(),
+            kind: ColumnType::of(&arrow_field(name, &shape)),
+            shape,
+            required: false,
+            nullable: true,
+            comparison: None,
+        }
+    }
+
+    /// Sets the type that a schema declares, unless it contradicts the layout.
+    pub(crate) fn with_kind(self, declared: Option<ColumnType>) -> Self {
+        match declared.filter(|kind| kind.refines(&self.kind)) {
+            Some(kind) => Self { kind, ..self },
+            None => self,
+        }
+    }
+
     /// Returns the Arrow field.
     #[must_use]
     pub fn arrow(&self) -> FieldRef {
@@ -60,7 +82,7 @@ impl FieldShape {
             let metadata = Arc::make_mut(&mut field).metadata_mut();
             metadata.insert(Comparison::KEYWORD.to_owned(), comparison.name().to_owned());
         }
-        field
+        Arc::new(self.kind.mark(Arc::unwrap_or_clone(field)))
     }
 }
 
@@ -75,6 +97,16 @@ fn arrow_field(name: &str, shape: &Shape) -> FieldRef {
 }
 
 impl Shape {
+    /// Returns the columns of a whole value, and whether it is an object with fields.
+    pub(crate) fn into_fields(self) -> (Vec<FieldShape>, bool) {
+        if let Self::Struct(fields) = self {
+            return (fields, true);
+        }
+        let mut only = FieldShape::new("", self);
+        only.required = true;
+        (vec![only], false)
+    }
+
     /// Returns the Arrow type.
     #[must_use]
     pub fn arrow(&self) -> DataType {

@@ -28,11 +28,7 @@ impl TableSchema {
     /// Fails if the registered text can no longer be parsed or a reference cannot be resolved.
     pub fn of(registered: &Registered, lookup: &dyn SchemaLookup) -> Result<Self, Error> {
         let schema = Schema::of(registered, lookup)?;
-        let (mut fields, is_record) = match &schema.body {
-            Body::Json(parsed) => parsed.fields(),
-            Body::Avro(parsed) => parsed.fields(),
-            Body::Protobuf(parsed) => parsed.fields(),
-        };
+        let (mut fields, is_record) = schema.fields();
         if !is_record {
             fields
                 .iter_mut()

@@ -3,7 +3,8 @@
 use super::content::{RequestContent, ResponseContent, compact};
 use millstream_record::Columns;
 use millstream_schema::{
-    IdHeader, JsonForm, Schema, SchemaLookup, SchemaType, value_subject, wire,
+    IdHeader, JsonForm, Schema, SchemaCache, SchemaLookup, SchemaType, SubjectReader,
+    value_subject, wire,
 };
 use millstream_task::Error;
 use millstream_types::ErrorKind;
@@ -11,12 +12,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
-
-/// Maximum number of schemas in the cache of one reader.
-const SCHEMAS_MAX: usize = 1024;
 
 /// The form in which keys and values are returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -35,10 +32,7 @@ pub enum Decode {
 pub struct Decoder {
     decode: Decode,
     lookup: Arc<dyn SchemaLookup>,
-    /// Binary schema of the topic, for values without the registry's prefix.
-    topic_schema: Option<Arc<JsonForm>>,
-    /// Schemas by id; `None` if the id is unknown.
-    cache: HashMap<i32, Option<Arc<JsonForm>>>,
+    forms: SubjectReader,
 }
 
 /// A stored key or value with the schema that decodes it.
@@ -50,16 +44,10 @@ pub(super) struct StoredForm<'a> {
 
 impl Decoder {
     pub fn new(topic: &str, decode: Decode, lookup: Arc<dyn SchemaLookup>) -> Self {
-        let latest = lookup
-            .latest(&value_subject(topic))
-            .filter(|found| found.schema_type != SchemaType::Json);
-        let topic_schema =
-            latest.and_then(|found| json_form(&Schema::of(&found, lookup.as_ref()).ok()?));
         Self {
             decode,
+            forms: SchemaCache::new(lookup.clone()).reader(&value_subject(topic)),
             lookup,
-            topic_schema,
-            cache: HashMap::new(),
         }
     }
 
@@ -131,46 +119,20 @@ impl Decoder {
         part: IdHeader,
         bytes: &'a [u8],
     ) -> Option<StoredForm<'a>> {
-        let topic_schema = self
-            .topic_schema
-            .clone()
-            .filter(|_| part == IdHeader::Value);
-        let decode = |schema: Arc<JsonForm>, framed: wire::Framed<'a>| {
-            let json = match framed.id {
-                Some(_) => schema.decode(framed.payload),
-                None => schema.decode_bare(framed.payload),
-            };
-            Some(StoredForm {
-                json: json.ok()?,
-                framed,
-                schema,
-            })
-        };
         let framed = wire::split(bytes);
-        let bare = wire::Framed {
-            id: None,
-            payload: bytes,
+        let schema = self.forms.form(framed.id).ok()??;
+        let json = match framed.id {
+            Some(_) => schema.decode(framed.payload),
+            None if part == IdHeader::Key => return None,
+            None if schema.schema().schema_type() == SchemaType::Json => return None,
+            None => schema.decode_bare(bytes),
         };
-        let writer_schema = framed.id.and_then(|id| self.by_id(id));
-        writer_schema
-            .and_then(|schema| decode(schema, framed))
-            .or_else(|| decode(topic_schema?, bare))
+        Some(StoredForm {
+            json: json.ok()?,
+            framed,
+            schema,
+        })
     }
-
-    fn by_id(&mut self, id: i32) -> Option<Arc<JsonForm>> {
-        if self.cache.len() >= SCHEMAS_MAX {
-            self.cache.clear();
-        }
-        let lookup = self.lookup.as_ref();
-        self.cache
-            .entry(id)
-            .or_insert_with(|| json_form(&Schema::of(&lookup.by_id(id)?, lookup).ok()?))
-            .clone()
-    }
-}
-
-fn json_form(schema: &Schema) -> Option<Arc<JsonForm>> {
-    JsonForm::new(schema.clone()).ok().map(Arc::new)
 }
 
 /// Selects the values that are checked and encoded with the topic's schema.

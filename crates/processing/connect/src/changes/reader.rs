@@ -5,17 +5,16 @@ use super::{Changes, Entry, KEY, OPERATION_HEADER, RecordSchema, SNAPSHOT_HEADER
 use crate::Failure;
 use millstream_record::Columns;
 use millstream_schema::{
-    IdHeader, Registered, SchemaLookup, TableSchema, key_subject, value_subject, wire,
+    Error, IdHeader, JsonForm, SchemaCache, SchemaLookup, SchemaType, SubjectReader, TableSchema,
+    key_subject, value_subject, wire,
 };
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// Maximum number of cached schemas of the keys, and of the values, of a topic.
 const SCHEMAS_MAX: usize = 64;
 
-type Parsed = Result<Arc<RecordSchema>, String>;
 /// A key or value as it is stored, and with the prefix that its header stands for.
 type Encoded<'a, 'p> = (&'a [u8], &'p [u8]);
 
@@ -71,12 +70,13 @@ pub struct Reader {
 
 impl Reader {
     pub fn new(topic: &str, registry: &Arc<dyn SchemaLookup>) -> Self {
-        let subject = |name, single_field| Subject {
+        let cache = SchemaCache::new(registry.clone());
+        let subject = |name: String, single_field| Subject {
+            forms: cache.reader(&name),
             name,
             single_field,
-            registry: registry.clone(),
-            latest: None,
-            by_id: HashMap::new(),
+            cache: cache.clone(),
+            parsed: Vec::new(),
             embedded: None,
         };
         Self {
@@ -89,8 +89,7 @@ impl Reader {
     pub fn declared(&mut self) -> Option<Changes<'static>> {
         self.values.refresh();
         self.keys.refresh();
-        let key = self.keys.latest.clone().and_then(Result::ok);
-        Some(Changes::empty(key, self.values.latest.clone()?.ok()?))
+        Some(Changes::empty(self.keys.latest(), self.values.latest()?))
     }
 
     /// Decodes a batch. Adds a failure for each record that cannot be decoded.
@@ -99,8 +98,8 @@ impl Reader {
         self.keys.refresh();
         let mut records = Vec::with_capacity(input.len());
         let headers = &input.headers;
-        let keys = IdHeader::Key.prefixed(input, self.keys.registry.as_ref());
-        let values = IdHeader::Value.prefixed(input, self.values.registry.as_ref());
+        let keys = IdHeader::Key.prefixed(input, self.keys.cache.lookup());
+        let values = IdHeader::Value.prefixed(input, self.values.cache.lookup());
         for (input, (key, value)) in (0_u32..).zip(input.keys.iter().zip(input.values.iter())) {
             let key = key.zip(keys.get(input as usize));
             let value = value.zip(values.get(input as usize));
@@ -185,19 +184,17 @@ struct Subject {
     name: String,
     /// Name of the only field of a schema that is no object.
     single_field: &'static str,
-    registry: Arc<dyn SchemaLookup>,
-    /// Schema of records without an id.
-    latest: Option<Parsed>,
-    by_id: HashMap<i32, Parsed>,
+    cache: SchemaCache,
+    forms: SubjectReader,
+    parsed: Vec<(Arc<JsonForm>, Arc<RecordSchema>)>,
     /// The last schema that Kafka Connect's JSON converter wrote into a record, with its text.
     embedded: Option<(Vec<u8>, Arc<RecordSchema>)>,
 }
 
 impl Subject {
-    /// Looks up the latest schema. It is registered before its records are written.
+    /// Begins a batch. A schema is registered before its records are written.
     fn refresh(&mut self) {
-        let latest = self.registry.latest(&self.name);
-        self.latest = latest.map(|registered| self.parsed(&registered));
+        self.forms = self.cache.reader(&self.name);
     }
 
     fn decode<'a>(&mut self, (stored, prefixed): Encoded<'a, '_>) -> Result<Part<'a>, String> {
@@ -213,18 +210,21 @@ impl Subject {
 
     fn decode_prefixed<'a>(&mut self, bytes: &'a [u8]) -> Result<Part<'a>, String> {
         let framed = wire::split(bytes);
-        let (schema, payload) = match framed.id.and_then(|id| self.with_id(id)) {
-            Some(schema) => (Some(schema?), framed.payload),
-            None => (self.latest.clone().transpose()?, bytes),
+        let (form, has_id) = match self.forms.form(framed.id) {
+            // JSON is readable without the schema that wrote it.
+            Err(Error::UnknownId { .. }) => (self.forms.form(None), false),
+            form => (form, framed.id.is_some()),
         };
-        let text = match schema.as_ref().and_then(|schema| schema.binary.as_ref()) {
-            Some(form) => match payload.len() == bytes.len() {
-                true => form.decode_bare(bytes),
-                false => form.decode_row(payload),
+        let form = form.map_err(|error| format!("its schema cannot be used: {error}"))?;
+        let text = match &form {
+            Some(form) if has_id => form.decode_row(framed.payload),
+            Some(form) if form.schema().schema_type() != SchemaType::Json => {
+                form.decode_bare(bytes)
             }
-            .map_err(|error| error.to_string())?,
-            None => Cow::Borrowed(framed.payload),
+            _ => Ok(Cow::Borrowed(framed.payload)),
         };
+        let text = text.map_err(|error| error.to_string())?;
+        let schema = form.map(|form| self.fields_of(form));
         if std::str::from_utf8(&text).is_err() {
             return Err(match framed.id {
                 Some(id) => format!(
@@ -262,23 +262,18 @@ impl Subject {
         Ok(())
     }
 
-    fn with_id(&mut self, id: i32) -> Option<Parsed> {
-        let cached = self.by_id.get(&id).cloned();
-        cached.or_else(|| Some(self.parsed(&self.registry.by_id(id)?)))
+    fn latest(&mut self) -> Option<Arc<RecordSchema>> {
+        let form = self.forms.form(None).ok()??;
+        Some(self.fields_of(form))
     }
 
-    fn parsed(&mut self, registered: &Registered) -> Parsed {
-        if self.by_id.len() > SCHEMAS_MAX {
-            self.by_id.clear();
+    fn fields_of(&mut self, form: Arc<JsonForm>) -> Arc<RecordSchema> {
+        if let Some((_, known)) = self.parsed.iter().find(|it| Arc::ptr_eq(&it.0, &form)) {
+            return known.clone();
         }
-        let parse = || {
-            RecordSchema::of(registered, self.registry.as_ref(), self.single_field)
-                .map(Arc::new)
-                .map_err(|error| format!("schema {} cannot be used: {error}", registered.id))
-        };
-        self.by_id
-            .entry(registered.id)
-            .or_insert_with(parse)
-            .clone()
+        let schema = Arc::new(RecordSchema::of(&form, self.single_field));
+        self.parsed.insert(0, (form, schema.clone()));
+        self.parsed.truncate(SCHEMAS_MAX);
+        schema
     }
 }

@@ -5,9 +5,7 @@ use super::inference::{FIELDS_MAX, NAME_BYTES_MAX};
 use super::members::{for_each_member, is_json};
 use super::reader::Part;
 use super::{ColumnType, KEY, type_arguments};
-use millstream_schema::{
-    Error, FieldShape, JsonForm, Registered, Schema, SchemaLookup, SchemaType, Shape, TableSchema,
-};
+use millstream_schema::{FieldShape, JsonForm, SchemaType, Shape, keyword};
 use serde_json::Value;
 use std::collections::HashMap;
 
@@ -82,34 +80,28 @@ pub struct RecordSchema {
     pub(super) is_object: bool,
     /// Set if the fields are those of the rows in Debezium's envelope.
     pub(super) is_envelope: bool,
-    /// Set for Avro and Protobuf.
-    pub(super) binary: Option<JsonForm>,
     by_name: HashMap<String, usize>,
 }
 
 impl RecordSchema {
-    pub(super) fn of(
-        registered: &Registered,
-        registry: &dyn SchemaLookup,
-        single_field: &str,
-    ) -> Result<Self, Error> {
-        let table = TableSchema::of(registered, registry)?;
-        let root: Value = serde_json::from_str(&registered.text).unwrap_or_default();
-        let is_avro = registered.schema_type == SchemaType::Avro;
+    pub(super) fn of(form: &JsonForm, single_field: &str) -> Self {
+        let (fields, is_object) = form.schema().fields();
+        let root: Value = serde_json::from_str(form.schema().text()).unwrap_or_default();
+        let is_avro = form.schema().schema_type() == SchemaType::Avro;
         let child = |parent, name: &str| match is_avro {
             true => avro_field(parent, name),
             false => &Value::get(parent, "properties").unwrap_or(&Value::Null)[name],
         };
-        let named = |name: &str| table.fields().iter().find(|field| field.name == name);
+        let named = |name: &str| fields.iter().find(|field| field.name == name);
         let (shapes, row) = match named("before").map(|before| &before.shape) {
             Some(Shape::Struct(row)) if ENVELOPE.iter().all(|name| named(name).is_some()) => {
                 (row.as_slice(), Some(without_null(child(&root, "before"))))
             }
-            _ => (table.fields(), None),
+            _ => (fields.as_slice(), None),
         };
         let mut schema = Self {
             is_declared: true,
-            is_object: table.is_record(),
+            is_object,
             is_envelope: row.is_some(),
             ..Self::default()
         };
@@ -130,10 +122,7 @@ impl RecordSchema {
             }
             schema.push(field);
         }
-        if registered.schema_type != SchemaType::Json {
-            schema.binary = Some(JsonForm::new(Schema::of(registered, registry)?)?);
-        }
-        Ok(schema)
+        schema
     }
 
     /// Reads a schema in the form of Kafka Connect's JSON converter.
@@ -243,9 +232,13 @@ impl RecordSchema {
 
 /// Returns the field for a column of a registered schema. `node` is its place in the schema's text.
 fn declared(shape: &FieldShape, node: &Value, is_avro: bool) -> Field {
-    let (kind, encoding) = annotated_type(node)
-        .unwrap_or_else(|| shape_type(&shape.shape, without_null(node), is_avro));
-    let sql = node["millstream.native"]
+    let annotated = keyword::read(node);
+    let needs_column = node["deprecated"] != true || annotated.is_none();
+    let (kind, encoding) = match annotated {
+        Some(kind) => (kind.clone(), annotated_encoding(&kind, node)),
+        None => shape_type(&shape.shape, &shape.kind, without_null(node), is_avro),
+    };
+    let sql = node[keyword::NATIVE]
         .as_str()
         .filter(|sql| is_type_name(sql));
     Field {
@@ -258,69 +251,34 @@ fn declared(shape: &FieldShape, node: &Value, is_avro: bool) -> Field {
         } else {
             shape.nullable
         },
-        needs_column: node["deprecated"] != true || node.get("millstream.type").is_none(),
+        needs_column,
         is_excluded: node["millstream.excluded"] == true,
         ..Field::new(&shape.name, kind, encoding)
     }
 }
 
-/// Returns the type that one of our sources has noted in a JSON Schema.
-fn annotated_type(node: &Value) -> Option<(ColumnType, Encoding)> {
-    let native = node["millstream.native"].as_str().unwrap_or_default();
-    let (length, native_scale) = type_arguments(native);
-    // MySQL omits a precision of 0, but then no value has digits to lose.
-    let precision = length.unwrap_or(6);
-    let name = native.split('(').next().unwrap_or_default();
-    let kind = match (node["millstream.type"].as_str()?, length) {
-        ("boolean", _) => ColumnType::Boolean,
-        ("int16", _) => ColumnType::Integer(16),
-        ("int32", _) => ColumnType::Integer(32),
-        ("int64", _) => ColumnType::Integer(64),
-        ("float32", _) => ColumnType::Float32,
-        ("float64", _) => ColumnType::Float64,
-        ("decimal", _) => ColumnType::Decimal {
-            precision: number(&node["millstream.decimal"][0])
-                .or(length)
-                .unwrap_or(38),
-            scale: number(&node["millstream.decimal"][1])
-                .or_else(|| number(&node["millstream.scale"]))?,
-        },
-        ("numeric", Some(precision)) if !native.contains('-') => ColumnType::Decimal {
-            precision,
-            scale: native_scale.unwrap_or(0),
-        },
-        ("numeric", _) => ColumnType::Numeric,
-        ("text", Some(length)) if matches!(name, "character" | "char") => ColumnType::Char(length),
-        ("text", Some(length)) if matches!(name, "character varying" | "varchar") => {
-            ColumnType::VarChar(length)
-        }
-        ("json", _) => ColumnType::Json,
-        ("uuid", _) => ColumnType::Uuid,
-        ("bytes", _) => ColumnType::Bytes,
-        ("date", _) => ColumnType::Date,
-        ("time", _) => ColumnType::Time(precision),
-        ("timestamp", _) => ColumnType::Timestamp(precision),
-        ("timestamptz", _) => ColumnType::TimestampTz(precision),
-        ("array", _) => {
-            let (item, encoding) = annotated_type(&node["items"])?;
-            return Some((ColumnType::Array(Box::new(item)), encoding));
-        }
-        _ => ColumnType::Text,
-    };
-    let scale = number(&node["millstream.scale"]).unwrap_or(0);
-    let encoding = match node["millstream.encoding"].as_str() {
-        Some("io.debezium.data.Bits") => Encoding::Bits { length },
-        Some("boolean") if kind == ColumnType::Text => Encoding::Bit,
-        name => match name.and_then(|name| named_type(name, scale)) {
+/// Returns the encoding of a property of a JSON Schema that names its type.
+fn annotated_encoding(kind: &ColumnType, node: &Value) -> Encoding {
+    let (length, _) = type_arguments(node[keyword::NATIVE].as_str().unwrap_or_default());
+    let scale = number(&node[keyword::SCALE]).unwrap_or(0);
+    match (kind, node[keyword::ENCODING].as_str()) {
+        (ColumnType::Array(item), _) => annotated_encoding(item, &node["items"]),
+        (_, Some("io.debezium.data.Bits")) => Encoding::Bits { length },
+        (ColumnType::Text, Some("boolean")) => Encoding::Bit,
+        (_, name) => match name.and_then(|name| named_type(name, scale)) {
             Some((_, encoding)) => encoding,
-            None if kind == ColumnType::Bytes => Encoding::Base64,
+            None if *kind == ColumnType::Bytes => Encoding::Base64,
             None => Encoding::Plain,
         },
-    };
-    Some((kind, encoding))
+    }
 }
 
-fn shape_type(shape: &Shape, node: &Value, is_avro: bool) -> (ColumnType, Encoding) {
+fn shape_type(
+    shape: &Shape,
+    kind: &ColumnType,
+    node: &Value,
+    is_avro: bool,
+) -> (ColumnType, Encoding) {
     let named = node["connect.name"]
         .as_str()
         .filter(|name| name.starts_with("io.debezium."));
@@ -331,43 +289,30 @@ fn shape_type(shape: &Shape, node: &Value, is_avro: bool) -> (ColumnType, Encodi
         }
     }
     // The units of Arrow, from seconds to nanoseconds, are three digits apart.
-    let digits = |unit| 3 * unit;
-    let avro_or_text = |encoding| if is_avro { encoding } else { Encoding::Plain };
-    match shape {
-        Shape::Boolean => (ColumnType::Boolean, Encoding::Plain),
-        Shape::Int32 => (ColumnType::Integer(32), Encoding::Plain),
-        Shape::Int64 => (ColumnType::Integer(64), Encoding::Plain),
-        Shape::Float32 => (ColumnType::Float32, Encoding::Plain),
-        Shape::Float64 => (ColumnType::Float64, Encoding::Plain),
-        Shape::Text if node["logicalType"] == "uuid" => (ColumnType::Uuid, Encoding::Plain),
-        Shape::Text => (ColumnType::Text, Encoding::Plain),
-        Shape::Binary if node["logicalType"] == "decimal" => (ColumnType::Numeric, Encoding::Plain),
-        Shape::Binary if is_avro => (ColumnType::Bytes, Encoding::Latin1),
-        Shape::Binary => (ColumnType::Bytes, Encoding::Base64),
-        Shape::Date => (ColumnType::Date, avro_or_text(Encoding::Days)),
-        Shape::Time(unit) => {
-            let digits = digits(*unit as u32);
-            (
-                ColumnType::Time(digits.min(6)),
-                avro_or_text(Encoding::Time { digits }),
-            )
+    let encoding = match (shape, kind) {
+        (Shape::List(shape), ColumnType::Array(item)) => {
+            let (item, encoding) = shape_type(shape, item, without_null(&node["items"]), is_avro);
+            return (ColumnType::Array(Box::new(item)), encoding);
         }
-        Shape::Timestamp(unit, is_utc) => {
-            let digits = digits(*unit as u32);
-            let kind = match is_utc {
-                true => ColumnType::TimestampTz(digits.min(6)),
-                false => ColumnType::Timestamp(digits.min(6)),
-            };
-            (kind, avro_or_text(Encoding::Timestamp { digits }))
+        (Shape::Text, _) if node["logicalType"] == "uuid" => {
+            return (ColumnType::Uuid, Encoding::Plain);
         }
-        Shape::Decimal(precision, scale) => {
-            let precision = u32::from(*precision);
-            let scale = u32::try_from(*scale).unwrap_or(0);
-            (ColumnType::Decimal { precision, scale }, Encoding::Plain)
+        (Shape::Binary, _) if node["logicalType"] == "decimal" => {
+            return (ColumnType::Numeric, Encoding::Plain);
         }
-        Shape::List(item) => array_of(shape_type(item, without_null(&node["items"]), is_avro)),
-        Shape::Json | Shape::Struct(_) | Shape::Map(_) => (ColumnType::Json, Encoding::Document),
-    }
+        (Shape::Binary, _) if is_avro => Encoding::Latin1,
+        (Shape::Binary, _) => Encoding::Base64,
+        (Shape::Date, _) if is_avro => Encoding::Days,
+        (Shape::Time(unit), _) if is_avro => Encoding::Time {
+            digits: 3 * *unit as u32,
+        },
+        (Shape::Timestamp(unit, _), _) if is_avro => Encoding::Timestamp {
+            digits: 3 * *unit as u32,
+        },
+        (Shape::Json | Shape::List(_) | Shape::Struct(_) | Shape::Map(_), _) => Encoding::Document,
+        _ => Encoding::Plain,
+    };
+    (kind.clone(), encoding)
 }
 
 fn connect_type(node: &Value) -> Option<(ColumnType, Encoding)> {

@@ -6,7 +6,7 @@ use crate::Ports;
 use millstream_local_copy::prefix_end;
 use millstream_record::{Columns, Failure};
 use millstream_schema::{
-    IdHeader, JsonForm, Registry, SchemaCache, key_subject, value_subject, wire,
+    IdHeader, Registry, SchemaCache, SubjectReader, key_subject, value_subject, wire,
 };
 use millstream_task::keyed::{Disk, Store};
 use millstream_task::{Error, Rejection, StateSink};
@@ -15,7 +15,6 @@ use millstream_types::TopicId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
-use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -254,19 +253,16 @@ fn rows(
     topic: &str,
     records: &Columns,
 ) -> Result<Vec<Row>, Rejection> {
-    let decoder = |subject: String| Decoder {
-        schemas: lookup.latest(&subject).map(|_| schemas),
-        forms: HashMap::new(),
-    };
+    let decoder = |subject: String| lookup.latest(&subject).map(|_| schemas.reader(&subject));
     let mut keys = decoder(key_subject(topic));
     let mut values = decoder(value_subject(topic));
     let mut rows = HashMap::new();
     let mut add = |(key, stored): (&[u8], &[u8]), value: Option<&[u8]>| -> Result<(), String> {
         // A function passes the key of its record without the header that names its schema.
         let alias = (key != stored).then(|| table_key(stored).into_owned());
-        let key = table_key(&keys.decode(key)?).into_owned();
+        let key = table_key(&decode(keys.as_mut(), key)?).into_owned();
         let value = value
-            .map(|value| values.decode(value))
+            .map(|value| decode(values.as_mut(), value))
             .transpose()?
             .map(Cow::into_owned);
         let row = |value| KeyState {
@@ -293,25 +289,13 @@ fn rows(
     }
 }
 
-struct Decoder<'a> {
-    /// `None` without a schema, where a leading zero does not announce an id.
-    schemas: Option<&'a SchemaCache>,
-    forms: HashMap<i32, Arc<JsonForm>>,
-}
-
-impl Decoder<'_> {
-    fn decode<'b>(&mut self, bytes: &'b [u8]) -> Result<Cow<'b, [u8]>, String> {
-        let framed = wire::split(bytes);
-        let Some((schemas, id)) = self.schemas.zip(framed.id) else {
-            return Ok(bytes.into());
-        };
-        let form = match self.forms.entry(id) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(unknown) => {
-                unknown.insert(schemas.by_id(id).map_err(|error| error.to_string())?)
-            }
-        };
-        form.decode(framed.payload)
-            .map_err(|error| error.to_string())
+/// `reader` is `None` without a schema, where a leading zero does not announce an id.
+fn decode<'a>(
+    reader: Option<&mut SubjectReader>,
+    bytes: &'a [u8],
+) -> Result<Cow<'a, [u8]>, String> {
+    match reader.filter(|_| wire::split(bytes).id.is_some()) {
+        Some(reader) => reader.decode(bytes).map_err(|error| error.to_string()),
+        None => Ok(bytes.into()),
     }
 }

@@ -4,7 +4,7 @@ use super::losses::{dropped_field, hidden_field, parse};
 use super::outputs::Encoding;
 use super::{Codec, Version};
 use millstream_schema::wire::{self, Framed};
-use millstream_schema::{Error, JsonForm, SchemaType, TableSchema, value_subject};
+use millstream_schema::{Error, JsonForm, SchemaType, SubjectReader, TableSchema, value_subject};
 use millstream_task::OperatorError;
 use millstream_types::ErrorKind;
 use std::borrow::Cow;
@@ -19,8 +19,7 @@ pub(super) struct Batch<'a> {
     topic: &'a str,
     /// Schema of the topic at the deploy, which the guest expects.
     reader: Option<&'a Version>,
-    /// Schemas by the id in the prefix.
-    writers: BTreeMap<Option<i32>, Result<Writer, Error>>,
+    writers: SubjectReader,
     /// Relation of other schemas to `reader`, by id.
     changes: BTreeMap<i32, Change>,
 }
@@ -40,7 +39,7 @@ impl<'a> Batch<'a> {
             codec,
             topic,
             reader: codec.deployed.get(topic),
-            writers: BTreeMap::new(),
+            writers: codec.cache.reader(&value_subject(topic)),
             changes: BTreeMap::new(),
         }
     }
@@ -121,7 +120,7 @@ impl<'a> Batch<'a> {
         (payload, seen): (&[u8], &[u8]),
         output: Option<&[u8]>,
     ) -> Result<Option<String>, Error> {
-        let Some(writer) = self.lookup(Some(id)).clone()? else {
+        let Some(writer) = self.lookup(Some(id))? else {
             return Ok(None);
         };
         if !self.changes.contains_key(&id) {
@@ -180,18 +179,13 @@ impl<'a> Batch<'a> {
 
     fn writer<'v>(&mut self, value: &'v [u8]) -> Result<(Writer, Framed<'v>), Error> {
         let framed = wire::split(value);
-        Ok((self.lookup(framed.id).clone()?, framed))
+        Ok((self.lookup(framed.id)?, framed))
     }
 
-    fn lookup(&mut self, id: Option<i32>) -> &Result<Writer, Error> {
-        self.writers
-            .entry(id)
-            .or_insert_with(|| match (id, self.reader) {
-                (_, Some(reader)) if id.is_none_or(|id| id == reader.id) => {
-                    Ok(Some(reader.form.clone()))
-                }
-                (Some(id), _) => self.codec.cache.by_id(id).map(Some),
-                (None, _) => self.codec.cache.latest(&value_subject(self.topic)),
-            })
+    fn lookup(&mut self, id: Option<i32>) -> Result<Writer, Error> {
+        match self.reader {
+            Some(reader) if id.is_none_or(|id| id == reader.id) => Ok(Some(reader.form.clone())),
+            _ => self.writers.form(id),
+        }
     }
 }

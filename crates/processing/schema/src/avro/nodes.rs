@@ -1,6 +1,6 @@
 //! Avro schema as a table of nodes. Names, including recursive ones, are indexes into the table.
 
-use crate::Comparison;
+use crate::{ColumnType, Comparison, keyword};
 use apache_avro::schema::{Alias, InnerDecimalSchema, Name, RecordSchema, Schema, UuidSchema};
 use std::collections::HashMap;
 
@@ -115,6 +115,18 @@ pub(crate) struct RecordField {
     pub(crate) default: Option<serde_json::Value>,
     pub(crate) node: usize,
     pub(crate) comparison: Option<Comparison>,
+    /// Logical type that the node does not show.
+    pub(crate) kind: Option<ColumnType>,
+}
+
+/// Returns the type of a UUID, or of an array of them.
+fn uuid_type(schema: &Schema) -> Option<ColumnType> {
+    match schema {
+        Schema::Uuid(_) => Some(ColumnType::Uuid),
+        Schema::Union(union) => union.variants().iter().find_map(uuid_type),
+        Schema::Array(array) => Some(ColumnType::Array(Box::new(uuid_type(&array.items)?))),
+        _ => None,
+    }
 }
 
 /// Logical type of a primitive.
@@ -281,7 +293,10 @@ impl Builder {
         let mut fields = Vec::with_capacity(record.fields.len());
         for field in &record.fields {
             let comparison = field.custom_attributes.get(Comparison::KEYWORD);
+            let kind = field.custom_attributes.get(keyword::TYPE);
+            let kind = kind.and_then(|name| ColumnType::parse(name.as_str()?));
             fields.push(RecordField {
+                kind: kind.or_else(|| uuid_type(&field.schema)),
                 comparison: comparison.and_then(|name| Comparison::parse(name.as_str()?)),
                 name: field.name.clone(),
                 aliases: field.aliases.clone(),

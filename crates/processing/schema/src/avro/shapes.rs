@@ -13,19 +13,7 @@ const FIELDS_MAX: usize = 10_000;
 const DECIMAL_DIGITS_MAX: usize = 38;
 
 pub(super) fn fields(nodes: &Nodes) -> (Vec<FieldShape>, bool) {
-    match shape(nodes, nodes.root, &mut Vec::new(), &mut 0) {
-        Shape::Struct(fields) => (fields, true),
-        shape => (
-            vec![FieldShape {
-                name: String::new(),
-                shape,
-                required: true,
-                nullable: true,
-                comparison: None,
-            }],
-            false,
-        ),
-    }
+    shape(nodes, nodes.root, &mut Vec::new(), &mut 0).into_fields()
 }
 
 /// Returns the only branch of a union besides null, if there is exactly one.
@@ -63,11 +51,9 @@ fn shape(nodes: &Nodes, index: usize, path: &mut Vec<usize>, count: &mut usize) 
         Node::Record(record) => {
             *count += record.fields.len();
             let field = |field: &super::nodes::RecordField| FieldShape {
-                name: field.name.clone(),
-                shape: self::shape(nodes, field.node, path, count),
-                required: false,
-                nullable: true,
                 comparison: field.comparison,
+                ..FieldShape::new(&field.name, self::shape(nodes, field.node, path, count))
+                    .with_kind(field.kind.clone())
             };
             Shape::Struct(record.fields.iter().map(field).collect())
         }

@@ -4,7 +4,7 @@ use super::date;
 use super::scan::Cursor;
 use crate::mismatch::DecodeResult;
 use crate::text::Json;
-use crate::{Registered, SchemaType, wire};
+use crate::{ColumnType, Registered, SchemaType, wire};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::HashMap;
@@ -26,6 +26,39 @@ pub struct Inference {
     columns: usize,
     objects: u64,
     skipped: u64,
+}
+
+/// Type of one column for the values that were added so far, by the rules of [`Inference`].
+#[derive(Debug, Clone, Copy, Default)]
+pub struct InferredType(Option<Kind>);
+
+impl InferredType {
+    /// Adds the valid JSON text of a value.
+    pub fn add(&mut self, json: &[u8]) {
+        let kind = match json.first() {
+            None | Some(b'n') => return,
+            Some(b'{') => Kind::Object,
+            Some(b'[') => Kind::Array,
+            Some(_) => Kind::of_scalar(json),
+        };
+        self.0 = Some(self.0.map_or(kind, |known| known.widen(kind)));
+    }
+
+    /// Returns `None` while all values were null.
+    #[must_use]
+    pub fn kind(self) -> Option<ColumnType> {
+        Some(match self.0? {
+            Kind::Boolean => ColumnType::Boolean,
+            Kind::Integer => ColumnType::Integer(64),
+            Kind::Number => ColumnType::Float64,
+            LARGE => ColumnType::Numeric,
+            Kind::Date => ColumnType::Date,
+            Kind::Timestamp => ColumnType::TimestampTz(6),
+            Kind::LocalTimestamp => ColumnType::Timestamp(6),
+            Kind::Text => ColumnType::Text,
+            Kind::Object | Kind::Array | Kind::Json(_) => ColumnType::Json,
+        })
+    }
 }
 
 /// Result of an inference.
@@ -55,6 +88,9 @@ enum Kind {
     /// JSON text, for this reason.
     Json(&'static str),
 }
+
+/// Kind of numbers that a float would round.
+const LARGE: Kind = Kind::Json("it has an integer of more than 64 bits");
 
 /// JSON Schema's `type` and `format` of each kind that has them.
 const TYPES: [(Kind, &str, Option<&str>); 9] = [
@@ -139,8 +175,9 @@ impl Kind {
     fn widen(self, other: Self) -> Self {
         let is_string = |kind: Self| kind.declaration().is_some_and(|(name, _)| name == "string");
         match (self, other) {
-            (Self::Json(_), _) => self,
-            (_, Self::Json(_)) => other,
+            (LARGE, Self::Integer | Self::Number) | (Self::Integer | Self::Number, LARGE) => LARGE,
+            (Self::Json(_), _) if self != LARGE => self,
+            (_, Self::Json(_)) if other != LARGE => other,
             _ if self == other => self,
             (Self::Integer | Self::Number, Self::Integer | Self::Number) => Self::Number,
             _ if is_string(self) && is_string(other) => Self::Text,
@@ -160,8 +197,7 @@ impl Kind {
             [b'"', text @ .., b'"'] => Self::of_string(text),
             _ if json.iter().any(|byte| b".eE".contains(byte)) => Self::Number,
             _ if String::from_utf8_lossy(json).parse::<i64>().is_ok() => Self::Integer,
-            // A float would round it.
-            _ => Self::Json("it has an integer of more than 64 bits"),
+            _ => LARGE,
         }
     }
 

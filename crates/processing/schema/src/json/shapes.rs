@@ -2,9 +2,9 @@
 //! value with several possible types becomes JSON text.
 
 use super::Parsed;
-use crate::Comparison;
 use crate::shape::{FieldShape, Shape};
 use crate::text::Json;
+use crate::{ColumnType, Comparison, keyword};
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, TimeUnit};
 
 /// Maximum nesting depth of columns. Deeper values become JSON text, which also covers recursive
@@ -19,19 +19,7 @@ pub(super) fn fields(parsed: &Parsed) -> (Vec<FieldShape>, bool) {
         path: Vec::new(),
         fields: 0,
     };
-    match walk.shape(&parsed.root, None).shape {
-        Shape::Struct(fields) => (fields, true),
-        shape => (
-            vec![FieldShape {
-                name: String::new(),
-                shape,
-                required: true,
-                nullable: true,
-                comparison: None,
-            }],
-            false,
-        ),
-    }
+    walk.shape(&parsed.root, None).shape.into_fields()
 }
 
 struct Typed {
@@ -174,11 +162,9 @@ impl<'a> Walk<'a> {
             let Typed { shape, nullable } = self.shape(property, document);
             let comparison = property.get(Comparison::KEYWORD).and_then(Json::as_str);
             let field = FieldShape {
-                name: name.clone(),
-                shape,
-                required: false,
                 nullable,
                 comparison: comparison.and_then(Comparison::parse),
+                ..FieldShape::new(name, shape).with_kind(declared(property))
             };
             match fields.iter_mut().find(|field| field.name == *name) {
                 Some(same) => *same = field,
@@ -261,6 +247,14 @@ fn text(schema: &Json) -> Shape {
 /// Returns the type that a database source or SQL gives to a column. A source's floats may be the
 /// strings `NaN`, `Infinity` and `-Infinity`. Bytes are base64.
 fn source_type(schema: &Json) -> &str {
-    let keyword = schema.get("millstream.type");
-    keyword.and_then(Json::as_str).unwrap_or_default()
+    let name = schema.get(keyword::TYPE);
+    name.and_then(Json::as_str).unwrap_or_default()
+}
+
+/// Returns the type that a property names, unless Debezium's encoding hides its values.
+fn declared(property: &Json) -> Option<ColumnType> {
+    let item = property.get("items").unwrap_or(property);
+    let name = item.get(keyword::TYPE)?.as_str()?;
+    let is_plain = item.get(keyword::ENCODING).is_none() || matches!(name, "json" | "uuid");
+    keyword::read(&property.to_value()).filter(|_| is_plain)
 }

@@ -1,6 +1,7 @@
 //! Converts the messages of a Protobuf schema to columns. Recursive messages become JSON text.
 
 use super::{Field, Form, Label, Messages, Type};
+use crate::ColumnType;
 use crate::shape::{FieldShape, Shape};
 use arrow::datatypes::TimeUnit;
 use std::collections::BTreeSet;
@@ -20,16 +21,7 @@ pub(super) fn fields(messages: &Messages) -> (Vec<FieldShape>, bool) {
     };
     match messages.top_level.first().map(|first| walk.message(*first)) {
         Some(Shape::Struct(fields)) => (fields, true),
-        _ => {
-            let only = FieldShape {
-                name: String::new(),
-                shape: Shape::Json,
-                required: true,
-                nullable: true,
-                comparison: None,
-            };
-            (vec![only], false)
-        }
+        _ => Shape::Json.into_fields(),
     }
 }
 
@@ -77,13 +69,7 @@ pub(crate) fn every_message(messages: &Messages) -> Option<(Vec<FieldShape>, Vec
         let renamed = merge(&mut columns, fields, &name);
         rows.push(MessageColumns { name, renamed });
     }
-    columns.push(FieldShape {
-        name: MESSAGE.to_owned(),
-        shape: Shape::Text,
-        required: false,
-        nullable: true,
-        comparison: None,
-    });
+    columns.push(FieldShape::new(MESSAGE, Shape::Text));
     Some((columns, rows))
 }
 
@@ -162,16 +148,21 @@ impl Walk<'_> {
 
     fn field(&mut self, field: &Field) -> FieldShape {
         let value = self.value(field.kind);
+        let is_decimal =
+            matches!(field.kind, Type::Message(at) if self.messages.list[at].form == Form::Decimal);
+        let kind = is_decimal.then_some(ColumnType::Numeric);
+        let (shape, kind) = match field.label {
+            Label::Repeated { .. } => (
+                Shape::List(Box::new(value)),
+                kind.map(Box::new).map(ColumnType::Array),
+            ),
+            Label::Map(_) => (Shape::Map(Box::new(value)), None),
+            Label::Implicit | Label::Optional | Label::Required => (value, kind),
+        };
         FieldShape {
-            name: field.name.clone(),
-            shape: match field.label {
-                Label::Repeated { .. } => Shape::List(Box::new(value)),
-                Label::Map(_) => Shape::Map(Box::new(value)),
-                Label::Implicit | Label::Optional | Label::Required => value,
-            },
-            required: false,
             nullable: field.label == Label::Optional,
-            comparison: None,
+            comparison: kind.as_ref().and_then(ColumnType::comparison),
+            ..FieldShape::new(&field.name, shape).with_kind(kind)
         }
     }
 

@@ -18,7 +18,7 @@ use millstream_record::Columns;
 use millstream_schema::rows::record_bytes;
 use millstream_schema::{
     Comparison, Encoder, FieldShape, IdHeader, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC,
-    json_schema_with_required, value_subject, wire,
+    closed_json_schema, value_subject, wire,
 };
 use millstream_sql_dialect::{
     SqlState, interval_text, jsonb_text, parse_bytea, parse_instant, postgres_texts, text_array,
@@ -48,9 +48,7 @@ pub fn table_schema(table: &CreateTable, columns: &Schema) -> Result<Option<Stri
         return Err(unsupported("an interval in a primary key", instead));
     }
     Ok(fields.iter().any(|field| field.name() != VALUE).then(|| {
-        let open = json_schema_with_required(&table.name, &Schema::new(fields), &table.not_null);
-        // A new property is a compatible change only of a closed object.
-        let closed = open.replacen('{', r#"{"additionalProperties":false,"#, 1);
+        let closed = closed_json_schema(&table.name, &Schema::new(fields), &table.not_null);
         with_primary_key(&closed, &table.primary_key, table.partitions)
     }))
 }

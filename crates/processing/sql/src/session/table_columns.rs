@@ -5,7 +5,7 @@ use super::{CreateTable, Words};
 use crate::Error;
 use crate::topic::layout::{Layout, METADATA, VALUE};
 use arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
-use millstream_schema::{BASE64, Comparison, INT32, SchemaLookup};
+use millstream_schema::{Comparison, INT32, SchemaLookup};
 use millstream_sql_dialect::{oltp_feature, unsupported};
 use std::sync::Arc;
 
@@ -152,11 +152,6 @@ pub(super) fn marked(field: &FieldRef, uuids: &[String]) -> FieldRef {
         field
             .metadata_mut()
             .insert(Comparison::KEYWORD.to_owned(), comparison);
-    }
-    if field.data_type().is_binary() {
-        field
-            .metadata_mut()
-            .insert(BASE64.to_owned(), String::new());
     }
     match field.data_type().clone() {
         DataType::Int16 | DataType::Int32 => {

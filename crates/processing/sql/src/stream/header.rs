@@ -12,7 +12,7 @@ use crate::{Error, StreamSpec};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::sql::sqlparser::tokenizer::Token;
-use millstream_schema::json_schema;
+use millstream_schema::Forms;
 use millstream_sql_dialect::{PositionedToken, identifier, split_statements, tokens, unsupported};
 use millstream_task::{ErrorPolicy, Guarantee, SHARDS_MAX, StartAt};
 
@@ -125,7 +125,7 @@ impl Header {
         rekey::keys(&self.partition_by, &RecordBatch::new_empty(columns.clone()))?;
         let output = self.topic.clone().unwrap_or_else(|| self.name.clone());
         Ok(StreamSpec {
-            schema: json_schema(&output, columns),
+            schema: Forms::Original.json_schema(&output, columns),
             name: self.name.clone(),
             query: self.query.clone(),
             input: input.to_owned(),

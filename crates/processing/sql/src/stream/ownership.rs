@@ -8,8 +8,7 @@ use super::header::{Existing, Header};
 use crate::{Error, StreamSpec};
 use arrow::datatypes::{FieldRef, Schema};
 use millstream_schema::{
-    FieldShape, Registered, SchemaLookup, SchemaType, Shape, TableSchema, json_schema,
-    value_subject,
+    FieldShape, Forms, Registered, SchemaLookup, SchemaType, Shape, TableSchema, value_subject,
 };
 
 /// Existing stream and topic with the names that a `CREATE STREAM` statement uses.
@@ -200,7 +199,7 @@ fn with_earlier_columns(
         }
     }
     let fields: Vec<FieldRef> = all.iter().map(FieldShape::arrow).collect();
-    Ok(json_schema(&spec.output, &Schema::new(fields)))
+    Ok(Forms::Original.json_schema(&spec.output, &Schema::new(fields)))
 }
 
 /// Keeps a float column that now gets decimals or `real`, because it can read these types. Older
@@ -467,7 +466,7 @@ mod tests {
             arrow::datatypes::DataType::Decimal128(10, 2),
             true,
         );
-        let schema = json_schema("prices", &Schema::new(vec![decimal]));
+        let schema = Forms::Original.json_schema("prices", &Schema::new(vec![decimal]));
         let exact = StreamSpec {
             schema,
             ..spec("prices", "prices", PRICE)

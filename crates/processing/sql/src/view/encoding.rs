@@ -8,7 +8,7 @@ use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, Float32Type, Float64Type, Schema, TimeUnit};
 use arrow::error::ArrowError;
 use millstream_record::BinaryColumn;
-use millstream_schema::{Encoder, UTC, avro_schema, encode_avro, json_schema};
+use millstream_schema::{Encoder, Forms, UTC, avro_schema, encode_avro};
 use std::sync::Arc;
 
 /// Last key column of a view without unique columns. It numbers equal rows.
@@ -95,7 +95,7 @@ pub(super) fn schema_text(
     match format {
         RecordFormat::Json => RowEncoder::Json
             .encode(rows)
-            .map(|_| json_schema(name, &schema)),
+            .map(|_| Forms::Original.json_schema(name, &schema)),
         RecordFormat::Avro => avro_schema(name, &schema).map_err(|error| Error::Invalid {
             reason: format!("{error}; rename it with AS, cast it, or use WITH (format = 'json')"),
         }),

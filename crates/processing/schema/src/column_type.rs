@@ -1,4 +1,9 @@
-//! Types of columns in the terms that the sinks' databases share, and which type holds which.
+//! The logical type of a column, which sources, steps and sinks share: its layout in Arrow, and
+//! which type holds which.
+
+use crate::keyword::TYPE;
+use crate::{Comparison, FieldShape, JSON_TEXT, Shape};
+use arrow::datatypes::{DataType, Field, TimeUnit};
 
 /// Type of a field or of a column.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +38,112 @@ pub enum ColumnType {
 }
 
 impl ColumnType {
+    /// Returns the type in a field's metadata if it fits the field, and otherwise that of its
+    /// Arrow type.
+    #[must_use]
+    pub fn of(field: &Field) -> Self {
+        let plain = Self::of_layout(field, field.data_type());
+        let marked = field.metadata().get(TYPE).and_then(|it| Self::parse(it));
+        marked.filter(|kind| kind.refines(&plain)).unwrap_or(plain)
+    }
+
+    /// Notes this type in the metadata of a field, if it says more than the field's Arrow type.
+    #[must_use]
+    pub fn mark(&self, mut field: Field) -> Field {
+        field.metadata_mut().remove(TYPE);
+        let plain = Self::of(&field);
+        if *self != plain && self.refines(&plain) {
+            (field.metadata_mut()).insert(TYPE.to_owned(), self.to_string());
+        }
+        field
+    }
+
+    /// Returns the field that a reader gets for JSON values of this type.
+    #[must_use]
+    pub fn field(&self, name: &str) -> Field {
+        let mut field = FieldShape::new(name, self.shape()).with_kind(Some(self.clone()));
+        field.comparison = self.comparison();
+        field.arrow().as_ref().clone()
+    }
+
+    /// Returns the layout of JSON values of this type.
+    pub(crate) fn shape(&self) -> Shape {
+        match *self {
+            Self::Boolean => Shape::Boolean,
+            Self::Integer(_) => Shape::Int64,
+            Self::Float32 => Shape::Float32,
+            Self::Float64 => Shape::Float64,
+            Self::Decimal { precision, scale } if (scale.max(1)..=38).contains(&precision) => {
+                Shape::Decimal(precision as u8, scale as i8)
+            }
+            Self::Bytes => Shape::Binary,
+            Self::Date => Shape::Date,
+            Self::Timestamp(_) => Shape::Timestamp(TimeUnit::Microsecond, false),
+            Self::TimestampTz(_) => Shape::Timestamp(TimeUnit::Microsecond, true),
+            Self::Array(ref item) => Shape::List(Box::new(item.shape())),
+            _ => Shape::Text,
+        }
+    }
+
+    /// Returns the comparison of a type whose layout is text.
+    pub(crate) fn comparison(&self) -> Option<Comparison> {
+        match self {
+            Self::Array(item) => item.comparison(),
+            Self::Uuid => Some(Comparison::Uuid),
+            Self::Time(_) => Some(Comparison::Time),
+            _ => (self.is_number() && self.shape() == Shape::Text).then_some(Comparison::Number),
+        }
+    }
+
+    /// Returns whether values of this type can have the layout of the type `plain`.
+    pub(crate) fn refines(&self, plain: &Self) -> bool {
+        match (self, plain) {
+            (Self::Array(own), Self::Array(plain)) => own.refines(plain),
+            (_, Self::Text | Self::Integer(_) | Self::Timestamp(_) | Self::TimestampTz(_)) => {
+                self.shape() == plain.shape()
+            }
+            _ => false,
+        }
+    }
+
+    fn of_layout(field: &Field, layout: &DataType) -> Self {
+        use DataType as T;
+        // The units of Arrow, from seconds to nanoseconds, are three digits apart.
+        let digits = |unit: &TimeUnit| (3 * *unit as u32).min(6);
+        let decimal = |precision: u8, scale: i8| {
+            let precision = u32::from(precision);
+            u32::try_from(scale).map_or(Self::Numeric, |scale| Self::Decimal { precision, scale })
+        };
+        match layout {
+            T::Boolean => Self::Boolean,
+            T::Int8 | T::UInt8 | T::Int16 => Self::Integer(16),
+            T::UInt16 | T::Int32 => Self::Integer(32),
+            T::UInt32 | T::Int64 => Self::Integer(64),
+            T::UInt64 => decimal(20, 0),
+            T::Float16 | T::Float32 => Self::Float32,
+            T::Float64 => Self::Float64,
+            T::Decimal32(precision, scale)
+            | T::Decimal64(precision, scale)
+            | T::Decimal128(precision, scale)
+            | T::Decimal256(precision, scale) => decimal(*precision, *scale),
+            T::Binary | T::LargeBinary | T::BinaryView | T::FixedSizeBinary(_) => Self::Bytes,
+            T::Date32 => Self::Date,
+            T::Date64 => Self::Timestamp(3),
+            T::Time32(unit) | T::Time64(unit) => Self::Time(digits(unit)),
+            T::Timestamp(unit, None) => Self::Timestamp(digits(unit)),
+            T::Timestamp(unit, Some(_)) => Self::TimestampTz(digits(unit)),
+            T::Dictionary(_, values) => Self::of_layout(field, values),
+            T::List(item) | T::LargeList(item) | T::FixedSizeList(item, _) => {
+                match Self::of_layout(item, item.data_type()) {
+                    Self::Json | Self::Array(_) => Self::Json,
+                    item => Self::Array(Box::new(item)),
+                }
+            }
+            other if other.is_nested() || field.metadata().contains_key(JSON_TEXT) => Self::Json,
+            _ => Self::Text,
+        }
+    }
+
     #[must_use]
     pub const fn is_number(&self) -> bool {
         matches!(
