@@ -257,6 +257,7 @@ export interface DeploymentDetail extends Deployment {
   may_change: boolean
   may_operate: boolean
   may_take_over: boolean
+  has_state: boolean
   /** The node of each shard, if there are several. */
   shards?: number[]
   uses?: FunctionUse[]

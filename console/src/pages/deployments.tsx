@@ -184,6 +184,11 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
     title: 'Skip this record?', label: 'Skip', action: act('reset', `${name} skips one record.`, { to: 'skip', partition }),
     children: <>{name} goes on without the record at offset {offset} of {partition.replace(':', '-')}. The record stays in its topic.</>,
   })
+  const stateWarning = data.has_state && <Text size="sm" c="red" mb="sm">{hasKeys ? 'This deletes the state and the timers of all keys.' : kind === 'rules' ? 'This drops the events that wait for a retry.' : 'This deletes its state.'}</Text>
+  const acceptLoss = () => confirm({
+    title: 'Go on after a loss?', label: 'Accept the loss', action: act('accept-loss', `${name} goes on with its state.`),
+    children: <>{name} keeps its state, and goes on with the records that still exist. Its results lack those that were deleted before it read them.</>,
+  })
   const about = [
     view && 'Materialized view', `${view ? 'g' : 'G'}eneration ${data.generation}`, !data.status.progress && lagOf(data.status.lag, data.lag_estimated),
   ].filter(Boolean).join(', ')
@@ -203,6 +208,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
               <Menu.Item onClick={act('restart', `${name} starts again.`)}>Restart all tasks</Menu.Item>
               {data.may_change && <Menu.Item onClick={() => setResetting({})}>Process records again…</Menu.Item>}
               {data.may_change && data.history.length > 0 && <Menu.Item onClick={act('rollback', `${name} is back at its previous generation.`)}>Roll back to the previous generation</Menu.Item>}
+              {data.may_change && data.inputs.length > 0 && <Menu.Item onClick={acceptLoss}>Go on after a loss…</Menu.Item>}
               {data.may_take_over && <Menu.Item onClick={takeOver}>Take over…</Menu.Item>}
               <Menu.Item color="red" onClick={() => setRemoving(true)}>Delete</Menu.Item>
             </Menu.Dropdown>
@@ -246,10 +252,10 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
         </SimpleGrid>
       </Stack>
       <Modal opened={resetting !== undefined} onClose={() => setResetting(undefined)} size="lg" title={resetting?.only ? `Move ${name} in ${resetting.only.replace(':', '-')}` : 'Process records again'}>
-        {hasKeys && <Text size="sm" c="red" mb="sm">This deletes the state and the timers of all keys.</Text>}
+        {!resetting?.only && stateWarning}
         {resetting && <Reset path={path} name={name} only={resetting.only} close={() => setResetting(undefined)} />}
       </Modal>
-      <Modal opened={removing} onClose={() => setRemoving(false)} size="lg" title={`Delete ${name}?`}><ProjectWarning path={path} /><Removal kind={kind} name={name} close={() => setRemoving(false)} /></Modal>
+      <Modal opened={removing} onClose={() => setRemoving(false)} size="lg" title={`Delete ${name}?`}><ProjectWarning path={path} />{stateWarning}<Removal kind={kind} name={name} close={() => setRemoving(false)} /></Modal>
       <Modal opened={editing} onClose={() => setEditing(false)} closeOnClickOutside={false} size={kind === 'functions' ? 860 : 'lg'} title={`Edit ${name}`}>
         <ProjectWarning path={path} />
         {editing && Form && <Form name={name} spec={data.spec} close={() => setEditing(false)} />}

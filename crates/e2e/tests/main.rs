@@ -53,6 +53,7 @@ mod sql_forms;
 mod sqs_api;
 mod sqs_workers;
 mod suites;
+mod time;
 mod tools;
 mod tour;
 mod transactions;

@@ -99,7 +99,7 @@ fn a_view_whose_meaning_has_changed_stops_until_its_reset() {
     ] {
         let status = format!("SELECT * FROM system.materialized_views WHERE name = '{view}'");
         wait_for(&status, "reset it to earliest");
-        node.ok(&["stream", "reset", view, "--to", "earliest"]);
+        node.ok(&["stream", "reset", view, "--yes", "--to", "earliest"]);
         wait_for(&status, "running");
         assert_eq!(
             sql(&format!("SELECT * FROM {view}"))

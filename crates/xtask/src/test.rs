@@ -121,6 +121,10 @@ const LONG: &[Check] = &[
         "cargo test --workspace --test e2e projects:: -- --ignored --nocapture",
     ),
     Check(
+        "all-year",
+        "MILLSTREAM_SEEDS=3 MILLSTREAM_SCALE=4 cargo test --workspace --test e2e time::year::",
+    ),
+    Check(
         "all-moves",
         "cargo test --workspace --test e2e cluster::moves:: -- --ignored",
     ),

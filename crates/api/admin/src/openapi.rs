@@ -20,7 +20,7 @@ const PARAMETERS: [(&str, &str); 10] = [
     ),
     (
         "verb",
-        "Action: pause, resume, restart, restart-failed, rollback or reset.",
+        "Action: pause, resume, restart, restart-failed, rollback, reset or accept-loss.",
     ),
     ("kind", "Kind of the object, such as `queue`."),
     ("id", "Schema id."),

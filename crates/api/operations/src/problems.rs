@@ -87,6 +87,8 @@ kinds! {
     NodeDown "node_down" Warning "start it, or remove it for good with `millstream cluster remove`",
     NodeNotReady "node_not_ready" Warning "read its log if this lasts",
     ReplicasOutOfSync "replicas_out_of_sync" Warning "if this lasts, check its disks and network; the table system.replicas has the lags",
+    ClockWrong "clock_wrong" Warning "synchronize the clocks, for example with NTP",
+    TimeInFuture "time_in_future" Warning "if the clock is behind, set it. Otherwise it was ahead: `accept-loss` lets a schedule, function or delay go on with its state, and `millstream stream reset` deletes the state of a view or stream and computes it again",
     DiskAlmostFull "disk_almost_full" Warning "free space, lower the retention of large topics, or add a node",
     CertificateExpiry "certificate_expiry" Warning "replace the file, which the node reads without a restart; first give a certificate that is its own authority to the clients",
     BucketFailing "bucket_failing" Warning "see `millstream tier status`",

@@ -15,7 +15,9 @@ use crate::rpc::inbound::{Inbound, IncomingSnapshot};
 use crate::{BalancerState, Config, Error};
 use millstream_metadata::{Decision, Image, brokers};
 use millstream_runtime::{DiskFile, Runtime, Tasks};
-use millstream_types::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, FolderIdentity};
+use millstream_types::{
+    BrokerEpoch, BrokerId, ClusterId, DirectoryId, FolderIdentity, TimestampMs,
+};
 use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::ClientWriteError;
@@ -88,6 +90,8 @@ pub(crate) struct Shared {
     /// Heartbeats of the other brokers, if this node is the controller.
     pub sessions: Mutex<Sessions>,
     pub balancer: Mutex<BalancerState>,
+    /// Median of the voters' clocks at their last comparison, with the clock's `elapsed` then.
+    pub majority_time: Mutex<Option<(TimestampMs, Duration)>>,
     /// Last time that this node knew of a controller with a majority, by the clock's `elapsed`.
     pub confirmed_at: Mutex<Duration>,
     /// Snapshot that is being received.

@@ -1,5 +1,6 @@
 //! Life of this node in its cluster: start, joining, registration, heartbeats and withdrawal.
 
+pub(crate) mod clocks;
 pub(crate) mod heartbeat;
 pub(crate) mod identity;
 pub(crate) mod join;

@@ -25,7 +25,7 @@ fn later_deletions_leave_a_checkpoint_whole() {
     ok(&old, "tier offload cold --drop-local");
     let number = back_up(&old);
     ok(&old, "function pause count");
-    ok(&old, "function reset count --to earliest");
+    ok(&old, "function reset count --to earliest --yes");
     ok(&old, "topic delete plain");
     ok(&old, "topic delete cold");
     eventually("the bucket knows of the deletions", TIMEOUT, || {
@@ -72,7 +72,7 @@ fn an_undone_deletion_holds_the_users_of_the_topic() {
         ok(&old, "function list").find("paused by the restore")
     });
     refused(&old, "function resume count", &["events", "reset"]);
-    ok(&old, "function reset count --to earliest");
+    ok(&old, "function reset count --to earliest --yes");
     back_up(&old);
     drop(old);
 

@@ -291,7 +291,7 @@ fn deleted_unread_input_stops_its_reader() {
             "2 records of input-0 were deleted before they were read",
             "next to read: 1",
             "starts at 3",
-            "reset to earliest",
+            "accept-loss",
         ],
     );
     bystander.assert_unaffected(&node);

@@ -71,6 +71,6 @@ fn committed_records_arrive_once_and_not_early_and_cancelled_ones_never() {
             (row(node)["waiting"] == 0).then_some(())
         });
     }
-    cluster.nodes[1].ok(&["delay", "purge", "jobs"]);
+    cluster.nodes[1].ok(&["delay", "purge", "jobs", "--yes"]);
     cluster.nodes[2].ok(&["delay", "delete", "jobs"]);
 }

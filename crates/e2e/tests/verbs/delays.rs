@@ -83,10 +83,10 @@ fn commands(shell: &Shell<'_>) {
         "{letter}"
     );
     shell.ok(&words("wait delay/later"));
-    for verb in ["pause", "take-over", "resume", "restart"] {
+    for verb in ["accept-loss", "pause", "take-over", "resume", "restart"] {
         shell.ok(&["delay", verb, "later"]);
     }
-    shell.ok(&words("delay reset later --to latest"));
+    shell.ok(&words("delay reset later --to latest --yes"));
     shell.ok(&words(
         "delay reset later --partition later.delayed:0 --to latest",
     ));
@@ -94,7 +94,7 @@ fn commands(shell: &Shell<'_>) {
     assert_eq!(listed["waiting"], 1);
     assert!(listed["next_due"].is_string(), "{listed}");
     fails("delay delete later", "--force");
-    shell.ok(&words("delay purge later"));
+    shell.ok(&words("delay purge later --yes"));
     assert_eq!(shell.rows(&words("delay describe later"))[0]["waiting"], 0);
     shell.ok(&words("wait delay/later"));
     shell.ok(&words("topic delete later"));

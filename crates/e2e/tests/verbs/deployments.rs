@@ -23,11 +23,12 @@ fn shared_verbs(shell: &Shell<'_>, kind: &str, name: &str) {
             .contains("\"generation\": 1")
     );
     shell.ok(&[kind, "take-over", name]);
+    shell.ok(&[kind, "accept-loss", name]);
     shell.ok(&[kind, "pause", name]);
     shell.wait_until_caught_up(kind, name, "paused");
     assert!(
         shell
-            .ok(&[kind, "reset", name, "--to", "earliest"])
+            .ok(&[kind, "reset", name, "--yes", "--to", "earliest"])
             .contains("reset to earliest")
     );
     shell.ok(&[kind, "resume", name]);
@@ -65,10 +66,9 @@ fn roll_back(shell: &Shell<'_>, kind: &str, name: &str, before: &Value) {
 }
 
 fn assert_deletes(shell: &Shell<'_>, kind: &str, name: &str) {
-    assert_eq!(
-        shell.ok(&[kind, "delete", name]),
-        format!("{name}: deleted\n")
-    );
+    let mut command = vec![kind, "delete", name];
+    command.extend((kind != "connector").then_some("--yes"));
+    assert_eq!(shell.ok(&command), format!("{name}: deleted\n"));
     assert!(
         shell
             .rows(&[kind, "list"])
@@ -511,7 +511,7 @@ fn trace_and_repeat(shell: &Shell<'_>, small: &str) {
     assert_eq!(shell.lines_of("bus.copy", 1).len(), 1);
     ok("destination create api http://127.0.0.1:9");
     ok(&to_api);
-    ok("rule delete copy");
+    ok("rule delete copy --yes");
     ok("destination delete api");
     ok("bus delete copy");
 }

@@ -39,7 +39,12 @@ pub fn schedules(shell: &Shell<'_>) {
         warnings.contains("occurs twice") && warnings.contains("does not occur"),
         "{warnings}"
     );
-    for (verb, has_next) in [("pause", false), ("resume", true), ("take-over", true)] {
+    for (verb, has_next) in [
+        ("pause", false),
+        ("resume", true),
+        ("take-over", true),
+        ("accept-loss", true),
+    ] {
         shell.ok(&["schedule", verb, "night"]);
         assert_eq!(
             shell.rows(&words("schedule list"))[0]["next"].is_string(),
@@ -157,10 +162,10 @@ pub fn alerts(shell: &Shell<'_>) {
             "{command}: {text}"
         );
     }
-    for verb in ["pause", "resume", "take-over", "delete"] {
+    for verb in ["pause", "resume", "accept-loss", "take-over", "delete"] {
         shell.ok(&["alert", verb, "health"]);
     }
     shell.ok(&words("alert delete stale"));
-    shell.ok(&words("stream delete part_numbers"));
-    shell.ok(&words("stream delete part_count"));
+    shell.ok(&words("stream delete part_numbers --yes"));
+    shell.ok(&words("stream delete part_count --yes"));
 }

@@ -44,7 +44,7 @@ pub fn all(shell: &Shell<'_>) {
     assert_eq!(shell.lines_of("same", 1), [value]);
     assert!(run("schema show same-value", &[]).contains("message Trip"));
     assert!(run("schema show cities-value", &[]).contains("message City"));
-    run("function delete trips", &[]);
+    run("function delete trips --yes", &[]);
 }
 
 /// Takes a topic of plain JSON to a table with columns.

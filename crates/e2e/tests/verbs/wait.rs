@@ -33,7 +33,7 @@ pub fn all(shell: &Shell<'_>) {
     let unknown = shell.fails(&words("wait view/stuck"));
     assert!(unknown.contains("no deployment or topic"), "{unknown}");
     for line in [
-        "rule delete stuck",
+        "rule delete stuck --yes",
         "rule delete passed",
         "connector delete waited",
     ] {

@@ -46,7 +46,7 @@ fn invalid_statements_suggest_a_fix() {
         "only the materialized",
     );
     assert!(
-        node.fails(&["stream", "delete", "v"])
+        node.fails(&["stream", "delete", "v", "--yes"])
             .contains("read by the materialized view \"w\"")
     );
     shop.refuses("DROP STREAM w", "write DROP MATERIALIZED VIEW");
@@ -100,7 +100,7 @@ fn a_view_keeps_its_schema_and_needs_a_reset_for_a_new_topic() {
     shop.produce("raw", "k|{\"city\":\"Rome\"}\n");
     node.ok(&["stream", "resume", "v"]);
     shop.expect_failure("v", "created again");
-    node.ok(&["stream", "reset", "v", "--to", "earliest"]);
+    node.ok(&["stream", "reset", "v", "--yes", "--to", "earliest"]);
     shop.expect(
         "SELECT DISTINCT state FROM system.materialized_views",
         &["running"],
@@ -187,6 +187,6 @@ fn only_a_view_changes_its_topic() {
             .contains("use DROP MATERIALIZED VIEW")
     );
     assert_eq!(shop.rows("SELECT * FROM v"), ["0"]);
-    node.ok(&["stream", "delete", "v"]);
+    node.ok(&["stream", "delete", "v", "--yes"]);
     node.ok(&["topic", "delete", "v"]);
 }

@@ -42,7 +42,7 @@ fn the_same_plan_keeps_history_and_another_asks_first() {
     let other = "AS SELECT sum(abs(n)) AS n FROM t";
     shop.refuses(&format!("{REPLACE} v {other}"), "allow_history_loss");
     node.ok(&["stream", "rollback", "v"]);
-    let reset = ["stream", "reset", "v", "--to", "earliest"];
+    let reset = ["stream", "reset", "v", "--yes", "--to", "earliest"];
     assert!(node.fails(&reset).contains("allow_history_loss"));
     shop.expect("SELECT * FROM v", &["7"]);
     shop.sql(&format!(

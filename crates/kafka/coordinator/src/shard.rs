@@ -109,6 +109,8 @@ pub(crate) trait Shard: Sized + Send + 'static {
     fn loaded(&mut self, now: Now) -> Self::Effects;
     fn unload(&mut self, now: Now) -> Self::Effects;
     fn tick(&mut self, now: Now) -> Self::Effects;
+    /// Moves the next deletion by age to one interval after `now`.
+    fn postpone_expiry(&mut self, _now: Now) {}
     fn next_deadline(&self) -> u64;
     fn written(
         &mut self,

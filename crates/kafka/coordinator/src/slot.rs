@@ -237,7 +237,12 @@ impl<S: Shard> Slot<S> {
 
     /// Fires expired timers.
     pub(crate) fn tick(&self) {
-        self.decide(S::tick);
+        self.decide(|shard, now| {
+            if self.clock.trusted_now().is_none() {
+                shard.postpone_expiry(now);
+            }
+            shard.tick(now)
+        });
     }
 
     /// Handles the outcome of the writes up to `ticket`.

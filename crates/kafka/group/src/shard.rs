@@ -306,12 +306,17 @@ impl Shard {
             effects.extend(fired);
         }
         if self.cleanup_at <= now.elapsed_ms {
-            self.cleanup_at = now
-                .elapsed_ms
-                .saturating_add(self.config.offsets_retention_check_interval_ms);
+            self.postpone_expiry(now);
             effects.extend(self.expire_offsets(now));
         }
         effects
+    }
+
+    /// Moves the next deletion by age to one interval after `now`.
+    pub const fn postpone_expiry(&mut self, now: Now) {
+        self.cleanup_at = now
+            .elapsed_ms
+            .saturating_add(self.config.offsets_retention_check_interval_ms);
     }
 
     /// Time of the next `tick`, in elapsed milliseconds.

@@ -22,7 +22,7 @@ use millstream_telemetry::catalogue::{
     LEADER_COUNT, LOG_FLUSH_TIME, OFFLINE_FOLDERS, OFFLINE_REPLICAS, PARTITION_COUNT,
     REFUSING_FOLDERS,
 };
-use millstream_types::{ErrorKind, Offset};
+use millstream_types::{ErrorKind, Offset, TimestampMs};
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -140,7 +140,8 @@ pub(crate) async fn apply_retention(shared: &Arc<Shared>, folder: &Arc<Folder>) 
     if !folder.is_online() {
         return;
     }
-    let now = shared.runtime.clock.now();
+    // At time zero nothing is old, and only the limits of size apply.
+    let now = shared.runtime.clock.trusted_now().unwrap_or(TimestampMs(0));
     for handle in shared.open_in(folder) {
         let partition = &handle.0;
         if shared.cleaners.is_compacting(partition.id) {
@@ -195,7 +196,9 @@ pub(crate) async fn refill(shared: &Shared, folder: &Folder) {
 
 /// Expires inactive producers.
 fn expire_producers(shared: &Shared, folder: &Arc<Folder>) {
-    let now = shared.runtime.clock.now();
+    let Some(now) = shared.runtime.clock.trusted_now() else {
+        return;
+    };
     let expiry_ms = shared.producer_expiry_ms.load(Ordering::Relaxed);
     for handle in shared.open_in(folder) {
         handle.0.producers.lock().expire(now, expiry_ms);

@@ -10,7 +10,7 @@ use crate::plan;
 use crate::source::SegmentSource;
 use crate::state::Partition;
 use crate::tier::{Shared, Tier};
-use millstream_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
+use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition};
 use object_store::path::Path;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -242,7 +242,7 @@ impl Shared {
             return Ok(0);
         };
         let closed = source.closed_segments().await?;
-        let now = self.runtime.clock.now();
+        let now = self.retention_time();
         match plan::local_end(
             &closed,
             cold_end,
@@ -277,7 +277,7 @@ impl Shared {
         let expired = plan::remote_start(
             &manifest,
             local_only,
-            (&source.config(), self.runtime.clock.now()),
+            (&source.config(), self.retention_time()),
         );
         let expired = expired.filter(|start| *start > source.log_start());
         let is_due = expired.is_some() || plan::started_at(&manifest, source.log_start()).is_some();
@@ -312,6 +312,11 @@ impl Shared {
         Ok(gone.len())
     }
 
+    /// Returns the present, or a time at which nothing is old if the clock is not trusted.
+    fn retention_time(&self) -> TimestampMs {
+        self.runtime.clock.trusted_now().unwrap_or(TimestampMs(0))
+    }
+
     async fn forget(&self, segments: &[Uuid]) {
         if !segments.is_empty() {
             self.indexes.lock().remove_where(|id| segments.contains(id));
@@ -332,9 +337,7 @@ impl Shared {
         }
         let mut named = self.paths(partition, &manifest);
         let before = self
-            .runtime
-            .clock
-            .now()
+            .retention_time()
             .0
             .saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
         let segments = layout::segments(self.store.store.prefix(), &partition.topic, partition.id);

@@ -3,8 +3,9 @@
 use crate::{
     AlertSpec, Buses, Connection, Destination, RuleSpec, SYSTEM_BUS, ScheduleSpec, Target, Webhook,
 };
-use millstream_task::DeploymentKind;
 use millstream_task::object::{About, Footprint, ObjectId, ObjectKind};
+use millstream_task::{DeploymentKind, DeploymentStatus};
+use millstream_types::TimestampMs;
 use millstream_types::internal_topics::{
     RULE_OFFSETS_TOPIC, RULE_RETRIES_TOPIC, SOURCE_POSITIONS_TOPIC,
 };
@@ -103,6 +104,11 @@ impl ObjectKind for RuleObjects {
 pub struct ScheduleObjects;
 
 impl ObjectKind for ScheduleObjects {
+    fn stored_time(&self, status: &DeploymentStatus) -> Option<TimestampMs> {
+        let seconds = status.tasks.first()?.position.as_ref()?["last"].as_i64()?;
+        Some(TimestampMs(seconds.saturating_mul(1_000)))
+    }
+
     fn about(&self) -> About {
         About {
             internal_topics: &[SOURCE_POSITIONS_TOPIC],

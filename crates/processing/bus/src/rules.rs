@@ -351,6 +351,11 @@ impl Kind for Rules {
         Ok(Work::FanOut(FanOutPlan { input, lanes }))
     }
 
+    async fn has_state(&self, key: &DeploymentKey) -> bool {
+        let waiting = self.0.retries.waiting(&key.name).await;
+        !waiting.is_ok_and(|all| all.iter().all(|(_, offsets)| offsets.is_empty()))
+    }
+
     async fn forget(&self, key: &DeploymentKey) -> Result<(), TaskError> {
         for (owner, offsets) in self.0.retries.waiting(&key.name).await? {
             self.0.retries.remove(&owner, &offsets).await?;

@@ -182,7 +182,8 @@ impl Table {
             return Ok(false);
         }
         let micros = |age: Duration| i64::try_from(age.as_micros()).unwrap_or(i64::MAX);
-        let now_micros = self.runtime.clock.now().0.saturating_mul(1000);
+        let now_ms = self.runtime.clock.trusted_now().map_or(0, |now| now.0);
+        let now_micros = now_ms.saturating_mul(1000);
         let cutoff = now_micros.saturating_sub(micros(age));
         let overdue = cutoff.saturating_sub(micros(slack));
         let highest = starts.values().max().map_or(i64::MIN, |start| start.0);
@@ -287,7 +288,8 @@ impl Table {
             sequence_number: snapshot.sequence_number(),
             timestamp_ms: snapshot.timestamp_ms(),
         });
-        let now = self.runtime.clock.now().0.max(metadata.last_updated_ms());
+        let now = self.runtime.clock.trusted_now();
+        let now = now.map_or(0, |now| now.0.max(metadata.last_updated_ms()));
         let cutoff = now.saturating_sub(i64::try_from(retention.as_millis()).unwrap_or(i64::MAX));
         let pinned = self.upkeep.pin.map_or(i64::MAX, |pin| pin.sequence_number);
         let count = plan::expired(&ages.collect::<Vec<_>>(), cutoff, pinned);

@@ -271,6 +271,10 @@ impl Dataflow {
             emits_final: options.emit == Emit::Final,
             failed_rows,
             row_error,
+            stored_time: self
+                .watermark_ms()
+                .max(self.program.clock_ms(&self.store))
+                .map(millstream_types::TimestampMs),
         }
     }
 

@@ -8,6 +8,7 @@ mod entry;
 mod lag;
 mod lake;
 mod lifecycle;
+mod loss;
 mod purge;
 mod sinks;
 mod standbys;

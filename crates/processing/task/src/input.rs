@@ -234,12 +234,12 @@ impl Input {
         let end = bounds.high_watermark;
         let message = if from < start {
             format!(
-                "{} records of {name} were deleted before they were read (next to read: {from}, the log now starts at {start}): retention is shorter than the lag, or records were deleted; reset to earliest to continue from {start}",
+                "{} records of {name} were deleted before they were read (next to read: {from}, the log now starts at {start}): retention is shorter than the lag, or records were deleted; its command `accept-loss` continues from {start}, and keeps the state",
                 start - from
             )
         } else {
             format!(
-                "the next record to read of {name} is {from}, but the log ends at {end}: it was truncated or created again; reset to earliest or latest to continue"
+                "the next record to read of {name} is {from}, but the log ends at {end}: it was truncated or created again; reset to earliest or latest to continue, which deletes any state"
             )
         };
         Error::new(ErrorKind::Invalid, message)
@@ -247,7 +247,7 @@ impl Input {
 
     fn corrupt(&self, at: Offset, error: &millstream_record::Error) -> Error {
         let message = format!(
-            "the batch at offset {at} of {} can't be read: {error}; reset to an offset after it to continue",
+            "the batch at offset {at} of {} can't be read: {error}; reset to an offset after it to continue (without --partition, that deletes any state)",
             self.name()
         );
         Error::new(ErrorKind::Corrupt, message)

@@ -14,8 +14,13 @@ pub use health::{Finding, FindingKind, Health, Probe};
 
 use crate::{DeploymentKind, DeploymentStatus, Error};
 use async_trait::async_trait;
+use millstream_types::TimestampMs;
 use serde_json::Value;
 use std::sync::Arc;
+
+/// Distance from which a stored time counts as the future. A failover between trusted clocks stays
+/// below it.
+pub const STORED_TIME_AHEAD_MS_MAX: i64 = 300_000;
 
 /// A kind of objects. Only [`Self::health`] may wait, and all methods take invalid specs too.
 #[async_trait]
@@ -41,6 +46,13 @@ pub trait ObjectKind: Send + Sync + 'static {
     /// Returns the problems that the status of its tasks shows.
     fn findings(&self, status: &DeploymentStatus) -> Vec<Finding> {
         Vec::from_iter(Finding::blocked(status))
+    }
+
+    /// Returns the latest time of a node's clock on which its stored progress depends.
+    fn stored_time(&self, status: &DeploymentStatus) -> Option<TimestampMs> {
+        status
+            .stored_time
+            .or_else(|| status.query.as_ref()?.stored_time)
     }
 
     /// Measures an object. The node adds the age of the backlog and the dead letters.
@@ -94,7 +106,9 @@ impl About {
         let mut about = Self::of_settings(kind.as_str(), kind.as_str(), path);
         if !path.is_empty() {
             about.verbs.extend(["pause", "resume", "restart", "logs"]);
-            about.verbs.extend(["rollback", "reset", "take-over"]);
+            about
+                .verbs
+                .extend(["rollback", "reset", "accept-loss", "take-over"]);
             about.verbs.extend(own_verbs);
         }
         about.deployment = Some(kind);

@@ -25,7 +25,7 @@ mod whole;
 
 pub use changelog::{MissingRows, committed_state};
 pub use merged::{MergedBatch, MergedResult, MergedStop, WithTimers};
-pub(crate) use skip::skip_records;
+pub(crate) use skip::{accept_loss, skip_records};
 pub use waiting::{Waiting, committed_waiting};
 
 use crate::commit::pending::{ErrorScope, error_scope};
@@ -244,6 +244,9 @@ pub struct QueryStatus {
     pub failed_rows: u64,
     /// Error of one of the failed rows.
     pub row_error: Option<String>,
+    /// The watermark or the stored value of `now()`, whichever is later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_time: Option<TimestampMs>,
 }
 
 /// Input topic of a stateful task.

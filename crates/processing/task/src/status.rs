@@ -268,6 +268,9 @@ pub struct DeploymentStatus {
     /// Number of keys and ranges that were read from the local copy since it was opened.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_reads: Option<u64>,
+    /// Latest time of a commit, if the state has timers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_time: Option<TimestampMs>,
     /// Share of the changelog's offsets that a restore has passed; `None` after the restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_percent: Option<u8>,
@@ -529,6 +532,7 @@ impl StatusBoard {
             state_bytes: None,
             disk_bytes: None,
             disk_reads: None,
+            stored_time: None,
             restore_percent: None,
             query: None,
             recomputing: false,

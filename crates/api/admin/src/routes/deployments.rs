@@ -137,6 +137,7 @@ impl KindDocs {
         described["group"] = json!(format!("millstream-{}-large", self.kind));
         described["last_error"] = json!({"time": "2026-01-31T12:00:00.000Z", "kind": "unavailable", "message": "the receiver responded with 503"});
         described["may_change"] = json!(true);
+        described["has_state"] = json!(false);
         described["may_operate"] = json!(true);
         described["may_take_over"] = json!(false);
         described["warning"] = Value::Null;
@@ -188,7 +189,7 @@ impl KindDocs {
             ""
         };
         RouteDoc::new(format!(
-            "Pause, resume, restart, roll back, reset or take over {}. `take-over` makes the caller its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a database sink empties them and writes their topics again. `accept` ends the lasting warnings of a database source about its `tables` or about all of them, and those of a sink.{own}",
+            "Pause, resume, restart, roll back, reset or take over {}. `take-over` makes the caller its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. Without `partition`, a reset deletes the state; `has_state` of the description says whether there is any. `accept-loss` keeps it, and continues after records that were deleted unread, or after a clock was ahead. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a database sink empties them and writes their topics again. `accept` ends the lasting warnings of a database source about its `tables` or about all of them, and those of a sink.{own}",
             with_article(self.kind)
         ))
         .untyped_request("application/json", json!({"to": "earliest"}))
@@ -291,13 +292,14 @@ async fn run_action(
             );
         }
         "reset" => reset(node, &key, &parse(body)?).await?,
+        "accept-loss" => drop(node.host.accept_loss(&key).await?),
         "purge" if key.kind == DeploymentKind::Delay => node.host.purge(&key).await?,
         "snapshot" | "accept" if key.kind == DeploymentKind::Connector => {
             snapshot_or_accept(node, &key, verb == "snapshot", body).await?;
         }
         other => {
             return Err(not_found(format!(
-                "unknown action {other:?}: expected pause, resume, restart, restart-failed, rollback, reset or take-over"
+                "unknown action {other:?}: expected pause, resume, restart, restart-failed, rollback, reset, accept-loss or take-over"
             )));
         }
     }
@@ -470,6 +472,7 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
         |last| json!({"time": format_time(last.at), "kind": last.kind, "message": last.message})
     ));
     described["group"] = json!((key.kind != DeploymentKind::Rule).then(|| key.group()));
+    described["has_state"] = json!(node.host.has_state(key).await);
     described["may_change"] = json!(caller.may_change(&stored));
     described["may_operate"] = json!(caller.allows(&caller.target_of(Intent::Operate, key)));
     let is_new_author = caller.author().map(|new| new.user).as_deref() != author(&stored);

@@ -77,7 +77,8 @@ impl Expiry {
                 node.tier.delete_marked(topic).await.map_err(tier_error)?;
                 self.purged.insert(topic);
             }
-            let is_old = node.runtime.clock.now().0 - time.0 > MARK_RETENTION_MS;
+            let now = node.runtime.clock.trusted_now();
+            let is_old = now.is_some_and(|now| now.0 - time.0 > MARK_RETENTION_MS);
             if is_restored || (is_old && self.purged.contains(&topic)) {
                 node.tier.unmark_deleted(topic).await.map_err(tier_error)?;
             }

@@ -5,7 +5,7 @@ use crate::commands::deployments::{self, Deletion, NameArgument, Reset};
 use crate::commands::documents;
 use crate::error::Error;
 use crate::http::{Client, segment};
-use crate::output::print_result;
+use crate::output::{confirm, print_result};
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -47,10 +47,13 @@ enum Verb {
     /// Move the position in TOPIC.delayed, and keep the waiting records. Records that are read again
     /// are delivered again.
     Reset(Reset),
-    /// Drop all waiting records.
+    /// Drop all waiting records. Asks for confirmation.
     Purge {
         /// The name, as `list` shows it.
         name: String,
+        /// Do not ask for confirmation.
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Delete the delay and TOPIC.delayed, if no record waits.
     Delete(Delete),
@@ -103,7 +106,7 @@ pub async fn run(command: Delay) -> Result<(), Error> {
     let shared = match command.verb {
         Verb::Create(options) => return create(node, options).await,
         Verb::List => return documents::run(node, PATH, COLUMNS, documents::Verb::List).await,
-        Verb::Purge { name } => return purge(node, &name).await,
+        Verb::Purge { name, yes } => return purge(node, &name, yes).await,
         Verb::Describe(name) => deployments::Verb::Describe(name),
         Verb::Operation(operation) => deployments::Verb::Operation(operation),
         Verb::Reset(reset) => deployments::Verb::Reset(reset),
@@ -126,7 +129,11 @@ async fn create(node: &Node, options: Create) -> Result<(), Error> {
     print_result(node.output, &sentence, &answer)
 }
 
-async fn purge(node: &Node, name: &str) -> Result<(), Error> {
+async fn purge(node: &Node, name: &str, yes: bool) -> Result<(), Error> {
+    if !yes {
+        let question = format!("Drop all waiting records of {name}?");
+        confirm(&question, "drop the waiting records")?;
+    }
     let path = format!("{PATH}/{}/purge", segment(name));
     let client = Client::new(&node.http);
     let answer = client.call(Method::POST, &path, &Value::Null).await?;

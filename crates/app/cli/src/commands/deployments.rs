@@ -4,7 +4,7 @@ use crate::args::Node;
 use crate::commands::source_progress;
 use crate::error::Error;
 use crate::http::{Client, rows, segment};
-use crate::output::{print, print_result};
+use crate::output::{confirm, print, print_result};
 use clap::{Args as ClapArgs, Subcommand};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -25,16 +25,17 @@ const COLUMNS: [&str; 10] = [
 ];
 
 #[derive(Subcommand)]
-pub enum Verb<D: Deletion = NameArgument> {
+pub enum Verb<D: Deletion = Delete> {
     /// List all, with state and lag.
     List,
     /// Show the settings, tasks, progress and last error.
     Describe(NameArgument),
     #[command(flatten)]
     Operation(Operation),
-    /// Move the progress to the earliest or latest record, an offset, or a time.
+    /// Move the progress to the earliest or latest record, an offset, or a time. Without --partition,
+    /// this deletes any state, after a confirmation.
     Reset(Reset),
-    /// Stop and delete the deployment. Its topics remain.
+    /// Stop and delete the deployment. Asks for confirmation if it has state. Its topics remain.
     Delete(D),
 }
 
@@ -49,6 +50,8 @@ pub enum Operation<R: ClapArgs = Restart> {
     Restart(R),
     /// Return to the settings of an earlier generation.
     Rollback(Rollback),
+    /// Continue with the state after records were deleted unread, or after a clock was ahead.
+    AcceptLoss(NameArgument),
     /// Become the author, whose rights it needs to run.
     TakeOver(NameArgument),
     /// Print the latest log lines.
@@ -64,9 +67,27 @@ pub trait Deletion: ClapArgs {
     fn query(&self) -> &'static str {
         ""
     }
+
+    /// Returns whether the deletion of state needs a confirmation.
+    fn asks(&self) -> bool {
+        false
+    }
 }
 
-impl Deletion for NameArgument {
+#[derive(ClapArgs)]
+pub struct Delete {
+    /// The name, as `list` shows it.
+    name: String,
+    /// Delete its state without asking.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+impl Deletion for Delete {
+    fn asks(&self) -> bool {
+        !self.yes
+    }
+
     fn name(&self) -> &str {
         &self.name
     }
@@ -116,6 +137,9 @@ pub struct Reset {
     /// Move only this partition of an input, such as orders:2.
     #[arg(long, short, value_name = "TOPIC:PARTITION")]
     partition: Option<String>,
+    /// Delete its state without asking.
+    #[arg(long, short)]
+    yes: bool,
 }
 
 /// Runs a shared subcommand. `path` is the kind of deployment in the API's paths: `functions`,
@@ -128,6 +152,10 @@ pub async fn run(node: &Node, path: &str, verb: Verb<impl Deletion>) -> Result<(
         Verb::Describe(named) => describe(node, &client.get(&at(&named.name)).await?),
         Verb::Operation(operation) => operate(node, &format!("/v1/{path}"), operation).await,
         Verb::Reset(reset) => {
+            // The reset of a delay keeps its waiting records.
+            if !reset.yes && reset.partition.is_none() && path != "delays" {
+                confirm_state(&client.get(&at(&reset.name)).await?, &reset.name)?;
+            }
             let answer = client
                 .call(
                     Method::POST,
@@ -143,10 +171,22 @@ pub async fn run(node: &Node, path: &str, verb: Verb<impl Deletion>) -> Result<(
         }
         Verb::Delete(deletion) => {
             let name = deletion.name();
+            if deletion.asks() {
+                confirm_state(&client.get(&at(name)).await?, name)?;
+            }
             let answer = client.delete(&(at(name) + deletion.query())).await?;
             print_result(node.output, &format!("{name}: deleted"), &answer)
         }
     }
+}
+
+/// Asks before a command deletes the state of a deployment, if it has any.
+fn confirm_state(described: &Value, name: &str) -> Result<(), Error> {
+    if described["has_state"] != true {
+        return Ok(());
+    }
+    let state = format!("the state of {name} (its stored rows, keys, timers or waiting retries)");
+    confirm(&format!("Delete {state}?"), &format!("delete {state}"))
 }
 
 /// Runs an operation on one of the objects at `path`, such as `/v1/rules`.
@@ -160,6 +200,7 @@ pub async fn operate(
     let (name, verb) = match operation {
         Operation::Pause(named) => (named.name, "pause"),
         Operation::Resume(named) => (named.name, "resume"),
+        Operation::AcceptLoss(named) => (named.name, "accept-loss"),
         Operation::TakeOver(named) => (named.name, "take-over"),
         Operation::Restart(restart) => {
             let Restart { name, failed } = restart.into();
@@ -192,6 +233,7 @@ pub async fn post_action(
     let answer = client
         .call(Method::POST, &format!("{path}/{verb}"), &Value::Null)
         .await?;
+    let verb = verb.trim_start_matches("accept-");
     print_result(node.output, &format!("{name}: {verb} accepted"), &answer)
 }
 

@@ -228,7 +228,8 @@ impl Router {
         let config = log.config();
         let is_own = log.topic().strip_prefix("queue.") == Some(part.name.as_str());
         let expires = is_own && config.log_append_time && config.delete && config.retention_ms >= 0;
-        let oldest_ms = self.now().wall.0.saturating_sub(config.retention_ms);
+        let now = self.runtime.clock.trusted_now()?;
+        let oldest_ms = now.0.saturating_sub(config.retention_ms);
         if !expires || oldest_ms <= slot.next_expiry_ms {
             return None;
         }

@@ -23,8 +23,8 @@ use millstream_operations::{
 use millstream_peer::{Api, Call, Service};
 use millstream_router::{Failure, partitions_of};
 use millstream_task::Host;
-use millstream_task::object::{Finding, FindingKind, Object, ObjectId};
-use millstream_types::BrokerId;
+use millstream_task::object::{Finding, FindingKind, Object, ObjectId, STORED_TIME_AHEAD_MS_MAX};
+use millstream_types::{BrokerId, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +36,8 @@ const FREE_PERCENT_MIN: u64 = 10;
 const BACKUP_AGE_MAX: Duration = Duration::from_secs(900);
 /// Limit of the failed replicas that one node lists. Each is a series of the metric.
 const REPLICAS_MAX: usize = 20;
+/// Largest harmless difference between clocks: half of the clients' default transaction timeout.
+const CLOCK_SKEW_SECONDS_MAX: i64 = 30;
 const CLUSTER: &str = "cluster";
 
 /// Sources of the problems of this node.
@@ -67,12 +69,16 @@ impl NodeProblems {
             problems.push(Problem::new(Kind::NodeNotReady, self.node(), message));
         }
         problems.extend(self.of_replicas(&image));
+        problems.extend(self.of_clock());
+        let now = quorum.corrected_clock().now();
         let graph = self.access.graph();
         for status in self.host.shard_status() {
             let key = status.key.deployment();
             if let Some(object) = graph.find(key.kind.as_str(), &key.name) {
                 let findings = object.kind.kind.findings(&status);
                 problems.extend(findings.iter().map(|one| of_finding(object, one)));
+                let stored = object.kind.kind.stored_time(&status);
+                problems.extend(stored.and_then(|stored| of_stored_time(object, stored, now)));
             }
         }
         if quorum.reaches_majority() {
@@ -106,6 +112,19 @@ impl NodeProblems {
                 );
                 Problem::new(Kind::CertificateExpiry, subject, message)
             })
+    }
+
+    fn of_clock(&self) -> Option<Problem> {
+        let clock = &self.cluster.log.runtime.clock;
+        let majority = self.cluster.log.quorum.majority_time()?;
+        let seconds = clock.now().0.saturating_sub(majority.0) / 1_000;
+        let what = match clock.trusted_now() {
+            None => "is over five minutes ahead of other nodes, so it deletes nothing by age and compacts nothing".to_owned(),
+            Some(_) if seconds.abs() <= CLOCK_SKEW_SECONDS_MAX => return None,
+            Some(_) => format!("differs from the majority by {seconds:+} s, so a failover can abort open transactions"),
+        };
+        let message = format!("the clock of {} {what}", self.node());
+        Some(Problem::new(Kind::ClockWrong, self.node(), message))
     }
 
     async fn of_folders(&self) -> Vec<Problem> {
@@ -288,6 +307,18 @@ fn of_backup(status: &BackupStatus, age_max: Duration) -> Option<Problem> {
         (None, Some(_)) => return None,
     };
     problem(Kind::BackupBehind, message)
+}
+
+fn of_stored_time(object: &Object, stored: TimestampMs, now: TimestampMs) -> Option<Problem> {
+    let ahead_ms = stored.0.saturating_sub(now.0);
+    (ahead_ms > STORED_TIME_AHEAD_MS_MAX).then(|| {
+        let subject = object.subject();
+        let message = format!(
+            "{subject} has stored a time {} minutes in the future, so results that depend on the time came early, are late or are missing",
+            ahead_ms / 60_000
+        );
+        Problem::new(Kind::TimeInFuture, subject, message)
+    })
 }
 
 fn of_finding(object: &Object, finding: &Finding) -> Problem {

@@ -58,6 +58,7 @@ impl Parts {
     /// Returns the runtime for the services on top of the log.
     pub fn runtime(&self, of_node: &Runtime) -> Runtime {
         let mut runtime = of_node.clone();
+        runtime.clock = self.core.quorum.corrected_clock();
         if let Some(testing) = &self.testing {
             runtime.clock = testing.clock.clone();
         }

@@ -6,7 +6,6 @@ use crate::rpc::network::cluster_address;
 use crate::{Error, Handle};
 use futures::future::join_all;
 use millstream_metadata::{Broker, brokers};
-use millstream_types::BrokerId;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
@@ -188,14 +187,6 @@ impl Handle {
                 shared.runtime.clock.elapsed(),
             );
         }
-        let ahead_ms = heartbeat
-            .sent_at_ms
-            .map(|sent| sent.saturating_sub(shared.runtime.clock.now().0));
-        if let Some(ahead_ms) =
-            ahead_ms.filter(|ahead_ms| sessions.needs_clock_warning(heartbeat.broker, *ahead_ms))
-        {
-            warn_of_clock(heartbeat.broker, ahead_ms);
-        }
         Ok(has_majority
             && self
                 .image()
@@ -227,12 +218,4 @@ impl Handle {
                 .lock()
                 .is_alive(request.broker, now, timeout)
     }
-}
-
-fn warn_of_clock(node: BrokerId, ahead_ms: i64) {
-    let seconds = ahead_ms.unsigned_abs() / 1_000;
-    let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
-    tracing::warn!(
-        "the clock of node {node} is {seconds} s {direction} the clock of this node; synchronize the clocks, for example with NTP. Otherwise a failover can abort open transactions, and retention can delete records too early"
-    );
 }

@@ -8,14 +8,6 @@ use std::time::Duration;
 pub(crate) const INTERVAL: Duration = Duration::from_millis(300);
 /// Silence after which the controller checks whether the broker's process still exists.
 pub(crate) const SUSPICIOUS_AFTER: Duration = Duration::from_millis(450);
-/// Largest difference between two wall clocks without a warning. It is half of the clients' default
-/// transaction timeout.
-const CLOCK_SKEW_MAX_MS: u64 = 30_000;
-/// Heartbeats in a row with a larger difference before the first warning. Fewer may only have been
-/// delayed.
-const SKEWED_BEFORE_WARNING: u64 = 10;
-/// Heartbeats between two warnings: ten minutes.
-const SKEWED_BETWEEN_WARNINGS: u64 = 2_000;
 
 /// Heartbeats since this node became the controller. A new controller has received none yet, so all
 /// timers restart.
@@ -23,8 +15,6 @@ const SKEWED_BETWEEN_WARNINGS: u64 = 2_000;
 pub(crate) struct Sessions {
     term: u64,
     brokers: BTreeMap<BrokerId, Session>,
-    /// Number of heartbeats in a row whose time differed too much from this node's.
-    skewed: BTreeMap<BrokerId, u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -83,18 +73,6 @@ impl Sessions {
                 },
             );
         }
-    }
-
-    /// Notes by how much the time of a heartbeat was ahead of this node's. Returns whether a
-    /// warning is due.
-    pub(crate) fn needs_clock_warning(&mut self, broker: BrokerId, ahead_ms: i64) -> bool {
-        let skewed = self.skewed.entry(broker).or_default();
-        *skewed = if ahead_ms.unsigned_abs() > CLOCK_SKEW_MAX_MS {
-            *skewed + 1
-        } else {
-            0
-        };
-        *skewed % SKEWED_BETWEEN_WARNINGS == SKEWED_BEFORE_WARNING
     }
 
     /// Keeps the session of a restarted broker open while the controller defers its registration.
@@ -226,25 +204,6 @@ mod tests {
             Liveness::Expired,
             "the old process does not count"
         );
-    }
-
-    #[test]
-    fn only_a_lasting_clock_skew_gets_a_warning() {
-        let mut sessions = Sessions::default();
-        let mut warnings = |ahead_ms, beats| {
-            (0..beats)
-                .filter(|_| sessions.needs_clock_warning(ONE, ahead_ms))
-                .count()
-        };
-        assert_eq!(
-            [
-                warnings(-90_000, 5),
-                warnings(20_000, 100),
-                warnings(-90_000, 5)
-            ],
-            [0, 0, 0]
-        );
-        assert_eq!([warnings(-90_000, 100), warnings(90_000, 2_000)], [1, 1]);
     }
 
     #[test]

@@ -32,8 +32,6 @@ pub(crate) struct BrokerHeartbeat {
     pub epoch: BrokerEpoch,
     /// Set if the heartbeat must not extend the session: see `lifecycle/withdrawal.rs`.
     pub is_withdrawn: bool,
-    /// Unix time of the sender in milliseconds. It serves only to warn of a wrong clock.
-    pub sent_at_ms: Option<i64>,
 }
 
 /// Another node that is the controller.
@@ -157,12 +155,10 @@ impl Handle {
     }
 
     async fn send_heartbeat(&self, peers: &dyn Peers, controller: &Controller, epoch: BrokerEpoch) {
-        let sent_at_ms = Some(self.shared().runtime.clock.now().0);
         let heartbeat = BrokerHeartbeat {
             broker: self.node_id(),
             epoch,
             is_withdrawn: self.wants_fence(),
-            sent_at_ms,
         };
         let Ok(body) = wire::to_json(&heartbeat) else {
             return;

@@ -6,6 +6,7 @@ use crate::controller::reconfiguration::reconcile_members;
 use crate::controller::upgrade::raise_feature_level;
 use crate::error::DiskContext;
 use crate::handle::{Handle, Shared};
+use crate::lifecycle::clocks::watch_clocks;
 use crate::lifecycle::heartbeat::{send_heartbeats, unfence_when_fenced};
 use crate::lifecycle::identity::{ExpectedIdentity, load_or_create, lock, renew};
 use crate::log::retrying_disk::{FreeSpace, RetryingDisk};
@@ -61,6 +62,8 @@ impl Service {
             let _ = handle.stop().await;
             return Err(error);
         }
+        // Tasks start next, and must not store the time of a wrong clock.
+        handle.compare_clocks().await;
         Ok(handle)
     }
 
@@ -87,6 +90,8 @@ impl Service {
         let tasks = runtime.tasks.child();
         match build(runtime, &tasks, config, (identity, lock)).await {
             Ok(handle) => {
+                runtime.clock.trust_up_to(millstream_types::TimestampMs(0));
+                tasks.spawn_until_stopped("metadata-wall-clocks", watch_clocks(handle.clone()));
                 tasks.spawn_until_stopped("metadata-heartbeats", send_heartbeats(handle.clone()));
                 tasks.spawn_until_stopped("metadata-return", unfence_when_fenced(handle.clone()));
                 tasks.spawn_until_stopped("metadata-sessions", watch_sessions(handle.clone()));
@@ -162,6 +167,7 @@ async fn build(
         is_withdrawn: watch::Sender::new(false),
         sessions: Mutex::default(),
         balancer: Mutex::default(),
+        majority_time: Mutex::default(),
         confirmed_at: Mutex::new(runtime.clock.elapsed()),
         incoming: Mutex::default(),
         broker_epoch: watch::Sender::new(None),

@@ -6,7 +6,7 @@ use crate::{DiskHealth, Handle, QuorumState};
 use bytes::Bytes;
 use millstream_metadata::features::LEVEL_SUPPORTED;
 use millstream_peer::{Api, Error as CallError};
-use millstream_types::{BrokerEpoch, BrokerId};
+use millstream_types::{BrokerEpoch, BrokerId, TimestampMs};
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
@@ -43,6 +43,8 @@ pub struct QuorumDescription {
     health: NodeHealth,
     /// Highest feature level that the describing node supports.
     feature_level: i16,
+    /// Wall clock of the describing node. Version 0.1.0 does not send it.
+    time: Option<TimestampMs>,
 }
 
 /// Problems that a running node reports of itself.
@@ -111,6 +113,16 @@ impl Handle {
         };
         let is_upgraded = answer.is_from(node) && answer.feature_level >= LEVEL_SUPPORTED;
         is_upgraded.then_some((node, answer.broker_epoch?))
+    }
+
+    /// Returns the wall clock of a node that answers. A node of 0.1.0 agrees with this one.
+    pub(crate) async fn time_of(&self, node: BrokerId) -> Option<TimestampMs> {
+        let own = self.shared().runtime.clock.now();
+        if node == self.node_id() {
+            return Some(own);
+        }
+        let answer = self.describe_at(node, PROBE_TIMEOUT).await.ok()?;
+        answer.is_from(node).then(|| answer.time.unwrap_or(own))
     }
 
     pub(crate) async fn process_state_of(&self, node: BrokerId) -> ProcessState {
@@ -229,6 +241,7 @@ impl Handle {
             state,
             broker_epoch: self.broker_epoch(),
             feature_level: LEVEL_SUPPORTED,
+            time: Some(self.shared().runtime.clock.now()),
             health: NodeHealth {
                 disks: self.disk_health(),
                 balancer: self.shared().balancer.lock().activity.clone(),

@@ -318,7 +318,6 @@ impl Handle {
                     broker: beat.broker,
                     epoch: beat.epoch,
                     is_withdrawn: false,
-                    sent_at_ms: None,
                 })
                 .is_err()
         {

@@ -94,6 +94,10 @@ impl Shard for Groups {
         Self::unload(self, now)
     }
 
+    fn postpone_expiry(&mut self, now: Now) {
+        Self::postpone_expiry(self, now);
+    }
+
     fn tick(&mut self, now: Now) -> Effects {
         Self::tick(self, now)
     }

@@ -81,6 +81,10 @@ impl Shard for Transactions {
         Self::unload(self)
     }
 
+    fn postpone_expiry(&mut self, now: Now) {
+        Self::postpone_expiry(self, now);
+    }
+
     fn tick(&mut self, now: Now) -> Effects {
         Self::tick(self, now)
     }

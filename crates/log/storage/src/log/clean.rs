@@ -80,8 +80,9 @@ impl Log {
             last_stable,
             cleaned_to,
         };
-        let dirty = assess(&facts, &config, self.0.runtime.clock.now());
-        Ok(Some(dirty).filter(|dirty| dirty.cleanable_bytes > 0))
+        let now = self.0.runtime.clock.trusted_now();
+        let dirty = now.map(|now| assess(&facts, &config, now));
+        Ok(dirty.filter(|dirty| dirty.cleanable_bytes > 0))
     }
 
     /// Returns the end offset of the last compaction, if known.
@@ -116,7 +117,9 @@ impl Log {
         self.0.checkpoint_below(self.log_end()).await?;
         let clock = &self.0.runtime.clock;
         let begun_at = clock.elapsed();
-        let now = clock.now();
+        let Some(now) = clock.trusted_now() else {
+            return Ok(None);
+        };
         let begun = self.0.begin(dirty.until);
         let config = begun.config.clone();
         let mut cleaner = Cleaner::new(pace, budget, &config, dirty.first_dirty);

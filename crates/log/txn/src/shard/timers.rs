@@ -30,15 +30,20 @@ impl Shard {
             }
         }
         if self.expiry_at <= now.elapsed_ms {
-            self.expiry_at = now
-                .elapsed_ms
-                .saturating_add(self.config.id_expiration_check_interval_ms);
+            self.postpone_expiry(now);
             let expiration_ms = self.config.id_expiration_ms;
             for id in self.ids(|entry| entry.is_expired(now, expiration_ms)) {
                 effects.extend(self.write(&id, None, None));
             }
         }
         effects
+    }
+
+    /// Moves the next deletion by age to one interval after `now`.
+    pub const fn postpone_expiry(&mut self, now: Now) {
+        self.expiry_at = now
+            .elapsed_ms
+            .saturating_add(self.config.id_expiration_check_interval_ms);
     }
 
     fn ids(&self, wanted: impl Fn(&Entry) -> bool) -> Vec<Arc<str>> {

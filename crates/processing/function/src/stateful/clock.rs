@@ -8,6 +8,7 @@
 //! the size of the batches and the progress of the other partitions.
 
 use crate::{StateSpec, Time};
+use millstream_task::object::STORED_TIME_AHEAD_MS_MAX;
 use millstream_task::{InputPartition, MergedBatch};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -53,6 +54,10 @@ pub(super) struct Times {
 impl Clock {
     /// Advances to the time before a batch.
     pub fn begin(&mut self, reading: &Reading<'_>, batch: &MergedBatch) {
+        let latest = self.time.unwrap_or(0).max(self.last_record_at);
+        if latest.saturating_sub(reading.now) > STORED_TIME_AHEAD_MS_MAX {
+            self.go_back(reading);
+        }
         let reached = match reading.options.time {
             Time::WallClock => Some(batch.caught_up_at.0.min(reading.now)).filter(|at| *at >= 0),
             Time::Event if batch.records.is_empty() => {
@@ -67,6 +72,18 @@ impl Clock {
         self.time = self.time.max(reached);
         if !batch.records.is_empty() {
             self.last_record_at = reading.now;
+        }
+    }
+
+    /// Follows a node's clock that was set back. New timers would otherwise fire at once or late.
+    fn go_back(&mut self, reading: &Reading<'_>) {
+        let delay_ms = reading.options.watermark_delay_ms;
+        self.time = self
+            .time
+            .min(Some(reading.now.saturating_sub_unsigned(delay_ms)));
+        let highest = self.highest.values_mut().flat_map(BTreeMap::values_mut);
+        for time in highest.chain([&mut self.last_record_at]) {
+            *time = reading.now.min(*time);
         }
     }
 
@@ -208,6 +225,32 @@ mod tests {
         );
         assert_eq!(times.own, [50, 100, 95, 90, 2000]);
         assert_eq!(times.all, [40; 5]);
+    }
+
+    #[test]
+    fn a_time_in_the_future_returns_to_the_nodes_clock() {
+        for time in [Time::WallClock, Time::Event] {
+            let options = StateSpec {
+                time,
+                watermark_delay_ms: 0,
+                ..StateSpec::default()
+            };
+            let mut clock = Clock {
+                time: Some(7_200_000),
+                highest: [("in".to_owned(), [(0, 7_200_000)].into())].into(),
+                last_record_at: 7_200_000,
+            };
+            for now in [1_000, 2_000] {
+                let reading = Reading {
+                    options: &options,
+                    topics: &[],
+                    active: &[],
+                    now,
+                };
+                clock.begin(&reading, &MergedBatch::empty(TimestampMs(now)));
+                assert_eq!(clock.time, Some(now));
+            }
+        }
     }
 
     #[test]

@@ -171,6 +171,15 @@ impl Program {
             .any(|node| matches!(node.operator, Operator::Temporal(_)))
     }
 
+    /// Returns the latest stored value of `now()`.
+    pub(super) fn clock_ms(&self, store: &Store) -> Option<i64> {
+        let times = self.nodes.iter().filter_map(|node| match &node.operator {
+            Operator::Temporal(temporal) => temporal.stored_ms(store).ok()?,
+            _ => None,
+        });
+        times.max()
+    }
+
     /// Passes an event through all operators and returns the change of the result.
     pub(super) fn run(&self, store: &mut Store, event: Event<'_>) -> Result<Delta> {
         let bytes_max = match event {

@@ -130,6 +130,27 @@ impl Lanes {
         self.shared.store.write(&self.context, changes).await
     }
 
+    /// Moves the stored offsets past deleted records, and forgets their tombstone watches.
+    pub async fn accept_loss(&self, plan: &FanOutPlan) -> Result<(), Error> {
+        let mut changes: Vec<Change> = Vec::new();
+        for lane in &plan.lanes {
+            let topic = self.input(lane)?;
+            for partition in topic.topic_partitions() {
+                if let Some(at) = self.position(lane, partition).await? {
+                    let bounds = self.context.topics.bounds(partition).await?;
+                    let offset = at.offset.max(bounds.log_start).min(lane.end(partition));
+                    let epoch = if offset > at.offset {
+                        bounds.leader_epoch
+                    } else {
+                        at.epoch
+                    };
+                    changes.extend(store::reset(&self.cursor(lane, partition), offset, epoch));
+                }
+            }
+        }
+        self.shared.store.write(&self.context, changes).await
+    }
+
     /// Counts the records after the stored offsets.
     pub async fn lag(&self, plan: &FanOutPlan) -> Result<RecordCount, Error> {
         let mut total = RecordCount::default();

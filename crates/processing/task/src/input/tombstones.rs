@@ -101,14 +101,14 @@ pub(crate) fn missed(
         DeploymentKind::Stream => format!(
             "{reset} reads the topic again, and replaces the rows of a view; delete the output topic of a stream first"
         ),
-        _ => format!("Delete what the {kind} has written, and run {reset}"),
+        _ => {
+            format!("Delete what the {kind} has written, and run {reset}, which deletes its state")
+        }
     };
     let message = format!(
-        "records of {} after offset {from} were compacted while they stayed unread for longer than the topic's delete.retention.ms ({}), so deleted rows can have been missed. {remedy}. Without state, a reset with --partition {}:{} --to {from} accepts the loss",
+        "records of {} after offset {from} were compacted while they stayed unread for longer than the topic's delete.retention.ms ({}), so deleted rows can have been missed. {remedy}. Or run `millstream {kind} accept-loss {name}`, which goes on with these rows and keeps the state",
         input.name(),
         retention.as_millis(),
-        input.topic,
-        input.partition.partition
     );
     Error::new(ErrorKind::Invalid, message)
 }

@@ -384,6 +384,11 @@ pub trait Kind: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether [`Self::forget`] can delete anything.
+    async fn has_state(&self, _key: &DeploymentKey) -> bool {
+        false
+    }
+
     /// Deletes what the kind itself stores about the progress of a deployment, which is stopped.
     /// Called when the deployment is reset or deleted.
     async fn forget(&self, key: &DeploymentKey) -> Result<(), Error> {

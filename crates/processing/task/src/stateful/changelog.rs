@@ -80,6 +80,9 @@ pub(super) struct Checkpoint {
     /// Records that the operator holds back, if it does that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting: Option<Waiting>,
+    /// Latest time of a commit, if the state has timers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_time: Option<TimestampMs>,
 }
 
 /// Rows that the topic of a view lacks.
@@ -330,7 +333,10 @@ impl RangeReader {
 }
 
 fn damaged(input: &Input, cause: &str) -> Error {
-    let message = format!("{} is damaged: {cause}; reset to earliest", input.name());
+    let message = format!(
+        "{} is damaged: {cause}; reset to earliest, which deletes the state",
+        input.name()
+    );
     Error::new(ErrorKind::Corrupt, message)
 }
 

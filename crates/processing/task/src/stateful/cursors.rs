@@ -126,7 +126,7 @@ impl Cursor {
             return Ok(());
         };
         let message = format!(
-            "{}. The state contains the lost records: `millstream {} reset {} --to earliest` computes it again",
+            "{}. The state contains the lost records: `millstream {} reset {} --to earliest` deletes it and computes it again",
             input.describe_loss(end..self.position.offset),
             job.key.kind.as_str(),
             job.key.name

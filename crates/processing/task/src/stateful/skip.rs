@@ -1,9 +1,9 @@
-//! Moves a stopped function or delay in one partition, and keeps its state.
+//! Moves the positions of a stopped deployment, and keeps its state.
 
-use super::changelog::{self, CHECKPOINT, Changes};
+use super::changelog::{self, CHECKPOINT, Changes, Checkpoint};
 use crate::context::Context;
 use crate::input::start::{self, ResetTo};
-use crate::{DeploymentKey, Error};
+use crate::{DeploymentKey, Error, TopicView};
 use millstream_types::{ErrorKind, TopicPartition};
 
 /// Moves the position in the checkpoint to `to`, or without one past the next record.
@@ -51,10 +51,45 @@ pub(crate) async fn skip_records(
     *position = offset;
     *epoch = topics.bounds(partition).await?.leader_epoch;
     let progress = [start::progress(partition, offset, *epoch)];
+    store(context, changelog, checkpoint).await?;
+    topics.commit(&group, &progress).await
+}
+
+/// Moves the positions in the checkpoint past deleted records, and forgets its tombstone watches
+/// and its time. No transaction may be open.
+pub(crate) async fn accept_loss(
+    context: &Context,
+    key: &DeploymentKey,
+    inputs: &[TopicView],
+) -> Result<(), Error> {
+    let (changelog, Some(mut checkpoint)) = changelog::last_checkpoint(context, key).await? else {
+        return Ok(());
+    };
+    for ((id, offsets), epochs) in checkpoint.inputs.iter_mut().zip(&mut checkpoint.epochs) {
+        let topic = inputs.iter().find(|topic| topic.id == *id);
+        let partitions = Vec::from_iter(topic.into_iter().flat_map(TopicView::topic_partitions));
+        for ((offset, epoch), partition) in offsets.iter_mut().zip(epochs).zip(partitions) {
+            let bounds = context.topics.bounds(partition).await?;
+            if *offset < bounds.log_start {
+                *offset = bounds.log_start;
+                *epoch = bounds.leader_epoch;
+            }
+        }
+    }
+    checkpoint.tombstones.clear();
+    checkpoint.stored_time = None;
+    store(context, changelog, Some(checkpoint)).await
+}
+
+async fn store(
+    context: &Context,
+    changelog: TopicPartition,
+    checkpoint: Option<Checkpoint>,
+) -> Result<(), Error> {
     let mut changes = Changes::new(context.runtime.clock.now());
     changes.push_json(CHECKPOINT, &checkpoint)?;
     for batch in &changes.batches {
-        topics.append(changelog, batch).await?;
+        context.topics.append(changelog, batch).await?;
     }
-    topics.commit(&group, &progress).await
+    Ok(())
 }

@@ -451,6 +451,7 @@ impl StatefulTask<'_> {
         let query = self.store.query_status().await;
         let waiting = self.store.waiting().await;
         let checkpoint = self.checkpoint(query.map_or(0, |query| query.failed_rows), waiting);
+        let stored_time = checkpoint.stored_time;
         // If a topic is read twice, the group offset comes from the non-table cursor in a stream,
         // and from the slower cursor in a view.
         let is_stream = self.plan.mode != StatefulMode::View;
@@ -483,6 +484,7 @@ impl StatefulTask<'_> {
             head.disk_bytes = disk.map(|disk| disk.bytes);
             head.disk_reads = disk.map(|disk| disk.reads);
             head.waiting = waiting;
+            head.stored_time = stored_time;
             self.results.report(head);
         });
         self.is_dirty = false;
@@ -506,7 +508,14 @@ impl StatefulTask<'_> {
             .iter()
             .for_each(|cursor| tombstones[cursor.id.input].extend(cursor.tombstones.watch));
         let tables = (0..inputs.len()).filter(|at| self.plan.inputs[*at].is_table);
+        let now = self.job.context.runtime.clock.now();
+        let last = self
+            .store
+            .committed
+            .as_ref()
+            .and_then(|last| last.stored_time);
         Checkpoint {
+            stored_time: self.timers.as_ref().and(last.max(Some(now))),
             id: self.job.context.runtime.random.next_u64(),
             inputs,
             epochs,

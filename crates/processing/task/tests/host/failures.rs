@@ -277,7 +277,7 @@ async fn input_deleted_before_it_was_read_stops_the_deployment_until_a_reset() {
         ),
         "{message}"
     );
-    assert!(message.contains("reset to earliest"), "{message}");
+    assert!(message.contains("accept-loss"), "{message}");
     host.reset(&key(), ResetTo::Earliest).await.unwrap();
     until("what is left is through", || {
         node.values("out", 0) == ["a", "d"]

@@ -89,10 +89,15 @@ impl Temporal {
         step.consolidate()
     }
 
+    pub(in crate::dataflow) fn stored_ms(&self, store: &Store) -> Result<Option<i64>> {
+        let time = store.get(Slot::permanent(self.table, &[]), &[])?;
+        Ok(time.as_deref().map(number))
+    }
+
     /// Returns the stored time, which the first event sets.
     fn time_ms(&self, step: &mut Step<'_>) -> Result<i64> {
-        if let Some(time) = step.store.get(Slot::permanent(self.table, &[]), &[])? {
-            return Ok(number(&time));
+        if let Some(time) = self.stored_ms(step.store)? {
+            return Ok(time);
         }
         let time_ms = match step.event {
             Event::Rows(input) => input.now_ms,

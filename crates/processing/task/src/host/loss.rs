@@ -1,0 +1,90 @@
+//! Lets a deployment go on with its state after a loss: records or tombstones that were deleted
+//! before it read them, or a time that a wrong clock has stored.
+
+use super::Host;
+use crate::input::pattern::Subscription;
+use crate::input::start;
+use crate::notes::Note;
+use crate::stateful::{accept_loss, changelog};
+use crate::{
+    CommittedOffset, Deployment, DeploymentKey, DeploymentKind, Error, ResetTo, TopicView, Topics,
+    Work,
+};
+
+impl Host {
+    /// Returns whether a reset or the deletion would delete state, and not only positions.
+    pub async fn has_state(&self, key: &DeploymentKey) -> bool {
+        let changelog = self.inner.context.topics.topic(&changelog::topic_name(key));
+        match self.kind(key.kind) {
+            Ok(kind) if changelog.is_none() => kind.has_state(key).await,
+            _ => changelog.is_some(),
+        }
+    }
+
+    /// Moves each position that its partition no longer has to the first record, and restarts the
+    /// tasks unless the deployment is paused. It skips and repeats no record that exists.
+    ///
+    /// # Errors
+    /// `NotFound`, or an error of a sink's target, the log or the store.
+    pub async fn accept_loss(&self, key: &DeploymentKey) -> Result<Deployment, Error> {
+        if key.kind == DeploymentKind::Schedule {
+            // Its position is the time of its last firing.
+            return self.reset(key, ResetTo::Earliest).await;
+        }
+        let current = self.existing(key)?;
+        let entry = self.entry(&current)?;
+        let kind = self.kind(key.kind)?;
+        let topics = entry.context.topics.as_ref();
+        let group = key.group();
+        let work = kind.work(&current).await?;
+        self.restart_after(&current, async {
+            match &work {
+                Work::FanOut(plan) => entry.lanes.accept_loss(plan).await,
+                Work::Stateful(plan) => {
+                    let inputs = start::inputs(topics, &plan.input_topics())?;
+                    topics.abort(&group).await?;
+                    pass_gaps(topics, &group, &inputs).await?;
+                    accept_loss(&entry.context, key, &inputs).await
+                }
+                Work::Operator(plan) => {
+                    let inputs = Subscription::of(plan, kind.as_ref()).topics(topics)?;
+                    topics.abort(&group).await?;
+                    start::adopt_target_offsets(topics, &group, plan, &inputs).await?;
+                    let offsets = pass_gaps(topics, &group, &inputs).await?;
+                    // Offsets in a sink's target have priority over those of the group.
+                    kind.release(&current).await?;
+                    let is_outdated =
+                        |name: &str| !Note::is_warnings(name) && !Note::outlasts_reset(name);
+                    entry.notes().forget(is_outdated).await?;
+                    entry.notes().watch_from(&inputs, &offsets).await
+                }
+                Work::Source(_) | Work::OnDemand | Work::Lake(_) => Ok(()),
+            }
+        })
+        .await
+    }
+}
+
+/// Raises the offsets of a group to the starts of their logs. Returns those that have not moved.
+async fn pass_gaps(
+    topics: &dyn Topics,
+    group: &str,
+    inputs: &[TopicView],
+) -> Result<Vec<CommittedOffset>, Error> {
+    let mut offsets = Vec::new();
+    for start in start::reset(topics, inputs, ResetTo::Earliest).await? {
+        match topics
+            .committed(group, &[start.partition])
+            .await?
+            .pop()
+            .flatten()
+        {
+            Some(offset) if offset >= start.offset => {
+                offsets.push(CommittedOffset { offset, ..start })
+            }
+            Some(_) => topics.commit(group, &[start]).await?,
+            None => {}
+        }
+    }
+    Ok(offsets)
+}
