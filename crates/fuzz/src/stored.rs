@@ -177,6 +177,7 @@ fn transactions() -> Vec<TransactionChange> {
                 next_producer: ProducerId::NONE,
                 epoch: ProducerEpoch(3),
                 last_epoch: ProducerEpoch::NONE,
+                is_chained: false,
                 timeout_ms: 60_000,
                 state,
                 partitions: if state == TransactionState::Empty {

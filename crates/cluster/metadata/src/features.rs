@@ -8,6 +8,8 @@ use millstream_types::{BrokerEpoch, BrokerId};
 
 /// Highest level that this version supports, and the level of a new cluster.
 pub const LEVEL_SUPPORTED: i16 = 2;
+/// First level with chained commits, patches of positions and short checkpoints.
+pub const LEVEL_SMALL_COMMITS: i16 = 2;
 /// First level with [`Record::Grown`].
 pub(crate) const LEVEL_GROWN: i16 = 2;
 

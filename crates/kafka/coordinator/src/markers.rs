@@ -232,6 +232,10 @@ impl Markers {
                 let Partition { topic, index } = &partition;
                 match outcome {
                     Ok(()) => slot.decide(|shard, now| shard.marked(&id, &marker, &partition, now)),
+                    // The partition has the marker, and records of the next transaction after it.
+                    Err(MarkerError::Refused(_)) if reserved::is_chained(&id) => {
+                        slot.decide(|shard, now| shard.marked(&id, &marker, &partition, now));
+                    }
                     Err(MarkerError::Refused(why) | MarkerError::Superseded(why)) => {
                         tracing::error!(transactional_id = %id, topic, partition = index, why, "a partition rejected a transaction marker; the coordinator gives up on this partition");
                     }
@@ -245,6 +249,7 @@ impl Markers {
                 }
             }
             slot.wake.notify_one();
+            slot.state_changed.notify_waiters();
             if left.is_empty() {
                 return;
             }

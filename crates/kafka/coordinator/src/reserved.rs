@@ -36,3 +36,9 @@ pub(crate) fn check_transactional_id(id: &str) -> Result<(), Error> {
 pub(crate) fn is_durable(id: &str) -> bool {
     deployment_of(id).is_some_and(|(_, name)| name.contains('/'))
 }
+
+/// Returns whether an id chains its commits. Tasks do, because they repeat their work when they are
+/// fenced. Statements and resends, whose names start with `$`, would report that to a user.
+pub(crate) fn is_chained(id: &str) -> bool {
+    deployment_of(id).is_some_and(|(_, name)| !name.starts_with('$'))
+}

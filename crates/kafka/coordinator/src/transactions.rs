@@ -239,6 +239,12 @@ impl Handle {
             identity,
             version,
         } = transactional_producer.clone();
+        let chains = reserved::is_chained(&id) && self.nodes().can_chain();
+        let end = if chains {
+            Shard::end_chained
+        } else {
+            Shard::end
+        };
         let _ending = self.inner.endings.read().await;
         let mut request = EndRequest {
             id,
@@ -250,7 +256,7 @@ impl Handle {
         loop {
             match self
                 .decide(&transactional_producer.id, |shard, waiter, now| {
-                    shard.end(&request, waiter, now)
+                    end(shard, &request, waiter, now)
                 })
                 .await
             {

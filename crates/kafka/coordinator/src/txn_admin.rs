@@ -160,10 +160,13 @@ impl Handle {
         let id = &transactional_producer.id;
         let request = |_| CommitOffsets(transactional_producer.clone(), offsets.clone());
         let here = || self.commit_offsets_here(transactional_producer, offsets.clone());
-        self.inner
-            .groups
-            .route(&offsets.group, request, here)
-            .await?;
+        // A task without offsets has appended records, so its transaction has begun.
+        if !offsets.topics.is_empty() || !reserved::is_chained(id) {
+            self.inner
+                .groups
+                .route(&offsets.group, request, here)
+                .await?;
+        }
         let request = |_| CommitTransaction(transactional_producer.clone());
         let here = || self.commit_here(transactional_producer);
         self.inner.transactions.route(id, request, here).await

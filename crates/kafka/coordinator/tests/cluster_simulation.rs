@@ -33,9 +33,12 @@ thread_local! {
     static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
-async fn check(cluster: &Arc<Cluster>, history: &History) -> Result<(), String> {
+async fn check(cluster: &Arc<Cluster>, history: &History, chains: bool) -> Result<(), String> {
     let finished = async {
-        tokio::join!(faults::inject(cluster), clients::run(cluster, history));
+        tokio::join!(
+            faults::inject(cluster),
+            clients::run(cluster, history, chains)
+        );
         cluster.wait_until_settled().await;
     };
     tokio::time::timeout(DURATION + RECOVERY_LIMIT, finished)
@@ -56,7 +59,7 @@ async fn check(cluster: &Arc<Cluster>, history: &History) -> Result<(), String> 
 async fn run(seed: u64) -> Vec<(&'static str, usize)> {
     let cluster = Cluster::start(seed).await;
     let history = History::default();
-    if let Err(violation) = check(&cluster, &history).await {
+    if let Err(violation) = check(&cluster, &history, seed % 2 == 1).await {
         panic!("{violation}\n{}", cluster.describe());
     }
     let mut counts = history.counts();

@@ -1,12 +1,12 @@
 //! The records of `__transaction_state`, as Kafka 4.3 with `transaction.version=2` writes them,
-//! plus one tag. Stored: never renumber.
+//! plus two tags. Stored: never renumber.
 //!
 //! ```text
 //! key    i16 0   transactionalId: i16 length, UTF-8
 //! value  i16 1   producerId i64 | producerEpoch i16 | timeoutMs i32 | status i8
 //!                | partitions: null while empty, else by topic: (topic, [partition i32], no tags)
 //!                | lastUpdate i64 | start i64 | tags: 0 previous producer id i64, 1 next producer id i64, 2 client's version i16,
-//!                                                     100 last producer epoch i16
+//!                                                     100 last producer epoch i16, 101 chained (empty)
 //! value  i16 0   the same without tags, lengths i16 and i32
 //! ```
 //!
@@ -31,6 +31,7 @@ const CLIENT_VERSION_TAG: usize = 2;
 /// Kafka lacks this tag, and its tools skip it. Without it, a failover would fence a producer that
 /// has missed its new epoch.
 const LAST_EPOCH_TAG: usize = 100;
+const CHAINED_TAG: usize = 101;
 
 /// One change that a record of `__transaction_state` describes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,6 +132,9 @@ fn tags(out: &mut StoredWriter, transaction: &Transaction) {
     if *last_epoch != ProducerEpoch::NONE {
         fields.push((LAST_EPOCH_TAG, &last));
     }
+    if transaction.is_chained {
+        fields.push((CHAINED_TAG, &[]));
+    }
     out.tags(&fields);
 }
 
@@ -171,6 +175,7 @@ fn read_value(value: &[u8]) -> Result<Transaction, Malformed> {
         next_producer: ProducerId::NONE,
         epoch,
         last_epoch: ProducerEpoch::NONE,
+        is_chained: false,
         timeout_ms,
         state,
         partitions,
@@ -212,6 +217,7 @@ fn read_tags(value: &mut StoredReader<'_>, transaction: &mut Transaction) -> Res
             LAST_EPOCH_TAG => {
                 transaction.last_epoch = ProducerEpoch(content.i16("last producer epoch")?)
             }
+            CHAINED_TAG => transaction.is_chained = true,
             _ => {}
         }
         Ok(())

@@ -15,6 +15,7 @@ fn ongoing() -> Transaction {
         next_producer: ProducerId::NONE,
         epoch: ProducerEpoch(3),
         last_epoch: ProducerEpoch::NONE,
+        is_chained: false,
         timeout_ms: 60_000,
         state: TransactionState::Ongoing,
         partitions: [partition("t", 1), partition("t", 0), partition("u", 7)]

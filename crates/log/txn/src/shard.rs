@@ -10,6 +10,11 @@
 //! An id has at most one step in progress. Other requests for it get CONCURRENT_TRANSACTIONS and
 //! retry. A state changes only after its record is written, so every answered request survives a
 //! restart.
+//!
+//! A chained commit saves the records between two commits. Its record also says that the next
+//! transaction may be open in the same partitions, so its completion and their joining change only
+//! the memory. A coordinator that loads the record repeats the markers, and then stores that next
+//! transaction as open: the producer continues it, or it is aborted like any other.
 
 mod add;
 mod admin;
@@ -22,6 +27,7 @@ use crate::effects::{Effects, Ending, Reply, Write, WriteError};
 use crate::layout::{self, Change};
 use crate::marker::Marker;
 use crate::request::Config;
+use crate::state::TransactionState;
 use crate::transaction::{Partition, Transaction};
 use millstream_types::{Now, Ticket, Waiter};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -43,6 +49,8 @@ enum Step {
 struct Entry {
     transaction: Transaction,
     step: Step,
+    /// Partitions of this coordinator's chained commit, while the last record still names them.
+    chained: BTreeSet<Partition>,
 }
 
 /// A write whose outcome the shell has not reported yet.
@@ -91,6 +99,7 @@ impl Shard {
                 let entry = Entry {
                     transaction,
                     step: Step::Idle,
+                    chained: BTreeSet::new(),
                 };
                 self.entries.insert(id.into(), entry);
             }
@@ -175,6 +184,9 @@ impl Shard {
             return Effects::default();
         };
         let is_decided = next.outcome().is_some();
+        if is_decided && next.is_chained {
+            entry.chained.clone_from(&next.partitions);
+        }
         entry.transaction = next;
         entry.step = Step::Idle;
         if is_decided {
@@ -255,11 +267,20 @@ impl Shard {
     }
 
     fn complete(&mut self, id: &Arc<str>, now: Now) -> Effects {
-        let next = self
-            .entries
-            .get(id)
-            .map(|entry| entry.transaction.completed(now.wall));
-        self.write(id, next, None)
+        let Some(entry) = self.entries.get_mut(id) else {
+            return Effects::default();
+        };
+        let mut next = entry.transaction.completed(now.wall);
+        if !entry.chained.is_empty() {
+            entry.transaction = next;
+            entry.step = Step::Idle;
+            return Effects::default();
+        }
+        if next.is_chained {
+            // The previous coordinator may have let these partitions join.
+            next = next.with_partitions(&entry.transaction.partitions, next.version, now.wall);
+        }
+        self.write(id, Some(next), None)
     }
 
     /// Requests a write of the id's next state. `then` is answered after it.
@@ -272,7 +293,14 @@ impl Shard {
         let Some(entry) = self.entries.get_mut(id) else {
             return Effects::default();
         };
-        let Some(record) = layout::encode(id, next.as_ref()) else {
+        let mut stored = next.clone();
+        match &mut stored {
+            Some(open) if open.state == TransactionState::Ongoing => {
+                open.partitions.extend(entry.chained.iter().cloned());
+            }
+            _ => entry.chained.clear(),
+        }
+        let Some(record) = layout::encode(id, stored.as_ref()) else {
             let refused =
                 then.map(|(waiter, _)| (waiter, Err(write_error(id, WriteError::TooLarge))));
             return Effects {

@@ -62,6 +62,8 @@ pub struct Transaction {
     pub updated_at: TimestampMs,
     /// `transaction.version` of the client that made the last change.
     pub version: Version,
+    /// Set if the current epoch began with [`crate::Shard::end_chained`], which has committed.
+    pub is_chained: bool,
 }
 
 impl Transaction {
@@ -79,6 +81,7 @@ impl Transaction {
             started_at: TimestampMs::NONE,
             updated_at: now,
             version: Version::Classic,
+            is_chained: false,
         }
     }
 
@@ -123,6 +126,7 @@ impl Transaction {
             state: TransactionState::Empty,
             partitions: BTreeSet::new(),
             started_at: TimestampMs::NONE,
+            is_chained: false,
             updated_at: now,
             ..self.clone()
         })
@@ -202,6 +206,7 @@ impl Transaction {
         Self {
             previous_producer: self.producer,
             next_producer: fresh.unwrap_or(ProducerId::NONE),
+            is_chained: false,
             epoch,
             last_epoch,
             state: match outcome {

@@ -1,5 +1,7 @@
 //! Decisions of the transaction coordinator as tables of requests, responses and writes.
 
+mod chains;
+
 use millstream_txn::{
     AddRequest, Change, Config, Effects, EndRequest, Error, Identity, InitRequest, ListFilter, Now,
     Outcome, Partition, Reply, Shard, StoredRecord, Ticket, TransactionState, Version, Waiter,

@@ -28,8 +28,8 @@ const FLOORS: [(&str, u64, u64); 10] = [
     ("producer id changed", 0, 75),
 ];
 
-fn run(seed: u64) -> Simulation {
-    let mut world = Simulation::new(seed);
+fn run(seed: u64, chains: bool) -> Simulation {
+    let mut world = Simulation::new(seed, chains);
     (0..STEPS).for_each(|_| world.step());
     world.heal();
     world
@@ -37,11 +37,20 @@ fn run(seed: u64) -> Simulation {
 
 #[test]
 fn no_seed_violates_an_invariant() {
+    check_seeds(false);
+}
+
+#[test]
+fn no_seed_violates_an_invariant_with_chained_commits() {
+    check_seeds(true);
+}
+
+fn check_seeds(chains: bool) {
     let mut totals: BTreeMap<&str, (u64, u64)> =
         FLOORS.map(|(event, ..)| (event, (u64::MAX, 0))).into();
     let seeds = millstream_testing::seeds(SEEDS);
     for seed in seeds.iter() {
-        let mut world = run(seed);
+        let mut world = run(seed, chains);
         world.check();
         for (event, (least, total)) in &mut totals {
             let count = world.counts.get(event).copied().unwrap_or(0);
@@ -64,6 +73,10 @@ fn no_seed_violates_an_invariant() {
 #[test]
 fn a_seed_is_deterministic() {
     for seed in millstream_testing::seeds(SEEDS).iter().step_by(100) {
-        assert_eq!(run(seed).trace(), run(seed).trace(), "seed {seed}");
+        assert_eq!(
+            run(seed, true).trace(),
+            run(seed, true).trace(),
+            "seed {seed}"
+        );
     }
 }

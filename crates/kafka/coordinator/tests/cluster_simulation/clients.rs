@@ -20,7 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub const GROUP: &str = "readers";
-const TRANSACTIONAL_ID: &str = "writer";
+/// The id of a client, and that of a task, whose commits are chained. A cluster uses one of them.
+const TRANSACTIONAL_IDS: [&str; 2] = ["writer", "millstream-stream-writer"];
 const RETRY_PAUSE: Duration = Duration::from_millis(400);
 /// Maximum attempts of a request in a transaction. After the last attempt, the producer restarts
 /// with a new epoch.
@@ -31,15 +32,17 @@ struct Client<'a> {
     history: &'a History,
     host: Arc<Host>,
     random: SeededRandom,
+    writer: &'static str,
     /// Refreshed only after an error.
     metadata: Arc<Image>,
 }
 
 /// Runs all clients for [`DURATION`], and until their last requests have succeeded.
-pub async fn run(cluster: &Cluster, history: &History) {
+pub async fn run(cluster: &Cluster, history: &History, chains: bool) {
     let client = || Client {
         cluster,
         history,
+        writer: TRANSACTIONAL_IDS[usize::from(chains)],
         random: SeededRandom::new(cluster.random.next_u64()),
         host: cluster.network.host(CLIENTS),
         metadata: cluster.controller.image(),
@@ -106,7 +109,7 @@ impl Client<'_> {
                 sequence,
             );
             let batch = self.batch(builder, &value);
-            let send = |broker, _| append(broker, DATA[index], batch.clone());
+            let send = |broker, _| append(broker, DATA[index], batch.clone(), "");
             let offset = self.ask(DATA[index], usize::MAX, send).await.unwrap();
             self.history.partitions[index]
                 .borrow_mut()
@@ -183,10 +186,18 @@ impl Client<'_> {
     }
 
     async fn init(&mut self) -> Identity {
+        let writer = self.writer;
         let init = |broker: Arc<Broker>, _| async move {
+            if writer == TRANSACTIONAL_IDS[1] {
+                return broker
+                    .coordinator
+                    .init_as_admin(writer, 10_000)
+                    .await
+                    .map_err(text);
+            }
             broker
                 .coordinator
-                .init_transactional(TRANSACTIONAL_ID, 10_000, None)
+                .init_transactional(writer, 10_000, None)
                 .await
                 .map_err(text)
         };
@@ -196,6 +207,7 @@ impl Client<'_> {
     /// Writes one record to each partition, and commits or aborts. Returns the identity for the
     /// next transaction.
     async fn transaction(&mut self, identity: Identity) -> Option<Identity> {
+        let writer = self.writer;
         let outcomes = &self.history.transactions;
         let number = outcomes.borrow().len();
         outcomes.borrow_mut().push(Some(Outcome::Abort));
@@ -204,8 +216,10 @@ impl Client<'_> {
             .transactional();
         let batch = self.batch(builder, &transaction_value(number));
         for id in DATA {
-            self.ask(id, ATTEMPTS, |broker, _| append(broker, id, batch.clone()))
-                .await?;
+            self.ask(id, ATTEMPTS, |broker, _| {
+                append(broker, id, batch.clone(), writer)
+            })
+            .await?;
         }
         let outcome = if self.random.below(3) == 0 {
             Outcome::Abort
@@ -215,7 +229,7 @@ impl Client<'_> {
         let end = |broker: Arc<Broker>, _| async move {
             broker
                 .coordinator
-                .end_transaction(&transactional_producer(identity), outcome)
+                .end_transaction(&transactional_producer(writer, identity), outcome)
                 .await
                 .map_err(text)
         };
@@ -226,16 +240,21 @@ impl Client<'_> {
     }
 }
 
-fn transactional_producer(identity: Identity) -> TransactionalProducer {
+fn transactional_producer(id: &str, identity: Identity) -> TransactionalProducer {
     TransactionalProducer {
-        id: TRANSACTIONAL_ID.to_owned(),
+        id: id.to_owned(),
         identity,
         version: Version::EpochBump,
     }
 }
 
 /// The broker's part of a produce request with acks=all (KIP-890).
-async fn append(broker: Arc<Broker>, id: TopicPartition, batch: Batch) -> Result<Offset, String> {
+async fn append(
+    broker: Arc<Broker>,
+    id: TopicPartition,
+    batch: Batch,
+    writer: &'static str,
+) -> Result<Offset, String> {
     let replica = broker.partitions.get(id).map_err(text)?;
     replica.check_leads(LeaderEpoch::NONE).map_err(text)?;
     let producer = batch.producer_id();
@@ -260,7 +279,7 @@ async fn append(broker: Arc<Broker>, id: TopicPartition, batch: Batch) -> Result
         broker
             .coordinator
             .join_transaction(
-                &transactional_producer(Identity { producer, epoch }),
+                &transactional_producer(writer, Identity { producer, epoch }),
                 &partitions,
             )
             .await

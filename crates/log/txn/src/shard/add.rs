@@ -33,6 +33,13 @@ impl Shard {
                 ),
             },
         };
+        if let Some(entry) = self.entries.get_mut(&id)
+            && !entry.chained.is_empty()
+            && request.partitions.is_subset(&entry.chained)
+        {
+            entry.transaction = next;
+            return Effects::answer(waiter, Ok(request.identity));
+        }
         self.write(&id, Some(next), Some((waiter, Ok(request.identity))))
     }
 

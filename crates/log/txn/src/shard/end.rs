@@ -26,6 +26,23 @@ impl Shard {
     /// Ends the transaction of an id. The answer follows after the outcome is stored and contains
     /// the producer id and epoch to continue with.
     pub fn end(&mut self, request: &EndRequest, waiter: Waiter, now: Now) -> Effects {
+        self.decide_end(request, false, waiter, now)
+    }
+
+    /// Like [`Self::end`], for a producer that commits to the same partitions again and again. If it
+    /// is idle after a change of the coordinator, its transaction timeout can fence it.
+    pub fn end_chained(&mut self, request: &EndRequest, waiter: Waiter, now: Now) -> Effects {
+        let chains = request.version.bumps() && request.outcome == Outcome::Commit;
+        self.decide_end(request, chains, waiter, now)
+    }
+
+    fn decide_end(
+        &mut self,
+        request: &EndRequest,
+        chains: bool,
+        waiter: Waiter,
+        now: Now,
+    ) -> Effects {
         let Some((id, entry)) = self.find(&request.id) else {
             return Effects::answer(waiter, Err(unknown(&request.id, request.identity)));
         };
@@ -43,7 +60,9 @@ impl Shard {
                     return Effects::answer(waiter, Err(Error::IdsExhausted));
                 }
                 let fresh = request.fresh.filter(|_| is_last);
-                let next = transaction.prepared(request.outcome, request.version, now.wall, fresh);
+                let mut next =
+                    transaction.prepared(request.outcome, request.version, now.wall, fresh);
+                next.is_chained = chains && !is_last;
                 let after = next.identity_after();
                 self.write(&id, Some(next), Some((waiter, Ok(after))))
             }
@@ -89,6 +108,9 @@ impl Entry {
             return Err(unknown(&request.id, request.identity));
         }
         use TransactionState as S;
+        if is_bumped && self.transaction.is_chained && request.outcome == Outcome::Commit {
+            return Ok(Decision::Done);
+        }
         let is_valid = match self.transaction.state {
             S::Ongoing | S::Empty | S::Dead | S::PrepareEpochFence => epoch == current,
             S::PrepareCommit | S::PrepareAbort => is_bumped,

@@ -8,6 +8,7 @@ use crate::request::InitRequest;
 use crate::state::TransactionState;
 use crate::transaction::Transaction;
 use millstream_types::{Now, Waiter};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Shard {
@@ -58,6 +59,7 @@ impl Shard {
             Entry {
                 transaction,
                 step: Step::Idle,
+                chained: BTreeSet::new(),
             },
         );
         // The id has no epoch yet, so the second call initializes it.

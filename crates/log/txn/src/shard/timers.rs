@@ -25,6 +25,13 @@ impl Shard {
             {
                 effects.extend(self.complete(&id, now));
             }
+            // This ends the chain, so that the next coordinator does not fence an idle producer.
+            for id in self.ids(|entry| {
+                entry.transaction.state.is_over() && !entry.is_busy() && !entry.chained.is_empty()
+            }) {
+                let complete = self.describe(&id).ok().cloned();
+                effects.extend(self.write(&id, complete, None));
+            }
             for id in self.ids(|entry| entry.has_timed_out(now)) {
                 effects.extend(self.fence(&id, None, now));
             }

@@ -113,11 +113,13 @@ pub struct Simulation {
     requesters: BTreeMap<Waiter, Requester>,
     expected_outcomes: BTreeMap<Tag, ExpectedOutcome>,
     drawn: u64,
+    /// Set if commits are chained, as those of tasks are.
+    chains: bool,
     pub counts: BTreeMap<&'static str, u64>,
 }
 
 impl Simulation {
-    pub fn new(seed: u64) -> Self {
+    pub fn new(seed: u64, chains: bool) -> Self {
         let mut world = Self {
             rng: Rng(seed),
             shard: Shard::new(Config::default(), 0),
@@ -135,6 +137,7 @@ impl Simulation {
             requesters: BTreeMap::new(),
             expected_outcomes: BTreeMap::new(),
             drawn: 1_000,
+            chains,
             counts: BTreeMap::new(),
         };
         world.load();
@@ -391,7 +394,12 @@ impl Simulation {
             fresh,
         };
         let waiter = self.requester(Requester::Client(client, call));
-        let effects = self.shard.end(&request, waiter, now);
+        let end = if self.chains {
+            Shard::end_chained
+        } else {
+            Shard::end
+        };
+        let effects = end(&mut self.shard, &request, waiter, now);
         self.run(effects);
     }
 
@@ -485,6 +493,14 @@ impl Simulation {
             let is_late = marker.coordinator_epoch < self.coordinator_epoch
                 || log.stored.iter().any(is_known);
             assert!(is_late, "{error}: {marker:?}");
+            if self.chains && matches!(error, Error::InvalidProducerEpoch { .. }) {
+                assert!(log.stored.iter().any(is_known), "{error}: {marker:?}");
+                self.network.push(Message::Marked {
+                    id,
+                    marker,
+                    partition,
+                });
+            }
             return;
         }
         let offset = Offset(i64::try_from(log.stored.len()).unwrap());
@@ -656,6 +672,7 @@ fn nearly_used_up() -> StoredRecord {
         next_producer: ProducerId::NONE,
         epoch: ProducerEpoch(i16::MAX - 5),
         last_epoch: ProducerEpoch::NONE,
+        is_chained: false,
         timeout_ms: TIMEOUT_MS,
         state: TransactionState::Empty,
         partitions: BTreeSet::new(),
