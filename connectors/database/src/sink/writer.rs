@@ -20,6 +20,8 @@ use std::time::Duration;
 
 /// Interval at which a task checks that the target still has its offset and its table.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// An idle task waits half as long as it has been idle, up to this interval.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(300);
 /// Time until a check that has found a difference is repeated. A restore may be under way.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Wait for a related row after which the task looks whether later records replace the waiting ones.
@@ -47,6 +49,7 @@ pub fn writer<S: Session>(
         transaction: None,
         waiting: None,
         next_check: Duration::ZERO,
+        active_at: Duration::ZERO,
         is_suspicious: false,
         target: Target::new(settings, pool, context),
     })
@@ -62,6 +65,8 @@ struct Writer<S: Session> {
     /// State of a batch that the task passes again.
     waiting: Option<Attempts>,
     next_check: Duration,
+    /// Time of the last start or commit.
+    active_at: Duration,
     /// Set if the last check has found a difference.
     is_suspicious: bool,
     target: Target<S>,
@@ -132,6 +137,7 @@ impl<S: Session> Operator for Writer<S> {
             self.offset_row.has_gone_back = false;
         }
         self.target.remember(&fact).await?;
+        self.active_at = self.target.context.runtime.clock.elapsed();
         self.postpone_check();
         Ok(Some(self.stored))
     }
@@ -203,6 +209,8 @@ impl<S: Session> Operator for Writer<S> {
         let committed = self.offset_row.commit(&mut *lease, next, epoch).await;
         committed.inspect_err(|_| pool.close_idle())?;
         self.stored = next;
+        self.active_at = self.target.context.runtime.clock.elapsed();
+        self.next_check = self.next_check.min(self.active_at + CHECK_INTERVAL);
         pool.release(lease);
         self.is_suspicious = false;
         Ok(())
@@ -283,7 +291,9 @@ impl<S: Session> Writer<S> {
 
     fn postpone_check(&mut self) {
         self.is_suspicious = false;
-        self.next_check = self.target.context.runtime.clock.elapsed() + CHECK_INTERVAL;
+        let now = self.target.context.runtime.clock.elapsed();
+        let idle = now.saturating_sub(self.active_at);
+        self.next_check = now + (idle / 2).clamp(CHECK_INTERVAL, CHECK_INTERVAL_MAX);
     }
 
     /// Creates the table of a topic that has a schema, but no records yet. A column that the
@@ -371,6 +381,13 @@ impl<S: Session> Writer<S> {
         let is_ahead = |run: &Changes<'_>| run.has_unknown_fields && run.value.is_of_source();
         if attempts.expects_schema && runs.iter().any(is_ahead) {
             return Ok(Attempt::Misfit);
+        }
+        // An idle task checks rarely, and new rows would hide that its table was truncated.
+        let now = self.target.context.runtime.clock.elapsed();
+        if now > self.active_at + CHECK_INTERVAL * 2
+            && self.offset_row.peek(session).await? == Some(self.stored)
+        {
+            self.target.compare_identity(session).await?;
         }
         // MySQL commits at each change of a table, so these come before the transaction.
         let mut all_mapped = Vec::new();
