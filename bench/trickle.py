@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Measures what a small pipeline costs at 10 changes a second, and when it is idle.
 
-    trickle.py [--seconds 300] [--before BINARY] [--only pipeline,tables]      about 13 minutes
+    trickle.py [--seconds 300] [--before BINARY] [--only pipeline,tables]      about 15 minutes
 
-pipeline   Two captured PostgreSQL tables, a function with state, two views, a rule, a PostgreSQL sink, and a lake table and the backup
-           on S3. The table and the backup write every 300 s, so the bucket's figures need a multiple of that in --seconds.
+pipeline   Two captured PostgreSQL tables, a function with state, two views, a rule for a tenth of the changes, a PostgreSQL sink,
+           and a lake table and the backup on S3. Those two write every 300 s, so --seconds should be a multiple of that.
 tables     A source and a sink of 1 table and of 100, of which one changes. Each update waits for its copy, so it has its own commits.
 
 A busy machine puts more records into a commit. So the binary of --before runs at the same time, and gets the same changes. Disk writes
@@ -33,7 +33,7 @@ from functions import say
 
 RATE, CUSTOMERS, ORDERS, UPDATES, DAY_S = 10, 50, 1000, 40, 86_400
 # The time after the last change in which deployments finish their commits.
-SETTLE_S = 5
+SETTLE_S = 15
 PARTS = {"__transaction_state": "transactions", "__consumer_offsets": "offsets", "__millstream_state": "state",
          "__millstream_source": "positions", "__": "other internal topics", "shop": "captured tables", "": "results"}
 VIEWS = {"revenue": """SELECT c.region, count(*) AS orders, sum(o.amount) AS amount FROM latest("{0}.public.orders") o
@@ -170,7 +170,7 @@ def pipeline(database, binaries, table, seconds):
             node.deploy("count", "rust", {"inputs": [orders], "outputs": ["counts"], "settings": {"mode": "count"}, "state": {}})
             for view, query in VIEWS.items():
                 node.sql(f"CREATE MATERIALIZED VIEW {view} AS {query.format(node.name)}")
-            node.run("rule", "create", "tens", "--topic=counts", "--to-topic=tens", '--pattern={"count": [2]}', "--no-wait")
+            node.run("rule", "create", "large", f"--topic={orders}", "--to-topic=large", '--pattern={"amount": [{"numeric": [">=", 900]}]}', "--no-wait")
             node.run("topic", "alter", orders, "--config", "lake.enable=true")
             node.copy(database, *VIEWS)
         for state, work in (("busy", lambda: change_orders(database, seconds)), ("idle", lambda: time.sleep(seconds))):

@@ -8,6 +8,7 @@ mod text_types;
 mod wait;
 mod whole_transactions;
 pub mod workload;
+mod writes;
 
 use millstream_connector_database::testing::{Database, Engine};
 use millstream_e2e::{Cluster, Node, eventually};

@@ -102,6 +102,10 @@ impl Topics for Router {
             .map(|topic| view(topic))
     }
 
+    fn has_small_commits(&self) -> bool {
+        self.quorum.image().feature_level() >= millstream_metadata::features::LEVEL_SMALL_COMMITS
+    }
+
     fn topics(&self) -> Vec<TopicView> {
         let mut topics: Vec<TopicView> = self
             .quorum

@@ -41,7 +41,7 @@ const FINGERPRINT: &str = "function 3";
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The part of the state that belongs to no key.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 struct Summary {
     /// Number of keys with a state.
     keys: usize,
@@ -68,6 +68,20 @@ struct Layout {
 }
 
 impl Summary {
+    /// Returns the fields as an array without their names. Their order is stored.
+    fn encode(&self) -> String {
+        serde_json::json!((
+            self.keys,
+            &self.key_by,
+            self.time,
+            self.started_generation,
+            self.has_deadlines,
+            &self.clock,
+            &self.layout
+        ))
+        .to_string()
+    }
+
     fn decode(bytes: &[u8]) -> Result<Self, Error> {
         serde_json::from_slice(bytes).map_err(|_| unreadable())
     }

@@ -5,6 +5,7 @@ pub(crate) mod commit;
 pub(crate) mod cuts;
 pub(crate) mod gauges;
 pub(crate) mod handle;
+mod patch;
 pub(crate) mod positions;
 pub(crate) mod progress;
 pub(crate) mod task;

@@ -211,10 +211,7 @@ impl StatefulFunction {
         let mut unchanged = self.committed.clone();
         unchanged.clock.time = unchanged.clock.time.and(self.summary.clock.time);
         if self.store.has_changes() || self.summary != unchanged {
-            sink(
-                SUMMARY,
-                Some(serde_json::json!(self.summary).to_string().as_bytes()),
-            );
+            sink(SUMMARY, Some(self.summary.encode().as_bytes()));
         }
     }
 }

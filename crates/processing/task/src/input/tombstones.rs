@@ -142,6 +142,11 @@ impl TombstoneWatch {
         TimestampMs(self.since_ms)
     }
 
+    /// Returns the fields in their order, which is a short form that `Deserialize` reads.
+    pub(crate) const fn fields(&self) -> (Offset, i64, Option<(i64, Offset)>) {
+        (self.compacted_at_start, self.since_ms, self.target)
+    }
+
     /// Notes a read at `position` from a partition that ends at `end`.
     pub fn observe(&mut self, now: TimestampMs, position: Offset, end: Offset) {
         if position >= end {

@@ -179,6 +179,11 @@ pub trait Topics: Send + Sync + 'static {
     /// Returns all topics by name, including internal ones.
     fn topics(&self) -> Vec<TopicView>;
 
+    /// Returns whether all nodes can read the patches of positions, and short checkpoints.
+    fn has_small_commits(&self) -> bool {
+        true
+    }
+
     /// Creates a topic. Returns `Conflict` if the name exists.
     async fn create(
         &self,

@@ -5,7 +5,7 @@ use crate::commit::pending::{ErrorScope, error_scope};
 use crate::commit::transaction::Transaction;
 use crate::context::Halt;
 use crate::source::cuts::{Cut, WHOLE_BYTES_MAX, WHOLE_TIME_MAX};
-use crate::source::positions::transactional_id;
+use crate::source::positions::{Bases, transactional_id};
 use crate::source::task::SourceJob;
 use crate::status::Progress;
 use crate::{Boundary, Error, SourceBatch};
@@ -26,6 +26,7 @@ pub(crate) struct SourceCommit {
     committed: watch::Sender<Option<Value>>,
     /// Created for the first batch with a position, so that other sources need no transactions.
     transaction: Option<Transaction>,
+    bases: Bases,
     uncommitted: Option<Uncommitted>,
     /// End of the last commit, by the monotonic clock.
     committed_at: Option<Duration>,
@@ -53,6 +54,7 @@ impl SourceCommit {
             progress,
             committed: watch::Sender::new(None),
             transaction: None,
+            bases: Bases::new(),
             uncommitted: None,
             committed_at: None,
             cut: None,
@@ -117,6 +119,7 @@ impl SourceCommit {
         if let Some(cut) = &mut self.cut {
             *cut = positions.cut(key, &self.task).await;
         }
+        self.bases.clear();
         self.transaction = Some(transaction);
         Ok(())
     }
@@ -190,7 +193,12 @@ impl SourceCommit {
         let stored = (&open.position, cut.as_ref());
         let committed = job
             .positions
-            .commit(transaction, (&job.key, &self.task), stored, clock.now())
+            .commit(
+                (transaction, &mut self.bases),
+                (&job.key, &self.task),
+                stored,
+                clock.now(),
+            )
             .await;
         if let Err(error) = committed {
             transaction.mark_failed(error.clone());

@@ -1,8 +1,10 @@
 //! Positions of sources in their external input, in an internal compacted topic with one key per
-//! task of each connector. A database source has a second key for its [`Cut`].
+//! task of each connector. A database source has a second key for its [`Cut`]. A commit can
+//! store either as a [`patch`].
 
 use crate::commit::transaction::Transaction;
 use crate::source::cuts::Cut;
+use crate::source::patch::{self, Base};
 use crate::{DeploymentKey, Error, Topics};
 use millstream_record::{Columns, Limits, split};
 use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
@@ -38,7 +40,12 @@ struct PositionCache {
     partition: Option<TopicPartition>,
     read_to: Offset,
     positions: HashMap<String, Value>,
+    /// Offset and value of the last whole record of each key that was read.
+    bases: HashMap<String, (i64, Value)>,
 }
+
+/// Bases by partition and key, which are valid until the transactional id is given up.
+pub(super) type Bases = HashMap<(TopicPartition, String), Base>;
 
 impl Positions {
     pub fn new(topics: Arc<dyn Topics>) -> Self {
@@ -138,17 +145,29 @@ impl Positions {
 
     /// Adds a task's position to its transaction, and commits it. The position is the last record,
     /// so that it hides the positions of other sources only during the commit.
-    pub async fn commit(
+    pub(super) async fn commit(
         &self,
-        transaction: &Transaction,
+        (transaction, bases): (&Transaction, &mut Bases),
         (key, task): (&DeploymentKey, &str),
         (position, cut): (&Value, Option<&Cut>),
         now: TimestampMs,
     ) -> Result<(), Error> {
         let partition = self.partition(&mut *self.cache.lock().await).await?;
-        let mut entries = vec![(name(key, task), Some(position.clone()))];
-        entries.extend(cut.map(|cut| (cut_name(key, task), Some(json!(cut)))));
-        transaction
+        let mut values = vec![(name(key, task), position.clone())];
+        values.extend(cut.map(|cut| (cut_name(key, task), json!(cut))));
+        let mut entries = Vec::new();
+        for (name, value) in &values {
+            let base = bases.get_mut(&(partition, name.clone()));
+            // Readers of cuts wait for the position's record, so only a cut can be left out.
+            if !entries.is_empty() && base.as_ref().is_some_and(|base| base.last == *value) {
+                continue;
+            }
+            entries.push(match base.and_then(|base| base.patch(value)) {
+                None => (name.clone(), Some(value.clone())),
+                patched => (format!("{}{name}", patch::PREFIX), patched),
+            });
+        }
+        let first = transaction
             .append(partition, &records(&entries, now))
             .await
             .map_err(|error| {
@@ -162,7 +181,12 @@ impl Positions {
                 Error::new(kind, message)
             })?;
         transaction.commit_durably().await?;
-        self.cache.lock().await.apply(&entries);
+        for (((name, value), (written, _)), offset) in values.iter().zip(&entries).zip(first.0..) {
+            if name == written && self.topics.has_small_commits() {
+                bases.insert((partition, name.clone()), Base::new(offset, value));
+            }
+        }
+        self.cache.lock().await.positions.extend(values);
         Ok(())
     }
 
@@ -189,7 +213,8 @@ impl Positions {
             .positions
             .keys()
             .filter(|kept| prefixes.iter().any(|prefix| kept.starts_with(prefix)))
-            .map(|kept| (kept.clone(), None))
+            .flat_map(|kept| [format!("{}{kept}", patch::PREFIX), kept.clone()])
+            .map(|kept| (kept, None))
             .collect();
         self.append(&mut cache, &entries, now).await
     }
@@ -283,6 +308,7 @@ impl Positions {
             || compaction.is_some_and(|compaction| compaction.cleaned_to > cache.read_to)
         {
             cache.positions.clear();
+            cache.bases.clear();
             cache.read_to = Offset(0);
         }
         let start = self.topics.bounds(partition).await?.log_start;
@@ -342,11 +368,28 @@ impl PositionCache {
         }
     }
 
+    /// Returns the previous value. A patch whose base the log no longer has changes nothing.
+    fn replay_value(&mut self, key: String, offset: i64, value: Value) -> Option<Value> {
+        let Some(name) = key.strip_prefix(patch::PREFIX) else {
+            self.bases.insert(key.clone(), (offset, value.clone()));
+            return self.positions.insert(key, value);
+        };
+        let (_, mut base) = self
+            .bases
+            .get(name)
+            .filter(|(at, _)| value[0] == *at)?
+            .clone();
+        patch::apply(&mut base, &value[1]);
+        self.positions.insert(name.to_owned(), base)
+    }
+
     /// Parses only the last record of each key, because a source writes several per second.
     fn replay(&mut self, records: &Columns) -> Result<(), Error> {
         let last: HashMap<_, _> = records.keys.iter().zip(0..).collect();
-        for (key, at) in last {
+        let in_order: BTreeMap<usize, _> = last.into_iter().map(|(key, at)| (at, key)).collect();
+        for (at, key) in in_order {
             let key = String::from_utf8_lossy(key.unwrap_or_default()).into_owned();
+            self.bases.remove(&key);
             match records.values.get(at) {
                 None => self.positions.remove(&key),
                 Some(value) => {
@@ -357,7 +400,7 @@ impl PositionCache {
                         );
                         Error::new(ErrorKind::Corrupt, message)
                     })?;
-                    self.positions.insert(key, position)
+                    self.replay_value(key, records.offsets[at], position)
                 }
             };
         }

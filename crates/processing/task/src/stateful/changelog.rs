@@ -94,6 +94,27 @@ pub struct MissingRows {
     pub failed: u64,
 }
 
+impl Checkpoint {
+    /// Returns all fields without their names, which `Deserialize` reads too. Their order is stored:
+    /// add new ones at the end, with a default.
+    pub fn short(&self) -> impl Serialize {
+        let fields = |input: &Vec<_>| Vec::from_iter(input.iter().map(TombstoneWatch::fields));
+        (
+            self.id,
+            &self.inputs,
+            &self.epochs,
+            &self.tables,
+            self.output,
+            Vec::from_iter(self.tombstones.iter().map(fields)),
+            self.is_staging,
+            self.is_partial,
+            self.failed_rows,
+            self.is_on_disk,
+            self.waiting,
+        )
+    }
+}
+
 pub(crate) fn topic_name(key: &DeploymentKey) -> String {
     changelog_topic(key.kind.as_str(), &key.name)
 }

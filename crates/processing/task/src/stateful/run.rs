@@ -200,6 +200,7 @@ impl Runner {
             caught_up_at: TimestampMs(i64::MIN),
             holds_records,
             horizon: None,
+            group: Default::default(),
             is_dirty: false,
             results,
         }

@@ -30,6 +30,8 @@ use std::time::Duration;
 /// Interval of flushes without input. It is also the commit interval during a backlog, where a
 /// longer interval saves writes of keys that change again.
 pub(super) const TICK: Duration = Duration::from_secs(1);
+/// Interval at which a busy view copies its positions to its group.
+const GROUP_INTERVAL: Duration = Duration::from_secs(5);
 /// Shortest wait for a held record, so that those of several milliseconds share one append.
 const RELEASE_INTERVAL_MS: i64 = 20;
 /// Total size of the read buffers of an input's partitions. The next two constants bound the size
@@ -61,6 +63,16 @@ pub(super) struct StatefulTask<'a> {
     /// Set if records or timers were processed since the last commit.
     pub is_dirty: bool,
     pub results: Results,
+    pub group: GroupOffsets,
+}
+
+/// The copy of the positions in the consumer group.
+#[derive(Default)]
+pub(super) struct GroupOffsets {
+    /// Offsets of the last commit, sorted by partition.
+    last: Vec<CommittedOffset>,
+    /// Time at which a view must write them, if it has left them out of its transaction.
+    due: Option<Duration>,
 }
 
 /// Record of a batch before which the operator has stopped.
@@ -421,7 +433,8 @@ impl StatefulTask<'_> {
                 .cursors
                 .iter()
                 .any(|cursor| self.has_outdated_watch(cursor));
-        if !is_dirty && output.is_empty() && changes.batches.is_empty() {
+        let is_idle = !is_dirty && output.is_empty() && changes.batches.is_empty();
+        if is_idle {
             self.store.commit_operator().await?;
         } else {
             self.commit_changes(changes).await?;
@@ -434,6 +447,25 @@ impl StatefulTask<'_> {
                 .await?;
         }
         self.runner.board.update(|head| head.query = query);
+        let is_last = is_idle || self.runner.shutdown.is_requested();
+        if self
+            .group
+            .due
+            .is_some_and(|due| is_last || due <= runtime.clock.elapsed())
+        {
+            let group = self.job.key.group();
+            // After an error, the next commit tries again.
+            if self
+                .job
+                .context
+                .topics
+                .commit(&group, &self.group.last)
+                .await
+                .is_ok()
+            {
+                self.group.due = None;
+            }
+        }
         if self.runner.shutdown.is_requested() {
             return Ok(());
         }
@@ -470,10 +502,20 @@ impl StatefulTask<'_> {
             .filter(|one| !(one.is_table && self.plan.is_function()))
             .map(|one| one.position.of(one.handle.input.partition))
             .collect();
+        let pairs = offsets.iter().enumerate();
+        let changed = pairs.filter(|(at, one)| self.group.last.get(*at) != Some(*one));
+        let mut changed = Vec::from_iter(changed.map(|(_, one)| one.clone()));
+        // A stream or function can continue at its group's offsets without state. A view cannot.
+        if !is_stream && !self.group.last.is_empty() && !changed.is_empty() {
+            changed.clear();
+            let now = self.job.context.runtime.clock.elapsed();
+            self.group.due.get_or_insert(now + GROUP_INTERVAL);
+        }
         let (state_bytes, disk) = self
             .store
-            .commit(&self.transaction, changes, checkpoint, &offsets)
+            .commit(&self.transaction, changes, checkpoint, &changed)
             .await?;
+        self.group.last = offsets;
         shown.iter().for_each(|one| {
             one.handle
                 .progress
