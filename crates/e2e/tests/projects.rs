@@ -4,6 +4,7 @@ mod interruptions;
 mod kinds;
 mod preview;
 mod readers;
+mod retention;
 mod traps;
 
 use crate::bad_input::harness::assert_contains;

@@ -12,6 +12,8 @@ pub const LEVEL_SUPPORTED: i16 = 2;
 pub const LEVEL_SMALL_COMMITS: i16 = 2;
 /// First level with [`Record::Grown`].
 pub(crate) const LEVEL_GROWN: i16 = 2;
+/// First level with the topic option `retention.hold.ms`.
+pub(crate) const LEVEL_HOLD: i16 = 2;
 
 /// Raises the level to [`LEVEL_SUPPORTED`] if the registration of every broker is among
 /// `upgraded`. Returns whether the level has changed.

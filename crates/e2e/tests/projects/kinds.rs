@@ -400,14 +400,14 @@ fn texts(list: &Value) -> Vec<String> {
     serde_json::from_value(list.clone()).unwrap()
 }
 
-fn write(folder: &Folder<'_>, topic: &str, records: &Value) {
+pub(super) fn write(folder: &Folder<'_>, topic: &str, records: &Value) {
     let body = json!({"records": records});
     let request = format!("POST /v1/topics/{topic}/records {body}");
     folder.root().expect(200, &request);
 }
 
 /// The node reuses a measurement for a short time.
-fn until_rows(folder: &Folder<'_>, query: &str, expected: &[&str]) {
+pub(super) fn until_rows(folder: &Folder<'_>, query: &str, expected: &[&str]) {
     let mut last = None;
     eventually(&format!("{query} gives {expected:?}"), TIMEOUT, || {
         let rows = folder.rows(query);

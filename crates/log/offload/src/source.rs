@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use millstream_partition::{Error as PartitionError, PartitionHandle};
 use millstream_quorum::Handle as Quorum;
-use millstream_storage::{ClosedSegment, Epochs, Log};
+use millstream_storage::{ClosedSegment, Epochs, Log, Removal};
 use millstream_tier::{Error, SegmentSource, TopicDescription};
 use millstream_types::{LeaderEpoch, Offset, TopicConfig, TopicPartition};
 use std::sync::Arc;
@@ -109,6 +109,13 @@ impl SegmentSource for PartitionSource {
             .delete_local_before(offset)
             .await
             .map_err(|error| self.failed(&error))
+    }
+
+    async fn release(&self, removal: Removal) -> Offset {
+        match self.log().is_tiered() {
+            true => self.handle.release(removal).await,
+            false => removal.forced,
+        }
     }
 
     async fn start_at(&self, start: Offset) -> Result<(), Error> {

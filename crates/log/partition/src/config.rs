@@ -35,6 +35,8 @@ pub struct Config {
     /// Time after which a follower that lags behind is not in sync any more: Kafka's
     /// `replica.lag.time.max.ms`.
     pub replica_lag_max: Duration,
+    /// Set if retention and compaction wait for [`crate::Partitions::set_readers`].
+    pub has_readers: bool,
     pub cleaner: CleanerConfig,
     pub scrub: ScrubConfig,
 }
@@ -122,6 +124,7 @@ impl Config {
             producer_expiry: Duration::from_secs(86_400),
             move_bytes_per_second: f64::MAX,
             replica_lag_max: Duration::from_secs(30),
+            has_readers: false,
             cleaner: CleanerConfig::new(),
             scrub: ScrubConfig::new(),
         }

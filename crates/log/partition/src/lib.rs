@@ -19,6 +19,7 @@ mod follower;
 mod follower_reads;
 mod handle;
 mod healing;
+mod hold;
 mod leader;
 mod lost_records;
 mod maintenance;
@@ -46,6 +47,7 @@ pub use folders::log_dir_moves::MovingReplica;
 pub use folders::{FolderStatus, Folders, Layout};
 pub use handle::{PartitionHandle, validation_rules};
 pub use healing::Replicas;
+pub use hold::Readers;
 pub use leader::changes::ChangedPartitions;
 pub use leader::status::FollowerStatus;
 pub use leader::{FollowerFetch, FollowerRead};
@@ -53,7 +55,7 @@ pub use maintenance::checkpoint_file::{
     Offsets as CheckpointOffsets, parse as parse_checkpoint, print as print_checkpoint,
 };
 pub use meter::Meter;
-pub use millstream_storage::AbortedTxn;
+pub use millstream_storage::{AbortedTxn, Cleanup, Hold, Positions};
 pub use port::{
     ClusterPorts, Controller, FetchPosition, IsrChange, IsrRefused, LeaderSession, Leaders,
     ReplicaFetch, ReplicaFetched, ReplicaRecords, ReplicaRefused,

@@ -3,6 +3,7 @@
 
 pub(crate) mod checkpoint_file;
 pub(crate) mod cleaner;
+mod eligibility;
 pub(crate) mod high_watermarks;
 pub(crate) mod scrub;
 
@@ -17,7 +18,7 @@ use checkpoint_file::{
     HIGH_WATERMARKS, HIGH_WATERMARKS_BY_ID, LOG_STARTS, Offsets, RECOVERY_POINTS,
 };
 use millstream_runtime::{refill_reserve, release_for_deletion, restore_reserve};
-use millstream_storage::{Error as LogError, Log};
+use millstream_storage::{Cleanup, Error as LogError, Log, Removal};
 use millstream_telemetry::catalogue::{
     LEADER_COUNT, LOG_FLUSH_TIME, OFFLINE_FOLDERS, OFFLINE_REPLICAS, PARTITION_COUNT,
     REFUSING_FOLDERS,
@@ -153,24 +154,38 @@ pub(crate) async fn apply_retention(shared: &Arc<Shared>, folder: &Arc<Folder>) 
         {
             tracing::warn!(partition = %partition.name, %error, "could not close a segment; the next round tries again");
         }
-        if !partition.replica.lock().is_leader() {
-            // Followers delete what their leader has deleted.
-            continue;
-        }
-        let retained = async {
-            let committed = partition.bounds().high_watermark;
-            if partition.log.is_active_expired(now, committed).await? {
-                roll(partition).await?;
-            }
-            let start = partition.log.retained_from(now, committed).await?;
-            delete_before(partition, start).await
-        };
-        if let Err(error) = retained.await {
+        if let Err(error) = expire(&handle, now).await {
             tracing::warn!(partition = %partition.name, %error, "retention did not finish; the next round tries again");
         }
-        partition.update_log_start();
     }
     refill(shared, folder).await;
+}
+
+/// Followers delete only what their leader has deleted. They note the holds too, so that an election
+/// does not prolong these.
+async fn expire(handle: &PartitionHandle, now: TimestampMs) -> Result<(), LogError> {
+    let partition = &handle.0;
+    let log = &partition.log;
+    let committed = handle.bounds().high_watermark;
+    if handle.bounds().is_leader && log.is_active_expired(now, committed).await? {
+        roll(partition).await?;
+    }
+    let mut start = log.retained_from(now, committed).await?;
+    if !log.is_tiered() {
+        let removal = Removal {
+            cleanup: Cleanup::Retention,
+            due: start,
+            // No record is old at the time zero, so only the size counts.
+            forced: log.retained_from(TimestampMs(0), committed).await?,
+        };
+        start = handle.release(removal).await;
+    }
+    if !handle.bounds().is_leader {
+        return Ok(());
+    }
+    let deleted = delete_before(partition, start).await;
+    partition.update_log_start();
+    deleted
 }
 
 /// Closes the active segment. The producer state is stored first, so that no upload finds the

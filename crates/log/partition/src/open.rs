@@ -271,6 +271,7 @@ async fn open_partition(
         meter: Meter::new(&shared.metrics, &topic.name),
         local: shared.config.local,
         isr_changes: shared.isr_changes.clone(),
+        readers: shared.readers.clone(),
         record_check: shared.record_check.clone(),
         high_watermark,
     });

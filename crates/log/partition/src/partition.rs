@@ -1,6 +1,7 @@
 //! One partition of this broker: replica state, log, and the watchers of its high watermark.
 
 use crate::folders::folder::Folder;
+use crate::hold::ReaderPort;
 use crate::leader::changes::Observers;
 use crate::leader::isr_changes::IsrChanges;
 use crate::leader::throttle::Backlog;
@@ -41,6 +42,7 @@ pub(crate) struct Partition {
     pub(crate) queue: Mutex<Queue>,
     pub(crate) check_queue: Mutex<CheckQueue>,
     pub(crate) record_check: CheckPort,
+    pub(crate) readers: ReaderPort,
     pub(crate) waiting_appends: WaitingAppends,
     /// Fetch sessions of followers.
     pub(crate) observers: Observers,
@@ -105,6 +107,7 @@ pub(crate) struct Parts {
     pub(crate) meter: Meter,
     pub(crate) local: BrokerId,
     pub(crate) record_check: CheckPort,
+    pub(crate) readers: ReaderPort,
     pub(crate) isr_changes: Arc<IsrChanges>,
     /// High watermark from the checkpoint, or zero.
     pub(crate) high_watermark: Offset,
@@ -122,6 +125,7 @@ impl Partition {
             meter,
             local,
             record_check,
+            readers,
             isr_changes,
             high_watermark,
         } = parts;
@@ -151,6 +155,7 @@ impl Partition {
             queue: Mutex::default(),
             check_queue: Mutex::default(),
             record_check,
+            readers,
             waiting_appends: WaitingAppends::default(),
             observers: Observers::default(),
             isr_changes,

@@ -5,6 +5,7 @@ use crate::folders::folder::Folder;
 use crate::folders::log_dir_moves::Moves;
 use crate::folders::{log_dir_moves, reopen};
 use crate::follower::Fetchers;
+use crate::hold::ReaderPort;
 use crate::leader::isr_changes::{self, IsrChanges};
 use crate::leader::status;
 use crate::maintenance::checkpoint_file;
@@ -57,6 +58,7 @@ pub(crate) struct Shared {
     pub(crate) cluster: Option<ClusterPorts>,
     pub(crate) isr_changes: Arc<IsrChanges>,
     pub(crate) record_check: CheckPort,
+    pub(crate) readers: ReaderPort,
     pub(crate) image: watch::Receiver<Arc<Image>>,
     pub(crate) partitions: RwLock<BTreeMap<TopicPartition, Slot>>,
     /// High watermarks from the checkpoints of the last process. Entries are removed as logs are
@@ -117,6 +119,7 @@ impl Partitions {
         let fetchers = Fetchers::new(leaders, &runtime, &tasks);
         let producer_expiry_ms = AtomicI64::new(milliseconds(config.producer_expiry));
         let shared = Arc::new(Shared {
+            readers: config.has_readers.then(|| watch::Sender::new(None)),
             config,
             runtime,
             metrics,
@@ -397,8 +400,9 @@ impl Partitions {
     /// # Errors
     /// The first error. The next start recovers the logs of that data folder.
     pub async fn close(&self) -> Result<(), Error> {
-        // The check refers to these partitions.
+        // The ports refer to these partitions.
         self.0.record_check.send_replace(None);
+        self.set_readers(None);
         let in_time = self.0.tasks.stop_and_wait(STOP_LIMIT).await;
         let closing = self
             .0

@@ -10,16 +10,19 @@
 //! missing 900 1800             optional, repeated: offsets whose files were deleted while the node was down
 //! aborted 900 2 81723          optional, repeated: base offset, entries and checksum of a transaction index
 //! counts 0 900 850 1           optional: for each range its start, end, records, and 1 if none of these is aborted
+//! hold 0 1798000000000 900 rule a   optional, repeated: 1 for compaction, start time, end offset and reader
+//! swept 1798000000000          optional: time of the last compaction of all records
 //! crc32c 1290347               last: CRC-32C of all lines before it
 //! ```
 
 use crate::error::Error;
+use crate::hold::{Cleanup, Hold};
 use crate::tally::Span;
 use crate::txn_index::Digest;
 use bytes::Bytes;
 use millstream_record::crc32c;
 use millstream_runtime::Disk;
-use millstream_types::Offset;
+use millstream_types::{Offset, TimestampMs};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::ops::Range;
@@ -34,6 +37,8 @@ const SIZES: &str = "sizes";
 const MISSING: &str = "missing";
 const ABORTED: &str = "aborted";
 const COUNTS: &str = "counts";
+const HOLD: &str = "hold";
+const SWEPT: &str = "swept";
 const CRC: &str = "crc32c";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -52,6 +57,8 @@ pub struct Checkpoint {
     pub aborted: BTreeMap<Offset, Digest>,
     /// Numbers of records below the recovery point, so that a restart needs no scan to count them.
     pub counts: Vec<Span>,
+    pub holds: Vec<Hold>,
+    pub swept_at: Option<TimestampMs>,
 }
 
 /// Reason why a checkpoint cannot be used.
@@ -127,6 +134,14 @@ impl Checkpoint {
             let counts: Vec<String> = self.counts.iter().map(span).collect();
             let _ = writeln!(text, "{COUNTS} {}", counts.join(" "));
         }
+        for hold in &self.holds {
+            let Hold { reader, end, .. } = hold;
+            let cleanup = u8::from(hold.cleanup == Cleanup::Compaction);
+            let _ = writeln!(text, "{HOLD} {cleanup} {} {end} {reader}", hold.since.0);
+        }
+        if let Some(time) = self.swept_at {
+            let _ = writeln!(text, "{SWEPT} {}", time.0);
+        }
         let crc = crc32c(&[text.as_bytes()]);
         let _ = writeln!(text, "{CRC} {crc}");
         text
@@ -179,6 +194,13 @@ impl Checkpoint {
                         .map(|pair| (pair[0], pair[1].0.unsigned_abs()))
                         .collect();
                 }
+                (HOLD, &[cleanup, since, end, ..]) => checkpoint.holds.push(Hold {
+                    cleanup: [Cleanup::Retention, Cleanup::Compaction][usize::from(cleanup.0 == 1)],
+                    reader: rest.splitn(4, ' ').nth(3).unwrap_or_default().to_owned(),
+                    since: TimestampMs(since.0),
+                    end,
+                }),
+                (SWEPT, &[time]) => checkpoint.swept_at = Some(TimestampMs(time.0)),
                 (COUNTS, numbers) => checkpoint.counts = spans(numbers),
                 (MISSING, &[start, end]) if start < end => checkpoint.missing.push(start..end),
                 (ABORTED, &[base, entries, sum]) => {
@@ -251,6 +273,13 @@ mod tests {
                 missing,
                 aborted,
                 counts: spans(&[0, 8, 6, 1, 8, 9, 1, 0].map(Offset)),
+                holds: vec![Hold {
+                    cleanup: Cleanup::Compaction,
+                    reader: "rule 7".to_owned(),
+                    since: TimestampMs(5),
+                    end: Offset(8),
+                }],
+                swept_at: Some(TimestampMs(3)),
             },
             Checkpoint {
                 log_start: Offset(7),

@@ -24,6 +24,7 @@ mod clean;
 mod consent;
 mod epochs;
 mod error;
+mod hold;
 mod index;
 mod log;
 mod names;
@@ -40,6 +41,7 @@ pub use clean::{Cleaned, CleaningBudget, Dirty, LastRecord};
 pub use consent::MarkerFile;
 pub use epochs::{EpochEnd, Epochs};
 pub use error::Error;
+pub use hold::{Cleanup, Hold, Positions, Removal};
 pub use log::{
     Appended, ClosedSegment, CopyProgress, EncodedProducerState, LocalSegment, Log, LogCopy, LogId,
     Recovery, RecoveryReport, Scrubbed, Slice, copy_folder, discard_copy, empty_moved,

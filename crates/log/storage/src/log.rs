@@ -42,6 +42,7 @@ pub use segments::LocalSegment;
 use crate::checkpoint::Checkpoint;
 use crate::epochs::{EpochEnd, Epochs};
 use crate::error::Error;
+use crate::hold::Hold;
 use crate::names::{self, Suffix};
 use crate::partition_metadata;
 use crate::segment::Segment;
@@ -128,6 +129,10 @@ struct State {
     producer_state_offset: Offset,
     /// Below this offset every key has only its last record.
     cleaned_to: Option<Offset>,
+    holds: Vec<Hold>,
+    /// See [`Log::sweep_end`].
+    swept_at: Option<TimestampMs>,
+    sweep_end: Option<Offset>,
     tally: Tally,
     epochs: Epochs,
     /// Set if the epochs file lacks entries of `epochs`. Recovery finds them in the unsynced
@@ -498,6 +503,8 @@ impl Shared {
             segments: segments.collect(),
             sizes: state.closed_sizes(recovery_point),
             missing: state.missing.clone(),
+            holds: state.holds.clone(),
+            swept_at: state.swept_at,
             aborted: self.txn_indexes.lock().digests.clone(),
             counts: state.tally.stored(&(state.log_start..recovery_point)),
         }

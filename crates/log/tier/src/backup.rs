@@ -18,7 +18,7 @@ use crate::state::Partition;
 use crate::tier::{Shared, Tier};
 use crate::transactions::OpenTransaction;
 use millstream_storage::Log;
-use millstream_types::{LeaderEpoch, Offset, TopicPartition};
+use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
@@ -41,6 +41,9 @@ pub struct Cut {
     pub end: Offset,
     /// Size on the local disk, which changes with a compaction.
     pub bytes: u64,
+    /// See [`Log::swept_at`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub swept_at: Option<TimestampMs>,
     pub has_remote_storage: bool,
     pub open: Vec<OpenTransaction>,
 }
@@ -265,7 +268,9 @@ fn reusable(before: &Manifest, log: &Log, offsets: Range<Offset>) -> Vec<Segment
         && end <= offsets.end
         && before.epoch_at(end + -1) == log.epochs().at(end + -1);
     let is_outdated = log.config().compact && before.bytes() > 2 * log.size();
-    if !is_prefix || is_outdated {
+    let is_equal = end == log.log_end() && before.bytes() == log.size();
+    let has_deleted_rows = Some(first.uploaded) < log.swept_at() && !is_equal;
+    if !is_prefix || is_outdated || has_deleted_rows {
         return Vec::new();
     }
     // As in a binary counter, small segments are uploaded again with the new records. Their number

@@ -10,6 +10,7 @@ use crate::plan;
 use crate::source::SegmentSource;
 use crate::state::Partition;
 use crate::tier::{Shared, Tier};
+use millstream_storage::{Cleanup, Removal};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition};
 use object_store::path::Path;
 use std::collections::BTreeSet;
@@ -265,23 +266,26 @@ impl Shared {
         leadership: &Leadership,
     ) -> Result<usize, Error> {
         let manifest = self.manifest(partition).await?;
-        if manifest.segments.is_empty() {
-            return Ok(0);
-        }
         let closed = source.closed_segments().await?;
         let local_only = plan::local_only(
             &closed,
             manifest.end().unwrap_or(Offset::ZERO),
             source.local_bytes(),
         );
-        let expired = plan::remote_start(
-            &manifest,
-            local_only,
-            (&source.config(), self.retention_time()),
-        );
-        let expired = expired.filter(|start| *start > source.log_start());
+        let start_at = |now| {
+            let start = plan::remote_start(&manifest, local_only, (&source.config(), now));
+            start.unwrap_or_default().max(source.log_start())
+        };
+        // No record is old at the time zero, so only the size counts.
+        let forced = start_at(TimestampMs(0));
+        let removal = Removal {
+            cleanup: Cleanup::Retention,
+            due: start_at(self.retention_time()),
+            forced,
+        };
+        let expired = Some(source.release(removal).await).filter(|at| *at > source.log_start());
         let is_due = expired.is_some() || plan::started_at(&manifest, source.log_start()).is_some();
-        if !is_due || !leadership.confirm(source).await {
+        if manifest.segments.is_empty() || !is_due || !leadership.confirm(source).await {
             return Ok(0);
         }
         if let Some(start) = expired {

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::manifest::TopicDescription;
 use async_trait::async_trait;
-use millstream_storage::{ClosedSegment, Epochs, Log};
+use millstream_storage::{ClosedSegment, Epochs, Log, Removal};
 use millstream_types::{LeaderEpoch, Offset, TopicConfig, TopicPartition};
 use std::sync::Arc;
 
@@ -49,6 +49,11 @@ pub trait SegmentSource: Send + Sync {
     /// Deletes local segments that end at or below `offset`. They are in the store. Returns their
     /// number.
     async fn delete_local_before(&self, offset: Offset) -> Result<usize, Error>;
+
+    /// Returns the end of the expired records that no reader holds.
+    async fn release(&self, removal: Removal) -> Offset {
+        removal.due
+    }
 
     /// Moves the log start before older data is deleted from the store.
     async fn start_at(&self, start: Offset) -> Result<(), Error>;

@@ -83,7 +83,7 @@ pub struct Lane {
 /// time at which its owner starts it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
-    /// Name of the lane.
+    /// Name of the lane. No lane reads a span whose name starts with a colon.
     pub lane: String,
     /// Topic of the offsets.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -9,6 +9,7 @@ mod lag;
 mod lake;
 mod lifecycle;
 mod loss;
+mod positions;
 mod purge;
 mod sinks;
 mod standbys;

@@ -207,7 +207,8 @@ impl LakeTask<'_> {
         board.update(|head| change(head.lake.get_or_insert_default().as_mut()));
     }
 
-    /// Shows the offset up to which the table has a partition that ends at `end`.
+    /// Shows the offset up to which the table has a partition that ends at `end`. The log holds
+    /// the records from there on, so a writer lowers it before it reads records again.
     pub fn show_position(&self, partition: PartitionIndex, committed: Offset, end: Offset) {
         let name = format!("{}-{partition}", self.runner.deployment.key.name);
         let progress = self.runner.board.task(&name);

@@ -222,6 +222,7 @@ fn cut_of(node: &Backup, partition: TopicPartition) -> Result<Cut, Failure> {
         log_start: bounds.log_start,
         end,
         bytes: handle.size(),
+        swept_at: handle.log().swept_at(),
         has_remote_storage: handle.config().remote_storage_enable,
         open: open.collect(),
     })

@@ -5,6 +5,7 @@
 //! nothing from its metadata, because they may be outdated.
 
 mod backlogs;
+mod holds;
 
 pub use backlogs::Survey;
 
@@ -83,6 +84,7 @@ impl NodeProblems {
         }
         if quorum.reaches_majority() {
             problems.extend(of_metadata(&image));
+            problems.extend(self.of_holds());
             problems.extend(self.of_cold_storage(&image));
             if quorum.controller() == Some(quorum.node_id())
                 && image.bucket_standing().problem().is_none()

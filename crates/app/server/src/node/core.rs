@@ -419,6 +419,7 @@ fn controller(
 fn partition_config(settings: &Settings) -> Result<PartitionConfig, Error> {
     let mut config = PartitionConfig::new(settings.node_id);
     config.cleaner = cleaner_config(settings)?;
+    config.has_readers = true;
     config.producer_expiry = producer_expiry(settings)?;
     config.retention_interval =
         Duration::from_millis(settings.broker_number("log.retention.check.interval.ms")?);

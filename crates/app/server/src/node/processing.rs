@@ -278,6 +278,10 @@ impl Parts {
             host: host.clone(),
         });
         links.services.handlers.add::<ListProblems>(&problems);
+        self.core
+            .router
+            .partitions
+            .set_readers(Some(problems.clone()));
         Ok(problems)
     }
 

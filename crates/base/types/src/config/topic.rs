@@ -271,6 +271,13 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     ),
     ConfigDef::new("retention.bytes", Long, "-1", "Maximum size of a partition in bytes; a negative value removes the limit.")
         .synonym("log.retention.bytes"),
+    ConfigDef::new(
+        "retention.hold.ms",
+        Long,
+        "2592000000",
+        "Time in milliseconds that retention and compaction wait for a deployment or an Iceberg table that has not read the records; 0 never waits. A higher value allows longer pauses and needs more space.",
+    )
+    .min(0),
     ConfigDef::new("retention.ms", Long, "604800000", "Retention time in milliseconds; -1 keeps records forever.")
         .min(-1)
         .synonym("log.retention.ms")
@@ -365,6 +372,7 @@ pub struct TopicConfig {
     pub remote_log_delete_on_disable: bool,
     pub remote_storage_enable: bool,
     pub retention_bytes: i64,
+    pub retention_hold_ms: i64,
     pub retention_ms: i64,
     pub segment_bytes: i32,
     pub segment_index_bytes: i32,
@@ -463,6 +471,7 @@ impl TopicConfig {
             remote_log_delete_on_disable: values.parsed("remote.log.delete.on.disable")?,
             remote_storage_enable: values.parsed("remote.storage.enable")?,
             retention_bytes: values.parsed("retention.bytes")?,
+            retention_hold_ms: values.parsed("retention.hold.ms")?,
             retention_ms: values.parsed("retention.ms")?,
             segment_bytes: values.parsed("segment.bytes")?,
             segment_index_bytes: values.parsed("segment.index.bytes")?,

@@ -325,6 +325,13 @@ pub const DIFFERENCES: &[Difference] = &[
         reason: SQL_TABLES,
     },
     Difference {
+        api: "CreateTopics",
+        versions: "5-7",
+        field: "Topics[].Configs[retention.hold.ms]",
+        behavior: "an additional option",
+        reason: "retention and compaction wait for the node's own readers",
+    },
+    Difference {
         api: "ShareGroupHeartbeat",
         versions: "all",
         field: "(a member that comes with its epoch before)",

@@ -173,6 +173,13 @@ pub const OPTIONS: &[Difference] = &[
     Difference {
         api: "DescribeConfigs",
         versions: "all",
+        field: "Results[2].Configs[retention.hold.ms]",
+        behavior: "an additional option",
+        reason: "retention and compaction wait for the node's own readers",
+    },
+    Difference {
+        api: "DescribeConfigs",
+        versions: "all",
         field: "Results[32].Configs[errors.deadletterqueue.copy.record.enable]",
         behavior: "an additional option",
         reason: DEAD_LETTER_QUEUES,

@@ -4,6 +4,7 @@
 use crate::config::CleanerConfig;
 use crate::folders::folder::Folder;
 use crate::maintenance::checkpoint_file::{self, CLEANED, Offsets};
+use crate::maintenance::eligibility;
 use crate::partition::Partition;
 use crate::service::Shared;
 use crate::{Error, PartitionHandle};
@@ -255,15 +256,16 @@ async fn take_dirtiest(shared: &Arc<Shared>) -> Option<Due> {
         {
             continue;
         }
-        match partition.log.dirty(partition.bounds().last_stable).await {
-            Ok(Some(dirty)) => {
+        match eligibility::assess(shared, &handle).await {
+            Ok((dirty, is_due)) => {
                 dirtiest = dirtiest.max(dirty.ratio());
-                delay_ms = delay_ms.max(dirty.overdue_ms);
-                if dirty.is_due(config.min_cleanable_dirty_ratio) {
+                if dirty.cleanable_bytes > 0 {
+                    delay_ms = delay_ms.max(dirty.overdue_ms);
+                }
+                if is_due {
                     due.push(Due { handle, dirty });
                 }
             }
-            Ok(None) => {}
             Err(error) => back_off(shared, partition, &error).await,
         }
     }

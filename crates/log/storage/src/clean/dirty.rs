@@ -42,6 +42,10 @@ pub struct Dirty {
     /// Keeps tombstones and transaction markers beyond their delete horizon. The caller sets it
     /// while a replica may lack them.
     pub keeps_expired: bool,
+    /// Time for which tombstones and the markers of aborts stay after this compaction.
+    pub tombstone_ms: i64,
+    /// The same for the markers of commits without records.
+    pub commit_marker_ms: i64,
 }
 
 impl Dirty {
@@ -77,8 +81,13 @@ pub(crate) fn assess(log: &LogSummary<'_>, config: &TopicConfig, now: TimestampM
         .map_or(log.log_end, |segment| segment.base);
     let closed = &log.segments[..log.segments.len().saturating_sub(1)];
     let dirty = &closed[floor(closed, first_dirty)..];
+    // Only a wrong clock can have written a later timestamp, which must not stop compaction.
+    let latest = now
+        .0
+        .saturating_add(config.message_timestamp_after_max_ms.max(3_600_000));
     let lags = |segment: &&SegmentSummary| {
         segment.largest_timestamp > now.0 - config.min_compaction_lag_ms
+            && segment.largest_timestamp <= latest
     };
     let too_young = if config.min_compaction_lag_ms > 0 {
         dirty.iter().find(lags)
@@ -113,6 +122,8 @@ pub(crate) fn assess(log: &LogSummary<'_>, config: &TopicConfig, now: TimestampM
         },
         overdue_ms: overdue(dirty, config.max_compaction_lag_ms, now),
         keeps_expired: false,
+        tombstone_ms: config.delete_retention_ms,
+        commit_marker_ms: config.delete_retention_ms,
     }
 }
 
@@ -316,6 +327,8 @@ mod tests {
             cleanable_bytes,
             overdue_ms,
             keeps_expired: false,
+            tombstone_ms: 0,
+            commit_marker_ms: 0,
         };
         assert!(!dirty(50, 50, 0).is_due(0.5) && dirty(50, 51, 0).is_due(0.5));
         assert!(dirty(99, 1, 1).is_due(0.5) && !dirty(99, 0, 1).is_due(0.5));

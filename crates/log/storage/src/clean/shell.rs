@@ -1,6 +1,7 @@
 //! I/O of a compaction: reads batches, maps keys, and writes the remaining records of a segment
 //! group into one segment.
 
+use super::Dirty;
 use super::keys::KeyMap;
 use super::round::{BatchSummary, Round};
 use super::transactions::{MarkerDecision, MarkerKind, Transactions};
@@ -65,6 +66,7 @@ pub(crate) struct Cleaner<'a> {
     pub budget: CleaningBudget,
     pub config: &'a TopicConfig,
     pub cleaned: Cleaned,
+    dirty: Dirty,
     unthrottled_bytes: usize,
 }
 
@@ -73,10 +75,10 @@ impl<'a> Cleaner<'a> {
         pace: &'a Pace,
         budget: CleaningBudget,
         config: &'a TopicConfig,
-        from: Offset,
+        dirty: Dirty,
     ) -> Self {
         let cleaned = Cleaned {
-            to: from,
+            to: dirty.first_dirty,
             bytes_read: 0,
             bytes_written: 0,
             records_read: 0,
@@ -90,6 +92,7 @@ impl<'a> Cleaner<'a> {
             budget,
             config,
             cleaned,
+            dirty,
             unthrottled_bytes: 0,
         }
     }
@@ -241,8 +244,12 @@ impl<'a> Cleaner<'a> {
             horizon,
             is_discardable,
         });
+        let stays_ms = match batch.is_control().then(|| marker_kind(batch)) {
+            Some(MarkerKind::Commit) => self.dirty.commit_marker_ms,
+            _ => self.dirty.tombstone_ms,
+        };
         let how = RetainOptions {
-            horizon: TimestampMs(round.now.0.saturating_add(self.config.delete_retention_ms)),
+            horizon: TimestampMs(round.now.0.saturating_add(stays_ms)),
             needs_horizon: verdict.needs_horizon,
             limits: Limits::default(),
         };

@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::pace::Pace;
 use crate::segment::Segment;
 use crate::txn_index::AbortedTxn;
-use millstream_types::{Offset, ProducerId, TopicConfig};
+use millstream_types::{Offset, ProducerId, TimestampMs, TopicConfig};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -40,14 +40,22 @@ impl Log {
     /// I/O errors.
     pub async fn dirty(&self, last_stable: Offset) -> Result<Option<Dirty>, Error> {
         let config = self.config();
+        let dirty = self.dirty_by(&config, last_stable).await?;
+        Ok(Some(dirty).filter(|dirty| config.compact && dirty.cleanable_bytes > 0))
+    }
+
+    /// Like [`Log::dirty`] with other options. The result can be empty.
+    ///
+    /// # Errors
+    /// I/O errors.
+    pub async fn dirty_by(
+        &self,
+        config: &TopicConfig,
+        last_stable: Offset,
+    ) -> Result<Dirty, Error> {
+        self.0.usable()?;
         let (segments, log_start, log_end, cleaned_to) = {
             let state = self.0.state.lock();
-            let is_clean = state
-                .active()
-                .is_none_or(|active| state.cleaned_to.is_some_and(|at| at >= active.base));
-            if !config.compact || state.deleted || state.segments.len() < 2 || is_clean {
-                return Ok(None);
-            }
             let segments: Vec<Arc<Segment>> = state.segments.values().cloned().collect();
             (segments, state.log_start, state.log_end(), state.cleaned_to)
         };
@@ -59,7 +67,7 @@ impl Log {
             } else {
                 -1
             };
-            let first = if config.max_compaction_lag_ms < i64::MAX {
+            let first = if config.max_compaction_lag_ms < i64::MAX && segment.size() > 0 {
                 segment.first_timestamp().await?
             } else {
                 -1
@@ -80,9 +88,36 @@ impl Log {
             last_stable,
             cleaned_to,
         };
-        let now = self.0.runtime.clock.trusted_now();
-        let dirty = now.map(|now| assess(&facts, &config, now));
-        Ok(dirty.filter(|dirty| dirty.cleanable_bytes > 0))
+        Ok(assess(&facts, config, self.0.runtime.clock.now()))
+    }
+
+    /// Begins a sweep if the last one was `interval_ms` ago. Returns the end of the log at its
+    /// beginning, until a compaction has reached that offset.
+    ///
+    /// # Errors
+    /// I/O errors.
+    pub async fn sweep_end(&self, interval_ms: i64) -> Result<Option<Offset>, Error> {
+        let Some(now) = self.0.runtime.clock.trusted_now() else {
+            return Ok(None);
+        };
+        let first = match self.0.segments().first() {
+            Some(first) if self.swept_at().is_none() => first.largest().await?.timestamp,
+            _ => 0,
+        };
+        let mut state = self.0.state.lock();
+        let last = *state
+            .swept_at
+            .get_or_insert(TimestampMs(first.max(0)).min(now));
+        let end = state.log_end();
+        let is_due = !(0..interval_ms).contains(&(now.0 - last.0));
+        state.sweep_end = is_due.then_some(state.sweep_end.unwrap_or(end).min(end));
+        Ok(state.sweep_end)
+    }
+
+    /// Returns the time of the last sweep. An older copy of the log can have deleted rows.
+    #[must_use]
+    pub fn swept_at(&self) -> Option<TimestampMs> {
+        self.0.state.lock().swept_at
     }
 
     /// Returns the end offset of the last compaction, if known.
@@ -122,7 +157,7 @@ impl Log {
         };
         let begun = self.0.begin(dirty.until);
         let config = begun.config.clone();
-        let mut cleaner = Cleaner::new(pace, budget, &config, dirty.first_dirty);
+        let mut cleaner = Cleaner::new(pace, budget, &config, *dirty);
         let Ok(keys) = self
             .map_keys(&mut cleaner, &begun, dirty.first_dirty)
             .await?
@@ -148,6 +183,13 @@ impl Log {
             return Ok(None);
         }
         state.cleaned_to = Some(keys.mapped_to());
+        if state
+            .sweep_end
+            .take_if(|end| *end <= keys.mapped_to())
+            .is_some()
+        {
+            state.swept_at = Some(clock.now());
+        }
         drop(state);
         let to = keys.mapped_to();
         let memory_used = keys.utilization();

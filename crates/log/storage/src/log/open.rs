@@ -168,11 +168,15 @@ impl Log {
             .as_ref()
             .map_or(Offset::ZERO, |stored| stored.recovery_point);
         let recovery_point = if recovery.clean { end } else { synced.min(end) };
+        let stored = stored.unwrap_or_default();
         let state = State {
             segments,
             log_start: log_start.min(end),
             recovery_point,
-            stored: stored.unwrap_or_default(),
+            holds: stored.holds.clone(),
+            swept_at: stored.swept_at,
+            sweep_end: None,
+            stored,
             missing: Vec::new(),
             replaced: Offset::ZERO..Offset::ZERO,
             producer_state_offset: Offset::ZERO,

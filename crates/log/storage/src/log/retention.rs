@@ -2,6 +2,7 @@
 
 use super::{Log, Shared};
 use crate::error::Error;
+use crate::hold::{Cleanup, Hold};
 use crate::names::{self, Suffix};
 use crate::segment::Segment;
 use millstream_types::{Offset, TimestampMs};
@@ -21,15 +22,42 @@ impl Log {
     pub async fn retained_from(&self, now: TimestampMs, below: Offset) -> Result<Offset, Error> {
         let config = self.config();
         let start = self.log_start();
-        // Without uploads, local segments expire here, but only after the tier has expired the
-        // earlier remote ones.
-        let is_tiered = config.remote_storage_enable
-            && (!config.remote_log_copy_disable || start < self.local_start());
-        if !config.delete || is_tiered {
+        if !config.delete || self.is_tiered() {
             return Ok(start);
         }
         let limits = (config.retention_ms, config.retention_bytes);
         Ok(start.max(first_retained_base(&self.0.segments(), now, below, limits).await?))
+    }
+
+    /// Returns whether the tier applies retention. Without uploads, it does so only until it has
+    /// expired the segments that are not local.
+    #[must_use]
+    pub fn is_tiered(&self) -> bool {
+        let config = self.config();
+        config.remote_storage_enable
+            && (!config.remote_log_copy_disable || self.log_start() < self.local_start())
+    }
+
+    /// Returns the holds for which a cleanup waits or has waited.
+    #[must_use]
+    pub fn holds(&self, cleanup: Cleanup) -> Vec<Hold> {
+        let mut holds = self.0.state.lock().holds.clone();
+        holds.retain(|hold| hold.cleanup == cleanup);
+        holds
+    }
+
+    /// Replaces and stores the holds of a cleanup.
+    ///
+    /// # Errors
+    /// I/O errors.
+    pub async fn set_holds(&self, cleanup: Cleanup, holds: Vec<Hold>) -> Result<(), Error> {
+        {
+            let mut state = self.0.state.lock();
+            state.holds.retain(|hold| hold.cleanup != cleanup);
+            state.holds.extend(holds);
+        }
+        self.0.writable()?;
+        self.0.store_checkpoint().await
     }
 
     /// Returns whether the topic has remote storage, and all records of its active segment are below

@@ -13,6 +13,7 @@ fn cut(harness: &Harness) -> Cut {
         log_start: Offset::ZERO,
         end: harness.source.log.log_end(),
         bytes: harness.source.log.size(),
+        swept_at: None,
         has_remote_storage: true,
         open: Vec::new(),
     }

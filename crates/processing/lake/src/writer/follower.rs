@@ -348,6 +348,10 @@ impl<'a> Follower<'a> {
 
     /// Removes all rows, or with `keeps_history` those whose records the log still has.
     async fn remove_rows(&mut self, keeps_history: bool, accepts_loss: bool) -> Result<(), Error> {
+        for (index, log) in &self.logs {
+            self.task
+                .show_position(*index, log.log_start, log.high_watermark);
+        }
         let mut starts = self.log_starts();
         if !keeps_history {
             starts.clear();

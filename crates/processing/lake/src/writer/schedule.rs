@@ -42,12 +42,10 @@ pub(super) fn duration(milliseconds: i64) -> Option<Duration> {
 
 fn interval(config: &TopicConfig) -> Duration {
     let records = duration(config.retention_ms).filter(|_| config.delete);
-    let tombstones = duration(config.delete_retention_ms).filter(|_| config.compact);
-    let limits = records.into_iter().chain(tombstones);
     let wanted = duration(config.lake_commit_interval_ms).unwrap_or_default();
-    limits
+    records
         .map(|limit| (limit / RETENTION_PARTS).max(POLL_INTERVAL_MAX))
-        .fold(wanted, Duration::min)
+        .map_or(wanted, |limit| limit.min(wanted))
 }
 
 #[cfg(test)]
@@ -64,8 +62,7 @@ mod tests {
             ("retention.ms=60000", 1, 15, true),
             ("retention.ms=60000 cleanup.policy=compact", 1, 15, false),
             ("retention.bytes=4000", 1000, 0, true),
-            ("delete.retention.ms=0", 1, 1, false),
-            ("delete.retention.ms=0 cleanup.policy=compact", 1, 1, true),
+            ("delete.retention.ms=0 cleanup.policy=compact", 1, 1, false),
         ] {
             let pairs = options.split(' ').filter_map(|pair| pair.split_once('='));
             let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));

@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::input::Input;
 use crate::input::start;
 use crate::input::tombstones::TombstoneWatch;
-use crate::{DeploymentKey, Error, Owner, Owners, RecordCount, ResetTo, TopicView};
+use crate::{Deployment, DeploymentKey, Error, Owner, Owners, RecordCount, ResetTo, TopicView};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -60,6 +60,18 @@ impl Shared {
             outlets: Pool::new(),
             starts: Semaphore::new(STARTS_MAX),
         }
+    }
+
+    /// Returns the first offset of its input that a lane of a deployment still needs.
+    pub async fn position(&self, of: &Deployment, input: TopicPartition) -> Result<Offset, Error> {
+        let table = self.store.read(&self.context).await?;
+        let lanes = of.spans.iter().filter(|span| !span.lane.starts_with(':'));
+        let unread = lanes.filter_map(|span| {
+            let range = span.range(input);
+            let stored = table.position(&format!("{}/{}/{input}", of.key.name, span.lane));
+            Some(stored.map_or(range.start, |at| at.offset)).filter(|next| *next < range.end)
+        });
+        Ok(unread.min().unwrap_or(NO_END))
     }
 }
 

@@ -118,6 +118,8 @@ pub(super) struct Table {
     read_to: Offset,
     /// Number of the last complete read.
     read: u64,
+    /// The same for [`Store::read`].
+    seen: u64,
     /// Owner epoch that the leader of the topic has confirmed.
     epoch: Option<u64>,
 }
@@ -147,6 +149,18 @@ impl Store {
         }
         table.read = read;
         table.epoch = table.epoch.max(Some(epoch));
+        Ok(table)
+    }
+
+    /// Returns everything that was written before the call, on any node. It writes nothing.
+    pub async fn read(&self, context: &Context) -> Result<MutexGuard<'_, Table>, Error> {
+        let begun = self.reads.load(Ordering::SeqCst);
+        let mut table = self.table.lock().await;
+        if table.seen <= begun && exists(context) {
+            let read = self.reads.fetch_add(1, Ordering::SeqCst) + 1;
+            Box::pin(table.catch_up(context)).await?;
+            table.seen = read;
+        }
         Ok(table)
     }
 

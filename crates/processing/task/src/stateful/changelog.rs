@@ -154,6 +154,19 @@ pub(crate) async fn missing_rows(
     })
 }
 
+/// Returns the lowest offset of an input in the last checkpoint, which can have it twice.
+pub(crate) async fn position(
+    topics: &dyn Topics,
+    key: &DeploymentKey,
+    input: TopicPartition,
+) -> Result<Option<Offset>, Error> {
+    let last = search_checkpoint(topics, key).await?;
+    let index = input.partition.0.unsigned_abs() as usize;
+    let inputs = last.into_iter().flat_map(|last| last.inputs);
+    let own = inputs.filter(|(topic, _)| *topic == input.topic);
+    Ok(own.filter_map(|(_, next)| next.get(index).copied()).min())
+}
+
 /// Returns whether the state of a deployment was on disk at its last commit.
 pub(crate) async fn is_on_disk(topics: &dyn Topics, key: &DeploymentKey) -> Result<bool, Error> {
     let last = search_checkpoint(topics, key).await?;

@@ -118,6 +118,28 @@ impl ResendHistory {
         Ok(count)
     }
 
+    /// Returns the offset of each partition from which the next record, if any, was not sent.
+    pub async fn first_unsent(
+        &self,
+        log: &Records,
+        topic: &TopicView,
+    ) -> Result<Vec<(TopicPartition, Offset)>, Error> {
+        let sent = self.sent(log, topic).await?;
+        let mut all = Vec::new();
+        for partition in topic.topic_partitions() {
+            let mut from = log.topics.bounds(partition).await?.log_start;
+            for ((_, first), range) in sent.0.range((partition, 0)..(partition, i64::MAX)) {
+                let gap = from..Offset(*first);
+                if !gap.is_empty() && log.topics.count(partition, gap).await?.records > 0 {
+                    break;
+                }
+                from = from.max(Offset(range.end));
+            }
+            all.push((partition, from));
+        }
+        Ok(all)
+    }
+
     /// Writes records that are stored in the partition `from`, in the order of their offsets, and
     /// remembers the dead letters among them. Returns one outcome per record.
     pub(super) async fn send(

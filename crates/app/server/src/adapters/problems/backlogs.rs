@@ -3,6 +3,7 @@
 //! A survey is one such measurement of the cluster. An object that can't be measured in time keeps
 //! its result of the previous survey, so that a failover resolves no problem.
 
+use super::holds::at_most;
 use super::{NodeProblems, distinct, of_finding};
 use async_trait::async_trait;
 use futures::StreamExt;
@@ -30,6 +31,35 @@ const PARALLEL_MAX: usize = 32;
 const READS_MAX: usize = 4;
 const READ_BYTES: usize = 4 << 10;
 
+/// The unsent records of a dead-letter topic.
+#[derive(Clone, Copy, Default)]
+struct Letters {
+    count: u64,
+    oldest_seconds: Option<u64>,
+    retention_ms: Option<i64>,
+}
+
+impl Letters {
+    fn problems(self, subject: &str) -> Vec<Problem> {
+        let count = self.count;
+        let noun = if count == 1 { "letter" } else { "letters" };
+        let message = format!("{subject} has {count} dead {noun}");
+        let mut all = vec![Problem::new(Kind::DeadLetters, subject.to_owned(), message)];
+        if let Some((age, retention_ms)) = self.oldest_seconds.zip(self.retention_ms)
+            && let left_ms = retention_ms.saturating_sub_unsigned(age * 1_000)
+            && left_ms < retention_ms / 2
+        {
+            let message = format!("dead letters of {subject} expire in {}", at_most(left_ms));
+            all.push(Problem::new(
+                Kind::DeadLettersExpiring,
+                subject.to_owned(),
+                message,
+            ));
+        }
+        all
+    }
+}
+
 #[derive(Clone, Default)]
 pub struct Survey {
     pub objects: Arc<BTreeMap<ObjectId, ObjectHealth>>,
@@ -38,7 +68,7 @@ pub struct Survey {
     /// Health of each object without its dead letters.
     own: Arc<BTreeMap<ObjectId, ObjectHealth>>,
     /// Unsent dead letters by topic.
-    letters: BTreeMap<String, u64>,
+    letters: BTreeMap<String, Letters>,
     graph: Arc<Graph>,
     expires_at: Duration,
 }
@@ -49,7 +79,11 @@ impl Survey {
         let mut problems = Vec::from_iter(self.groups.values().flatten().cloned());
         for health in self.objects.values() {
             let is_wanted = |one: &&Problem| {
-                health.state.is_none() || matches!(one.kind, Kind::DeadLetters | Kind::OldBacklog)
+                health.state.is_none()
+                    || matches!(
+                        one.kind,
+                        Kind::DeadLettersExpiring | Kind::DeadLetters | Kind::OldBacklog
+                    )
             };
             problems.extend(health.problems.iter().filter(is_wanted).cloned());
         }
@@ -232,12 +266,21 @@ impl Surveyor<'_> {
     }
 
     /// Reads the topic instead of the tasks' counters, which a failover resets.
-    async fn letters(&self, topic: &str) -> Result<u64, Error> {
+    async fn letters(&self, topic: &str) -> Result<Letters, Error> {
         let records = &self.node.records;
-        match records.topics.topic(topic) {
-            Some(topic) => self.node.resends.unsent(records, &topic).await,
-            None => Ok(0),
+        let Some(topic) = records.topics.topic(topic) else {
+            return Ok(Letters::default());
+        };
+        let count = self.node.resends.unsent(records, &topic).await?;
+        let mut health = Health::default();
+        if count > 0 {
+            health.unread = self.node.resends.first_unsent(records, &topic).await?;
         }
+        Ok(Letters {
+            count,
+            oldest_seconds: self.age_seconds(&health).await?,
+            retention_ms: records.topics.retention_ms(&topic),
+        })
     }
 }
 
@@ -296,11 +339,11 @@ fn old_backlog(subject: String, health: &Health, age_seconds: Option<u64>) -> Op
 fn with_dead_letters(
     graph: &Graph,
     own: &BTreeMap<ObjectId, ObjectHealth>,
-    letters: &BTreeMap<String, u64>,
+    letters: &BTreeMap<String, Letters>,
 ) -> BTreeMap<ObjectId, ObjectHealth> {
-    let mut unsent: BTreeMap<&String, (String, u64)> = BTreeMap::new();
-    for (topic, count) in letters {
-        unsent.insert(topic, (format!("topic {topic}"), *count));
+    let mut unsent: BTreeMap<&String, (String, Letters)> = BTreeMap::new();
+    for (topic, found) in letters {
+        unsent.insert(topic, (format!("topic {topic}"), *found));
     }
     let mut all = own.clone();
     // The topic of a dead-letter queue also has the messages that workers have deleted.
@@ -315,19 +358,20 @@ fn with_dead_letters(
                 health
                     .problems
                     .retain(|one| !matches!(one.kind, Kind::OldBacklog));
+                entry.1.oldest_seconds = health.oldest_seconds;
                 health.backlog
             });
-            *entry = (owner.subject(), backlog.unwrap_or(0));
+            entry.0 = owner.subject();
+            entry.1.count = backlog.unwrap_or(0);
         }
     }
     for object in graph.objects() {
         for topic in &object.footprint.dead_letters {
-            if let Some((subject, count @ 1..)) = unsent.get(topic).cloned()
+            if let Some((subject, found)) = unsent.get(topic)
+                && found.count > 0
                 && let Some(health) = all.get_mut(&object.id)
             {
-                let noun = if count == 1 { "letter" } else { "letters" };
-                let message = format!("{subject} has {count} dead {noun}");
-                (health.problems).push(Problem::new(Kind::DeadLetters, subject, message));
+                health.problems.extend(found.problems(subject));
             }
         }
     }

@@ -1,0 +1,82 @@
+//! Asks for the positions of the cluster's own readers before retention or compaction removes
+//! records. No position is cached, so a restart, an election or a reset leaves no outdated one.
+
+use crate::partition::Partition;
+use crate::{PartitionHandle, Partitions};
+use async_trait::async_trait;
+use millstream_storage::{Cleanup, Positions, Removal};
+use millstream_types::{Offset, TopicPartition};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Share of free space below which no reader holds records on a disk.
+const FREE_PERCENT_MIN: u64 = 5;
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Port to the deployments of the cluster.
+#[async_trait]
+pub trait Readers: Send + Sync + 'static {
+    /// Returns the offsets at which all readers of a partition would continue after a crash, or
+    /// `None` if the readers are not known now. It is cancel safe.
+    async fn positions(&self, partition: TopicPartition) -> Option<Positions>;
+
+    /// Returns whether the cluster has created a compacted topic for itself.
+    fn is_own(&self, topic: &str) -> bool;
+}
+
+/// `None` without [`crate::Config::has_readers`]; empty while the node starts or stops.
+pub(crate) type ReaderPort = Option<watch::Sender<Option<Arc<dyn Readers>>>>;
+
+impl Partitions {
+    /// Connects or disconnects the port of [`crate::Config::has_readers`].
+    pub fn set_readers(&self, readers: Option<Arc<dyn Readers>>) {
+        if let Some(port) = &self.0.readers {
+            port.send_replace(readers);
+        }
+    }
+}
+
+impl PartitionHandle {
+    /// Returns the end of the records that `removal` may remove now, and stores the holds.
+    pub async fn release(&self, mut removal: Removal) -> Offset {
+        let Partition { log, runtime, .. } = self.0.as_ref();
+        let holds = log.holds(removal.cleanup);
+        if self.0.readers.is_none() || (holds.is_empty() && removal.due <= removal.forced) {
+            return removal.due;
+        }
+        if (removal.cleanup == Cleanup::Compaction || !log.is_tiered())
+            && let Ok((free, total)) = runtime.disk.space(&self.0.folder.path).await
+            && free < total / 100 * FREE_PERCENT_MIN
+        {
+            removal.forced = removal.due;
+        }
+        let limit_ms = log.config().retention_hold_ms;
+        let positions = match self.0.readers() {
+            _ if limit_ms == 0 => Some(Positions::new()),
+            None => None,
+            Some(readers) => tokio::select! {
+                biased;
+                positions = readers.positions(self.0.id) => positions,
+                () = runtime.clock.sleep(ANSWER_TIME_MAX) => None,
+            },
+        };
+        let Some(positions) = positions else {
+            return removal.forced.min(removal.due);
+        };
+        let now = runtime.clock.trusted_now();
+        let (allowed, next) = removal.decide(&holds, &positions, limit_ms, now);
+        if next != holds
+            && let Err(error) = log.set_holds(removal.cleanup, next).await
+        {
+            tracing::warn!(partition = %self.0.name, %error, "could not store a hold; the next checkpoint tries again");
+        }
+        allowed
+    }
+}
+
+impl Partition {
+    pub(crate) fn readers(&self) -> Option<Arc<dyn Readers>> {
+        self.readers.as_ref()?.borrow().clone()
+    }
+}

@@ -1,0 +1,92 @@
+//! Decides which part of a log is compacted now. No compaction passes a reader that holds records.
+//!
+//! Kafka's rules wait for a full segment, which takes months at a low rate. So the cluster's *own*
+//! topics close a segment as soon as it is a large part of the log. They also get a weekly *sweep*:
+//! a compaction of all their records, which removes deleted rows and expired tombstones.
+
+use super::roll;
+use crate::PartitionHandle;
+use crate::partition::Partition;
+use crate::service::Shared;
+use millstream_storage::{Cleanup, Dirty, Error as LogError, Removal};
+use millstream_types::internal_topics::is_internal;
+use millstream_types::{Offset, TopicConfig};
+use std::sync::Arc;
+
+const WEEK_MS: i64 = 7 * 86_400_000;
+const SEGMENT_BYTES_MIN: u64 = 1 << 20;
+/// The active segment is closed at this part of the log, so a held log gets few files.
+const SEGMENT_PARTS: u64 = 5;
+/// Time for queries and restores, which read up to a fixed offset, to finish.
+const LAG_MS: i64 = 60_000;
+/// Time for which the marker of a commit outlives its records. Only replicas and loading
+/// coordinators need it, and at a low rate a week of markers is far larger than the rows.
+const COMMIT_MARKER_MS: i64 = 600_000;
+
+/// Returns the dirty part of a compacted log, and whether to compact it now.
+pub(super) async fn assess(
+    shared: &Shared,
+    handle: &PartitionHandle,
+) -> Result<(Dirty, bool), LogError> {
+    let partition = &handle.0;
+    let log = &partition.log;
+    let own = own_config(shared, partition);
+    let is_own = own.is_some();
+    let config = own.map_or_else(|| log.config(), Arc::new);
+    let sweep_to = match is_own && log.size() > 0 {
+        true => roll_if_due(partition).await?,
+        false => None,
+    };
+    let ratio = config.min_cleanable_dirty_ratio;
+    let mut dirty = log.dirty_by(&config, handle.bounds().last_stable).await?;
+    let mut is_due = dirty.is_due(ratio) || sweep_to.is_some_and(|to| dirty.until >= to);
+    let due = if is_due { dirty.until } else { Offset::ZERO };
+    let is_large = u64::try_from(config.retention_bytes).is_ok_and(|limit| log.size() > limit);
+    let removal = Removal {
+        cleanup: Cleanup::Compaction,
+        due,
+        forced: if is_large { due } else { Offset::ZERO },
+    };
+    let allowed = handle.release(removal).await;
+    if allowed < due {
+        dirty = log.dirty_by(&config, allowed).await?;
+        let sweeps = sweep_to.is_some_and(|to| (to..=allowed).contains(&dirty.until));
+        is_due = dirty.is_due(ratio) || sweeps;
+    }
+    if is_own {
+        dirty.commit_marker_ms = dirty.commit_marker_ms.min(COMMIT_MARKER_MS);
+    }
+    Ok((dirty, is_due))
+}
+
+/// Returns the options for the compaction of an own topic. Those that a user has set stay.
+fn own_config(shared: &Shared, partition: &Partition) -> Option<TopicConfig> {
+    partition
+        .readers()
+        .filter(|port| port.is_own(&partition.topic))?;
+    let image = shared.image.borrow().clone();
+    let overrides = &image.topic(partition.id.topic)?.overrides;
+    let mut config = partition.log.config().as_ref().clone();
+    if !overrides.contains_key("min.compaction.lag.ms") {
+        let lag_ms = LAG_MS
+            .min(config.segment_ms)
+            .min(config.max_compaction_lag_ms);
+        config.min_compaction_lag_ms = config.min_compaction_lag_ms.max(lag_ms);
+    }
+    if !overrides.contains_key("delete.retention.ms") && !is_internal(&partition.topic) {
+        config.delete_retention_ms = config.delete_retention_ms.max(WEEK_MS);
+    }
+    Some(config)
+}
+
+/// Closes the active segment for its size or for a sweep. Returns the end of that sweep.
+async fn roll_if_due(partition: &Arc<Partition>) -> Result<Option<Offset>, LogError> {
+    let log = &partition.log;
+    let sweep_to = log.sweep_end(WEEK_MS).await?;
+    let active = log.segment_bases(Offset::ZERO).pop().unwrap_or_default();
+    let bytes_max = SEGMENT_BYTES_MIN.max(log.size() / SEGMENT_PARTS);
+    if log.size_from(active) >= bytes_max || sweep_to > Some(active) {
+        roll(partition).await?;
+    }
+    Ok(sweep_to)
+}

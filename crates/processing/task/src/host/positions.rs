@@ -1,0 +1,63 @@
+//! The offsets at which deployments would continue, for which retention and compaction wait. Every
+//! node can read them, also while a deployment is paused or has failed.
+
+use super::Host;
+use crate::stateful::changelog;
+use crate::{Deployment, DeploymentKey, Error, LakeRebuild, LakeSpec, State};
+use millstream_types::{ErrorKind, Offset, TopicPartition};
+
+impl Host {
+    /// Returns the first offset of an input that a deployment still needs; zero before its first
+    /// commit. `is_table` is set if it reads the input by key.
+    ///
+    /// # Errors
+    /// Errors of the log.
+    pub async fn position(
+        &self,
+        key: &DeploymentKey,
+        input: TopicPartition,
+        is_table: bool,
+    ) -> Result<Offset, Error> {
+        let topics = self.inner.context.topics.as_ref();
+        let deployment = self.deployment(key).ok_or_else(starting)?;
+        let stored = if let Some(spec) = LakeSpec::of(&deployment) {
+            self.table_position(&deployment, &spec, input).await?
+        } else if !deployment.spans.is_empty() {
+            Some(self.inner.fan_out.position(&deployment, input).await?)
+        } else {
+            match changelog::position(topics, key, input).await? {
+                None if !is_table => topics
+                    .committed(&key.group(), &[input])
+                    .await?
+                    .pop()
+                    .flatten(),
+                stored => stored,
+            }
+        };
+        Ok(stored.unwrap_or(Offset::ZERO))
+    }
+
+    /// Only its writer reads a table, and reports with [`crate::LakeTask::show_position`].
+    async fn table_position(
+        &self,
+        writer: &Deployment,
+        spec: &LakeSpec,
+        input: TopicPartition,
+    ) -> Result<Option<Offset>, Error> {
+        let rebuilds = matches!(spec.rebuild, Some(LakeRebuild::Requested { .. }));
+        if rebuilds || spec.topic_id != input.topic {
+            return Ok(None);
+        }
+        let status = self.cluster_status_of(&writer.key).await;
+        let status = status.ok_or_else(starting)?;
+        let name = format!("{}-{}", writer.key.name, input.partition);
+        match status.tasks.iter().find(|task| task.task == name) {
+            None if status.state == State::Starting => Err(starting()),
+            task => Ok(task.and_then(|task| task.committed)),
+        }
+    }
+}
+
+fn starting() -> Error {
+    Error::new(ErrorKind::Unavailable, "the deployment is starting")
+}
