@@ -304,7 +304,8 @@ fn primitive(data_type: &DataType) -> Option<PrimitiveType> {
         DataType::Float32 => PrimitiveType::Float,
         DataType::Float64 => PrimitiveType::Double,
         DataType::Utf8 => PrimitiveType::String,
-        DataType::Binary => PrimitiveType::Binary,
+        // A stored column has the large type.
+        DataType::Binary | DataType::LargeBinary => PrimitiveType::Binary,
         DataType::Date32 => PrimitiveType::Date,
         // Spark refuses Iceberg's `time`, and format 2 has no timestamps in nanoseconds.
         DataType::Time32(_)

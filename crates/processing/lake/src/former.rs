@@ -168,7 +168,7 @@ fn is_readable(stored: &DataType, unit: Unit, wanted: &Field) -> bool {
             let whole = |digits: u8, scale: i8| i16::from(digits) - i16::from(scale);
             scale <= new_scale && whole(*digits, *scale) <= whole(*new_digits, *new_scale)
         }
-        (from, T::Utf8) => !from.is_nested() && *from != T::Binary,
+        (from, T::Utf8) => !from.is_nested() && !matches!(from, T::Binary | T::LargeBinary),
         _ => false,
     }
 }
