@@ -305,6 +305,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SINK=mysql MILLSTREAM_TEST_MYSQL={mysql} cargo test --workspace --test sinks",
     ),
     Check(
+        "all-types",
+        "MILLSTREAM_SCALE=2 cargo test --workspace --test e2e types::targets_",
+    ),
+    Check(
         "all-search-sink",
         "MILLSTREAM_SCALE=10 MILLSTREAM_TEST_OPENSEARCH={opensearch} \
          cargo test --workspace --tests -- --ignored with_opensearch",

@@ -50,6 +50,8 @@ pub struct CreatedStream {
 pub struct SkippedRecords {
     pub topic: String,
     pub records: u64,
+    /// Set if the query has kept the records, and skipped only their values of one field.
+    pub field_warning: Option<String>,
 }
 
 /// A compiled condition over the records of one topic.

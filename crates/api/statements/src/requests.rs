@@ -71,13 +71,17 @@ type LeftOutCount = Box<dyn Fn() -> Vec<millstream_sql::LeftOut> + Send>;
 
 /// Sums the skipped records of several statements by topic.
 fn total(counts: &[LeftOutCount]) -> Vec<SkippedRecords> {
-    let mut topics: BTreeMap<String, u64> = BTreeMap::new();
+    let mut topics: BTreeMap<(Option<String>, String), u64> = BTreeMap::new();
     for one in counts.iter().flat_map(|count| count()) {
-        *topics.entry(one.topic).or_default() += one.records;
+        *topics.entry((one.field_warning(), one.topic)).or_default() += one.records;
     }
     topics
         .into_iter()
-        .map(|(topic, records)| SkippedRecords { topic, records })
+        .map(|((field_warning, topic), records)| SkippedRecords {
+            topic,
+            records,
+            field_warning,
+        })
         .collect()
 }
 

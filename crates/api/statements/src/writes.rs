@@ -302,7 +302,11 @@ impl Writing<'_> {
             .collect(&client.caller, (&mut rows, writer), topic, usage)
             .await?;
         for one in (rows.left_out)() {
-            if self.left_out.iter().all(|known| known.topic != one.topic) {
+            if self
+                .left_out
+                .iter()
+                .all(|known| known.topic != one.topic || known.field != one.field)
+            {
                 self.left_out.push(one);
             }
         }

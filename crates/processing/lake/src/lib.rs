@@ -46,4 +46,4 @@ pub use progress::{Advance, BadRows, Position, Progress};
 pub use rewrite::Pick;
 pub use snapshot::{File, Snapshot};
 pub use table::{Claim, Columns, Table, require_plain};
-pub use writer::{Cluster, WriterPorts, Writers, former_rows, is_outdated};
+pub use writer::{Cluster, WriterPorts, Writers, former_rows, is_outdated, misfits};

@@ -14,7 +14,7 @@ mod schedule;
 mod unknown;
 mod upsert;
 
-pub use notes::{former_rows, is_outdated};
+pub use notes::{former_rows, is_outdated, misfits};
 
 use crate::{Glue, Lake, TableId};
 use async_trait::async_trait;

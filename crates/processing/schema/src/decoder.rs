@@ -4,6 +4,7 @@
 use crate::column::Column;
 use crate::json::decode::{Plan as JsonPlan, Value as JsonValue};
 use crate::json::scan::Cursor;
+use crate::misfits::Misfits;
 use crate::mismatch::{DecodeResult, Mismatch};
 use crate::schema::{Body, Schema};
 use crate::{Error, IdHeader, SchemaLookup, SchemaType, TableSchema, wire};
@@ -55,7 +56,8 @@ pub enum FormerValues {
 /// Decodes values of one schema into some of its columns.
 ///
 /// The selected columns do not affect which rows are valid: other fields are validated but not
-/// stored. A null value (a tombstone) is a row with only nulls.
+/// stored. An inferred schema is the exception: only a misfit in a selected column makes its row
+/// invalid. A null value (a tombstone) is a row with only nulls.
 pub struct Decoder {
     table: Arc<TableSchema>,
     lookup: Arc<dyn SchemaLookup>,
@@ -65,6 +67,7 @@ pub struct Decoder {
     reader: Reader,
     /// Converts Protobuf to JSON for the reader.
     protobuf: Option<protobuf::Rows>,
+    pub(crate) misfits: Misfits,
 }
 
 enum Reader {
@@ -110,7 +113,11 @@ impl Decoder {
         };
         let reader = match &table.schema.body {
             Body::Json(_) | Body::Protobuf(_) if table.is_record() => {
-                Reader::JsonRecord(JsonPlan::new(table.fields()))
+                let mut plan = JsonPlan::new(table.fields());
+                if table.is_inferred() {
+                    plan.collect_misfits(String::new());
+                }
+                Reader::JsonRecord(plan)
             }
             Body::Json(_) | Body::Protobuf(_) => {
                 Reader::JsonValue(JsonValue::new(&table.fields()[0].shape))
@@ -132,6 +139,7 @@ impl Decoder {
             columns,
             reader,
             protobuf,
+            misfits: Misfits::default(),
             table,
             lookup,
         }
@@ -222,9 +230,14 @@ impl Decoder {
             .transpose()?;
         let value = json.as_deref().unwrap_or(value);
         match &mut self.reader {
-            Reader::JsonRecord(plan) => {
-                json_row(value, |cursor| plan.read(cursor, &mut self.columns, row, 0))
-            }
+            Reader::JsonRecord(plan) => json_row(value, |cursor| {
+                plan.read(cursor, &mut self.columns, row, 0)?;
+                if cursor.misfits.is_empty() {
+                    return Ok(());
+                }
+                cursor.end()?;
+                self.misfits.add(std::mem::take(&mut cursor.misfits))
+            }),
             Reader::JsonValue(one) => json_row(value, |cursor| {
                 let Some(column) = self.columns.first_mut() else {
                     return Ok(());

@@ -186,6 +186,12 @@ impl Layout {
         self
     }
 
+    /// Returns whether the values have an inferred schema.
+    #[must_use]
+    pub fn is_inferred(&self) -> bool {
+        self.values.as_deref().is_some_and(TableSchema::is_inferred)
+    }
+
     /// Appends the column of [`Part::Tombstone`].
     #[must_use]
     pub fn with_tombstones(&self) -> Self {

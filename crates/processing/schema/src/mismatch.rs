@@ -32,7 +32,11 @@ impl Mismatch {
         if self.path.is_empty() {
             return self.reason.clone();
         }
-        let path: Vec<&str> = self.path.iter().rev().map(String::as_str).collect();
-        format!("field {:?}: {}", path.join("."), self.reason)
+        format!("field {:?}: {}", self.field(), self.reason)
+    }
+
+    /// Returns the path of the field, with dots between its names.
+    pub(crate) fn field(&self) -> String {
+        Vec::from_iter(self.path.iter().rev().map(String::as_str)).join(".")
     }
 }

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::layout::typed_key::KeyDecoder;
 use crate::layout::{Layout, Part, Rows, header_fields, header_item, restore};
-use crate::{BadRow, Decoder, IdHeader, SchemaLookup, UTC};
+use crate::{BadRow, Decoder, IdHeader, MisfitCounts, SchemaLookup, UTC};
 use arrow::array::{
     ArrayRef, BooleanArray, Int32Array, Int64Array, ListArray, RecordBatch, RecordBatchOptions,
     StringArray, StringBuilder, StructArray, TimestampMillisecondArray,
@@ -88,6 +88,28 @@ impl RowBuilder {
             decoder,
             keys,
         }
+    }
+
+    /// Reads the values that do not fit an inferred schema as null, except in the fields whose paths
+    /// are `refused`. By default such a value makes its record bad if its column is selected.
+    #[must_use]
+    pub fn with_null_misfits(mut self, refused: &[String]) -> Self {
+        if let Some(decoder) = &mut self.decoder {
+            decoder.misfits.refused = Some(refused.to_vec());
+        }
+        self
+    }
+
+    /// Returns the misfits that were read as null so far.
+    #[must_use]
+    pub fn misfits(&self) -> Option<&MisfitCounts> {
+        self.decoder.as_ref().map(|one| &one.misfits.counts)
+    }
+
+    /// Like [`Self::misfits`], and starts the counts again.
+    pub fn take_misfits(&mut self) -> MisfitCounts {
+        let counts = self.decoder.as_mut().map(|one| &mut one.misfits.counts);
+        counts.map(std::mem::take).unwrap_or_default()
     }
 
     /// Returns whether every record is a row without columns, which is sufficient for `count(*)`.

@@ -1,5 +1,6 @@
 //! Table view of a topic's values with the columns of its registered schema.
 
+use crate::json::infer;
 use crate::protobuf::{MessageColumns, every_message};
 use crate::schema::{Body, Schema};
 use crate::shape::{FieldShape, Shape};
@@ -101,6 +102,12 @@ impl TableSchema {
     #[must_use]
     pub fn source_text(&self) -> Option<&str> {
         Some(self.schema.text()).filter(|text| text.contains("\"millstream.native\""))
+    }
+
+    /// Returns whether `schema infer` has written the schema.
+    #[must_use]
+    pub fn is_inferred(&self) -> bool {
+        matches!(&self.schema.body, Body::Json(parsed) if parsed.root.get(infer::KEYWORD).is_some())
     }
 
     /// Returns whether values are objects with fields.

@@ -86,6 +86,7 @@ impl SchemaProvider for PublicSchema {
         } else if rows == Rows::Valid && self.0.bindings.is_continuous.load(Ordering::Relaxed) {
             layout = layout.with_present_columns(FormerValues::RefuseSelected);
         }
+        self.0.bindings.sampled_types.lock().add(&layout);
         let layout = Arc::new(layout);
         let mut table = TopicTable {
             context: self.0.clone(),

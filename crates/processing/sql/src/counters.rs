@@ -1,6 +1,7 @@
 //! Statistics of a running query.
 
 use crate::Error;
+use millstream_schema::{MisfitCounts, misfit_warning};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +16,7 @@ pub(crate) struct Counters {
     rows_returned: AtomicU64,
     /// Maximum number of skipped records in a single scan, by topic, partition and source. A
     /// self-join scans a partition twice and skips the same records.
-    left_out: Mutex<BTreeMap<(String, Part), u64>>,
+    left_out: Mutex<BTreeMap<(Subject, Part), u64>>,
     /// Warnings about the views and tables that the query reads. Its planning finds them.
     warnings: Mutex<BTreeSet<String>>,
     /// Number of calls that the worker has made to the node.
@@ -37,12 +38,16 @@ pub(crate) enum Source {
 
 /// A partition, and the source of some of its records.
 type Part = (i32, Source);
+/// The topic and the field of a [`LeftOut`].
+type Subject = (String, Option<String>);
 
 /// Counters of one node's part of a distributed query.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(crate) struct PartReport {
     stats: Stats,
     left_out: Vec<((String, Part), u64)>,
+    #[serde(default)]
+    misfits: Vec<((Subject, Part), u64)>,
 }
 
 /// Number of records that a query skipped because they do not match the schema of their topic. The
@@ -50,7 +55,18 @@ pub(crate) struct PartReport {
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct LeftOut {
     pub topic: String,
+    /// Set if the query has kept the records, and read their values of this field as null.
+    pub field: Option<String>,
     pub records: u64,
+}
+
+impl LeftOut {
+    /// Returns the warning about the values of [`Self::field`].
+    #[must_use]
+    pub fn field_warning(&self) -> Option<String> {
+        let field = self.field.as_ref()?;
+        Some(misfit_warning(&self.topic, field, self.records))
+    }
 }
 
 /// Statistics of a query.
@@ -81,7 +97,8 @@ impl Counters {
             .store(stats.batches_skipped, Ordering::Relaxed);
         self.node_calls.store(stats.node_calls, Ordering::Relaxed);
         for one in left_out {
-            self.set_left_out(&one.topic, (0, Source::Log), one.records);
+            let subject = (one.topic.clone(), one.field.clone());
+            self.raise(subject, (0, Source::Log), one.records);
         }
     }
 
@@ -101,20 +118,35 @@ impl Counters {
     /// Updates the number of records that one scan of a partition has skipped so far.
     pub(crate) fn set_left_out(&self, topic: &str, part: Part, records: u64) {
         if records > 0 {
-            let mut left_out = self.left_out.lock();
-            let maximum = left_out.entry((topic.to_owned(), part)).or_default();
-            *maximum = records.max(*maximum);
+            self.raise((topic.to_owned(), None), part, records);
         }
+    }
+
+    /// Like [`Self::set_left_out`], for the values that do not fit an inferred schema.
+    pub(crate) fn set_misfits(&self, topic: &str, part: Part, misfits: &MisfitCounts) {
+        for (field, count) in misfits {
+            self.raise((topic.to_owned(), Some(field.clone())), part, *count);
+        }
+    }
+
+    fn raise(&self, subject: Subject, part: Part, records: u64) {
+        let mut left_out = self.left_out.lock();
+        let maximum = left_out.entry((subject, part)).or_default();
+        *maximum = records.max(*maximum);
     }
 
     /// Returns the number of skipped records by topic, in the order of their names.
     pub(crate) fn left_out(&self) -> Vec<LeftOut> {
         let mut topics: Vec<LeftOut> = Vec::new();
-        for ((topic, _), records) in self.left_out.lock().iter() {
-            match topics.last_mut().filter(|last| last.topic == *topic) {
+        for (((topic, field), _), records) in self.left_out.lock().iter() {
+            match topics
+                .last_mut()
+                .filter(|last| last.topic == *topic && last.field == *field)
+            {
                 Some(last) => last.records += records,
                 None => topics.push(LeftOut {
                     topic: topic.clone(),
+                    field: field.clone(),
                     records: *records,
                 }),
             }
@@ -124,15 +156,22 @@ impl Counters {
 
     pub(crate) fn part_report(&self) -> Result<PartReport, Error> {
         self.scan_error.lock().clone().map_or(Ok(()), Err)?;
-        let left_out = self.left_out.lock().clone().into_iter().collect();
+        let all = self.left_out.lock().clone().into_iter();
+        let (misfits, records): (Vec<_>, Vec<_>) =
+            all.partition(|(((_, field), _), _)| field.is_some());
+        let left_out = records
+            .into_iter()
+            .map(|(((topic, _), part), count)| ((topic, part), count));
         Ok(PartReport {
             stats: self.stats(),
-            left_out,
+            left_out: left_out.collect(),
+            misfits,
         })
     }
 
     /// Adds the progress of a part since `counted`, and updates that.
-    pub(crate) fn add_part(&self, PartReport { stats, left_out }: PartReport, counted: &mut Stats) {
+    pub(crate) fn add_part(&self, report: PartReport, counted: &mut Stats) {
+        let stats = report.stats;
         for (counter, now, before) in [
             (&self.rows_read, stats.rows_read, counted.rows_read),
             (&self.bad_rows, stats.bad_rows, counted.bad_rows),
@@ -146,8 +185,11 @@ impl Counters {
             counter.fetch_add(now.saturating_sub(before), Ordering::Relaxed);
         }
         *counted = stats;
-        for ((topic, part), records) in left_out {
+        for ((topic, part), records) in report.left_out {
             self.set_left_out(&topic, part, records);
+        }
+        for ((subject, part), records) in report.misfits {
+            self.raise(subject, part, records);
         }
     }
 

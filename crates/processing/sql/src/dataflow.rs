@@ -31,12 +31,16 @@ use arrow::array::RecordBatch;
 use datafusion::error::DataFusionError;
 use delta::Delta;
 use millstream_local_copy::{LocalCopy, Position};
+use millstream_schema::{MisfitCounts, misfit_warning};
 use millstream_task::QueryStatus;
 use operator::latest::ReadTimes;
 use operator::{Event, Operator};
 use std::sync::Arc;
-use store::Store;
+use store::{Slot, Store, TIMES, number};
 use watermark::Partitions;
+
+/// Numbers of the misfits of inferred schemas. An item is `TOPIC FIELD`.
+const MISFITS: Slot<'static> = Slot::permanent(TIMES, b"m");
 
 /// Rows of one partition of a source, in offset order.
 #[derive(Clone, Copy)]
@@ -271,11 +275,34 @@ impl Dataflow {
             emits_final: options.emit == Emit::Final,
             failed_rows,
             row_error,
+            warnings: self.misfit_warnings(),
             stored_time: self
                 .watermark_ms()
                 .max(self.program.clock_ms(&self.store))
                 .map(millstream_types::TimestampMs),
         }
+    }
+
+    /// Adds to counts in the state, so that their warnings last until the view is computed again.
+    pub(crate) fn count_misfits(&mut self, source: usize, misfits: &MisfitCounts) {
+        for (field, count) in misfits {
+            let item = format!("{} {field}", self.program.sources[source].topic).into_bytes();
+            let known = self.store.get_in_memory(MISFITS, &item).map_or(0, number);
+            self.store
+                .set_count(MISFITS, &item, known.saturating_add_unsigned(*count));
+        }
+    }
+
+    fn misfit_warnings(&self) -> Vec<String> {
+        let mut panes = self.store.panes_of_times();
+        let Some(counts) = panes.find_map(|(_, pane)| pane.bucket(MISFITS.key)) else {
+            return Vec::new();
+        };
+        let warnings = counts.iter().filter_map(|(item, count)| {
+            let (topic, field) = std::str::from_utf8(item).ok()?.split_once(' ')?;
+            Some(misfit_warning(topic, field, number(count).unsigned_abs()))
+        });
+        warnings.collect()
     }
 
     fn add_pending(&mut self, delta: Delta) {

@@ -358,6 +358,7 @@ impl Engine {
     pub(crate) fn stored_context(&self, spec: &StreamSpec) -> Arc<Context> {
         let mut context = self.unshared_context();
         context.semantics.clone_from(&spec.semantics);
+        context.bindings.is_stored = true;
         let named = |function: &SqlFunction| (function.name.clone(), function.clone());
         *context.functions.bound.get_mut() = spec.functions.iter().map(named).collect();
         if let Some(state) = &spec.state {

@@ -38,7 +38,11 @@ impl Context {
         purpose: Purpose,
     ) -> Result<LogicalPlan, DataFusionError> {
         rewrite(&mut statement, self, purpose)?;
-        self.functions.plan(state, statement).await
+        let plan = self.functions.plan(state, statement).await?;
+        if !self.bindings.is_stored {
+            self.bindings.sampled_types.lock().check(&plan)?;
+        }
+        Ok(plan)
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod dynamic_filter;
 pub(crate) mod exec;
+pub(crate) mod inferred;
 pub(crate) mod latest;
 pub(crate) mod optimizer_rules;
 mod preimage;

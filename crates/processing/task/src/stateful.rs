@@ -244,6 +244,9 @@ pub struct QueryStatus {
     pub failed_rows: u64,
     /// Error of one of the failed rows.
     pub row_error: Option<String>,
+    /// Warnings about the rows, which last until they are computed again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The watermark or the stored value of `now()`, whichever is later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_time: Option<TimestampMs>,

@@ -36,7 +36,7 @@ use utoipa::ToSchema;
 const QUARANTINED: HeaderName = HeaderName::from_static("millstream-quarantined");
 /// Kind of the error that ended the rows early.
 const ERROR_KIND: HeaderName = HeaderName::from_static("millstream-error");
-/// Warnings of the statements, as a JSON array of strings.
+/// Warnings of the statements, as a JSON array of strings. Those with counts are also a trailer.
 const WARNINGS: HeaderName = HeaderName::from_static("millstream-warnings");
 /// Maximum number of warnings in a response, because clients limit the size of headers.
 const WARNINGS_MAX: usize = 3;
@@ -168,15 +168,16 @@ async fn respond(clock: &dyn Clock, result: QueryResult, format: Format) -> ApiR
     let (buffered, is_complete) = buffer_first_chunks(clock, first, &mut rows).await;
     let mut headers =
         HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static(content_type))]);
-    if is_complete && let Some(counts) = quarantined(&skipped()) {
+    let known = if is_complete { skipped() } else { Vec::new() };
+    if let Some(counts) = quarantined(&known) {
         headers.insert(QUARANTINED, counts);
     }
-    if let Some(warnings) = warnings_header(&warnings) {
+    if let Some(warnings) = warnings_header(&[warnings, field_warnings(&known)].concat()) {
         headers.insert(WARNINGS, warnings);
     }
     headers.insert(
         header::TRAILER,
-        HeaderValue::from_static("millstream-quarantined, millstream-error"),
+        HeaderValue::from_static("millstream-quarantined, millstream-warnings, millstream-error"),
     );
     let rows = stream::iter(buffered).chain(rows).boxed();
     let body = axum::body::Body::new(StreamBody::new(frames(rows, format, skipped)));
@@ -262,7 +263,11 @@ fn trailers(error: Option<ErrorKind>, skipped: &[SkippedRecords]) -> HeaderMap {
             .as_str()
             .and_then(|word| HeaderValue::from_str(word).ok())
     });
-    let fields = [(QUARANTINED, quarantined(skipped)), (ERROR_KIND, kind)];
+    let fields = [
+        (QUARANTINED, quarantined(skipped)),
+        (WARNINGS, warnings_header(&field_warnings(skipped))),
+        (ERROR_KIND, kind),
+    ];
     fields
         .into_iter()
         .filter_map(|(name, value)| Some((name, value?)))
@@ -273,11 +278,16 @@ fn trailers(error: Option<ErrorKind>, skipped: &[SkippedRecords]) -> HeaderMap {
 fn quarantined(skipped: &[SkippedRecords]) -> Option<HeaderValue> {
     let counts: Vec<String> = skipped
         .iter()
+        .filter(|one| one.field_warning.is_none())
         .map(|one| format!("{}={}", one.topic, one.records))
         .collect();
     HeaderValue::from_str(&counts.join(", "))
         .ok()
         .filter(|value| !value.is_empty())
+}
+
+fn field_warnings(skipped: &[SkippedRecords]) -> Vec<String> {
+    Vec::from_iter(skipped.iter().filter_map(|one| one.field_warning.clone()))
 }
 
 /// Value of [`WARNINGS`], with JSON's escapes for all characters that a header cannot have.
@@ -349,6 +359,7 @@ mod tests {
             Vec::from_iter((records > 0).then(|| SkippedRecords {
                 topic: "orders".into(),
                 records,
+                field_warning: None,
             }))
         };
         QueryResult {

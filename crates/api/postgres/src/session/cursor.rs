@@ -114,10 +114,10 @@ impl Cursor {
 }
 
 pub(super) fn warn_left_out(left_out: &[LeftOut], writer: &mut Writer) -> Result<(), Error> {
-    for LeftOut { topic, records } in left_out {
-        writer.warn(&format!(
+    for one @ LeftOut { topic, records, .. } in left_out {
+        writer.warn(&one.field_warning().unwrap_or_else(|| format!(
             "records of {topic:?} that do not match its schema were left out: {records}; they are in \"{topic}$quarantine\""
-        ))?;
+        )))?;
     }
     Ok(())
 }

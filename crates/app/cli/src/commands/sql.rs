@@ -82,6 +82,7 @@ async fn execute(client: &Client, format: Format, sql: &str) -> Result<(), Error
         http::Response::<reqwest::Body>::from(client.send(request).await?).into_parts();
     let mut fields = head.headers;
     let mut out = std::io::stdout();
+    let first_warnings = warnings(&fields);
     // The last line is held back, because it is the error message if the query fails midway.
     let mut last: Vec<u8> = Vec::new();
     while let Some(frame) = body.frame().await {
@@ -110,16 +111,21 @@ async fn execute(client: &Client, format: Format, sql: &str) -> Result<(), Error
         out.write_all(&last)?;
     }
     out.flush()?;
-    let warnings = fields
-        .get("millstream-warnings")
-        .and_then(|value| serde_json::from_slice::<Vec<String>>(value.as_bytes()).ok());
-    for warning in warnings.unwrap_or_default() {
+    let mut later = warnings(&fields);
+    later.retain(|warning| !first_warnings.contains(warning));
+    for warning in first_warnings.iter().chain(&later) {
         eprintln!("warning: {warning}");
     }
     skipped_records(&fields)
         .iter()
         .for_each(|sentence| eprintln!("{sentence}"));
     cause.map_or(Ok(()), |cause| Err(Error::Node(cause)))
+}
+
+fn warnings(fields: &HeaderMap) -> Vec<String> {
+    let value = fields.get("millstream-warnings");
+    let parsed = value.and_then(|value| serde_json::from_slice(value.as_bytes()).ok());
+    parsed.unwrap_or_default()
 }
 
 /// Returns a sentence for each topic with records that the query skipped. The header's form is

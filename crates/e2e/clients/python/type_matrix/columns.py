@@ -101,7 +101,7 @@ COLUMNS = [
            avro=logical("long", "timestamp-micros"), protobuf="google.protobuf.Timestamp"),
     Column("json", "json", [{"a": "x", "b": 1}, {"a": "y", "b": {"c": [1, None]}}, {"b": "z"}],
            Edge("scalar", "12", "protobuf"), Edge("array", [1, {"a": 2}], "protobuf"),
-           postgres="jsonb", mysql="json", parquet=pa.json_(), protobuf="google.protobuf.Struct"),
+           postgres="jsonb", parquet=pa.json_(), protobuf="google.protobuf.Struct"),
     Column("array", "array", [[9], [20, 100], [2 ** 63 - 1]], Edge("empty", []),
            postgres="bigint[]", parquet=pa.list_(pa.int64()), avro={"type": "array", "items": "long"}),
     Column("struct", "struct", [{"a": "x", "b": 9}, {"a": "y", "b": 2 ** 63 - 1}],
@@ -115,7 +115,7 @@ class Limit:
     """A target's limit for some columns or edges. Its message must name the column, and match `text`.
 
     `effect` is "refused" (the record is a dead letter), "unordered" (a query fails), or comes with a warning: "rounded",
-    "null", or "text" (the values are exact, but compare as text). `SOURCE/` before a cell limits it to that source.
+    "null", "wrapped", or "text" (the values are exact, but compare as text). `SOURCE/` before a cell limits it to that source.
     """
     targets: str
     cells: str
@@ -132,10 +132,13 @@ LIMITS = [
     Limit("mysql", "numeric:fine", "rounded", "round", "`decimal(65,30)` has 30 digits after the point."),
     Limit("clickhouse", "numeric:huge numeric:nan", "refused", "9999|NaN", "`Decimal(76,20)` has 56 digits before the point, and no NaN."),
     Limit("clickhouse", "numeric:fine", "rounded", "round", "`Decimal(76,20)` has 20 digits after the point."),
-    Limit("iceberg parquet", "numeric:huge numeric:nan decimal50:huge", "refused", "9999|NaN", "A decimal has 38 digits, and no NaN."),
+    Limit("iceberg", "numeric:huge numeric:nan decimal50:huge", "refused", "9999|NaN", "A decimal has 38 digits, and no NaN."),
     Limit("upsert-table", "numeric:huge numeric:nan decimal50:huge", "null", "null", "A decimal has 38 digits, and no NaN."),
-    Limit("iceberg parquet upsert-table", "numeric:fine", "rounded", "round", "`decimal(38,9)` has 9 digits after the point."),
+    Limit("iceberg upsert-table", "numeric:fine", "rounded", "round", "`decimal(38,9)` has 9 digits after the point."),
     Limit("append-table", "numeric decimal50", "text", "text", "Millstream's SQL reads these files, and needs all digits."),
+    Limit("parquet", "numeric decimal50", "text", "text", "An archive keeps all digits, and most readers' decimals have 38."),
+    Limit("search", "real:nan double:nan double:infinity numeric:nan", "refused", "NaN|Infinity", "An index has no NaN and no infinity."),
+    Limit("search", "json:scalar json:array", "wrapped", "is no object", "`flat_object` takes only objects."),
 ]
 
 

@@ -148,8 +148,10 @@ def check_edge(target, column, edge, rows):
     if not limit:
         return check_value(target, column, rows[edge.id], edge.value)
     found = rows[edge.id].get(column.name)
-    is_expected = found is None if limit.effect == "null" else 0 < abs(decimal.Decimal(found) - edge.value) < 1e-9
-    assert is_expected, f"expected {limit.effect}, found {found!r}"
+    if limit.effect == "rounded":
+        assert 0 < abs(decimal.Decimal(found) - edge.value) < 1e-9, f"expected a rounded value, found {found!r}"
+    else:
+        check_value(target, column, rows[edge.id], {"null": None, "wrapped": {"value": edge.value}}[limit.effect])
     check_message(target.warnings, column, limit)
 
 

@@ -12,7 +12,8 @@ EFFECTS = {
     "unordered": "The query fails, and names the cast.",
     "rounded": "The value is rounded, with a warning.",
     "null": "The value is null, with a warning.",
-    "text": "Other engines must cast the column, which `lake status` names.",
+    "text": "Other engines must cast the column, which the status names.",
+    "wrapped": 'The value becomes `{"value": …}`, with a warning.',
 }
 OPENING = """# Types
 
@@ -31,7 +32,9 @@ target's own queries.
 | append-table, upsert-table | the column that DuckDB reads from [the topic's own table](../guides/lake.md); a compacted topic has an upsert table |
 | redis, http | the value in the JSON document |
 
-CSV declares no types, so its table shows a value of each column. An empty cell is not tested.
+CSV declares no types, so its table shows a value of each column. A time of day in a `BIGINT` counts
+microseconds, because Spark cannot read Iceberg's `time`. MariaDB's `JSON` is another name for
+`longtext`, and travels as text. An empty cell is not tested.
 """
 
 

@@ -1,5 +1,6 @@
 """The targets. Each copies one topic, and answers questions about it in its own query language."""
 import collections
+import datetime
 import functools
 import http.server
 import json
@@ -185,8 +186,13 @@ class DuckDb(SqlTarget):
     def member(self, column):
         return f"{column.name}.a" if column.kind == "struct" else super().member(column)
 
-    @staticmethod
-    def literal(kind, value):
+    def value(self, column, found):
+        is_micros = column.kind == "time" and isinstance(found, int)
+        return (datetime.datetime.min + datetime.timedelta(microseconds=found)).time() if is_micros else found
+
+    def literal(self, kind, value):
+        if kind == "time" and self.types["c_time"] == "BIGINT":
+            return f"epoch_us(TIME '{value}')"
         return f"from_hex('{value.hex()}')" if kind == "bytes" else SqlTarget.literal(kind, value)
 
 

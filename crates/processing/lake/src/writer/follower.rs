@@ -261,6 +261,7 @@ impl<'a> Follower<'a> {
         }
         self.notes.has_new_schema = true;
         self.notes.unknown_fields.clear();
+        self.notes.misfits.clear();
         for (index, position) in &self.table.progress().partitions {
             if let Some(notes) = self.notes.partitions.get_mut(&index.0) {
                 notes.former_end = position.next;
@@ -359,6 +360,7 @@ impl<'a> Follower<'a> {
         }
         self.table.rebuild(&starts, accepts_loss).await?;
         self.notes.last_bad_record = None;
+        self.notes.misfits.clear();
         self.notes.is_partial = true;
         self.notes.form = Some(self.form());
         Ok(())
@@ -460,6 +462,9 @@ impl<'a> Follower<'a> {
         }
         if let Some(last) = tally.last_bad_record {
             self.notes.last_bad_record = Some((clock.now(), last));
+        }
+        for (field, count) in &tally.misfits {
+            *self.notes.misfits.entry(field.clone()).or_default() += count;
         }
         let unknown = &mut self.notes.unknown_fields;
         let room = NAMES_MAX.saturating_sub(unknown.len());

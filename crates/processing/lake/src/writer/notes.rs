@@ -2,6 +2,7 @@
 //! must be written again.
 
 use crate::{File, Progress, Snapshot};
+use millstream_schema::MisfitCounts;
 use millstream_schema::layout::{OFFSET, PARTITION};
 use millstream_task::{TombstoneWatch, Topics};
 use millstream_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
@@ -33,6 +34,8 @@ pub(super) struct Notes {
     pub last_bad_record: Option<(TimestampMs, String)>,
     /// Some fields of records that the present schema lacks.
     pub unknown_fields: BTreeSet<String>,
+    /// Values that the present schema, which is inferred, has read as null.
+    pub misfits: MisfitCounts,
     /// Set from a schema that can change old rows until a user asks for a rebuild.
     pub has_new_schema: bool,
     /// Cause of the last rebuild that no user has asked for.
@@ -113,6 +116,12 @@ pub fn is_outdated(progress: &Progress, topics: &dyn Topics, first: TopicPartiti
     let notes = Notes::of(progress);
     notes.fork != topics.forks(first).last().map(|fork| fork.time)
         || notes.policy_changes != topics.policy_changes(first.topic)
+}
+
+/// Returns the numbers of values that are null because they do not fit the inferred schema.
+#[must_use]
+pub fn misfits(snapshot: &Snapshot) -> MisfitCounts {
+    Notes::of(&snapshot.progress).misfits
 }
 
 /// Returns the offsets whose rows a table has from another decoder than `decoder`.

@@ -33,6 +33,7 @@ pub(super) struct Tally {
     pub bad_offsets: BTreeMap<i32, BadRows>,
     pub last_bad_record: Option<String>,
     pub unknown_fields: BTreeSet<String>,
+    pub misfits: millstream_schema::MisfitCounts,
     pub has_spread_keys: bool,
     pub newest_dropped: Option<i64>,
 }
@@ -55,7 +56,8 @@ impl Pass {
         let columns = Vec::from_iter(0..layout.parts.len());
         let keys = || Keys::new(KeyIdentity::new(&layout, &ports.schemas));
         Self {
-            builder: RowBuilder::new(&layout, &columns, ports.schemas.clone()),
+            builder: RowBuilder::new(&layout, &columns, ports.schemas.clone())
+                .with_null_misfits(&[]),
             encoder,
             keys: decoding.is_upsert.then(keys),
             sample: Sample::new(&layout, ports.schemas.clone()),
@@ -198,6 +200,9 @@ impl Pass {
             sample.add(records, &converted.bad);
         }
         let tally = &mut self.tally;
+        for (field, count) in self.builder.take_misfits() {
+            *tally.misfits.entry(field).or_default() += count;
+        }
         tally.records += records.len() as u64;
         tally.bytes += records.payload_bytes() as u64;
         tally.bad_records += converted.bad.len() as u64;

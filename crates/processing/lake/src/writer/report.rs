@@ -58,6 +58,10 @@ impl Report<'_> {
             }
         }
         warnings.extend(self.unknown_fields());
+        for (field, count) in &notes.misfits {
+            let warning = millstream_schema::misfit_warning(topic, field, *count);
+            warnings.push(format!("{warning}; then run {rebuild}"));
+        }
         let is_explained = self.add_former_rows(&mut warnings, &mut notices);
         let clamped = self.progress.clamped_values;
         if clamped > 0 {

@@ -115,6 +115,7 @@ impl<'a> Check<'a> {
         let r = follow(self.reader, r);
         if accepts_all(r.tree)
             || *w.tree == Json::Bool(false)
+            || w.tree.get(infer::UNDECIDED).is_some()
             || !self.seen.insert((w.tree, r.tree))
         {
             return;

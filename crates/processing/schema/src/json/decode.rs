@@ -17,6 +17,8 @@ pub(crate) struct Plan {
     fields: Vec<Entry>,
     by_name: HashMap<Vec<u8>, usize>,
     former_values: Option<FormerValues>,
+    /// In an inferred schema, the start of the paths of these fields.
+    misfit_prefix: Option<String>,
 }
 
 struct Entry {
@@ -57,7 +59,18 @@ impl Plan {
                 .map(|(index, field)| (field.name.clone().into_bytes(), index))
                 .collect(),
             former_values: None,
+            misfit_prefix: None,
         }
+    }
+
+    /// Reads a value of another type as null, and adds it to the cursor's misfits if it is selected.
+    pub(crate) fn collect_misfits(&mut self, prefix: String) {
+        for entry in &mut self.fields {
+            entry
+                .value
+                .collect_misfits(format!("{prefix}{}.", entry.name));
+        }
+        self.misfit_prefix = Some(prefix);
     }
 
     pub(crate) fn accept_former_values(&mut self, handling: FormerValues) {
@@ -165,11 +178,20 @@ impl Plan {
         let Err(mismatch) = entry.value.read(cursor, column, depth + 1) else {
             return Ok(first);
         };
+        cursor.at = start;
+        column.truncate(row);
+        if let Some(prefix) = &self.misfit_prefix {
+            cursor.skip(depth + 1)?;
+            column.push_null();
+            if column.keep() {
+                let path = format!("{prefix}{}", entry.name);
+                cursor.misfits.push(*mismatch.within(&path));
+            }
+            return Ok(first);
+        }
         let Some(handling) = self.former_values else {
             return Err(mismatch.within(&entry.name));
         };
-        cursor.at = start;
-        column.truncate(row);
         if !entry.value.read_converted(cursor.skip(depth + 1)?, column) {
             column.truncate(row);
             match handling {
@@ -243,6 +265,14 @@ impl Value {
         }
         column.pushed();
         Ok(())
+    }
+
+    fn collect_misfits(&mut self, prefix: String) {
+        match self {
+            Self::Struct(plan) => plan.collect_misfits(prefix),
+            Self::List(item) => item.collect_misfits(prefix),
+            Self::Scalar(_) | Self::Map(_) => {}
+        }
     }
 
     /// Adds a number or a boolean to a column of text, or the text of a number to one of numbers.

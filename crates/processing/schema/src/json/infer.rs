@@ -12,6 +12,9 @@ use std::collections::HashMap;
 /// Keyword that marks an inferred schema. It describes records instead of binding their producers,
 /// so its next version may add properties although its objects are open.
 pub(crate) const KEYWORD: &str = "millstream.inferred";
+/// Keyword of a field that had only nulls, empty arrays or empty objects, with that type. The field
+/// is JSON until a later inference finds its first value.
+pub(crate) const UNDECIDED: &str = "millstream.undecided";
 /// Number of names from which a nested object counts as a map with data in its names.
 const MEMBERS_MAX: usize = 200;
 /// Maximum number of columns, including nested ones.
@@ -221,8 +224,11 @@ impl Kind {
 impl Column {
     /// Takes the types of a schema that [`Self::schema`] has written.
     fn adopt(&mut self, schema: &Json, columns: &mut usize) {
-        let name =
-            (schema.get("type")).and_then(|names| names.items().first().unwrap_or(names).as_str());
+        let names = schema.get("type").or_else(|| schema.get(UNDECIDED));
+        let name = names.and_then(|names| names.items().first().unwrap_or(names).as_str());
+        if schema.get(UNDECIDED).is_some() && name == Some("null") {
+            return;
+        }
         let format = schema.get("format").and_then(Json::as_str);
         let found = TYPES
             .iter()
@@ -305,11 +311,17 @@ impl Column {
 
     /// Returns the JSON Schema of the column at `path`. All columns are nullable.
     fn schema(&self, path: &str, indent: usize, notes: &mut Vec<String>) -> String {
-        let kind = match self.kind {
-            Some(Kind::Object | Kind::Array) if self.children.is_empty() => {
-                Kind::Json("it is always empty")
-            }
-            kind => kind.unwrap_or(Kind::Json("it is always null")),
+        let is_empty =
+            |kind| matches!(kind, Kind::Object | Kind::Array) && self.children.is_empty();
+        let Some(kind) = self.kind.filter(|kind| !is_empty(*kind)) else {
+            notes.push(format!(
+                "{path} is always null or empty, so it is JSON text until a later inference finds a value"
+            ));
+            let name = self
+                .kind
+                .and_then(Kind::declaration)
+                .map_or("null", |known| known.0);
+            return format!("{{\"{UNDECIDED}\": \"{name}\"}}");
         };
         if let Kind::Json(reason) = kind {
             notes.push(format!("{path} is JSON text, because {reason}"));

@@ -9,6 +9,8 @@ pub(crate) const DEPTH_MAX: usize = 128;
 pub(crate) struct Cursor<'a> {
     pub(crate) text: &'a [u8],
     pub(crate) at: usize,
+    /// Values so far that do not fit an inferred schema.
+    pub(crate) misfits: Vec<Mismatch>,
 }
 
 /// Number in its textual form.
@@ -31,7 +33,11 @@ pub(crate) struct Quoted<'a> {
 
 impl<'a> Cursor<'a> {
     pub(crate) const fn new(text: &'a [u8]) -> Self {
-        Self { text, at: 0 }
+        Self {
+            text,
+            at: 0,
+            misfits: Vec::new(),
+        }
     }
 
     /// Skips whitespace and returns the next byte without consuming it, or 0 at the end.

@@ -33,8 +33,8 @@ use undo::{Undo, UndoLog};
 
 /// Expiry of entries that never expire.
 pub(super) const NEVER: i64 = i64::MAX;
-/// Table of the watermark, the event times of partitions, the count of late rows, failed rows, and
-/// the sizes of panes.
+/// Table of the watermark, the event times of partitions, the counts of late rows and misfits, failed
+/// rows, and the sizes of panes.
 pub(super) const TIMES: usize = 0;
 /// Table that counts the copies of the rows of a result without a key.
 pub(super) const COPIES: usize = 1;

@@ -22,7 +22,7 @@ use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType, col, lit};
 use datafusion::physical_plan::{ExecutionPlan, project_schema};
-use millstream_lake::{File, Position, Snapshot, former_rows, sources};
+use millstream_lake::{File, Position, Snapshot, former_rows, misfits, sources};
 use millstream_schema::layout::{Part, TIMESTAMP, decoder_id};
 use millstream_schema::{SchemaType, UTC};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
@@ -83,6 +83,9 @@ impl LakeTable {
         if self.is_history {
             self.warn_of_unread_values(&open.snapshot, &schema, &split.offsets)?;
         }
+        if split.has_files || self.is_history {
+            self.count_misfits(&open.snapshot, &schema);
+        }
         let filters = [filters, &time_filters(filters)].concat();
         let filters = physical_filters(state, &self.schema(), &filters);
         let mut scan = FileScan {
@@ -127,6 +130,18 @@ impl LakeTable {
         };
         let streams = state.config().target_partitions();
         Ok(Some(FileExec::new(scan, split.log, estimate, streams)))
+    }
+
+    /// Reports the misfits that the whole table has in the columns `wanted`.
+    fn count_misfits(&self, snapshot: &Snapshot, wanted: &SchemaRef) {
+        let TopicTable { context, topic, .. } = &self.table;
+        let mut counts = misfits(snapshot);
+        counts.retain(|path, _| {
+            let mut columns = wanted.fields().iter();
+            columns.any(|one| format!("{path}.").starts_with(&format!("{}.", one.name())))
+        });
+        let part = (0, crate::counters::Source::Files);
+        context.counters.set_misfits(&topic.name, part, &counts);
     }
 
     fn without_table(&self) -> Result<(), Error> {

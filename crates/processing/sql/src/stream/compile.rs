@@ -6,6 +6,7 @@ use super::wildcard;
 use crate::dataflow::Unnest;
 use crate::query::Context;
 use crate::table_references::Purpose;
+use crate::topic::inferred::used_fields;
 use crate::topic::latest::LatestTable;
 use crate::topic::layout::Layout;
 use crate::topic::source_columns::read_columns;
@@ -36,6 +37,8 @@ pub(crate) struct Program {
     pub(crate) layout: Arc<Layout>,
     /// Input columns that the query needs.
     pub(crate) projection: Vec<usize>,
+    /// Paths of those columns, or of the members that the query needs of them.
+    pub(crate) used_fields: Vec<String>,
     pub(crate) steps: Vec<Step>,
     /// Output columns.
     pub(crate) schema: SchemaRef,
@@ -152,6 +155,7 @@ pub(crate) async fn logical(
 
 fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<Program, Error> {
     check(plan)?;
+    let used_fields = used_fields(plan).map_err(|error| context.explain(error))?;
     let plan = state
         .optimize(plan)
         .map_err(|error| context.explain(error))?;
@@ -189,6 +193,7 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
         input: topic.topic.name.clone(),
         layout: topic.layout.clone(),
         projection,
+        used_fields,
         steps: chain.steps,
         schema,
         partition_by: Vec::new(),

@@ -44,6 +44,7 @@ impl Operator for StreamOperator {
         let row_builder = self.row_builder.take();
         let mut row_builder = row_builder.unwrap_or_else(|| {
             RowBuilder::new(&program.layout, &program.projection, self.schemas.clone())
+                .with_null_misfits(&program.used_fields)
         });
         let input = input.clone();
         let partition = self.partition.0;

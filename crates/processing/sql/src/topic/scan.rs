@@ -94,7 +94,8 @@ impl Scan {
     ) -> SendableRecordBatchStream {
         let reservation = MemoryConsumer::new(format!("reading {}", self.layout.topic))
             .register(context.memory_pool());
-        let row_builder = RowBuilder::new(&self.layout, &self.projection, self.schemas.clone());
+        let row_builder = RowBuilder::new(&self.layout, &self.projection, self.schemas.clone())
+            .with_null_misfits(&[]);
         let state = ScanState {
             only_counts: row_builder.only_counts() && self.scope == Scope::ALL,
             row_builder,
@@ -232,6 +233,10 @@ impl ScanState {
         self.scan
             .counters
             .set_left_out(&self.scan.layout.topic, part, self.left_out as u64);
+        if let Some(misfits) = self.row_builder.misfits() {
+            let topic = &self.scan.layout.topic;
+            self.scan.counters.set_misfits(topic, part, misfits);
+        }
         Ok(converted.batch)
     }
 

@@ -3,6 +3,7 @@
 
 use crate::query::Context;
 use crate::stream::wildcard;
+use crate::topic::inferred::SampledTypes;
 use crate::{Access, Error, Purpose, Right, SavedViews};
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::ViewTable;
@@ -23,6 +24,9 @@ pub(crate) const VIEW_DEPTH_MAX: usize = 8;
 pub(crate) struct Bindings {
     /// Set once the context plans a continuous query.
     pub(crate) is_continuous: AtomicBool,
+    /// Set for the query of a deployed stream or view, which newer checks must not stop.
+    pub(crate) is_stored: bool,
+    pub(crate) sampled_types: Mutex<SampledTypes>,
     /// The stored plain views and the caller's permissions; `None` for a stored query.
     pub(crate) saved: Option<(Arc<dyn SavedViews>, Arc<dyn Access>)>,
     /// Queries of plain views: those of a stored query, or those that the statement has named.

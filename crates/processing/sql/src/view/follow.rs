@@ -136,7 +136,8 @@ impl Engine {
             .and_then(|spec| spec.view?.key_schema);
         let mut reader = Reader {
             topic_id: context.log.topic(&program.input).map(|topic| topic.id),
-            row_builder: RowBuilder::new(&program.layout, &program.projection, self.schemas()),
+            row_builder: RowBuilder::new(&program.layout, &program.projection, self.schemas())
+                .with_null_misfits(&[]),
             topics: self.topics(),
             runtime: self.runtime().clone(),
             delivered: key.map(|_| Delivered {
@@ -245,6 +246,10 @@ impl Reader {
         })?;
         let mut lines = self.render(&records, &outcome.outputs.pop().unwrap_or_default())?;
         lines.extend(warnings.bytes());
+        for (field, count) in self.row_builder.take_misfits() {
+            let warning = millstream_schema::misfit_warning(self.topic(), &field, count);
+            lines.extend(format!("{}\n", json!({"warning": warning})).bytes());
+        }
         if self.reports_position && self.current.is_none() {
             lines.extend(self.position_line().bytes());
         }

@@ -36,6 +36,7 @@ pub(crate) enum OnPartial {
 struct Findings {
     failure: Option<(String, Failure)>,
     stale: Vec<(String, Staleness)>,
+    warnings: Vec<String>,
 }
 
 /// Reason why a view has no rows to read.
@@ -89,6 +90,7 @@ impl Context {
         }
         let stale = found.stale.iter();
         let mut warnings = Vec::from_iter(stale.map(|(view, why)| why.warning(name, view)));
+        warnings.append(&mut found.warnings);
         let is_partial = found.failure.is_some();
         match found.failure {
             Some((view, Failure::Partial)) if on_partial == OnPartial::RunQuery => {
@@ -146,7 +148,10 @@ impl Context {
                 && let Some(stored) = host.deployment(&DeploymentKey { kind, name })
                 && let Some(spec) = StreamSpec::of(&stored).filter(|spec| spec.view.is_some())
             {
-                match self.examine(host, &stored, &spec).await {
+                match self
+                    .examine(host, &stored, &spec, &mut found.warnings)
+                    .await
+                {
                     Ok(stale) => found
                         .stale
                         .extend(stale.map(|why| (spec.name.clone(), why))),
@@ -171,6 +176,7 @@ impl Context {
         host: &Host,
         stored: &Deployment,
         spec: &StreamSpec,
+        warnings: &mut Vec<String>,
     ) -> Result<Option<Staleness>, Failure> {
         if stored.state == DeploymentState::Paused {
             return Ok(Some(Staleness::Paused));
@@ -178,6 +184,12 @@ impl Context {
         let Some(status) = host.cluster_status_of(&stored.key).await else {
             return Ok(None);
         };
+        let name = &spec.name;
+        for warning in status.query.iter().flat_map(|query| &query.warnings) {
+            warnings.push(format!(
+                "in the materialized view {name:?}, {warning}; then repeat the view's statement with OR REPLACE"
+            ));
+        }
         let is_old = status.generation != stored.generation;
         if (is_old && status.partial)
             || ((is_old || status.state == State::Starting) && self.has_outdated_topic(spec))

@@ -9,7 +9,7 @@ use arrow::array::{Array, RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::compute::{cast, interleave};
 use arrow::error::ArrowError;
 use millstream_record::Columns;
-use millstream_schema::{FormerValues, SchemaLookup, value_subject};
+use millstream_schema::{FormerValues, MisfitCounts, SchemaLookup, value_subject};
 use millstream_task::Failure;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,17 +28,26 @@ pub(super) struct InputRows {
 }
 
 impl InputRows {
-    pub(super) fn new(source: &Source, schemas: Arc<dyn SchemaLookup>) -> Self {
+    /// A view reads a misfit of an inferred schema as null. A stream follows its error policy.
+    pub(super) fn new(source: &Source, is_view: bool, schemas: Arc<dyn SchemaLookup>) -> Self {
         // A value that does not fit the planned type may have a newer one, so it is never null.
         let layout =
             Layout::clone(&source.layout).with_present_columns(FormerValues::RefuseSelected);
+        let mut planned = RowBuilder::new(&layout, &source.projection, schemas.clone());
+        if is_view {
+            planned = planned.with_null_misfits(&[]);
+        }
         Self {
             topic: source.topic.clone(),
             former_values: source.layout.former_values.unwrap_or(FormerValues::Refuse),
-            planned: RowBuilder::new(&layout, &source.projection, schemas.clone()),
+            planned,
             schemas,
             newest: None,
         }
+    }
+
+    pub(super) fn take_misfits(&mut self) -> MisfitCounts {
+        self.planned.take_misfits()
     }
 
     pub(super) fn build(&mut self, records: &Columns, partition: i32) -> Result<Built, Error> {

@@ -46,7 +46,7 @@ pub(super) fn output(
     let mut originals = Columns::default();
     late.iter()
         .for_each(|late| originals.push_from(input, late.row as usize));
-    if let Some(table) = &layout.values {
+    if let Some(table) = layout.values.as_ref().filter(|table| !table.is_inferred()) {
         let mut row_builder = RowBuilder::new(
             layout,
             &Vec::from_iter(0..table.fields().len()),

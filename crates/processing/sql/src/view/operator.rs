@@ -53,7 +53,7 @@ impl DataflowOperator {
     ) -> Result<Self, Error> {
         let sources = program.sources.iter();
         let row_builders = sources
-            .map(|source| InputRows::new(source, schemas.clone()))
+            .map(|source| InputRows::new(source, spec.view.is_some(), schemas.clone()))
             .collect();
         let watch = |source: &Source| {
             let read = read_columns(
@@ -189,10 +189,9 @@ impl StatefulOperator for DataflowOperator {
         self.source_columns[source]
             .check(self.schemas.as_ref())
             .map_err(|error| Rejection::Fatal(error.into()))?;
-        let rows = self.row_builders[source]
-            .build(records, partition)
-            .map_err(rejection)?
-            .map_err(Rejection::Records)?;
+        let built = self.row_builders[source].build(records, partition);
+        let misfits = self.row_builders[source].take_misfits();
+        let rows = built.map_err(rejection)?.map_err(Rejection::Records)?;
         let tombstones: Vec<bool> = records.values.iter().map(|value| value.is_none()).collect();
         let input = Input {
             source,
@@ -203,6 +202,7 @@ impl StatefulOperator for DataflowOperator {
             now_ms: now.0,
         };
         let pushed = self.dataflow.push(input).map_err(rejection)?;
+        self.dataflow.count_misfits(source, &misfits);
         let appended = pushed
             .appended
             .map(|(rows, inputs)| self.stream_output(records, &rows, &inputs));
