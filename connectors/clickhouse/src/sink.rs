@@ -6,8 +6,8 @@ use crate::writer::Writer;
 use async_trait::async_trait;
 use millstream_connect::http::{Client, Endpoint};
 use millstream_connect::{
-    About, Connector, Error, Finding, LocalPath, Operator, OperatorError, Problem, SetupContext,
-    Sink, SinkContext, Tls, row_writer,
+    About, Connector, Error, Finding, LocalPath, Operator, OperatorError, Problem, Refill,
+    SetupContext, Sink, SinkContext, SinkTarget, Tls, row_writer,
 };
 use millstream_secret::has_reference;
 use millstream_task::is_pattern;
@@ -68,7 +68,7 @@ impl Settings {
     fn endpoint(&self) -> Endpoint<'_> {
         Endpoint {
             name: "ClickHouse",
-            access_remedy: "correct `user` and `password`, and grant the user SELECT, INSERT, CREATE TABLE, ALTER COLUMN, TABLE ENGINE ON ReplacingMergeTree and, for a new database, CREATE DATABASE",
+            access_remedy: "correct `user` and `password`, and grant the user SELECT, INSERT, CREATE TABLE, ALTER COLUMN, TABLE ENGINE ON ReplacingMergeTree, for a new database CREATE DATABASE, and for a snapshot TRUNCATE and DROP TABLE",
             url: &self.url,
             user: self.user.as_deref(),
             password: self.password.as_deref(),
@@ -116,6 +116,24 @@ impl Connector for ClickHouseSink {
         Err(Error::Spec(problems))
     }
 
+    fn target(&self, settings: &Settings, topic: &str) -> Option<SinkTarget> {
+        let TableName { database, name } = TableName::new(&settings.table, topic);
+        Some(SinkTarget {
+            schema: database,
+            ..SinkTarget::new(&settings.url, 8123, name)
+        })
+    }
+
+    async fn empty(
+        &self,
+        settings: &Settings,
+        context: &SetupContext,
+        refill: &Refill,
+    ) -> Result<(), Error> {
+        let server = Server(Client::for_refill(settings.endpoint(), context)?);
+        Ok(empty(server, settings, refill).await?)
+    }
+
     async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {
         let found = match Client::for_probe(settings.endpoint(), context) {
             Ok(client) => probe(Server(client), settings, context).await,
@@ -151,11 +169,31 @@ async fn probe(
     }
     for topic in context.topics.iter().filter(|topic| !is_pattern(topic)) {
         let is_compacted = context.compacted_topics.contains(topic);
-        let table = server
-            .table(&TableName::new(&settings.table, topic))
-            .await?;
+        let name = TableName::new(&settings.table, topic);
+        let table = server.table(&name).await?;
+        let rows = format!("count() FROM {}", name.quoted());
+        if context.is_new && server.number(&rows).await.is_ok_and(|rows| rows > 0) {
+            findings.push(context.foreign_rows(&name.to_string()));
+        }
         let risk = table.and_then(|table| table.risk(is_compacted, None));
         findings.extend(risk.map(Finding::warning));
     }
     Ok(findings)
+}
+
+async fn empty(
+    mut server: Server,
+    settings: &Settings,
+    refill: &Refill,
+) -> Result<(), OperatorError> {
+    for topic in &refill.topics {
+        let name = TableName::new(&settings.table, &topic.name);
+        if let Some(table) = server.table(&name).await? {
+            let statement = table.empty_statement(topic, refill)?;
+            if !refill.is_dry_run {
+                server.run(statement).await?;
+            }
+        }
+    }
+    Ok(())
 }

@@ -1,8 +1,8 @@
 //! The definition of a table, the statements that make it, and its rows as JSON, without I/O.
 
 use crate::values::{Type, type_for};
-use millstream_connect::changes::ColumnType;
-use millstream_connect::{Row, RowField, target_name};
+use millstream_connect::changes::{ColumnType, Field};
+use millstream_connect::{OperatorError, Refill, Row, RowField, SinkTopic, target_name};
 use millstream_types::TimestampMs;
 use serde::Deserialize;
 use serde_json::Value;
@@ -31,7 +31,7 @@ pub(crate) const COLUMNS_MAX: usize = 1_000;
 pub(crate) struct TableName {
     /// `None` for the user's default database.
     pub database: Option<String>,
-    name: String,
+    pub name: String,
 }
 
 #[derive(Deserialize)]
@@ -176,9 +176,45 @@ impl Table {
             && self.positions.get(&field.name).is_some_and(is_integer)
     }
 
+    /// Returns the statement that truncates the table, or drops it for other types.
+    pub fn empty_statement(
+        &self,
+        topic: &SinkTopic,
+        refill: &Refill,
+    ) -> Result<String, OperatorError> {
+        let name = self.name.to_string();
+        // TRUNCATE leaves the rows behind a table such as a Distributed one.
+        if !self.engine.contains("MergeTree") {
+            return Err(Refill::refusal(&format!(
+                "{name} is no MergeTree; empty it yourself, and run `millstream connector reset NAME --to earliest`"
+            )));
+        }
+        let misfit = |field: &Field| {
+            let Column { name, sql_type, .. } = &self.columns[*self.positions.get(&field.name)?];
+            let wanted = format!("Nullable({})", type_for(&field.kind));
+            (sql_type.replace(' ', "") != wanted.replace(' ', ""))
+                .then(|| format!("column {name} is {sql_type}, but the topic has {wanted}"))
+        };
+        let misfits = Vec::from_iter(topic.fields().filter_map(misfit));
+        let lost = "the columns, indexes, projections, TTL and settings that were added to it";
+        let table = self.name.quoted();
+        Ok(match self.is_own && refill.drops(&name, &misfits, lost)? {
+            true => format!("DROP TABLE {table} SETTINGS check_referential_table_dependencies = 1"),
+            false => format!("TRUNCATE TABLE {table}"),
+        })
+    }
+
     /// Describes the way in which the table can differ from its topic. `key` has the fields of the
     /// topic's key, if they are known.
     pub fn risk(&self, is_compacted: bool, key: Option<&[&str]>) -> Option<String> {
+        let has_deletes = is_compacted || key.is_some_and(|key| !key.is_empty());
+        if has_deletes && self.engine.contains(" TTL ") {
+            return Some(format!(
+                "{} has a TTL, which can expire a delete or an update before its row, so deleted and older rows can come back; run ALTER TABLE {} REMOVE TTL, and then `millstream connector snapshot NAME`",
+                self.name,
+                self.name.quoted()
+            ));
+        }
         let order = Vec::from_iter(self.sorting_key.split(", ").map(|it| it.trim_matches('`')));
         let is_key_order = |key: &[&str]| {
             order

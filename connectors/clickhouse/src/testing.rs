@@ -59,6 +59,10 @@ impl Target for ClickHouse {
         rows.lines().map(Row::from_line).collect()
     }
 
+    fn takes_snapshots(&self) -> bool {
+        true
+    }
+
     fn set_available(&mut self, is_available: bool) {
         self.relay.set_open(is_available);
     }

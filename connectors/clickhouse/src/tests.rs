@@ -200,7 +200,7 @@ fn versions_grow_after_a_clock_that_was_ahead_with_clickhouse() {
     assert_eq!(process.warnings(), "");
     server.query("DROP TABLE shop.t SYNC");
     write(&process, &[("b", r#"{"n":3}"#)]);
-    assert_has(&process.warnings(), "connector reset c --to earliest");
+    assert_has(&process.warnings(), "connector snapshot c");
 }
 
 #[test]
@@ -261,6 +261,26 @@ fn small_inserts_wait_and_too_many_parts_are_retried_with_clickhouse() {
     process.until_committed("t");
     let span = "SELECT sum(n), max(_row_version) - min(_row_version) >= 500000 FROM t";
     assert_eq!(server.query(span), "6\t1");
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
+fn a_lost_column_and_a_ttl_are_reported_with_clickhouse() {
+    let (server, process) = start();
+    process.deploy(spec(&server, json!({})));
+    write(&process, &[("a", r#"{"n":1}"#)]);
+    server.query("ALTER TABLE t DROP COLUMN n");
+    write(&process, &[("b", r#"{"n":2}"#)]);
+    assert_has(&process.warnings(), "lost the columns (n)");
+    process.snapshot(false).unwrap();
+    process.until_committed("t");
+    assert_eq!(server.query("SELECT sum(n) FROM t FINAL"), "3");
+    assert_eq!(process.warnings(), "");
+    server.query("ALTER TABLE t ADD COLUMN at DateTime DEFAULT now()");
+    server.query("ALTER TABLE t MODIFY TTL at + INTERVAL 1 DAY");
+    assert_has(&process.probe(&spec(&server, json!({}))), "has a TTL");
+    write(&process, &[("a", "")]);
+    assert_has(&process.warnings(), "has a TTL");
 }
 
 #[test]

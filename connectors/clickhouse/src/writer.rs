@@ -99,6 +99,7 @@ impl Writer {
         }
         let alteration = table.as_ref().and_then(|it| it.alter_statement(fields));
         if let Some(statement) = alteration.filter(|_| self.settings.alter_table) {
+            self.report_lost_columns(fields).await?;
             self.server.run(statement).await?;
             table = self.server.table(&self.name).await?;
             // Another replica may answer before it has the columns.
@@ -140,6 +141,16 @@ impl Writer {
         Ok(())
     }
 
+    /// Reads the table after the stored columns, because another task may be adding one.
+    async fn report_lost_columns(&mut self, fields: &[RowField]) -> Result<(), OperatorError> {
+        let stored = self.identity.stored_columns().await?;
+        let table = self.server.table(&self.name).await?;
+        let mut lost = Vec::from_iter(fields.iter().map(|it| it.name.as_str()));
+        lost.retain(|name| stored.contains(*name) && table.iter().any(|it| !it.has(name)));
+        let target = self.name.to_string();
+        self.identity.warn_of_columns(&target, &lost).await
+    }
+
     async fn report_risks(
         &mut self,
         table: &Table,
@@ -147,6 +158,9 @@ impl Writer {
     ) -> Result<(), OperatorError> {
         let target = self.name.to_string();
         self.identity.check(&target, &table.id).await?;
+        let mut written = Vec::from_iter(fields.iter().map(|it| it.name.as_str()));
+        written.retain(|name| table.has(name));
+        self.identity.note_columns(&written).await?;
         let key = Vec::from_iter(
             fields
                 .iter()

@@ -10,7 +10,7 @@ import sys
 from chdb import _chdb
 
 # The profile and the grants of each user. `sink` has the grants that docs/guides/stores.md asks for.
-SINK = "SELECT, INSERT, CREATE TABLE, ALTER COLUMN"
+SINK = "SELECT, INSERT, CREATE TABLE, ALTER COLUMN, TRUNCATE, DROP TABLE"
 USERS = {
     "sink": ("default", f"{SINK} ON main.*, {SINK}, CREATE DATABASE ON shop.*, TABLE ENGINE ON ReplacingMergeTree"),
     "reader": ("default", "SELECT ON main.*"),

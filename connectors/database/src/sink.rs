@@ -27,7 +27,7 @@ mod setup;
 mod target;
 mod writer;
 
-pub use refill::empty;
+pub use refill::{empty, target_of};
 pub use rows::{Operation, Statement, Value};
 pub use session::{
     Cascade, Column, ForeignKey, Lines, Refusal, Session, Table, TableName, Violation, time_limit,

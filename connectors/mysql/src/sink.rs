@@ -9,8 +9,8 @@ use crate::address::Address;
 use crate::connection::Server;
 use async_trait::async_trait;
 use millstream_connect::{
-    About, Connector, Error, Finding, LocalPath, Operator, SetupContext, Sink, SinkContext,
-    SinkTopic,
+    About, Connector, Error, Finding, LocalPath, Operator, Refill, SetupContext, Sink, SinkContext,
+    SinkTarget,
 };
 use millstream_connector_database::sink::{self, Settings};
 use millstream_runtime::Runtime;
@@ -55,14 +55,20 @@ impl Connector for MysqlSink {
         sink::cleanup::<MysqlSession>(&server, settings, context).await
     }
 
+    fn target(&self, settings: &Settings, topic: &str) -> Option<SinkTarget> {
+        let mut target = sink::target_of(settings, 3306, topic);
+        target.database = target.schema.clone().unwrap_or(target.database);
+        Some(target)
+    }
+
     async fn empty(
         &self,
         settings: &Settings,
         context: &SetupContext,
-        chosen: (&[SinkTopic], &[String]),
-    ) -> Result<Vec<String>, Error> {
+        refill: &Refill,
+    ) -> Result<(), Error> {
         let server = server(settings, &context.runtime)?;
-        sink::empty::<MysqlSession>(&server, settings, context, chosen).await
+        Ok(sink::empty::<MysqlSession>(&server, settings, context, refill).await?)
     }
 }
 

@@ -8,8 +8,8 @@ pub mod testing;
 
 use async_trait::async_trait;
 use millstream_connect::{
-    About, Connector, Error, Finding, LocalPath, Operator, SetupContext, Sink, SinkContext,
-    row_writer,
+    About, Connector, Error, Finding, LocalPath, Operator, Refill, SetupContext, Sink, SinkContext,
+    SinkTarget, row_writer,
 };
 pub use settings::Settings;
 use std::sync::Arc;
@@ -38,6 +38,25 @@ impl Connector for RedisSink {
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
         settings.check()
+    }
+
+    fn target(&self, settings: &Settings, topic: &str) -> Option<SinkTarget> {
+        Some(SinkTarget {
+            database: settings.address().map_or(0, |it| it.database).to_string(),
+            is_prefix: true,
+            ..SinkTarget::new(&settings.url, 6379, settings.prefix_of(topic))
+        })
+    }
+
+    async fn empty(
+        &self,
+        settings: &Settings,
+        context: &SetupContext,
+        refill: &Refill,
+    ) -> Result<(), Error> {
+        let address = settings.address().map_err(|it| Error::Spec(vec![it]))?;
+        let connection = connection::Connection::new(address, context.runtime.clock.clone());
+        Ok(target::empty(connection, refill).await?)
     }
 
     async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {

@@ -25,8 +25,8 @@ pub(crate) async fn findings(settings: &Settings, context: &SetupContext) -> Vec
     let mut connection = Connection::new(address, context.runtime.clock.clone());
     let checked = async {
         findings.extend(check_server(&mut connection).await?);
-        let other_type = find_other_type(&mut connection, &prefixes, settings.format).await;
-        findings.extend(other_type.ok().flatten());
+        let others = find_other_keys(&mut connection, &prefixes, settings.format, context).await;
+        findings.extend(others.ok().flatten());
         queue_writes(&mut connection, &prefixes, settings).await
     };
     if let Err(error) = checked.await {
@@ -56,11 +56,12 @@ async fn check_server(connection: &mut Connection) -> Result<Option<Finding>, Op
     ))))
 }
 
-/// Looks for keys that seem to belong to an application.
-async fn find_other_type(
+/// Looks for keys that seem to belong to an application, or to an earlier sink.
+async fn find_other_keys(
     connection: &mut Connection,
     prefixes: &[String],
     format: Format,
+    context: &SetupContext,
 ) -> Result<Option<Finding>, OperatorError> {
     let mut commands = redis::pipe();
     commands.cmd("SCAN").arg(0).arg("COUNT").arg(SAMPLED_KEYS);
@@ -81,6 +82,10 @@ async fn find_other_type(
     let wanted = format.key_type();
     let mut found = keys.iter().zip(types.iter().filter_map(text));
     let other = found.find(|(_, found)| *found != wanted && *found != "none");
+    if other.is_none() && context.is_new {
+        let target = format!("the prefix of the key {:?}", keys[0]);
+        return Ok(Some(context.foreign_rows(&target)));
+    }
     Ok(other.map(|(key, found)| Finding::warning(format!(
         "the key {key:?} is a {found}, and the sink replaces it by a {wanted} if a row has that id; if an application uses such keys, choose another `prefix`"
     ))))

@@ -8,7 +8,7 @@ use crate::connection::{Connection, text};
 use crate::settings::{Format, Settings};
 use async_trait::async_trait;
 use millstream_connect::{
-    Error, Failure, OperatorError, Report, Row, RowTarget, Rows, SinkContext,
+    Error, Failure, OperatorError, Refill, Report, Row, RowTarget, Rows, SinkContext,
 };
 use millstream_runtime::Clock;
 use millstream_task::Topics;
@@ -22,6 +22,8 @@ use std::time::Duration;
 pub(crate) const OFFSET_PREFIX: &str = "millstream:offset:";
 /// Interval at which an idle task checks that the server still has its offset.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of keys that one request of a snapshot looks at.
+const SCAN_KEYS: usize = 1000;
 
 pub(crate) struct Keys {
     settings: Arc<Settings>,
@@ -160,6 +162,48 @@ impl Keys {
         self.execute(commands).await?;
         self.stored = offset;
         Ok(())
+    }
+}
+
+/// Deletes the keys below the prefixes, except for the offsets of sinks.
+pub(crate) async fn empty(
+    mut connection: Connection,
+    refill: &Refill,
+) -> Result<(), OperatorError> {
+    let prefixes = Vec::from_iter(refill.topics.iter().map(|it| it.target.name.as_bytes()));
+    if prefixes.iter().any(|prefix| prefix.is_empty()) {
+        let reason = "with an empty `prefix` the sink cannot tell its keys from others; if the database has no others, run FLUSHDB, after which the sink writes its rows again";
+        return Err(Refill::refusal(reason));
+    }
+    let mut cursor = "0".to_owned();
+    loop {
+        let mut commands = redis::pipe();
+        commands
+            .cmd("SCAN")
+            .arg(&cursor)
+            .arg("COUNT")
+            .arg(SCAN_KEYS);
+        let replies = connection.send(&commands).await?;
+        let Some([next, Value::Array(keys)]) = replies.first().and_then(Value::as_sequence) else {
+            let message = "the server does not answer SCAN like Redis; check `url`";
+            return Err(OperatorError::new(ErrorKind::Invalid, message));
+        };
+        commands.clear();
+        for key in keys {
+            if let Value::BulkString(key) = key
+                && prefixes.iter().any(|prefix| key.starts_with(prefix))
+                && !key.starts_with(OFFSET_PREFIX.as_bytes())
+            {
+                commands.cmd("DEL").arg(&key[..]);
+            }
+        }
+        if !refill.is_dry_run && !commands.is_empty() {
+            connection.send(&commands).await?;
+        }
+        match text(next).filter(|next| *next != "0" && !refill.is_dry_run) {
+            Some(next) => next.clone_into(&mut cursor),
+            None => return Ok(()),
+        }
     }
 }
 

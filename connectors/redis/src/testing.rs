@@ -67,6 +67,14 @@ impl Target for Redis {
         lines.lines().map(row).collect()
     }
 
+    fn takes_snapshots(&self) -> bool {
+        true
+    }
+
+    fn has_types(&self) -> bool {
+        false
+    }
+
     fn set_available(&mut self, is_available: bool) {
         self.relay.set_open(is_available);
     }

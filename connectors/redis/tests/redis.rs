@@ -340,3 +340,39 @@ fn tls_checks_both_certificates() {
         );
     }
 }
+
+#[test]
+fn a_snapshot_deletes_only_the_keys_of_its_prefix() {
+    let rig = Rig::new(&[]);
+    let fill = "for n = 1, 3000 do redis.call('SET', 'a*' .. n, n) end redis.call('SET', 'ab', 1)";
+    rig.redis.cli(&["EVAL", fill, "0"]);
+    rig.produce(&[("x", "{}")]);
+    rig.deploy(json!({"prefix": "a*"}));
+    rig.until_committed(1);
+    let process = &rig.process;
+    // A snapshot that fails halfway leaves a warning.
+    rig.redis.cli(&["ACL", "SETUSER", "default", "-del"]);
+    assert_has(&process.snapshot(false).unwrap_err(), &["NOPERM"]);
+    process.until("a warning", || {
+        process.warnings().contains("did not finish")
+    });
+    rig.redis.cli(&["ACL", "SETUSER", "default", "+del"]);
+    process.snapshot(false).unwrap();
+    rig.until_committed(1);
+    assert_eq!(rig.redis.cli(&["KEYS", r"a\**"]), "a*x");
+    assert_eq!(rig.redis.cli(&["GET", "ab"]), "1");
+    assert_eq!(process.warnings(), "");
+
+    let mut other = millstream_connect::testing::key();
+    other.name = "other".to_owned();
+    for (prefix, database, overlaps) in [("a", 0, true), ("a*b", 0, true), ("a*", 1, false)] {
+        let url = format!("{}/{database}", rig.redis.url());
+        let spec = rig.spec(json!({"prefix": prefix, "url": url}));
+        process
+            .block_on(process.host().deploy(other.clone(), spec))
+            .unwrap();
+        assert_eq!(process.snapshot(false).is_err(), overlaps, "{prefix}");
+    }
+    rig.deploy(json!({"prefix": ""}));
+    assert_has(&process.snapshot(false).unwrap_err(), &["empty `prefix`"]);
+}

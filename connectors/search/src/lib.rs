@@ -4,6 +4,7 @@
 
 mod bulk;
 mod mapping;
+mod refill;
 mod sink;
 pub mod testing;
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use crate::bulk::field_name;
 use millstream_connect::RowField;
-use millstream_connect::changes::ColumnType;
+use millstream_connect::changes::{ColumnType, Field};
 use serde_json::{Map, Value, json};
 
 /// Returns the rules for the fields without a schema, with the mark of [`is_own`].
@@ -35,6 +35,14 @@ pub(crate) fn missing(mapping: &Value, fields: &[RowField]) -> Map<String, Value
         Some((name, of_type(&field.kind)?)).filter(|_| is_missing && field.is_declared)
     };
     fields.iter().filter_map(property).collect()
+}
+
+/// Describes a field that a new index would map to another type.
+pub(crate) fn misfit(mapping: &Value, field: &Field) -> Option<String> {
+    let name = field_name(&field.name);
+    let known = mapping["properties"].get(&*name)?.get("type")?;
+    let wanted = &of_type(&field.kind)?["type"];
+    (known != wanted).then(|| format!("field {name} is {known}, but the topic has {wanted}"))
 }
 
 fn of_type(kind: &ColumnType) -> Option<Value> {

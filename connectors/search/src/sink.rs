@@ -4,8 +4,8 @@ use crate::writer::{Server, Writer};
 use async_trait::async_trait;
 use millstream_connect::http::{Client, Endpoint, Method};
 use millstream_connect::{
-    About, Connector, Error, Finding, LocalPath, Operator, OperatorError, Problem, SetupContext,
-    Sink, SinkContext, Tls, row_writer, target_name,
+    About, Connector, Error, Finding, LocalPath, Operator, OperatorError, Problem, Refill,
+    SetupContext, Sink, SinkContext, SinkTarget, Tls, row_writer, target_name,
 };
 use millstream_secret::has_reference;
 use millstream_task::is_pattern;
@@ -97,11 +97,14 @@ impl Connector for SearchSink {
         let sample = settings.index_of("a.b.c");
         let is_legal = |letter: char| !r#"\/*?"<>|,#:{} "#.contains(letter);
         let is_name = sample.starts_with(char::is_alphanumeric) && sample.chars().all(is_legal);
-        if !is_name && !has_reference(&settings.index) {
+        let is_daily = ["%y", "%m", "%d", "yyyy"]
+            .iter()
+            .any(|it| sample.contains(it));
+        if (!is_name || is_daily) && !has_reference(&settings.index) {
             problems.push(Problem {
                 field: "settings.index".to_owned(),
                 value: Some(format!("{:?}", settings.index)),
-                expected: "the name of one index, which may contain {topic}, {schema} and {table}"
+                expected: "the name of one index, which may contain {topic}, {schema} and {table}, but no date: for daily indexes, name an alias that rolls over"
                     .to_owned(),
             });
         }
@@ -109,6 +112,24 @@ impl Connector for SearchSink {
             return Ok(());
         }
         Err(Error::Spec(problems))
+    }
+
+    fn target(&self, settings: &Settings, topic: &str) -> Option<SinkTarget> {
+        Some(SinkTarget::new(
+            &settings.url,
+            9200,
+            settings.index_of(topic),
+        ))
+    }
+
+    async fn empty(
+        &self,
+        settings: &Settings,
+        context: &SetupContext,
+        refill: &Refill,
+    ) -> Result<(), Error> {
+        let client = Client::for_refill(settings.endpoint(), context)?;
+        Ok(crate::refill::empty(Server::new(client, settings), refill).await?)
     }
 
     async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {
@@ -147,11 +168,14 @@ async fn probe(
     });
     for topic in context.topics.iter().filter(|topic| !is_pattern(topic)) {
         let name = settings.index_of(topic);
-        let block = server
-            .index(&name)
-            .await?
-            .and_then(|index| index.block(&name));
-        findings.extend(block.map(Finding::error));
+        let Some(index) = server.index(&name).await? else {
+            server.check_template(&name).await?;
+            continue;
+        };
+        findings.extend(index.block(&name).map(Finding::error));
+        if context.is_new && server.count(&name).await.is_ok_and(|count| count > 0) {
+            findings.push(context.foreign_rows(&format!("index {name}")));
+        }
     }
     Ok(findings)
 }

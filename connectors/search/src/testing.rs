@@ -67,6 +67,10 @@ impl Target for OpenSearch {
         all.iter().map(Row::from_json).collect()
     }
 
+    fn takes_snapshots(&self) -> bool {
+        true
+    }
+
     fn set_available(&mut self, is_available: bool) {
         self.relay.set_open(is_available);
     }

@@ -126,6 +126,8 @@ fn indexes_follow_their_topics_with_opensearch() {
     fields_are_mapped_without_loss(&server);
     a_mapping_of_the_user_stays(&server);
     a_blocked_or_deleted_index_is_reported(&server);
+    a_rollover_is_reported(&server);
+    data_streams_are_refused(&server);
     check_sink(types, &mut server);
 }
 
@@ -215,6 +217,53 @@ fn a_mapping_of_the_user_stays(server: &OpenSearch) {
     );
 }
 
+fn a_rollover_is_reported(server: &OpenSearch) {
+    let alias = r#"{"aliases":{"rolled":{"is_write_index":true}}}"#;
+    server.call("PUT", "/rolled-000001", alias);
+    let process = node("rolled");
+    process.produce("rolled", &[("a", r#"{"n":1}"#), ("b", r#"{"n":2}"#)]);
+    deploy(&process, server, "rolled");
+    server.call("POST", "/rolled/_rollover", "");
+    process.produce("rolled", &[("a", "")]);
+    process.until_committed("rolled");
+    assert_has(&process.warnings(), "connector snapshot c");
+    process.snapshot(false).unwrap();
+    process.until_committed("rolled");
+    let all = server.search("rolled", &json!({"match_all": {}}));
+    assert_eq!(all, [json!({"n": 2})]);
+    assert_eq!(process.warnings(), "");
+
+    let mut other = millstream_connect::testing::key();
+    other.name = "other".to_owned();
+    let spec = spec(
+        "rolled",
+        json!({"url": server.url(), "index": "rolled-000001"}),
+    );
+    process
+        .block_on(process.host().deploy(other, spec))
+        .unwrap();
+    assert_has(&process.snapshot(false).unwrap_err(), "connector other");
+}
+
+fn data_streams_are_refused(server: &OpenSearch) {
+    let template = r#"{"index_patterns":["flow*"],"data_stream":{}}"#;
+    server.call("PUT", "/_index_template/flow", template);
+    let process = node("flow");
+    let spec = spec("flow", json!({"url": server.url()}));
+    assert_has(&process.probe(&spec), "Error: flow is a data stream");
+    server.call("PUT", "/_data_stream/flow", "");
+    assert_has(&process.probe(&spec), "Error: flow is a data stream");
+}
+
+#[test]
+fn daily_indexes_are_refused() {
+    for index in ["l-%Y.%m.%d", "l-yyyy.MM.dd", "l-{date}", "<l-{now/d}>"] {
+        let spec = spec("t", json!({"url": "http://h", "index": index}));
+        let error = types().check(&spec).err().unwrap();
+        assert_has(&error.to_string(), "daily indexes");
+    }
+}
+
 fn a_blocked_or_deleted_index_is_reported(server: &OpenSearch) {
     let process = node("blocked");
     let spec = spec("blocked", json!({"url": server.url()}));
@@ -236,5 +285,5 @@ fn a_blocked_or_deleted_index_is_reported(server: &OpenSearch) {
     server.call("DELETE", "/blocked", "");
     process.produce("blocked", &[("b", "{}")]);
     process.until_committed("blocked");
-    assert_has(&process.warnings(), "connector reset c --to earliest");
+    assert_has(&process.warnings(), "connector snapshot c");
 }

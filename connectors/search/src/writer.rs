@@ -6,6 +6,7 @@ use millstream_connect::http::{Client, Method, Reply, Request, StatusClass};
 use millstream_connect::{
     Failure, OperatorError, Report, Row, RowTarget, Rows, SinkContext, TargetIdentity,
 };
+use millstream_task::matches_pattern;
 use millstream_types::{ErrorKind, Offset};
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -20,17 +21,19 @@ pub(crate) struct Server {
 }
 
 pub(crate) struct Index {
-    /// Settings and mappings. For an alias, they are those of one of its indexes.
-    description: Value,
-    is_alias: bool,
+    /// Settings and mappings. For an alias, they are those of the index that takes its writes.
+    pub description: Value,
+    pub is_alias: bool,
+    /// The indexes behind the name, and all their aliases.
+    pub names: Vec<String>,
 }
 
 pub(crate) struct Writer {
     server: Server,
     index: String,
     identity: TargetIdentity,
-    /// Name of the connector, if a row can replace an earlier one.
-    replacing: Option<String>,
+    /// Set if a row can replace an earlier one.
+    is_table: bool,
     /// Inputs that earlier attempts at the current rows have settled, with their refusals. A busy
     /// server takes a part of each request, so it might never take all rows at once.
     settled: HashMap<u32, Option<String>>,
@@ -83,11 +86,61 @@ impl Server {
             return Ok(None);
         }
         let all = Self::parse(reply, "settings").await?;
-        let first = all.as_object().and_then(|all| all.iter().next());
-        Ok(first.map(|(own_name, description)| Index {
-            description: description.clone(),
-            is_alias: own_name != name,
+        let mut found = None;
+        let mut names = Vec::new();
+        for (own_name, description) in all.as_object().into_iter().flatten() {
+            if description.get("data_stream").is_some() {
+                return Err(data_stream(name));
+            }
+            let aliases = &description["aliases"];
+            names.push(own_name.clone());
+            names.extend(
+                aliases
+                    .as_object()
+                    .into_iter()
+                    .flat_map(|it| it.keys().cloned()),
+            );
+            if found.is_none() || aliases[name]["is_write_index"] == true {
+                found = Some(description.clone());
+            }
+        }
+        Ok(found.map(|description| Index {
+            description,
+            is_alias: all.get(name).is_none(),
+            names,
         }))
+    }
+
+    /// Returns the JSON of a response, or an error unless the request is accepted.
+    pub async fn run(
+        &mut self,
+        method: Method,
+        path: &[&str],
+        body: &str,
+    ) -> Result<Value, OperatorError> {
+        let reply = self.send(method, path, body.to_owned()).await?;
+        serde_json::from_slice(&reply.body().await?).map_err(|_| other_server())
+    }
+
+    pub async fn count(&mut self, name: &str) -> Result<u64, OperatorError> {
+        let found = self.run(Method::GET, &[name, "_count"], "").await?;
+        found["count"].as_u64().ok_or_else(other_server)
+    }
+
+    /// Refuses a name that would become a data stream, if the user may see the templates.
+    pub async fn check_template(&mut self, name: &str) -> Result<(), OperatorError> {
+        let all = self.run(Method::GET, &["_index_template"], "").await;
+        let all = all.unwrap_or_default();
+        let applies = |template: &&Value| {
+            let mut patterns = template["index_patterns"].as_array().into_iter().flatten();
+            patterns.any(|it| matches_pattern(it.as_str().unwrap_or_default(), name))
+        };
+        let templates = all["index_templates"].as_array().into_iter().flatten();
+        let templates = templates.map(|it| &it["index_template"]).filter(applies);
+        match templates.max_by_key(|it| it["priority"].as_u64()) {
+            Some(template) if template.get("data_stream").is_some() => Err(data_stream(name)),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -118,6 +171,7 @@ impl RowTarget for Writer {
     }
 
     async fn write(&mut self, rows: &Rows<'_>) -> Result<Vec<Failure>, OperatorError> {
+        self.is_table |= rows.rows.iter().any(|row| row.key != "{}");
         self.prepare(rows).await?;
         let mut open = Vec::new();
         for &row in &rows.rows {
@@ -148,7 +202,7 @@ impl Writer {
             server,
             index,
             identity: TargetIdentity::new(context),
-            replacing: context.is_compacted.then(|| context.connector.clone()),
+            is_table: context.is_compacted,
             settled: HashMap::new(),
         }
     }
@@ -186,7 +240,8 @@ impl Writer {
 
     async fn check_identity(&mut self, index: Option<&Index>) -> Result<(), OperatorError> {
         let id = match index {
-            Some(index) if index.is_alias => None,
+            // After a rollover, no write reaches the documents of the earlier indexes.
+            Some(index) if index.is_alias && !self.is_table => None,
             Some(index) => index.description["settings"]["index"]["uuid"].as_str(),
             None => Some(""),
         };
@@ -222,8 +277,9 @@ impl Writer {
             Ok(reply) => reply.response.status().as_u16() == 504,
             Err(error) => error.kind == ErrorKind::Timeout,
         };
-        if has_timed_out {
-            self.warn_of_late_request().await?;
+        if has_timed_out && self.is_table {
+            let index = &self.index;
+            self.identity.warn(format!("a request to index {index} timed out, and the server may still apply it over later changes until it has recovered")).await?;
         }
         let reply = sent?;
         if reply.response.status().as_u16() == 413 {
@@ -247,16 +303,13 @@ impl Writer {
         }
         result
     }
+}
 
-    async fn warn_of_late_request(&mut self) -> Result<(), OperatorError> {
-        let (Some(report), Some(connector)) = (&self.identity.report, &self.replacing) else {
-            return Ok(());
-        };
-        report.warn(format!(
-            "a request to index {} timed out, and the server may still apply it over later changes; when the server has recovered, `millstream connector reset {connector} --to earliest` writes all rows again",
-            self.index
-        )).await
-    }
+fn data_stream(name: &str) -> OperatorError {
+    let message = format!(
+        "{name} is a data stream, or matches the index template of one, and the sink cannot replace documents there; set `index` to an index or an alias"
+    );
+    OperatorError::new(ErrorKind::Invalid, message)
 }
 
 fn other_server() -> OperatorError {

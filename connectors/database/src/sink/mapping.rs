@@ -299,7 +299,7 @@ fn missing_index<S: Session>(table: &Table, key: &[&str]) -> String {
     }
     if table.is_own && !table.keys.is_empty() {
         return format!(
-            "table {name} was created for another key than ({}), which the records have now. Run DROP TABLE {}, and then `millstream connector reset NAME --to earliest`, which creates and fills it again",
+            "table {name} was created for another key than ({}), which the records have now. `millstream connector snapshot NAME --yes` drops it and fills it again; if the keys have no registered schema, run DROP TABLE {} first",
             key.join(", "),
             name.quoted::<S>()
         );

@@ -1,91 +1,87 @@
 //! Empties the tables of a sink, so that their topics fill them again.
 
+use super::mapping::{Intent, Layout, Unfit};
 use super::{Mode, Session, Settings, Table, TableName, offsets};
-use millstream_connect::{Error, OperatorError, SetupContext, SinkTopic};
+use millstream_connect::changes::ColumnType;
+use millstream_connect::{OperatorError, Refill, SetupContext, SinkTarget, SinkTopic};
 use millstream_types::ErrorKind;
 
-/// Deletes the rows of these tables, or of all tables, and the offsets of their topics, in one
-/// transaction. Returns these topics.
+/// Returns the table of a topic.
+#[must_use]
+pub fn target_of(settings: &Settings, default_port: u16, topic: &str) -> SinkTarget {
+    let TableName { schema, name } = settings.table_name(topic);
+    SinkTarget {
+        schema,
+        appends: settings.mode == Mode::Append,
+        ..SinkTarget::new(&settings.url, default_port, name)
+    }
+}
+
+/// Deletes the rows of the tables and the offsets of their topics, in one transaction.
 ///
 /// # Errors
-/// A table is not the sink's, its topics have lost rows, or the database refuses.
+/// A table must be dropped, its deletes would cascade, or the database refuses.
 pub async fn empty<S: Session>(
     server: &S::Server,
     settings: &Settings,
     context: &SetupContext,
-    (topics, tables): (&[SinkTopic], &[String]),
-) -> Result<Vec<String>, Error> {
-    let emptied = async {
-        let topics = choose(settings, topics, tables)?;
-        let mut session = S::open(server).await?;
-        let mut existing: Vec<Table> = Vec::new();
-        for topic in &topics {
-            let name = settings.table_name(&topic.name);
-            let table = session.describe(&name).await?;
-            if let Some(table) = table {
-                check_topic(settings, topic, &table, &context.connector)?;
-                if existing.iter().all(|known| known.name != name) {
-                    existing.push(table);
-                }
-            }
-        }
-        check_cascades(&existing)?;
-        let offsets = settings.offsets_table();
-        let has_offsets = session.describe(&offsets).await?.is_some();
-        session.run("start a transaction", S::BEGIN).await?;
-        for topic in topics.iter().filter(|_| has_offsets) {
-            let rows = offsets::rows_of::<S>(&offsets, &context.connector);
-            let sql = format!("DELETE FROM {rows} AND topic = {}", S::literal(&topic.name));
-            session.run("delete the sink's offsets", &sql).await?;
-        }
-        let names = existing.into_iter().map(|table| table.name).collect();
-        delete_rows(&mut session, names).await?;
-        session.run("commit", S::COMMIT).await?;
-        Ok::<Vec<String>, OperatorError>(topics.iter().map(|topic| topic.name.clone()).collect())
-    };
-    emptied
-        .await
-        .map_err(|error| Error::external(error.kind, error.message))
-}
-
-/// Returns the topics that write to these tables.
-fn choose<'a>(
-    settings: &Settings,
-    topics: &'a [SinkTopic],
-    tables: &[String],
-) -> Result<Vec<&'a SinkTopic>, OperatorError> {
-    let writes = |topic: &SinkTopic, wanted: &String| {
-        let table = settings.table_name(&topic.name);
-        table.name == *wanted || table.to_string() == *wanted
-    };
-    let is_unknown = |table: &&String| !topics.iter().any(|topic| writes(topic, table));
-    if let Some(unknown) = tables.iter().find(is_unknown) {
-        let table = |topic: &SinkTopic| settings.table_name(&topic.name).to_string();
-        let known: Vec<String> = topics.iter().map(table).collect();
-        return Err(invalid(format!(
-            "the sink writes no table {unknown:?}; its tables are: {}",
-            known.join(", ")
-        )));
-    }
-    let is_chosen =
-        |topic: &&SinkTopic| tables.is_empty() || tables.iter().any(|table| writes(topic, table));
-    Ok(topics.iter().filter(is_chosen).collect())
-}
-
-/// Refuses to delete rows that only the table still has.
-fn check_topic(
-    settings: &Settings,
-    topic: &SinkTopic,
-    table: &Table,
-    connector: &str,
+    refill: &Refill,
 ) -> Result<(), OperatorError> {
-    if topic.is_truncated || (topic.is_cleaned && settings.mode == Mode::Append) {
-        return Err(invalid(format!(
-            "topic {} no longer has all records that table {} has got, so nothing was changed. Name other tables; or, to give up these rows, empty the table yourself and run `millstream connector reset {connector} --to earliest`",
-            topic.name, table.name
-        )));
+    let mut session = S::open(server).await?;
+    let mut existing: Vec<Table> = Vec::new();
+    let mut dropped = Vec::new();
+    for topic in &refill.topics {
+        let name = settings.table_name(&topic.name);
+        let table = session.describe(&name).await?;
+        let Some(table) = table.filter(|_| existing.iter().all(|it| it.name != name)) else {
+            continue;
+        };
+        let intent = Intent {
+            settings,
+            is_compacted: context.compacted_topics.contains(&topic.name),
+            last_key: &[],
+        };
+        let misfits = misfits::<S>(topic, &table, &intent);
+        let lost = "the columns, indexes, constraints, triggers and grants that were added to it";
+        if table.is_own && refill.drops(&format!("table {name}"), &misfits, lost)? {
+            dropped.push(name.quoted::<S>());
+        }
+        existing.push(table);
     }
-    Ok(())
+    check_cascades(&existing)?;
+    if refill.is_dry_run {
+        return Ok(());
+    }
+    let offsets = settings.offsets_table();
+    let has_offsets = session.describe(&offsets).await?.is_some();
+    session.run("start a transaction", S::BEGIN).await?;
+    for topic in refill.topics.iter().filter(|_| has_offsets) {
+        let rows = offsets::rows_of::<S>(&offsets, &context.connector);
+        let sql = format!("DELETE FROM {rows} AND topic = {}", S::literal(&topic.name));
+        session.run("delete the sink's offsets", &sql).await?;
+    }
+    let names = existing.into_iter().map(|table| table.name).collect();
+    delete_rows(&mut session, names).await?;
+    // This comes last, because MySQL commits before it.
+    if !dropped.is_empty() {
+        let sql = format!("DROP TABLE {}", dropped.join(", "));
+        session.run("drop the outdated tables", &sql).await?;
+    }
+    session.run("commit", S::COMMIT).await.map(drop)
+}
+
+/// Describes the key or the types of a table that cannot become those of its topic in place.
+fn misfits<S: Session>(topic: &SinkTopic, table: &Table, intent: &Intent<'_>) -> Vec<String> {
+    let differs =
+        |column: &ColumnType, wanted: &ColumnType| column.is_text() && wanted.parses_text();
+    let upserts = intent.is_compacted && intent.settings.mode != Mode::Append;
+    let declared = topic.declared.as_ref();
+    match declared.map(|changes| Layout::new::<S>(changes, Some(table), intent)) {
+        Some(Ok(layout)) => layout.differences::<S>(table, differs),
+        Some(Err(Unfit::Table(_))) => vec!["the records have another key".to_owned()],
+        _ if upserts && table.keys.is_empty() => vec!["it has no key".to_owned()],
+        _ => Vec::new(),
+    }
 }
 
 /// Refuses to change rows of tables that are not written again.

@@ -32,8 +32,6 @@ pub async fn probe<S: Session>(
                 tables.push(table);
             }
         }
-        let own_offsets = offsets::own_rows::<S>(&offsets, context);
-        let is_new = !has_rows(&mut session, &own_offsets).await;
         for name in &tables {
             let Some(table) = session.describe(name).await? else {
                 check_creation(&mut session, name, &mut findings).await?;
@@ -44,11 +42,8 @@ pub async fn probe<S: Session>(
             findings.extend(risks::<S>(&table, appends));
             findings.extend(foreign_keys::findings(&mut session, &table).await?);
             let quoted = name.quoted::<S>();
-            if is_new && table.is_own && *name != offsets && has_rows(&mut session, &quoted).await {
-                findings.push(Finding::warning(format!(
-                    "table {name} has rows of another or a deleted sink, which stay even if the topic does not have them; for an exact copy, run `millstream connector snapshot {}`",
-                    context.connector
-                )));
+            if context.is_new && *name != offsets && has_rows(&mut session, &quoted).await {
+                findings.push(context.foreign_rows(&format!("table {name}")));
             }
         }
         Ok::<(), OperatorError>(())

@@ -6,10 +6,9 @@ use super::pool::Pool;
 use super::rows::Rows;
 use super::setup::has_rows;
 use super::{Mode, Session, Settings, Table, TableName, definition};
-use millstream_connect::changes::{Changes, ColumnType};
-use millstream_connect::{OperatorError, Report, SinkContext};
-use millstream_types::{ErrorKind, Offset};
-use std::collections::BTreeSet;
+use millstream_connect::changes::{Changes, ColumnType, UNAVAILABLE};
+use millstream_connect::{OperatorError, Report, SinkContext, TargetIdentity};
+use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,14 +16,10 @@ use std::time::Duration;
 const DESCRIPTION_AGE_MAX: Duration = Duration::from_secs(5);
 /// Time in which a task on another node stores the identity of a table that it has altered.
 const IDENTITY_DELAY: Duration = Duration::from_millis(500);
-/// Name of the fact that lists the fields that have had a column.
-const FIELDS: &str = "fields";
 /// Name of the fact that lists the fields that the source excludes.
 const EXCLUDED: &str = "excluded";
 /// Name of the stored [`Identity`] of the table.
 const IDENTITY: &str = "identity";
-/// Name of the stored id of the topic, which outlasts the topic.
-const TOPIC_ID: &str = "topic id";
 
 /// The table of a task.
 pub(super) struct Target<S: Session> {
@@ -42,10 +37,7 @@ pub(super) struct Target<S: Session> {
     is_written: bool,
     /// The identity that this task has last stored.
     identity: Option<Identity>,
-    /// Set once the topic's id is stored.
-    has_compared_topic: bool,
-    /// The [`FIELDS`] that this task knows to be stored.
-    fields: BTreeSet<String>,
+    pub drift: TargetIdentity,
     /// The [`EXCLUDED`] fields that this task knows to be stored.
     excluded: Option<Vec<String>>,
 }
@@ -59,8 +51,16 @@ pub(super) struct Mapped<'a> {
 
 impl<S: Session> Target<S> {
     pub fn new(settings: &Arc<Settings>, pool: Arc<Pool<S>>, context: SinkContext) -> Self {
+        let mut drift = TargetIdentity::new(&context);
+        let name = settings.table_name(&context.topic);
+        drift.remedy = format!(
+            "`millstream connector snapshot {0} {name}` empties it and writes it again, and `millstream connector accept {0}` ends this warning",
+            context.connector
+        );
+        let is_set = settings.mode != Mode::Auto || !settings.key().is_empty();
+        drift.upserts = is_set.then_some(settings.mode != Mode::Append);
         Self {
-            name: settings.table_name(&context.topic),
+            name,
             settings: settings.clone(),
             pool,
             context,
@@ -70,8 +70,7 @@ impl<S: Session> Target<S> {
             was_declared: false,
             is_written: false,
             identity: None,
-            has_compared_topic: false,
-            fields: BTreeSet::new(),
+            drift,
             excluded: None,
         }
     }
@@ -260,10 +259,6 @@ impl<S: Session> Target<S> {
         self.note(&mapped).await?;
         self.store_fields(&mapped.layout).await?;
         self.warn_of_excluded_columns(&mapped).await?;
-        if !self.has_compared_topic {
-            self.compare_topic(session, changes).await?;
-            self.has_compared_topic = true;
-        }
         if !self.is_written && (offset > Offset(0) || changes.iter().next().is_some()) {
             self.compare_identity(session).await?;
             // The first of the topic's tasks to get here does so before any of them writes.
@@ -310,10 +305,6 @@ impl<S: Session> Target<S> {
         let has_lost_rows = self.remembers("written").await?;
         if has_lost_rows {
             self.warn_of_lost_rows().await?;
-            self.fields.clear();
-            if let Some(report) = &self.report {
-                report.store_fact(&self.fact(FIELDS), &self.fields).await?;
-            }
         }
         definition::create(session, &self.name, &definitions).await?;
         let created = self.read_identity(session).await?;
@@ -333,7 +324,7 @@ impl<S: Session> Target<S> {
         session: &mut S,
         layout: &Layout<'_>,
     ) -> Result<(), OperatorError> {
-        let stored = self.load_fields().await?;
+        let stored = self.drift.stored_columns().await?;
         let is_dropped = |source: &&Source<'_>| {
             source.needs_column() && source.column.is_none() && stored.contains(source.name)
         };
@@ -341,37 +332,14 @@ impl<S: Session> Target<S> {
         if names.is_empty() || !has_rows(session, &self.name.quoted::<S>()).await {
             return Ok(());
         }
-        self.warn(format!(
-            "table {} has lost the columns ({}). The sink adds them again, and earlier rows have NULL there; {}",
-            self.name,
-            names.join(", "),
-            self.remedy()
-        ))
-        .await
-    }
-
-    async fn load_fields(&self) -> Result<BTreeSet<String>, OperatorError> {
-        let Some(report) = &self.report else {
-            return Ok(BTreeSet::new());
-        };
-        let stored = report.load_fact(&self.fact(FIELDS)).await?;
-        Ok(stored.unwrap_or_default())
+        let target = format!("table {}", self.name);
+        self.drift.warn_of_columns(&target, &names).await
     }
 
     async fn store_fields(&mut self, layout: &Layout<'_>) -> Result<(), OperatorError> {
         let is_written = |source: &&Source<'_>| source.needs_column() && source.column.is_some();
         let names = Vec::from_iter(layout.sources.iter().filter(is_written).map(|it| it.name));
-        if names.iter().all(|name| self.fields.contains(*name)) {
-            return Ok(());
-        }
-        let mut fields = self.load_fields().await?;
-        let count = fields.len();
-        fields.extend(names.into_iter().map(str::to_owned));
-        if let Some(report) = self.report.as_ref().filter(|_| fields.len() > count) {
-            report.store_fact(&self.fact(FIELDS), &fields).await?;
-        }
-        self.fields = fields;
-        Ok(())
+        self.drift.note_columns(&names).await
     }
 
     /// Warns once of each column that the source no longer captures. Only an upsert clears its value,
@@ -406,32 +374,30 @@ impl<S: Session> Target<S> {
         Ok(())
     }
 
-    /// Warns if the table has rows of a deleted topic of the same name. The new one has no
-    /// tombstones for them, and a source copies its rows again.
-    async fn compare_topic(
+    /// Warns of Debezium's placeholder for a large value that only a compacted record had.
+    pub async fn warn_of_lost_values(
         &self,
-        session: &mut S,
         changes: &Changes<'_>,
+        offset: Offset,
     ) -> Result<(), OperatorError> {
-        let Some(report) = &self.report else {
-            return Ok(());
-        };
-        let id = self.context.topic_id.to_string();
-        let former: Option<String> = report.load_fact(TOPIC_ID).await?;
-        if former.as_ref() == Some(&id) {
+        let is_lost = |text: &&[u8]| UNAVAILABLE.iter().any(|it| it == text);
+        if !changes.has_envelopes
+            || !changes
+                .iter()
+                .any(|it| it.value.iter().flatten().any(is_lost))
+        {
             return Ok(());
         }
-        let is_copy = self.context.is_compacted || changes.value.is_of_source();
-        if former.is_some() && is_copy && has_rows(session, &self.name.quoted::<S>()).await {
-            self.warn(format!(
-                "topic {} was deleted and created again, and table {} has the rows of the former one, so it can have deleted or repeated rows; {}",
-                self.context.topic,
-                self.name,
-                self.remedy()
-            ))
-            .await?;
+        let context = &self.context;
+        let partition = TopicPartition::new(context.topic_id, PartitionIndex(context.partition));
+        let compaction = context.topics.compaction(partition).await?;
+        if compaction.is_none_or(|it| it.cleaned_to <= offset) {
+            return Ok(());
         }
-        report.store_fact(TOPIC_ID, id).await
+        self.warn(format!(
+            "table {} may lack large values, because compacted records of topic {} have Debezium's placeholder for them; give the source table REPLICA IDENTITY FULL, and run `millstream connector snapshot SOURCE` and `millstream connector accept {}`",
+            self.name, context.topic, context.connector
+        )).await
     }
 
     /// Returns the table's identity, and its change since the stored one.
@@ -558,12 +524,8 @@ impl<S: Session> Target<S> {
         format!("{} {fact}", self.context.topic_id)
     }
 
-    fn remedy(&self) -> String {
-        let connector = &self.context.connector;
-        format!(
-            "`millstream connector snapshot {connector} {}` empties it and writes it again, and `millstream connector accept {connector}` ends this warning",
-            self.name
-        )
+    fn remedy(&self) -> &str {
+        &self.drift.remedy
     }
 
     pub async fn warn(&self, message: String) -> Result<(), OperatorError> {

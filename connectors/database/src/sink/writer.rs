@@ -106,6 +106,7 @@ enum OnRefusal {
 #[async_trait]
 impl<S: Session> Operator for Writer<S> {
     fn report_to(&mut self, report: Report) {
+        self.target.drift.report = Some(report.clone());
         self.target.report = Some(report);
     }
 
@@ -229,6 +230,7 @@ impl<S: Session> Operator for Writer<S> {
                 _ => error,
             })?;
         }
+        self.target.drift.check_topic(&mut self.reader).await?;
         self.declare().await
     }
 }
@@ -430,6 +432,12 @@ impl<S: Session> Writer<S> {
         if changes.iter().next().is_none() {
             return Ok(None);
         }
+        let drift = &mut self.target.drift;
+        drift.note_rows(changes.has_envelopes && !changes.key.fields.is_empty());
+        drift.check_topic(&mut self.reader).await?;
+        self.target
+            .warn_of_lost_values(changes, self.stored)
+            .await?;
         let reason = match self.target.map(session, changes, self.stored).await? {
             Ok(mapped) => return Ok(Some(mapped)),
             Err(reason) => reason,

@@ -73,6 +73,11 @@ impl Capture {
                 ("cleanup.policy", "compact"),
                 ("min.compaction.lag.ms", "300000"),
             ],
+            // Consumers of the envelopes get every change for a week, as with Kafka's retention.
+            Format::Debezium if !is_keyless => &[
+                ("cleanup.policy", "compact"),
+                ("min.compaction.lag.ms", "604800000"),
+            ],
             Format::Row | Format::Debezium => &[],
         };
         let output = handle.declare(&opening.topic, configs).await?;

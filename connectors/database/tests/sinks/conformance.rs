@@ -26,6 +26,10 @@ impl Target for Tables<'_> {
         lines.lines().map(Row::from_line).collect()
     }
 
+    fn takes_snapshots(&self) -> bool {
+        true
+    }
+
     fn set_available(&mut self, is_available: bool) {
         self.relay.set_open(is_available);
     }

@@ -4,7 +4,7 @@ use crate::rig::{Rig, assert_has, either, shared_server};
 use millstream_connect::Phase;
 use millstream_connect::testing::until;
 use millstream_connector_database::testing::{Database, Engine};
-use millstream_task::{DeploymentKey, DeploymentKind, ResetTo, State};
+use millstream_task::{DeploymentKey, DeploymentKind, State};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -142,6 +142,10 @@ async fn a_copy_has_the_same_types_and_values_in_both_formats() {
         }
         assert_eq!(rows(&rig, table), expected);
     }
+    let topics = millstream_task::Topics::topics(rig.node.topics.as_ref());
+    let captured = topics.iter().filter(|it| it.name.ends_with(".source"));
+    let policies = Vec::from_iter(captured.map(|it| it.configs["cleanup.policy"].as_str()));
+    assert_eq!(policies, ["compact", "compact"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -268,10 +272,19 @@ async fn a_copy_is_reloaded_after_its_key_got_another_column() {
     until("the sink stops", || status().state == State::Failed).await;
     assert_has(
         &status().error.unwrap().message,
-        &["(id, zip)", "DROP TABLE", "connector reset"],
+        &["(id, zip)", "connector snapshot NAME --yes"],
     );
-    rig.sql("DROP TABLE rekeyed");
-    rig.host.reset(&sink, ResetTo::Earliest).await.unwrap();
+    let refusal = rig.host.refill(&sink, &[], false).await.unwrap_err();
+    assert_has(&refusal.message, &["another key", "indexes", "--yes"]);
+    if either(true, false) {
+        rig.sql("CREATE VIEW above AS SELECT id FROM rekeyed");
+        let before = rows(&rig, "rekeyed");
+        let refusal = rig.host.refill(&sink, &[], true).await.unwrap_err();
+        assert_has(&refusal.message, &["depend"]);
+        assert_eq!(rows(&rig, "rekeyed"), before);
+        rig.sql("DROP VIEW above");
+    }
+    rig.host.refill(&sink, &[], true).await.unwrap();
     assert_equal_after_snapshot(&rig, "rekeyed").await;
 }
 

@@ -82,7 +82,7 @@ async fn a_target_from_before_the_first_offset_stops_the_sink() {
     })
     .await;
     assert_eq!(rig.columns("millstream_offsets"), "");
-    rig.host.refill(&key(), &[]).await.unwrap();
+    rig.host.refill(&key(), &[], false).await.unwrap();
     until("the table is complete", || rig.sql(COUNT) == "20").await;
 }
 
@@ -108,9 +108,12 @@ async fn missed_tombstones_stop_the_sink_until_a_snapshot() {
         &rig.failure().await,
         &["deleted rows can have been missed", "connector snapshot c"],
     );
-    let unknown = rig.host.refill(&key(), &["u".to_owned()]).await;
+    let unknown = rig.host.refill(&key(), &["u".to_owned()], false).await;
     assert_has(&unknown.unwrap_err().message, &["no table \"u\""]);
-    rig.host.refill(&key(), &["t".to_owned()]).await.unwrap();
+    rig.host
+        .refill(&key(), &["t".to_owned()], false)
+        .await
+        .unwrap();
     until("the table has the rows of the topic", || {
         rig.sql("SELECT count(*), min(id) FROM t") == "11|10"
     })
@@ -132,7 +135,7 @@ async fn a_restore_from_before_removed_tombstones_stops_the_sink() {
 async fn a_snapshot_keeps_rows_that_retention_has_deleted() {
     let rig = twenty_rows().await;
     rig.node.topics.delete_before("t", 0, Offset(10));
-    let refusal = rig.host.refill(&key(), &[]).await.unwrap_err();
+    let refusal = rig.host.refill(&key(), &[], false).await.unwrap_err();
     assert_has(&refusal.message, &["topic t no longer has all records"]);
     assert_eq!(rig.sql(COUNT), "20");
 }
@@ -148,7 +151,7 @@ async fn the_warning_of_a_dropped_table_lasts_until_it_is_filled() {
     restart(&mut rig).await;
     assert_has(&rig.notices(), &["lacks the earlier rows", "snapshot c t"]);
     assert_eq!(rig.status().task_warnings().len(), 1);
-    rig.host.refill(&key(), &[]).await.unwrap();
+    rig.host.refill(&key(), &[], false).await.unwrap();
     until("the table is complete", || rig.sql(COUNT) == "20").await;
     assert_eq!(rig.notices(), "");
 
@@ -187,7 +190,7 @@ async fn a_table_that_is_replaced_without_its_offsets_gets_a_warning() {
     until("the row arrives", || rig.sql(COUNT) == "6").await;
     restart(&mut rig).await;
     assert_has(&rig.notices(), &["replaced or truncated", "snapshot c t"]);
-    rig.host.refill(&key(), &[]).await.unwrap();
+    rig.host.refill(&key(), &[], false).await.unwrap();
     until("the table is complete", || rig.sql(COUNT) == "22").await;
     assert_eq!(rig.notices(), "");
 
@@ -224,7 +227,7 @@ async fn only_a_column_that_is_added_again_gets_a_warning() {
     until("the row arrives", || rig.sql(COUNT) == "4").await;
     restart(&mut rig).await;
     assert_has(&rig.notices(), &["lost the columns (n)", "snapshot c t"]);
-    rig.host.refill(&key(), &[]).await.unwrap();
+    rig.host.refill(&key(), &[], false).await.unwrap();
     until("the column is complete", || {
         rig.sql("SELECT sum(n) FROM t") == "15"
     })
@@ -242,7 +245,7 @@ async fn rows_of_a_deleted_topic_get_a_warning() {
     rig.host = rig.node.start();
     until("the row arrives", || rig.sql(COUNT) == "21").await;
     assert_has(&rig.notices(), &["created again", "snapshot c t"]);
-    rig.host.refill(&key(), &[]).await.unwrap();
+    rig.host.refill(&key(), &[], false).await.unwrap();
     until("the table equals the topic", || rig.sql(COUNT) == "2").await;
     assert_eq!(rig.notices(), "");
 }
@@ -314,6 +317,24 @@ async fn a_sink_that_has_caught_up_has_its_table_and_counts_its_records() {
     until("the records are read", || {
         let counts = rig.status().counts;
         (counts.records_in, counts.records_out) == (4, 3)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_value_that_compaction_has_removed_gets_a_warning() {
+    let rig = Rig::new();
+    rig.compacted("t").await;
+    for body in ["large", "other", "__debezium_unavailable_value"] {
+        let value =
+            json!({"before": null, "after": {"id": 1, "body": body}, "source": {}, "op": "u"});
+        rig.produce("t", &[(r#"{"id":1}"#, value.to_string().as_str())])
+            .await;
+    }
+    rig.node.topics.compact("t", 0, 0..2);
+    rig.deploy(json!({}), json!({})).await;
+    until("the sink warns", || {
+        rig.notices().contains("may lack large values")
     })
     .await;
 }

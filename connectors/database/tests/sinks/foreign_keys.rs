@@ -54,7 +54,7 @@ async fn a_child_waits_for_its_parent_and_a_delete_for_its_children() {
     put_child(&rig, "child", (10, 2)).await;
     assert_eq!(settle(&rig).await, "2;10|2");
 
-    rig.host.refill(&key(), &[]).await.unwrap();
+    rig.host.refill(&key(), &[], false).await.unwrap();
     until("the tables are written again", || rig.sql(ROWS) == "2;10|2").await;
 }
 
@@ -95,7 +95,7 @@ async fn a_cascade_spares_the_children_of_a_row_that_comes_back() {
     deploy(&rig).await;
     rig.settle("parent").await;
     assert_eq!(rig.sql(ROWS), "1;2;10|1");
-    let refusal = rig.host.refill(&key(), &["parent".to_owned()]).await;
+    let refusal = rig.host.refill(&key(), &["parent".to_owned()], false).await;
     assert_has(&refusal.unwrap_err().message, &["would change table"]);
 }
 

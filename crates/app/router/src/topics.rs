@@ -197,6 +197,11 @@ impl Topics for Router {
         }))
     }
 
+    fn has_grown(&self, topic: TopicId) -> bool {
+        let image = self.quorum.image();
+        image.topic(topic).is_some_and(|topic| topic.has_grown)
+    }
+
     fn policy_changes(&self, topic: TopicId) -> u64 {
         let image = self.quorum.image();
         image.topic(topic).map_or(0, |topic| topic.policy_changes)

@@ -69,5 +69,11 @@ fn sink_repeats_one_partition(shell: &Shell<'_>, database: &Database) {
     eventually("the row is back", Duration::from_secs(60), || {
         (database.sql("shop", "SELECT id FROM copied").trim() == "7").then_some(())
     });
+    database.sql("shop", "ALTER TABLE copied DROP CONSTRAINT copied_pkey");
+    let refusal = shell.fails(&["connector", "snapshot", "copy"]);
+    assert!(refusal.contains("--yes"), "{refusal}");
+    ok("connector snapshot copy --yes");
+    ok("wait copy");
+    assert_eq!(database.sql("shop", "SELECT id FROM copied").trim(), "7");
     ok("connector delete copy");
 }

@@ -25,6 +25,33 @@ fn warns(node: &Node, sql: &str, words: &str) {
 }
 
 #[test]
+fn new_readers_of_a_table_without_its_start_are_warned() {
+    const WARNING: &str = "topic t is read as a table";
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    let count = |name: &str| format!("{REPLACE} {name} AS SELECT count(*) AS n FROM latest(t)");
+    shop.sql("CREATE TABLE t (k bigint PRIMARY KEY); CREATE TABLE e (k bigint); INSERT INTO t VALUES (1)");
+    shop.sql(&count("early"));
+    shop.expect("SELECT n FROM early", &["1"]);
+    assert_eq!(notices(&node, "SELECT * FROM latest(t)"), ["", ""]);
+    node.ok(&["topic", "alter", "t", "--config", "cleanup.policy=delete"]);
+    node.ok(&["topic", "empty", "t", "--yes"]);
+    warns(&node, "SELECT * FROM latest(t)", WARNING);
+    shop.sql(&count("later"));
+    shop.sql("CREATE STREAM joined AS SELECT e.k, c.k AS found FROM e LEFT JOIN latest(t) c ON c.k = e.k");
+    for name in ["early", "later", "joined"] {
+        node.ok(&["wait", name]);
+        node.ok(&["stream", "restart", name]);
+        node.ok(&["wait", name]);
+        let described = node.run(&["stream", "describe", name, "-o", "json"]);
+        let described = String::from_utf8(described.stdout).unwrap();
+        assert_eq!(described.contains(WARNING), name != "early", "{described}");
+    }
+    warns(&node, "SELECT * FROM later", WARNING);
+    assert_eq!(notices(&node, "SELECT * FROM early"), ["", ""]);
+}
+
+#[test]
 fn every_reader_of_a_stale_view_is_warned() {
     let node = Node::start(&[]);
     let shop = Shop(&node);

@@ -1,7 +1,8 @@
 //! Traits and descriptions of connector types.
 
 use crate::{
-    Error, Finding, History, Outgoing, SchemaRegistry, SetupContext, SharedState, SinkTopic, Table,
+    Error, Finding, History, Outgoing, Refill, SchemaRegistry, SetupContext, SharedState,
+    SinkTarget, Table,
 };
 use async_trait::async_trait;
 use millstream_runtime::Runtime;
@@ -205,16 +206,27 @@ pub trait Connector: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Deletes the rows of these tables of a stopped sink, or of all its tables if the list is
-    /// empty, together with their offsets. Returns those of `topics` that fill them again.
+    /// Returns the place of a topic's rows, without I/O, if the sink implements [`Self::empty`].
+    fn target(&self, settings: &Self::Settings, topic: &str) -> Option<SinkTarget> {
+        let _ = (settings, topic);
+        None
+    }
+
+    /// Deletes the rows of these targets of a stopped sink, unless it is a dry run. The host then
+    /// forgets the facts of their topics, and writes them again.
     async fn empty(
         &self,
         settings: &Self::Settings,
         context: &SetupContext,
-        (topics, tables): (&[SinkTopic], &[String]),
-    ) -> Result<Vec<String>, Error> {
-        let _ = (settings, context, topics, tables);
-        Err(Error::no_snapshots(self.about().name))
+        refill: &Refill,
+    ) -> Result<(), Error> {
+        let _ = (settings, refill);
+        let name = &context.connector;
+        let reason = format!(
+            "connector type {:?} cannot empty its target. Run `millstream connector pause {name}`, delete the objects, the table or whatever else it has written, and run `millstream connector reset {name} --to earliest` and `millstream connector resume {name}`",
+            self.about().name
+        );
+        Err(Refill::refusal(&reason).into())
     }
 }
 

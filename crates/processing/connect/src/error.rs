@@ -91,6 +91,12 @@ impl Error {
     }
 }
 
+impl From<crate::OperatorError> for Error {
+    fn from(error: crate::OperatorError) -> Self {
+        Self::external(error.kind, error.message)
+    }
+}
+
 impl From<Error> for millstream_task::Error {
     fn from(error: Error) -> Self {
         Self::new(error.kind(), error.to_string())

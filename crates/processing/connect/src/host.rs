@@ -2,6 +2,7 @@
 
 mod folders;
 mod masked;
+mod refill;
 mod setup;
 mod transform;
 
@@ -19,8 +20,8 @@ use millstream_secret::{self as secret, Environment, Secrets};
 use millstream_sender::Sender;
 use millstream_task::object::{Footprint, ObjectKind};
 use millstream_task::{
-    Deployment, DeploymentKind, FunctionReference, FunctionRunner, FunctionUse, Guarantee, Impact,
-    Kind, Origin, Plan, SourcePlan, SourceProgress, TopicView, Topics, Work,
+    Deployment, DeploymentKind, Emptying, FunctionReference, FunctionRunner, FunctionUse,
+    Guarantee, Impact, Kind, Origin, Plan, SourcePlan, SourceProgress, TopicView, Topics, Work,
 };
 use millstream_types::{ClusterId, ErrorKind, PartitionIndex, TopicPartition};
 use serde_json::Value;
@@ -138,9 +139,9 @@ impl Kind for ConnectorHost {
     async fn empty_target(
         &self,
         deployment: &Deployment,
-        tables: &[String],
+        request: Emptying<'_>,
     ) -> Result<Vec<String>, millstream_task::Error> {
-        self.empty_tables(deployment, tables).await
+        self.refill(deployment, request).await
     }
 
     fn is_measured(&self, deployment: &Deployment) -> bool {
@@ -425,7 +426,7 @@ impl ConnectorHost {
     }
 }
 
-fn is_compacted(topic: &TopicView) -> bool {
+pub(crate) fn is_compacted(topic: &TopicView) -> bool {
     let policy = topic.configs.get("cleanup.policy");
     policy.is_some_and(|words| words.contains("compact"))
 }

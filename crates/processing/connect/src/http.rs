@@ -199,6 +199,14 @@ impl Client {
         Self::with(endpoint, &context.outgoing, &context.runtime.clock)
     }
 
+    /// Like [`Self::for_probe`], with the whole timeout of the settings.
+    ///
+    /// # Errors
+    /// The URL or the certificates are invalid.
+    pub fn for_refill(endpoint: Endpoint<'_>, context: &SetupContext) -> Result<Self, Error> {
+        Self::with(endpoint, &context.outgoing, &context.runtime.clock)
+    }
+
     /// Sends a request once.
     ///
     /// # Errors

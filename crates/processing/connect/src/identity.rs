@@ -1,15 +1,65 @@
-//! Notices that the index or table of a sink was replaced by one that lacks its earlier rows.
+//! Finds drift: a change of something that the stored rows of a sink depend on, which the sink
+//! cannot apply to them. Each check compares a stored fact with the present, gives a lasting
+//! warning, and then stores the new fact. So a crash loses no warning, and an accepted one stays
+//! away.
 
+use crate::changes::Reader;
+use crate::host::is_compacted;
 use crate::{OperatorError, Report, SinkContext};
+use millstream_task::{TopicView, Topics};
+use millstream_types::TopicId;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-const FACT: &str = "id of the target";
+const TARGET: &str = "id of the target";
+/// Name of the [`Origin`]. It outlasts a reset, as the rows do.
+const ORIGIN: &str = "lasting origin of the rows";
 
-/// The id that a store has given to the target of a task.
+/// The target and the topic of a task, as it has last compared them.
 pub struct TargetIdentity {
     /// Handle of the task, from `report_to`.
     pub report: Option<Report>,
+    /// Set if the settings, and not the topic, decide whether rows are replaced by their key.
+    pub upserts: Option<bool>,
+    /// End of each warning.
+    pub remedy: String,
+    /// The policy at the start of the task, which it keeps to.
+    was_compacted: bool,
     connector: String,
-    known: Option<String>,
+    topics: Arc<dyn Topics>,
+    topic: String,
+    topic_id: TopicId,
+    has_rows: bool,
+    has_envelopes: bool,
+    known_target: Option<String>,
+    /// The last origin, with `has_rows` and the number of partitions.
+    known_origin: Option<(Origin, bool, i32)>,
+    known_columns: BTreeSet<String>,
+}
+
+/// The topic that the target has rows of. Its field names are stored: never rename.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Origin {
+    topic: TopicId,
+    /// Set if records replace rows by their key.
+    is_table: bool,
+    has_envelopes: bool,
+}
+
+/// Returns the end of a warning about rows that differ from their topic.
+#[must_use]
+pub fn remedy(connector: &str) -> String {
+    format!(
+        "`millstream connector snapshot {connector}` empties the target and writes it again, and `millstream connector accept {connector}` ends this warning"
+    )
+}
+
+/// Returns the name of the fact with the form of a topic's keys. The target keeps its rows in a
+/// reset, so their ids must not change.
+pub(crate) fn key_form_fact(topic_id: impl std::fmt::Display) -> String {
+    format!("{}form of the keys of {topic_id}", Report::LASTING)
 }
 
 impl TargetIdentity {
@@ -18,8 +68,18 @@ impl TargetIdentity {
     pub fn new(context: &SinkContext) -> Self {
         Self {
             report: None,
+            upserts: None,
+            remedy: remedy(&context.connector),
+            was_compacted: context.is_compacted,
             connector: context.connector.clone(),
-            known: None,
+            topics: context.topics.clone(),
+            topic: context.topic.clone(),
+            topic_id: context.topic_id,
+            has_rows: false,
+            has_envelopes: false,
+            known_target: None,
+            known_origin: None,
+            known_columns: BTreeSet::new(),
         }
     }
 
@@ -30,36 +90,196 @@ impl TargetIdentity {
     /// The store of facts is unavailable.
     pub async fn is_stored(&self) -> Result<bool, OperatorError> {
         match &self.report {
-            Some(report) => Ok(report.load_fact::<String>(FACT).await?.is_some()),
+            Some(report) => Ok(report.load_fact::<String>(TARGET).await?.is_some()),
             None => Ok(false),
         }
     }
 
-    /// Stores the id, with a lasting warning if earlier rows went to another one. `target` is a
-    /// name such as "index orders". A missing target has an empty id.
+    /// Compares the id that a store has given to the target. `target` is a name such as "index
+    /// orders". A missing target has an empty id.
     ///
     /// # Errors
     /// The store of facts is unavailable.
     pub async fn check(&mut self, target: &str, id: &str) -> Result<(), OperatorError> {
-        let is_new = self.known.as_deref() != Some(id);
+        let is_new = self.known_target.as_deref() != Some(id);
         let Some(report) = self.report.as_ref().filter(|_| is_new) else {
             return Ok(());
         };
-        let stored: Option<String> = report.load_fact(FACT).await?;
-        if stored
-            .as_deref()
-            .is_some_and(|stored| !stored.is_empty() && stored != id)
-        {
-            let warning = format!(
-                "{target} is not the one that got the earlier records, so it may lack them; `millstream connector reset {} --to earliest` writes them again",
-                self.connector
-            );
-            report.warn(warning).await?;
-        }
+        let stored: Option<String> = report.load_fact(TARGET).await?;
         if stored.as_deref() != Some(id) {
-            report.store_fact(FACT, id.to_owned()).await?;
+            if stored.is_some_and(|stored| !stored.is_empty()) {
+                self.warn(format!("{target} is not the one that got the earlier records, so it may lack their rows, or keep them after a change or delete")).await?;
+            }
+            report.store_fact(TARGET, id.to_owned()).await?;
         }
-        self.known = Some(id.to_owned());
+        self.known_target = Some(id.to_owned());
         Ok(())
     }
+
+    /// Notes that rows are about to be written. Debezium's envelopes count only with a key.
+    pub const fn note_rows(&mut self, has_envelopes: bool) {
+        self.has_rows = true;
+        self.has_envelopes |= has_envelopes;
+    }
+
+    /// Compares the topic: its id, its cleanup policy, its partitions and its start. Call it before
+    /// each write and at each tick; it reads the store only after a change.
+    ///
+    /// # Errors
+    /// The log or the store of facts is unavailable.
+    pub async fn check_topic(&mut self, reader: &mut Reader) -> Result<(), OperatorError> {
+        let topic = self.topics.topic(&self.topic);
+        let (Some(report), Some(topic)) = (&self.report, topic.filter(|it| it.id == self.topic_id))
+        else {
+            return Ok(());
+        };
+        let is_compacted = is_compacted(&topic);
+        let declared = reader.declared();
+        let is_of_source = declared.as_ref().is_some_and(|it| it.value.is_of_source());
+        self.has_envelopes |= declared.is_some_and(|it| it.has_envelopes && it.key.is_declared);
+        if self.known_origin == Some((self.origin(is_compacted), self.has_rows, topic.partitions)) {
+            return Ok(());
+        }
+        let stored: Option<Origin> = report.load_fact(ORIGIN).await?;
+        self.has_envelopes |= stored.is_some_and(|it| it.topic == topic.id && it.has_envelopes);
+        let now = self.origin(is_compacted);
+        let earlier = match stored {
+            Some(stored) => Some(stored.topic.to_string()),
+            None => topic_of_first_release(report, topic.id).await?,
+        };
+        let name = &topic.name;
+        let is_new = earlier != Some(topic.id.to_string());
+        if is_new && earlier.is_some() && (now.is_table || is_of_source) {
+            self.warn(format!("topic {name} was deleted and created again, and the target has the rows of the former one")).await?;
+        } else if stored.unwrap_or(self.origin(self.was_compacted)).is_table != now.is_table {
+            self.warn(format!("the rows of topic {name} have switched between one for each key and one for each record, as with another cleanup.policy, and the target has those of the earlier kind")).await?;
+        }
+        if now.is_table {
+            self.check_table(report, &topic, is_new).await?;
+        }
+        if (self.has_rows || earlier.is_some()) && stored != Some(now) {
+            report.store_fact(ORIGIN, now).await?;
+        }
+        self.known_origin = Some((now, self.has_rows, topic.partitions));
+        Ok(())
+    }
+
+    /// Notes the columns that get values.
+    ///
+    /// # Errors
+    /// The store of facts is unavailable.
+    pub async fn note_columns(&mut self, names: &[&str]) -> Result<(), OperatorError> {
+        if names.iter().all(|name| self.known_columns.contains(*name)) {
+            return Ok(());
+        }
+        let mut columns = self.stored_columns().await?;
+        let count = columns.len();
+        columns.extend(names.iter().map(ToString::to_string));
+        if let Some(report) = self.report.as_ref().filter(|_| columns.len() > count) {
+            report.store_fact(&self.fact("fields"), &columns).await?;
+        }
+        self.known_columns = columns;
+        Ok(())
+    }
+
+    /// Returns the columns that any task has noted.
+    ///
+    /// # Errors
+    /// The store of facts is unavailable.
+    pub async fn stored_columns(&self) -> Result<BTreeSet<String>, OperatorError> {
+        let Some(report) = &self.report else {
+            return Ok(BTreeSet::new());
+        };
+        let stored = report.load_fact(&self.fact("fields")).await?;
+        Ok(stored.unwrap_or_default())
+    }
+
+    /// Warns of noted columns that the target lacks, if there are any, before they are added again.
+    ///
+    /// # Errors
+    /// The store of facts is unavailable.
+    pub async fn warn_of_columns(&self, target: &str, lost: &[&str]) -> Result<(), OperatorError> {
+        if lost.is_empty() {
+            return Ok(());
+        }
+        let lost = lost.join(", ");
+        self.warn(format!("{target} has lost the columns ({lost}). The sink adds them again, and earlier rows have NULL there")).await
+    }
+
+    /// Gives a lasting warning that ends with the [`remedy`].
+    ///
+    /// # Errors
+    /// The store of facts is unavailable.
+    pub async fn warn(&self, difference: String) -> Result<(), OperatorError> {
+        let message = format!("{difference}; {}", self.remedy);
+        match &self.report {
+            Some(report) => report.warn(message).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Warns once of each reason why a read from the start may not give `latest(topic)`.
+    async fn check_table(
+        &self,
+        report: &Report,
+        topic: &TopicView,
+        is_new: bool,
+    ) -> Result<(), OperatorError> {
+        let name = &topic.name;
+        let is_truncated = is_new && is_truncated(self.topics.as_ref(), topic).await?;
+        let truncation = is_truncated.then(|| topic.truncation_warning());
+        let growth = self.topics.has_grown(topic.id).then(|| format!(
+            "topic {name} has grown to {} partitions, so the records of a key can arrive out of order, and deleted or older rows can come back; let the sink read a materialized view over latest(\"{name}\") instead",
+            topic.partitions
+        ));
+        for (fact, warning) in [("truncation", truncation), ("growth", growth)] {
+            let fact = self.fact(&format!("{fact} of {} partitions", topic.partitions));
+            if let Some(warning) = warning
+                && !report.remembers(&fact).await?
+            {
+                let accept = format!("`millstream connector accept {}`", self.connector);
+                report
+                    .warn(format!("{warning}. {accept} ends this warning"))
+                    .await?;
+                report.remember(&fact).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn origin(&self, is_compacted: bool) -> Origin {
+        Origin {
+            topic: self.topic_id,
+            is_table: self.upserts.unwrap_or(is_compacted || self.has_envelopes),
+            has_envelopes: self.has_envelopes,
+        }
+    }
+
+    fn fact(&self, fact: &str) -> String {
+        format!("{} {fact}", self.topic_id)
+    }
+}
+
+/// Returns whether any partition of a topic is truncated.
+pub(crate) async fn is_truncated(
+    topics: &dyn Topics,
+    topic: &TopicView,
+) -> Result<bool, OperatorError> {
+    for partition in topic.topic_partitions() {
+        if topics.bounds(partition).await?.is_truncated() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the id of the topic that a sink of version 0.1.0 has written.
+async fn topic_of_first_release(
+    report: &Report,
+    now: TopicId,
+) -> Result<Option<String>, OperatorError> {
+    let of_database: Option<String> = report.load_fact("topic id").await?;
+    let of_rows: Option<String> = report.load_fact("topic of the rows").await?;
+    let form: Option<IgnoredAny> = report.load_fact(&key_form_fact(now)).await?;
+    Ok(of_database.or(of_rows).or(form.map(|_| now.to_string())))
 }

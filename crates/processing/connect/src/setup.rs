@@ -16,6 +16,8 @@ pub struct SetupContext {
     pub runtime: Runtime,
     /// Name of the connector.
     pub connector: String,
+    /// Set in the probe of a sink that has committed no offset.
+    pub is_new: bool,
     /// Topics of the spec, as they are written there, and those that match its patterns.
     pub topics: Vec<String>,
     /// Those of `topics` whose `cleanup.policy` includes `compact`.
@@ -25,6 +27,15 @@ pub struct SetupContext {
 }
 
 impl SetupContext {
+    /// Returns the warning for a new sink whose target, such as "table orders", has rows.
+    #[must_use]
+    pub fn foreign_rows(&self, target: &str) -> Finding {
+        Finding::warning(format!(
+            "{target} has rows of another writer or a deleted sink, which stay even if the topic does not have them; for an exact copy, `millstream connector snapshot {}` deletes them all",
+            self.connector
+        ))
+    }
+
     /// Warns of compacted topics that get the same target, whose name `target_of` derives from this
     /// setting.
     pub fn shared_targets(
@@ -42,17 +53,6 @@ impl SetupContext {
         };
         self.compacted_topics.iter().filter_map(collision).collect()
     }
-}
-
-/// A topic of a sink, with what a new reader would miss.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SinkTopic {
-    /// Name of the topic.
-    pub name: String,
-    /// Set if retention or a client has deleted the start of a partition.
-    pub is_truncated: bool,
-    /// Set if compaction may have removed records.
-    pub is_cleaned: bool,
 }
 
 /// Effect of a [`Finding`] on the connector.

@@ -313,6 +313,7 @@ pub fn setup_context() -> SetupContext {
     let runtime = Runtime::real();
     SetupContext {
         cluster: ClusterId::ZERO,
+        is_new: true,
         topic_ids: Vec::new(),
         connector: "c".into(),
         topics: Vec::new(),

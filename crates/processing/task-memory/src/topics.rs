@@ -43,6 +43,7 @@ pub struct MemoryTopics {
 pub(super) struct State {
     topics: BTreeMap<String, TopicView>,
     created_count: u128,
+    grown: Vec<TopicId>,
     pub(super) logs: HashMap<TopicPartition, Log>,
     pub(super) groups: BTreeMap<String, HashMap<TopicPartition, CommittedOffset>>,
     /// Current producer by transactional id.
@@ -175,6 +176,13 @@ impl MemoryTopics {
         self.tick();
     }
 
+    /// Sets the `cleanup.policy` of a topic.
+    pub fn set_policy(&self, name: &str, policy: &str) {
+        if let Some(topic) = self.state.lock().topics.get_mut(name) {
+            topic.configs.insert("cleanup.policy".into(), policy.into());
+        }
+    }
+
     /// Increases the number of partitions of a topic to `partitions`.
     pub fn grow(&self, name: &str, partitions: i32) {
         let mut state = self.state.lock();
@@ -183,6 +191,8 @@ impl MemoryTopics {
         };
         topic.partitions = topic.partitions.max(partitions);
         let all = topic.topic_partitions();
+        let id = topic.id;
+        state.grown.push(id);
         for partition in all {
             state.logs.entry(partition).or_default();
         }
@@ -340,6 +350,10 @@ impl Topics for MemoryTopics {
             cleaned_to: Offset(to),
             tombstone_retention: state.tombstone_retention.unwrap_or(Duration::from_secs(60)),
         }))
+    }
+
+    fn has_grown(&self, topic: TopicId) -> bool {
+        self.state.lock().grown.contains(&topic)
     }
 
     /// Each partition that a test has compacted counts as one change.

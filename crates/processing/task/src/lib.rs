@@ -50,7 +50,7 @@ pub use output::partitioner::partition_for_key as partition_of;
 pub use own_headers::keep_own_headers;
 pub use ports::functions::{FunctionReference, FunctionRunner, FunctionUse, OpenFunction, Origin};
 pub use ports::operator::{
-    ErrorPolicy, Guarantee, Impact, Kind, Operator, OperatorError, Plan, StartAt, Work,
+    Emptying, ErrorPolicy, Guarantee, Impact, Kind, Operator, OperatorError, Plan, StartAt, Work,
 };
 pub use ports::owners::{Owner, OwnerRequest, Owners};
 pub use ports::producer::Producer;

@@ -8,6 +8,7 @@
 use crate::context::Context;
 use crate::input::tombstones::TombstoneWatch;
 use crate::source::positions::Positions;
+use crate::status::NOTICES_MAX;
 use crate::{CommittedOffset, DeploymentKey, Error, Report, TopicView};
 use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use millstream_types::{ErrorKind, TopicPartition};
@@ -85,6 +86,15 @@ impl Notes {
         let now = self.context.runtime.clock.now();
         let stored = self.positions.store(&self.owner, name, Some(&value), now);
         stored.await.map_err(unavailable)
+    }
+
+    pub async fn add_warning(&self, name: &str, message: &str) -> Result<(), Error> {
+        let mut stored: Vec<String> = self.load(name).await?.unwrap_or_default();
+        if stored.iter().any(|known| known == message) || stored.len() >= NOTICES_MAX {
+            return Ok(());
+        }
+        stored.push(message.to_owned());
+        self.store(name, stored).await
     }
 
     /// Deletes the notes whose names `is_chosen` accepts. The deployment must be stopped.

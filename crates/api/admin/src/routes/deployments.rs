@@ -189,7 +189,7 @@ impl KindDocs {
             ""
         };
         RouteDoc::new(format!(
-            "Pause, resume, restart, roll back, reset or take over {}. `take-over` makes the caller its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. Without `partition`, a reset deletes the state; `has_state` of the description says whether there is any. `accept-loss` keeps it, and continues after records that were deleted unread, or after a clock was ahead. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a database sink empties them and writes their topics again. `accept` ends the lasting warnings of a database source about its `tables` or about all of them, and those of a sink.{own}",
+            "Pause, resume, restart, roll back, reset or take over {}. `take-over` makes the caller its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. Without `partition`, a reset deletes the state; `has_state` of the description says whether there is any. `accept-loss` keeps it, and continues after records that were deleted unread, or after a clock was ahead. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a sink empties them and writes their topics again, and with `may_drop` drops those of its own whose key or types must change. `accept` ends the lasting warnings of a database source about its `tables` or about all of them, and those of a sink.{own}",
             with_article(self.kind)
         ))
         .untyped_request("application/json", json!({"to": "earliest"}))
@@ -233,6 +233,8 @@ struct Deletion {
 struct Tables {
     #[serde(default)]
     tables: Vec<String>,
+    #[serde(default)]
+    may_drop: bool,
 }
 
 #[derive(Deserialize)]
@@ -318,7 +320,7 @@ async fn snapshot_or_accept(
     is_snapshot: bool,
     body: &[u8],
 ) -> ApiResult<()> {
-    let Tables { tables } = if body.is_empty() {
+    let Tables { tables, may_drop } = if body.is_empty() {
         Tables::default()
     } else {
         parse(body)?
@@ -333,7 +335,7 @@ async fn snapshot_or_accept(
         };
         node.host.edit_positions(key, edit).await?;
     } else if is_snapshot {
-        node.host.refill(key, &tables).await?;
+        node.host.refill(key, &tables, may_drop).await?;
     } else if tables.is_empty() {
         node.host.accept_warnings(key).await?;
     } else {

@@ -75,14 +75,17 @@ enum Verb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Copy tables of a database source again, while its changes keep arriving. A database sink
-    /// deletes all rows of its tables, and writes them again from their topics.
+    /// Copy tables of a database source again, while its changes keep arriving. A sink deletes all
+    /// rows of its tables, indexes or prefixes, and writes them again from their topics.
     Snapshot {
         /// The connector's name.
         name: String,
         /// The tables to copy [default: all].
         #[arg(value_name = "TABLE")]
         tables: Vec<String>,
+        /// Let a sink drop a table or index that it has created, if its key or a type must change.
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         wait: Wait,
     },
@@ -201,11 +204,15 @@ pub async fn run(command: Connector) -> Result<(), Error> {
             print_result(node.output, &sentence, &answer)?;
             wait.run(&client, &deployed(name, &answer)).await
         }
-        Verb::Snapshot { name, tables, wait } => {
+        Verb::Snapshot {
+            name,
+            tables,
+            yes,
+            wait,
+        } => {
+            let body = json!({"tables": tables, "may_drop": yes});
             let path = format!("/v1/connectors/{}/snapshot", segment(&name));
-            let answer = client
-                .call(Method::POST, &path, &json!({"tables": tables}))
-                .await?;
+            let answer = client.call(Method::POST, &path, &body).await?;
             print_result(node.output, &format!("{name}: snapshot accepted"), &answer)?;
             wait.run(&client, &deployed(&name, &answer)).await
         }

@@ -5,6 +5,7 @@
 use super::document::Documents;
 use super::key::{Key, KeyForm};
 use super::{Reader, Record, Row, Rows, SCHEMA_DELAY_MAX};
+use crate::identity::{TargetIdentity, key_form_fact};
 use crate::{ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext};
 use async_trait::async_trait;
 use millstream_record::Columns;
@@ -13,9 +14,6 @@ use millstream_types::{LeaderEpoch, Offset};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Name of the fact with the id of the compacted topic that the target has rows of.
-const TOPIC_FACT: &str = "topic of the rows";
 
 /// A store of rows by id, for one partition. The optional methods are those of [`Operator`].
 #[async_trait]
@@ -53,7 +51,7 @@ pub fn row_writer(context: &SinkContext, target: impl RowTarget) -> Box<dyn Oper
         reader: Reader::new(&context.topic, &context.schemas),
         clock: context.runtime.clock.clone(),
         report: None,
-        connector: context.connector.clone(),
+        identity: TargetIdentity::new(context),
         topic: context.topic.clone(),
         topic_id: context.topic_id.to_string(),
         partition: context.partition,
@@ -82,7 +80,7 @@ struct RowWriter {
     reader: Reader,
     clock: Arc<dyn Clock>,
     report: Option<Report>,
-    connector: String,
+    identity: TargetIdentity,
     topic: String,
     topic_id: String,
     partition: i32,
@@ -113,6 +111,7 @@ struct Decoded {
 impl Operator for RowWriter {
     fn report_to(&mut self, report: Report) {
         self.report = Some(report.clone());
+        self.identity.report = Some(report.clone());
         self.target.report_to(report);
     }
 
@@ -120,18 +119,7 @@ impl Operator for RowWriter {
         if let Some(report) = &self.report {
             report.show_warnings().await?;
         }
-        if let Some(report) = self.report.as_ref().filter(|_| self.is_compacted) {
-            let earlier: Option<String> = report.load_fact(TOPIC_FACT).await?;
-            if earlier.as_ref().is_some_and(|id| *id != self.topic_id) {
-                report.warn(format!(
-                    "topic {} was deleted and created again, and the target keeps the rows of the earlier one; for an exact copy, empty the target and run `millstream connector reset {} --to earliest`",
-                    self.topic, self.connector
-                )).await?;
-            }
-            if earlier.as_ref() != Some(&self.topic_id) {
-                report.store_fact(TOPIC_FACT, self.topic_id.clone()).await?;
-            }
-        }
+        self.identity.check_topic(&mut self.reader).await?;
         let start = self.target.start_at(committed).await?;
         if let Some(report) = &self.report {
             report.recovered();
@@ -146,6 +134,10 @@ impl Operator for RowWriter {
             mut failures,
             ..
         } = self.decode_with_schema(input).await;
+        if !rows.is_empty() {
+            self.identity.note_rows(self.has_envelopes);
+        }
+        self.identity.check_topic(&mut self.reader).await?;
         self.assign_ids(&mut rows, keys).await?;
         let stop = failures.iter().map(|failure| failure.input).min();
         if let Some(stop) = stop.filter(|_| self.stops) {
@@ -162,6 +154,7 @@ impl Operator for RowWriter {
     }
 
     async fn tick(&mut self) -> Result<(), OperatorError> {
+        self.identity.check_topic(&mut self.reader).await?;
         self.target.tick().await
     }
 }
@@ -261,8 +254,7 @@ impl RowWriter {
     ) -> Result<(), OperatorError> {
         if learned(self.form.clone(), rows, &keys) != self.form {
             let _guard = self.learning.0.lock().await;
-            // The target keeps its rows in a reset, so their ids must not change.
-            let fact = format!("{}form of the keys of {}", Report::LASTING, self.topic_id);
+            let fact = key_form_fact(&self.topic_id);
             let mut stored = self.form.clone();
             if let Some(report) = &self.report {
                 stored = report.load_fact(&fact).await?.unwrap_or(stored);
@@ -281,10 +273,10 @@ impl RowWriter {
             row.id = short.unwrap_or_else(|| format!("%{}", key.json));
             row.key = key.json;
         }
-        if let Some(report) = self.report.as_ref().filter(|_| has_others) {
-            report.warn(format!(
-                "the keys of topic {} differ in their fields or types. Only one form has short ids, and the others have `%` and the whole key. If the key has changed for good and you want short ids, run `millstream connector delete {}`, empty the target, and create the connector again",
-                self.topic, self.connector
+        if has_others {
+            self.identity.warn(format!(
+                "the keys of topic {} differ in their fields or types. Only one form has short ids, and the others have `%` and the whole key. A snapshot gives the short ids to the present key of a captured table",
+                self.topic
             )).await?;
         }
         Ok(())

@@ -2,12 +2,11 @@
 //! cleanup.
 
 use super::{ConnectorHost, is_compacted};
-use crate::{Error, Finding, SetupContext, SinkTopic, SourceProgress, Spec, Table};
+use crate::{Error, Finding, SetupContext, SourceProgress, Spec, Table};
 use millstream_secret::Secrets;
-use millstream_task::{Deployment, DeploymentKey};
+use millstream_task::{DeploymentKey, DeploymentKind};
 use millstream_task::{is_pattern, matches_pattern};
-use millstream_types::internal_topics::is_hidden;
-use millstream_types::{ErrorKind, Offset};
+use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -27,7 +26,8 @@ impl ConnectorHost {
             // The secret may still be provided before the connector starts.
             Err(error) => return Ok(vec![Finding::warning(error.to_string())]),
         };
-        let context = self.setup_context(name, &spec);
+        let mut context = self.setup_context(name, &spec);
+        context.is_new = self.is_new(&context).await;
         let probe = self.types.get(&spec.kind)?.probe(&settings, &context);
         let mut findings = match self.limited(probe, &secrets).await {
             Ok(findings) => findings,
@@ -75,41 +75,6 @@ impl ConnectorHost {
         }
     }
 
-    /// Has no time limit of its own, because the time depends on the size of the tables.
-    pub(super) async fn empty_tables(
-        &self,
-        deployment: &Deployment,
-        tables: &[String],
-    ) -> Result<Vec<String>, millstream_task::Error> {
-        let name = &deployment.key.name;
-        let spec = self.types.check(&deployment.spec)?;
-        let (settings, secrets) = self.resolve(name, &spec).await?;
-        let context = self.setup_context(name, &spec);
-        let dead_letters = spec.dead_letters(name);
-        let mut topics = Vec::new();
-        for topic in self.topics.topics() {
-            let is_read = !is_hidden(&topic.name) && dead_letters.as_ref() != Some(&topic.name);
-            if !is_read || !context.topics.contains(&topic.name) {
-                continue;
-            }
-            let mut is_truncated = false;
-            let mut is_cleaned = false;
-            for partition in topic.topic_partitions() {
-                is_truncated |= self.topics.bounds(partition).await?.log_start > Offset::ZERO;
-                let compaction = self.topics.compaction(partition).await?;
-                is_cleaned |= compaction.is_some_and(|state| state.cleaned_to > Offset::ZERO);
-            }
-            topics.push(SinkTopic {
-                name: topic.name,
-                is_truncated,
-                is_cleaned,
-            });
-        }
-        let known = self.types.get(&spec.kind)?;
-        let emptied = known.empty(&settings, &context, (&topics, tables)).await;
-        Ok(emptied.map_err(|error| error.mask_secrets(&secrets))?)
-    }
-
     /// Returns the progress of a source that does not read.
     pub(super) async fn stopped_progress(
         &self,
@@ -134,7 +99,7 @@ impl ConnectorHost {
         Some(progress)
     }
 
-    fn setup_context(&self, name: &str, spec: &Spec) -> SetupContext {
+    pub(super) fn setup_context(&self, name: &str, spec: &Spec) -> SetupContext {
         let mut topics = spec.topics.clone();
         let existing = self.topics.topics().into_iter().map(|topic| topic.name);
         topics.extend(existing.filter(|name| {
@@ -143,6 +108,7 @@ impl ConnectorHost {
         }));
         let compacted = self.topics.topics().into_iter().filter(is_compacted);
         SetupContext {
+            is_new: false,
             cluster: self.cluster,
             topic_ids: self.topics.topics().iter().map(|topic| topic.id).collect(),
             compacted_topics: compacted
@@ -154,6 +120,18 @@ impl ConnectorHost {
             connector: name.to_owned(),
             topics,
         }
+    }
+
+    async fn is_new(&self, context: &SetupContext) -> bool {
+        let kind = DeploymentKind::Connector;
+        let name = context.connector.clone();
+        let group = DeploymentKey { kind, name }.group();
+        let mut partitions = Vec::new();
+        for topic in context.topics.iter().filter_map(|it| self.topics.topic(it)) {
+            partitions.extend(topic.topic_partitions());
+        }
+        let offsets = self.topics.committed(&group, &partitions).await;
+        offsets.is_ok_and(|offsets| offsets.iter().all(Option::is_none))
     }
 
     async fn limited<T>(

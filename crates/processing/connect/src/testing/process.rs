@@ -68,6 +68,15 @@ impl Process {
         assert!(has_started, "{:#?}", self.status());
     }
 
+    /// Runs `connector snapshot`.
+    ///
+    /// # Errors
+    /// The message of a refusal.
+    pub fn snapshot(&self, may_drop: bool) -> Result<(), String> {
+        let refilled = self.block_on(self.host().refill(&key(), &[], may_drop));
+        refilled.map(drop).map_err(|error| error.message)
+    }
+
     /// Appends one batch of keys and values to partition 0. An empty value is a tombstone.
     pub fn produce(&self, topic: &str, records: &[(&str, &str)]) {
         let records = Vec::from_iter(records.iter().map(|(key, value)| {

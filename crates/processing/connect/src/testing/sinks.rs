@@ -9,7 +9,7 @@ use crate::ConnectorTypes;
 use millstream_schema::{SchemaType, value_subject};
 use millstream_task::State;
 use millstream_task_memory::Operation;
-use millstream_types::ErrorKind;
+use millstream_types::{ErrorKind, Offset};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -105,6 +105,16 @@ pub trait Target {
         false
     }
 
+    /// Returns whether the sink implements [`crate::Connector::empty`].
+    fn takes_snapshots(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the target keeps a type for each field.
+    fn has_types(&self) -> bool {
+        true
+    }
+
     /// Returns the guarantees of the sink.
     fn guarantees(&self) -> Guarantees {
         Guarantees::default()
@@ -125,6 +135,13 @@ pub fn check_sink(types: impl Fn() -> ConnectorTypes, target: &mut dyn Target) {
     for (name, run) in cases {
         run(&mut Case::new(types(), target, name, false));
     }
+    if target.takes_snapshots() {
+        check_drift(&types, target);
+    } else {
+        let case = Case::new(types(), target, "manual", false);
+        case.deploy("fail");
+        assert_has(&case.refusal(), "connector reset c --to earliest");
+    }
     if target.guarantees().compacted == Compacted::Refused {
         let case = Case::new(types(), target, "keyed", true);
         case.deploy("skip");
@@ -134,6 +151,87 @@ pub fn check_sink(types: impl Fn() -> ConnectorTypes, target: &mut dyn Target) {
         let name = format!("compacted_{name}");
         run(&mut Case::new(types(), target, &name, true));
     }
+}
+
+/// Each change that stored rows depend on gives a warning, and a snapshot ends the difference.
+fn check_drift(types: &impl Fn() -> ConnectorTypes, target: &mut dyn Target) {
+    another_policy(&mut Case::new(types(), target, "policy", false));
+    another_type(&mut Case::new(types(), target, "retyped", true));
+    more_partitions(&mut Case::new(types(), target, "grown", true));
+    truncated_topic(&mut Case::new(types(), target, "truncated", true));
+    another_sink(&mut Case::new(types(), target, "shared", true));
+}
+
+fn another_policy(case: &mut Case<'_>) {
+    case.change_rows();
+    case.deploy("fail");
+    case.settle();
+    case.assert_rebuilt(false);
+    case.process.node.topics.set_policy(&case.topic, "compact");
+    case.is_compacted = true;
+    case.until_warning("cleanup.policy");
+    case.assert_rebuilt(true);
+}
+
+fn another_type(case: &mut Case<'_>) {
+    case.register(&SCHEMA.replace(r#""integer"}}"#, r#""string"}}"#));
+    case.append(0, &[(98, Some(br#"{"id":98,"version":"new"}"#.to_vec()))]);
+    case.deploy("fail");
+    case.process.until_committed(&case.topic);
+    case.process.kill();
+    case.process.node.topics.delete_topic(&case.topic);
+    case.create_topic();
+    case.register(SCHEMA);
+    case.change_rows();
+    case.process.restart();
+    case.until_warning("created again");
+    if case.target.has_types() {
+        assert_has(&case.refusal(), "--yes");
+    }
+    case.assert_rebuilt(true);
+    case.assert_rebuilt(false);
+}
+
+fn more_partitions(case: &mut Case<'_>) {
+    case.change_rows();
+    case.process.node.topics.grow(&case.topic, PARTITIONS + 1);
+    case.deploy("fail");
+    case.until_warning("a materialized view over latest");
+    case.settle();
+    case.accept();
+}
+
+fn truncated_topic(case: &mut Case<'_>) {
+    case.change_rows();
+    let start = Offset(case.end(0));
+    case.process
+        .node
+        .topics
+        .delete_before(&case.topic, 0, start);
+    case.deploy("fail");
+    case.until_warning("has deleted its first records");
+    assert_has(&case.refusal(), "no longer has all records");
+}
+
+fn another_sink(case: &mut Case<'_>) {
+    let spec = merged(
+        case.target.spec(&case.topic),
+        json!({"topics": [case.topic]}),
+    );
+    assert_eq!(case.process.probe(&spec), "");
+    case.change_rows();
+    case.deploy("fail");
+    case.assert_delivered();
+    let process = &case.process;
+    assert_eq!(process.probe(&spec), "");
+    let mut other = key();
+    other.name = "other".to_owned();
+    let probe = async { process.node.connectors().probe("other", &spec).await };
+    assert_has(&process.block_on(probe).unwrap()[0].message, "has rows of");
+    process
+        .block_on(process.host().deploy(other, spec))
+        .unwrap();
+    assert_has(&case.refusal(), "connector other");
 }
 
 /// The last change of a key wins, within a batch and across batches.
@@ -233,9 +331,11 @@ fn recreated_topic(case: &mut Case<'_>) {
     case.assert_delivered();
     if case.has_latest_rows() {
         // The target keeps the other rows of the old topic, so it differs from the new one.
-        case.process.until("a lasting warning", || {
-            case.process.warnings().contains("created again")
-        });
+        case.until_warning("created again");
+        if case.target.takes_snapshots() {
+            case.log.drain(..case.log.len() - 2);
+            case.assert_rebuilt(false);
+        }
     }
 }
 
@@ -279,11 +379,45 @@ impl<'a> Case<'a> {
         }
         case.create_topic();
         if case.target.needs_schema() {
-            let schemas = &case.process.node.schemas;
-            let registered = schemas.register(&value_subject(topic), SchemaType::Json, SCHEMA, &[]);
-            registered.unwrap();
+            case.register(SCHEMA);
         }
         case
+    }
+
+    fn register(&self, schema: &str) {
+        let schemas = &self.process.node.schemas;
+        let subject = value_subject(&self.topic);
+        schemas
+            .register(&subject, SchemaType::Json, schema, &[])
+            .unwrap();
+    }
+
+    #[track_caller]
+    fn until_warning(&self, part: &str) {
+        self.process
+            .until(part, || self.process.warnings().contains(part));
+    }
+
+    /// Accepts the warnings, which must not come back.
+    fn accept(&mut self) {
+        let process = &self.process;
+        process
+            .block_on(process.host().accept_warnings(&key()))
+            .unwrap();
+        self.change_rows();
+        self.assert_delivered();
+        assert_eq!(self.process.warnings(), "");
+    }
+
+    fn refusal(&self) -> String {
+        self.process.snapshot(false).unwrap_err()
+    }
+
+    #[track_caller]
+    fn assert_rebuilt(&self, may_drop: bool) {
+        self.process.snapshot(may_drop).unwrap();
+        self.assert_delivered();
+        assert_eq!(self.process.warnings(), "");
     }
 
     fn create_topic(&self) {

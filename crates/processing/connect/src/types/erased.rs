@@ -2,8 +2,8 @@
 
 use crate::problem;
 use crate::{
-    About, Connector, ConnectorType, Direction, Error, Finding, LocalPath, Problem, SetupContext,
-    Sink, SinkContext, SinkTopic, Source, SourceContext, Table,
+    About, Connector, ConnectorType, Direction, Error, Finding, LocalPath, Problem, Refill,
+    SetupContext, Sink, SinkContext, SinkTarget, Source, SourceContext, Table,
 };
 use async_trait::async_trait;
 use millstream_task::{Operator, SourceProgress, SourceReader};
@@ -36,6 +36,7 @@ pub(crate) trait ErasedType: Send + Sync {
     fn check(&self, settings: &Value) -> Result<(), Error>;
     fn local_paths(&self, settings: &Value) -> Result<Vec<LocalPath>, Error>;
     fn claim(&self, settings: &Value) -> Option<String>;
+    fn target(&self, settings: &Value, topic: &str) -> Option<SinkTarget>;
     async fn probe(&self, settings: &Value, context: &SetupContext) -> Result<Vec<Finding>, Error>;
     async fn discover(&self, settings: &Value, context: &SetupContext)
     -> Result<Vec<Table>, Error>;
@@ -44,8 +45,8 @@ pub(crate) trait ErasedType: Send + Sync {
         &self,
         settings: &Value,
         context: &SetupContext,
-        chosen: (&[SinkTopic], &[String]),
-    ) -> Result<Vec<String>, Error>;
+        refill: &Refill,
+    ) -> Result<(), Error>;
     fn snapshot(
         &self,
         settings: &Value,
@@ -165,6 +166,10 @@ impl<C: Connector> ErasedType for Registered<C> {
         Ok(self.connector.local_paths(&parse(settings)?))
     }
 
+    fn target(&self, settings: &Value, topic: &str) -> Option<SinkTarget> {
+        self.connector.target(&parse(settings).ok()?, topic)
+    }
+
     fn claim(&self, settings: &Value) -> Option<String> {
         (self.claim)(&self.connector, &parse(settings).ok()?)
     }
@@ -189,10 +194,10 @@ impl<C: Connector> ErasedType for Registered<C> {
         &self,
         settings: &Value,
         context: &SetupContext,
-        chosen: (&[SinkTopic], &[String]),
-    ) -> Result<Vec<String>, Error> {
+        refill: &Refill,
+    ) -> Result<(), Error> {
         let settings = parse(settings)?;
-        self.connector.empty(&settings, context, chosen).await
+        self.connector.empty(&settings, context, refill).await
     }
 
     fn snapshot(

@@ -78,7 +78,13 @@ impl TableProvider for LatestTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-        self.table.context.check_if_view(&self.table.topic).await?;
+        let TopicTable { context, topic, .. } = &self.table;
+        context.check_if_view(topic).await?;
+        for partition in topic.topic_partitions() {
+            if context.log.bounds(partition).await?.is_truncated() {
+                context.counters.warn(vec![topic.truncation_warning()]);
+            }
+        }
         let columns = projection
             .cloned()
             .unwrap_or_else(|| (0..self.table.layout.parts.len()).collect());

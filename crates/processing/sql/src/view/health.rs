@@ -58,6 +58,8 @@ enum Staleness {
     FailedReplacement,
     /// The plain view with this name has changed since the statement copied its query.
     OldCopy(String),
+    /// The lasting warnings of its task.
+    Warned(String),
 }
 
 impl Context {
@@ -124,7 +126,7 @@ impl Context {
     /// paused.
     async fn check_complete(&self, topic: &TopicView) -> Result<(), Error> {
         for partition in topic.topic_partitions() {
-            if self.log.bounds(partition).await?.log_start.0 > 0 {
+            if self.log.bounds(partition).await?.is_truncated() {
                 let name = &topic.name;
                 let reason = format!(
                     "the topic of the materialized view {name:?} has lost records through retention; run `millstream stream reset {name} --to earliest`"
@@ -210,7 +212,12 @@ impl Context {
             _ if missing.failed > 0 => Err(Failure::Rows(missing.failed)),
             _ if status.recomputing => Ok(Some(Staleness::Recomputing)),
             State::Retrying => Ok(Some(Staleness::Retrying)),
-            _ => Ok(self.changed_plain_view(spec).map(Staleness::OldCopy)),
+            _ => {
+                let warnings = Vec::from_iter(status.task_warnings()).join("; ");
+                let warned = (!warnings.is_empty()).then_some(Staleness::Warned(warnings));
+                let old_copy = self.changed_plain_view(spec).map(Staleness::OldCopy);
+                Ok(old_copy.or(warned))
+            }
         }
     }
 
@@ -266,6 +273,7 @@ impl Staleness {
     fn warning(&self, name: &str, view: &str) -> String {
         let cause = cause(name, view);
         let why = match self {
+            Self::Warned(text) => return format!("in the materialized view {view:?}, {text}"),
             Self::Paused => format!(
                 "is paused: its rows do not change, and may be incomplete or those of an earlier statement; run `millstream stream resume {view}`"
             ),

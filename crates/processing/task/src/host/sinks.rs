@@ -3,7 +3,8 @@
 use super::Host;
 use crate::input::start;
 use crate::notes::Note;
-use crate::{Deployment, DeploymentKey, Error, ResetTo};
+use crate::{Deployment, DeploymentKey, Emptying, Error, ResetTo};
+use millstream_types::{PartitionIndex, TopicPartition};
 
 impl Host {
     /// Empties these tables of a sink, or all its tables, and writes their topics again.
@@ -14,14 +15,32 @@ impl Host {
         &self,
         key: &DeploymentKey,
         tables: &[String],
+        may_drop: bool,
     ) -> Result<Deployment, Error> {
         let current = self.existing(key)?;
         let entry = self.entry(&current)?;
         let kind = self.kind(key.kind)?;
         let topics = entry.context.topics.as_ref();
-        // If this ends early, the tasks miss their offsets in the target, and say so.
+        let deployments = self.deployments();
+        let request = |is_dry_run| Emptying {
+            tables,
+            may_drop,
+            is_dry_run,
+            deployments: &deployments,
+        };
+        let names = kind.empty_target(&current, request(true)).await?;
         self.restart_after(&current, async {
-            let names = kind.empty_target(&current, tables).await?;
+            // This warning remains only if a later step fails, or the node does.
+            let warning = format!(
+                "a snapshot did not finish, so the target may lack rows; run `millstream connector snapshot {}` again",
+                key.name
+            );
+            for topic in start::inputs(topics, &names)? {
+                let first = TopicPartition::new(topic.id, PartitionIndex(0));
+                let name = Note::Warnings(first).name(&topic.name);
+                entry.notes().add_warning(&name, &warning).await?;
+            }
+            let names = kind.empty_target(&current, request(false)).await?;
             let inputs = start::inputs(topics, &names)?;
             let offsets = start::reset(topics, &inputs, ResetTo::Earliest).await?;
             if !offsets.is_empty() {

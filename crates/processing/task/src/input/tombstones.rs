@@ -96,7 +96,7 @@ pub(crate) fn missed(
     let reset = format!("`millstream {kind} reset {name} --to earliest`");
     let remedy = match key.kind {
         DeploymentKind::Connector => format!(
-            "For a database, `millstream connector snapshot {name}` empties the tables and writes them again. Empty any other target, and run {reset}, which by itself deletes nothing"
+            "`millstream connector snapshot {name}` empties the target and writes it again, or names the steps for that"
         ),
         DeploymentKind::Stream => format!(
             "{reset} reads the topic again, and replaces the rows of a view; delete the output topic of a stream first"

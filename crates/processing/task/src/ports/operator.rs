@@ -348,14 +348,14 @@ pub trait Kind: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Deletes the rows of these tables of a stopped sink, or of all its tables, together with its
-    /// offsets there. Returns the topics that must be written again.
+    /// Deletes the rows of a stopped sink, together with its offsets there. Returns the topics that
+    /// must be written again.
     async fn empty_target(
         &self,
         deployment: &Deployment,
-        tables: &[String],
+        request: Emptying<'_>,
     ) -> Result<Vec<String>, Error> {
-        let _ = tables;
+        let _ = request;
         let message = format!("{:?} writes no tables", deployment.key.name);
         Err(Error::new(ErrorKind::Invalid, message))
     }
@@ -395,6 +395,19 @@ pub trait Kind: Send + Sync + 'static {
         let _ = key;
         Ok(())
     }
+}
+
+/// Request to empty the targets of a sink.
+#[derive(Clone, Copy)]
+pub struct Emptying<'a> {
+    /// Names of the targets; empty for all.
+    pub tables: &'a [String],
+    /// Set if the user accepts the loss of targets that must be dropped.
+    pub may_drop: bool,
+    /// Set if the call only looks for a reason to refuse, and changes nothing.
+    pub is_dry_run: bool,
+    /// All deployments, because others may write to the same targets.
+    pub deployments: &'a [Deployment],
 }
 
 /// Work of a deployment's tasks.

@@ -43,6 +43,16 @@ pub struct TopicView {
 }
 
 impl TopicView {
+    /// Returns the warning for a reader that builds a table from this topic, although a partition
+    /// [is truncated](Bounds::is_truncated).
+    #[must_use]
+    pub fn truncation_warning(&self) -> String {
+        let name = &self.name;
+        format!(
+            "topic {name} is read as a table, but retention or a client has deleted its first records, so rows that have not changed since can be missing; `millstream topic alter {name} --config cleanup.policy=compact` keeps the others, and `millstream connector snapshot SOURCE` writes a captured table again"
+        )
+    }
+
     /// Returns the partitions in order.
     pub fn topic_partitions(&self) -> impl Iterator<Item = TopicPartition> + use<> {
         let id = self.id;
@@ -59,6 +69,14 @@ pub struct Bounds {
     pub high_watermark: Offset,
     /// Current leader epoch.
     pub leader_epoch: LeaderEpoch,
+}
+
+impl Bounds {
+    /// Returns whether retention or a client has deleted the first records. Compaction does not.
+    #[must_use]
+    pub const fn is_truncated(&self) -> bool {
+        self.log_start.0 > 0
+    }
 }
 
 /// Number of records that a read_committed consumer gets: no markers and no aborted records.
@@ -244,6 +262,12 @@ pub trait Topics: Send + Sync + 'static {
     fn policy_changes(&self, topic: TopicId) -> u64 {
         let _ = topic;
         0
+    }
+
+    /// Returns whether a topic has got more partitions, so that a key can be in several of them.
+    fn has_grown(&self, topic: TopicId) -> bool {
+        let _ = topic;
+        false
     }
 
     /// Returns the restores of a partition, oldest first.

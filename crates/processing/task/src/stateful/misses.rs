@@ -1,10 +1,30 @@
-//! Shows the lookups of a function that have found no row.
+//! Shows the lookups of a function that have found no row, and tables that lack rows.
 
 use super::StatefulMode;
 use super::task::StatefulTask;
+use crate::notes::Notes;
 use crate::output::handle::TaskHandle;
+use crate::{Error, TopicView};
 
 impl StatefulTask<'_> {
+    /// Warns if a table's partition was truncated before the state first read it.
+    pub(super) async fn warn_if_truncated(
+        &self,
+        handle: &TaskHandle,
+        topic: &TopicView,
+        is_new: bool,
+    ) -> Result<(), Error> {
+        let context = &self.job.context;
+        let bounds = context.topics.bounds(handle.input.partition).await?;
+        let mut report = handle.report();
+        report.notes = Some(Notes::new(context, &self.runner.positions, &self.job.key));
+        match bounds.is_truncated() {
+            true if is_new => Ok(report.warn(topic.truncation_warning()).await?),
+            true => Ok(report.show_warnings().await?),
+            false => Ok(()),
+        }
+    }
+
     /// Counts the misses of the last call. A table with unapplied changes gets a notice, because its
     /// rows may only be newer than the records.
     pub(super) async fn report_misses(&self, handle: &TaskHandle) {

@@ -187,6 +187,10 @@ impl StatefulTask<'_> {
                     partition,
                     bytes_max,
                 });
+                if is_table {
+                    self.warn_if_truncated(&handle, topic, index >= stored.len())
+                        .await?;
+                }
                 handle.progress.update(|task| task.commit(offset));
                 let id = InputPartition {
                     input,

@@ -57,12 +57,8 @@ impl Report {
         self.progress
             .update(|task| is_shown = task.warnings.contains(&message));
         if let Some(notes) = self.notes.as_ref().filter(|_| !is_shown) {
-            let mut stored = self.warnings().await?;
-            if !stored.contains(&message) && stored.len() < NOTICES_MAX {
-                stored.push(message.clone());
-                let name = self.name(Note::Warnings(self.input.partition));
-                notes.store(&name, stored).await?;
-            }
+            let name = self.name(Note::Warnings(self.input.partition));
+            notes.add_warning(&name, &message).await?;
         }
         self.show_warning(message);
         Ok(())
