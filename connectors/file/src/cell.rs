@@ -1,103 +1,185 @@
-//! Converts CSV values to JSON.
+//! Converts the text of a value to the JSON form of its column's type.
 
-use crate::settings::ColumnType;
+use crate::timestamp;
+use arrow::compute::kernels::cast_utils::string_to_time_nanoseconds;
+use millstream_schema::{ColumnType as T, InferredType};
+use serde::de::IgnoredAny;
 
-/// Appends a value as JSON, without changing the digits of numbers. The error says what was
-/// expected.
-pub(crate) fn push_json(
-    out: &mut Vec<u8>,
-    text: &str,
-    wanted: Option<ColumnType>,
-    infer: bool,
-) -> Result<(), &'static str> {
-    match wanted {
-        Some(ColumnType::String) => push_string(out, text),
-        Some(ColumnType::Integer) => {
-            let number: i64 = text.parse().map_err(|_| "a whole number of 64 bits")?;
-            out.extend_from_slice(number.to_string().as_bytes());
+/// Digits of the largest decimal that is a JSON number.
+const PRECISION_MAX: u32 = 38;
+/// Digits after the point above which a number counts as a printed float.
+const SCALE_MAX: u32 = 9;
+const NON_FINITE: [&str; 3] = ["NaN", "Infinity", "-Infinity"];
+
+/// Appends a value, or nothing if it does not fit. Only a declared type accepts other spellings,
+/// such as `007` or `yes`, and rounds to a float.
+pub(crate) fn push(out: &mut Vec<u8>, text: &str, kind: &T, is_declared: bool) -> Option<()> {
+    match *kind {
+        T::Boolean => out.extend_from_slice(boolean(text, is_declared)?),
+        T::Float32 | T::Float64 | T::Numeric if NON_FINITE.contains(&text) => {
+            push_string(out, text)
         }
-        Some(ColumnType::Number) => push_number(out, text)?,
-        Some(ColumnType::Boolean) => out.extend_from_slice(boolean(text).ok_or("true or false")?),
-        None if infer && (is_plain_number(text) || text == "true" || text == "false") => {
-            out.extend_from_slice(text.as_bytes())
+        _ if kind.is_number() && is_json_number(text) => push_number(out, text, kind, is_declared)?,
+        _ if kind.is_number() => {
+            push_number(out, &respelled(text).filter(|_| is_declared)?, kind, true)?;
         }
-        None => push_string(out, text),
+        T::Date | T::Timestamp(_) | T::TimestampTz(_) => {
+            push_string(out, &timestamp::form(text, kind, is_declared)?);
+        }
+        T::Time(_) if !text.contains(':') || string_to_time_nanoseconds(text).is_err() => {
+            return None;
+        }
+        T::Uuid => push_string(out, &uuid::Uuid::try_parse(text).ok()?.to_string()),
+        T::Char(length) | T::VarChar(length) if text.chars().count() > length as usize => {
+            return None;
+        }
+        T::Json | T::Array(_) if !is_json(text) => return None,
+        T::Array(_) => out.extend_from_slice(text.as_bytes()),
+        _ => push_string(out, text),
     }
-    Ok(())
+    Some(())
 }
 
-/// Appends a JSON string.
+/// Appends a value as version 0.1.0 did, which gave each one a type of its own.
+pub(crate) fn push_untyped(out: &mut Vec<u8>, text: &str) {
+    let is_plain = text.len() <= 17 && !text.contains(['e', 'E']) && text != "-0";
+    if is_plain && is_json_number(text) || text == "true" || text == "false" {
+        out.extend_from_slice(text.as_bytes());
+    } else {
+        push_string(out, text);
+    }
+}
+
 pub(crate) fn push_string(out: &mut Vec<u8>, text: &str) {
     serde_json::to_writer(&mut *out, text).expect("writing text to memory as JSON can't fail");
 }
 
-fn push_number(out: &mut Vec<u8>, text: &str) -> Result<(), &'static str> {
-    // "1e310" is a valid JSON number, but no reader can represent it.
+pub(crate) fn is_json(text: &str) -> bool {
+    serde_json::from_str::<IgnoredAny>(text).is_ok()
+}
+
+/// Returns the type that the inference gives to the JSON form of a value. A fraction is a decimal,
+/// because its digits are known.
+pub(crate) fn type_of(text: &str) -> T {
+    let mut json = Vec::new();
+    let forms = [T::Boolean, T::Date, T::Timestamp(9), T::TimestampTz(9)];
+    let mut fits = |kind: &T| push(&mut json, text, kind, false).is_some();
+    if !forms.iter().any(&mut fits) {
+        if !is_json_number(text) {
+            return if fits(&T::Float64) {
+                T::Float64
+            } else {
+                T::Text
+            };
+        }
+        json.extend_from_slice(text.as_bytes());
+    }
+    let mut seen = InferredType::default();
+    seen.add(&json);
+    let kind = seen.kind().unwrap_or(T::Text);
+    let mut fits = |kind: &T| push(&mut json, text, kind, false).is_some();
+    let (whole, scale) = digits(text);
+    match kind {
+        T::Float64 if (scale > SCALE_MAX || text.contains(['e', 'E'])) && fits(&kind) => kind,
+        T::Float64 | T::Numeric => {
+            // It has room for cents and for every integer, so that few later rows widen it.
+            let scale = if scale == 1 { 2 } else { scale };
+            let precision = (whole.max(19) + scale).min(PRECISION_MAX);
+            let decimal = Some(T::Decimal { precision, scale });
+            decimal.filter(fits).unwrap_or(T::Text)
+        }
+        T::Timestamp(_) if !fits(&kind) => T::Timestamp(9),
+        T::TimestampTz(_) if !fits(&kind) => T::TimestampTz(9),
+        _ => kind,
+    }
+}
+
+/// Returns a type for the values of both, in which the JSON of both stays valid.
+pub(crate) fn widened(known: &T, new: &T) -> Option<T> {
+    let is_number = |kind: &T| match *kind {
+        T::Decimal { precision, .. } => precision <= PRECISION_MAX,
+        _ => kind.is_number() && *kind != T::Numeric,
+    };
+    let widened = known.widened(new).unwrap_or_else(|| known.clone());
+    match (known, new) {
+        _ if known == new => Some(widened),
+        (T::Timestamp(_), T::Timestamp(_))
+        | (T::TimestampTz(_), T::TimestampTz(_))
+        | (T::Time(_), T::Time(_)) => Some(widened),
+        _ if !is_number(known) || !is_number(new) => None,
+        (T::Float32 | T::Float64, other) | (other, T::Float32 | T::Float64) => {
+            (!matches!(*other, T::Decimal { scale, .. } if scale > SCALE_MAX)).then_some(T::Float64)
+        }
+        _ => Some(widened).filter(is_number),
+    }
+}
+
+fn push_number(out: &mut Vec<u8>, mut text: &str, kind: &T, is_declared: bool) -> Option<()> {
+    let fits = match *kind {
+        T::Integer(bits) => matches!(text.parse::<i128>().ok()? >> bits.saturating_sub(1), 0 | -1),
+        T::Decimal { precision, scale } if !text.contains(['e', 'E']) => {
+            if digits(text).1 > scale {
+                text = text.trim_end_matches('0').trim_end_matches('.');
+            }
+            let (whole, fraction) = digits(text);
+            fraction <= scale && whole + scale <= precision
+        }
+        T::Decimal { .. } => false,
+        T::Float32 => {
+            let number: f32 = text.parse().ok()?;
+            number.is_finite()
+                && (is_declared || number.to_string().parse::<f64>() == text.parse::<f64>())
+        }
+        T::Float64 => text.parse::<f64>().ok()?.is_finite() && (is_declared || is_float(text)),
+        _ => true,
+    };
+    fits.then(|| match *kind {
+        T::Numeric => push_string(out, text),
+        T::Decimal { precision, .. } if precision > PRECISION_MAX => push_string(out, text),
+        _ => out.extend_from_slice(text.as_bytes()),
+    })
+}
+
+/// Returns whether a float prints like this number. "1e5" is often a code.
+fn is_float(text: &str) -> bool {
+    if text.contains(['e', 'E']) {
+        return text.contains(['.', '+', '-']);
+    }
+    let significant = text.trim_matches(['-', '0', '.']).bytes();
+    significant.filter(u8::is_ascii_digit).count() <= if text.contains('.') { 17 } else { 15 }
+}
+
+/// Counts the digits before and after the point.
+fn digits(text: &str) -> (u32, u32) {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    (
+        whole.trim_start_matches(['-', '0']).len() as u32,
+        fraction.len() as u32,
+    )
+}
+
+/// Returns JSON's spelling of a number such as "+1", "01", ".5" or "1.".
+fn respelled(text: &str) -> Option<String> {
     text.parse::<f64>()
         .ok()
-        .filter(|number| number.is_finite())
-        .ok_or("a number of 64 bits")?;
-    if is_json_number(text) {
-        out.extend_from_slice(text.as_bytes());
-    } else {
-        // "+1", "01", ".5" and "1." are numbers to people, but not valid in JSON.
-        let (mantissa, exponent) = text.split_at(text.find(['e', 'E']).unwrap_or(text.len()));
-        let minus = if text.starts_with('-') { "-" } else { "" };
-        let digits = mantissa
-            .trim_start_matches(['+', '-', '0'])
-            .trim_end_matches('.');
-        let zero = if digits.is_empty() || digits.starts_with('.') {
-            "0"
-        } else {
-            ""
-        };
-        out.extend_from_slice([minus, zero, digits, exponent].concat().as_bytes());
-    }
-    Ok(())
+        .filter(|number| number.is_finite())?;
+    let (mantissa, exponent) = text.split_at(text.find(['e', 'E']).unwrap_or(text.len()));
+    let minus = if text.starts_with('-') { "-" } else { "" };
+    let digits = mantissa.trim_start_matches(['+', '-', '0']);
+    let lacks_zero = digits.is_empty() || digits.starts_with('.');
+    let zero = if lacks_zero { "0" } else { "" };
+    Some([minus, zero, digits.trim_end_matches('.'), exponent].concat())
 }
 
-fn boolean(text: &str) -> Option<&'static [u8]> {
-    if ["true", "t", "yes", "1"]
-        .iter()
-        .any(|yes| text.eq_ignore_ascii_case(yes))
-    {
-        return Some(b"true");
-    }
-    ["false", "f", "no", "0"]
-        .iter()
-        .any(|no| text.eq_ignore_ascii_case(no))
-        .then_some(b"false")
+fn boolean(text: &str, is_declared: bool) -> Option<&'static [u8]> {
+    const WORDS: [&str; 8] = ["true", "false", "t", "f", "yes", "no", "1", "0"];
+    let at = WORDS.iter().position(|it| text.eq_ignore_ascii_case(it))?;
+    (at < 2 || is_declared).then_some(WORDS[at % 2].as_bytes())
 }
 
-/// Checks JSON's grammar: `-? (0 | [1-9][0-9]*) (\.[0-9]+)? ([eE][+-]?[0-9]+)?`
 fn is_json_number(text: &str) -> bool {
-    let unsigned = text.strip_prefix('-').unwrap_or(text);
-    let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {
-        Some((mantissa, exponent)) => (
-            mantissa,
-            Some(exponent.strip_prefix(['+', '-']).unwrap_or(exponent)),
-        ),
-        None => (unsigned, None),
-    };
-    let (whole, fraction) = match mantissa.split_once('.') {
-        Some((whole, fraction)) => (whole, Some(fraction)),
-        None => (mantissa, None),
-    };
-    let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    digits(whole)
-        && (whole == "0" || !whole.starts_with('0'))
-        && fraction.is_none_or(digits)
-        && exponent.is_none_or(digits)
-}
-
-/// Returns whether a value is a number when types are inferred. It must not have an exponent,
-/// because "1e5" is often a code, and not more digits than an f64 can hold.
-fn is_plain_number(text: &str) -> bool {
-    const DIGITS_MAX: usize = 15;
-    text.len() <= DIGITS_MAX + 2
-        && !text.contains(['e', 'E'])
-        && text != "-0"
-        && is_json_number(text)
+    let bytes = text.as_bytes();
+    matches!(bytes, [b'0'..=b'9'] | [b'-' | b'0'..=b'9', .., b'0'..=b'9']) && is_json(text)
 }
 
 #[cfg(test)]
@@ -105,72 +187,16 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn json(text: &str, wanted: Option<ColumnType>) -> Result<String, &'static str> {
-        let mut out = Vec::new();
-        push_json(&mut out, text, wanted, true)?;
-        Ok(String::from_utf8(out).unwrap())
-    }
-
-    #[test]
-    fn numbers_are_inferred_and_codes_stay_text() {
-        for number in ["0", "517", "-2", "1.50", "true", "0.0"] {
-            assert_eq!(json(number, None).unwrap(), number);
-        }
-        for text in [
-            "007",
-            "1e5",
-            "+1",
-            "1.",
-            ".5",
-            "-",
-            "",
-            "N14228",
-            "12345678901234567890",
-            "1,5",
-            "TRUE",
-            "-0",
-        ] {
-            assert_eq!(json(text, None).unwrap(), format!("{text:?}"));
-        }
-    }
-
-    #[test]
-    fn a_typed_value_fits_or_is_refused() {
-        assert_eq!(json("007", Some(ColumnType::Integer)), Ok("7".into()));
-        assert_eq!(
-            json("1.5", Some(ColumnType::Integer)),
-            Err("a whole number of 64 bits")
-        );
-        assert_eq!(json(".5", Some(ColumnType::Number)), Ok("0.5".into()));
-        assert_eq!(
-            json("+0012345678901234567891.", Some(ColumnType::Number)),
-            Ok("12345678901234567891".into())
-        );
-        assert_eq!(json("1e5", Some(ColumnType::Number)), Ok("1e5".into()));
-        assert_eq!(json("1e308", Some(ColumnType::Number)), Ok("1e308".into()));
-        for text in ["NaN", "inf", "1e310", "-1E310", ""] {
-            assert_eq!(
-                json(text, Some(ColumnType::Number)),
-                Err("a number of 64 bits")
-            );
-        }
-        assert_eq!(json("Yes", Some(ColumnType::Boolean)), Ok("true".into()));
-        assert_eq!(
-            json("maybe", Some(ColumnType::Boolean)),
-            Err("true or false")
-        );
-        assert_eq!(json("517", Some(ColumnType::String)), Ok("\"517\"".into()));
-    }
-
     proptest! {
         #[test]
-        fn every_output_is_valid_json(text in ".{0,12}", digits in "[-+0-9.eE]{0,8}") {
-            for text in [text, digits] {
-                for wanted in [None, Some(ColumnType::Number), Some(ColumnType::Integer), Some(ColumnType::Boolean)] {
-                    if let Ok(json) = json(&text, wanted) {
-                        prop_assert!(serde_json::from_str::<serde_json::Value>(&json).is_ok(), "{json}");
-                    }
-                }
+        fn a_value_fits_its_own_type_and_every_output_is_json(
+            text in ".{0,12}|[-+0-9.eE]{0,8}|[0-9]{1,41}[.]?[0-9]{0,41}|2026-01-31[ T]10:[0-9:.Z+é]{0,14}",
+        ) {
+            prop_assert!(push(&mut Vec::new(), &text, &type_of(&text), false).is_some());
+            for kind in ["float64", "int64", "boolean", "decimal(5,1)", "timestamptz"] {
+                let mut json = Vec::new();
+                let fits = push(&mut json, &text, &T::parse(kind).unwrap(), true).is_some();
+                prop_assert_eq!(fits, serde_json::from_slice::<serde_json::Value>(&json).is_ok());
             }
         }
     }

@@ -2,7 +2,7 @@
 //! file can be compressed, and the source can follow it as it grows.
 //!
 //! ```text
-//! file -> (gzip | zstd) -> blocks -> whole records (may contain quoted line breaks) -> one JSON object per row -> log
+//! file -> (gzip | zstd) -> UTF-8 -> blocks -> whole records (may contain quoted line breaks) -> one JSON object per row -> log
 //! ```
 //!
 //! The position is an offset in the uncompressed content, stored with the file's inode and
@@ -10,7 +10,9 @@
 //! detect that it was truncated or replaced.
 
 mod cell;
+mod encoding;
 mod folder;
+mod header;
 mod history;
 mod open_file;
 mod position;
@@ -20,12 +22,14 @@ mod settings;
 mod source;
 mod splitter;
 mod stream;
+mod target;
 mod timestamp;
 mod tracker;
 
+pub use encoding::Utf8Reader;
+pub use header::Header;
 pub use row_reader::{Place, RowReader};
 pub use rows::Parsed;
-pub use settings::{
-    ColumnType, Compression, Format, RowSettings, Settings, TimestampColumn, TimestampFormat,
-};
+pub use settings::{Compression, Format, RowSettings, Settings, TimestampColumn, TimestampFormat};
 pub use source::FileSource;
+pub use target::Target;

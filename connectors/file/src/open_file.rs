@@ -7,6 +7,7 @@ use crate::row_reader::RowReader;
 use crate::rows::{Parsed, invalid};
 use crate::settings::{Compression, Settings};
 use crate::stream::Stream;
+use crate::target::Target;
 use millstream_connect::{ErrorPolicy, Lag, OperatorError, SourceBatch, SourceOutput};
 use millstream_types::ErrorKind;
 use std::fs::Metadata;
@@ -14,7 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Uncompressed bytes per read. A batch contains at most one row more than this.
+/// Uncompressed bytes per read.
 const BLOCK_BYTES: usize = 128 << 10;
 /// Minimum number of NUL bytes at the start of a file that count as a hole and are skipped. A
 /// truncated log has such a hole if its writer does not use append mode.
@@ -44,7 +45,7 @@ impl OpenFile {
     /// Opens a file at its start.
     pub fn start(
         settings: &Arc<Settings>,
-        policy: ErrorPolicy,
+        target: &Arc<Target>,
         path: &Path,
     ) -> Result<Self, OperatorError> {
         let stream = open(settings, path)?;
@@ -53,17 +54,17 @@ impl OpenFile {
             .map_err(|error| explain(settings, path, &error))?;
         if settings.follow && path == settings.path && !stream.is_plain() {
             let message = format!(
-                "{} is compressed, and a compressed file can't be followed: set `follow` to false, or set `path` to the uncompressed file",
+                "{} is compressed or not UTF-8, and such a file can't be followed: set `follow` to false, or set `path` to the uncompressed file",
                 path.display()
             );
             return Err(invalid(message));
         }
         let name = settings.path.display().to_string();
-        let mut text = RowReader::new(&settings.rows, settings.format, name, policy)?;
+        let mut text = RowReader::new(&settings.rows, settings.format, name, target);
         text.may_grow = settings.follow;
         Ok(Self {
             settings: settings.clone(),
-            policy,
+            policy: target.policy,
             path: path.to_owned(),
             identity: Identity::of(&seen),
             stream,
@@ -79,7 +80,7 @@ impl OpenFile {
     /// Opens a file at a position. Returns `None` if the content before the position has changed.
     pub fn resume(
         settings: &Arc<Settings>,
-        policy: ErrorPolicy,
+        target: &Arc<Target>,
         path: &Path,
         position: &Position,
     ) -> Result<Option<Self>, OperatorError> {
@@ -90,7 +91,7 @@ impl OpenFile {
         let Some(consumed) = resumed else {
             return Ok(None);
         };
-        let mut reading = Self::start(settings, policy, path)?;
+        let mut reading = Self::start(settings, target, path)?;
         reading.seen = stream
             .metadata()
             .map_err(|error| explain(settings, path, &error))?;
@@ -154,6 +155,7 @@ impl OpenFile {
         if !self.text.has_begun && !self.skip_hole()? {
             return Ok(None);
         }
+        while self.text.needs_sample() && self.read_block()? > 0 {}
         let mut is_complete = false;
         loop {
             if let Some(parsed) = self.text.next_rows(is_complete)? {
@@ -298,7 +300,8 @@ fn open(settings: &Settings, path: &Path) -> Result<Stream, OperatorError> {
     } else {
         Compression::Auto
     };
-    Stream::open(path, compression).map_err(|error| explain(settings, path, &error))
+    Stream::open(path, compression, settings.rows.encoding())
+        .map_err(|error| explain(settings, path, &error))
 }
 
 pub(crate) fn stored(position: &Position) -> Result<serde_json::Value, OperatorError> {

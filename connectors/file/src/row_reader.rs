@@ -2,14 +2,20 @@
 //! share it.
 
 use crate::position::{Consumed, WINDOW_BYTES};
-use crate::rows::{Parsed, Rows, invalid};
+use crate::rows::{Parsed, Rows, first_object, invalid};
 use crate::settings::{Format, RowSettings};
 use crate::splitter::{LineEnd, Splitter};
+use crate::target::Target;
 use millstream_connect::{ErrorPolicy, OperatorError};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// Size limit of the dead-letter record for a line that is longer than `row_bytes_max`.
 const RAW_BYTES_MAX: usize = 1024;
+/// Maximum size of the rows that decide the types of CSV columns.
+const SAMPLE_BYTES: usize = 4 << 20;
+/// Size of the text of a batch, unless it is one longer row.
+const SCAN_BYTES: usize = 384 << 10;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Reader of the rows of one text. In its methods, `is_complete` means that the buffer has the end
@@ -29,6 +35,7 @@ pub struct RowReader {
     /// Offset after the header of a CSV file, or 0.
     header_end: u64,
     splitter: Splitter,
+    is_sampled: bool,
 }
 
 /// A place between two rows. Stored.
@@ -44,17 +51,10 @@ pub struct Place {
 
 impl RowReader {
     /// Creates a reader at the start of a text. Messages call it `name`.
-    ///
-    /// # Errors
-    /// The settings name a column that is not among `columns`.
-    pub fn new(
-        settings: &RowSettings,
-        format: Format,
-        name: String,
-        policy: ErrorPolicy,
-    ) -> Result<Self, OperatorError> {
-        let rows = Rows::new(settings, format, name, policy)?;
-        Ok(Self {
+    #[must_use]
+    pub fn new(settings: &RowSettings, format: Format, name: String, target: &Arc<Target>) -> Self {
+        let rows = Rows::new(settings, format, name, target);
+        Self {
             buffer: Vec::new(),
             consumed: Consumed::default(),
             has_begun: false,
@@ -62,9 +62,16 @@ impl RowReader {
             may_grow: false,
             splitter: splitter(&rows, &[]),
             rows,
-            policy,
+            policy: target.policy,
+            is_sampled: format != Format::Csv || target.is_untyped,
             header_end: 0,
-        })
+        }
+    }
+
+    /// Returns whether the owner must fill the buffer further, if it can, before it asks for rows.
+    #[must_use]
+    pub fn needs_sample(&self) -> bool {
+        !self.is_sampled && self.buffer.len() < SAMPLE_BYTES
     }
 
     /// Consumes a byte order mark and the header. Returns false while they are incomplete.
@@ -76,10 +83,15 @@ impl RowReader {
             self.begin()?;
         }
         while self.needs_header() {
+            self.rows.choose_delimiter(&self.buffer);
+            self.splitter = self.splitter_for(&[]);
             let Some(end) = self.first_row_end(is_complete)? else {
                 return Ok(false);
             };
             let is_header = self.rows.take_header(&self.buffer[..end])?;
+            if is_header && !self.rows.settings.header {
+                break;
+            }
             self.advance(end);
             if is_header {
                 self.header_end = self.consumed.offset;
@@ -97,9 +109,9 @@ impl RowReader {
         if !self.open(is_complete)? || self.discarding && !self.discard(is_complete) {
             return Ok(None);
         }
-        let end = self.splitter.scan(&self.buffer);
+        let end = self.scan();
         Ok(if end > 0 {
-            Some(self.parse_rows(end))
+            Some(self.parse_rows(end, is_complete))
         } else if self.buffer.len() >= self.rows.settings.row_bytes_max {
             Some(self.fail_row(self.rows.too_long()))
         } else if self.buffer.is_empty() || !is_complete {
@@ -107,7 +119,7 @@ impl RowReader {
         } else if self.splitter.is_quoted() {
             Some(self.fail_row("it has an opening quote without a closing quote".to_owned()))
         } else {
-            Some(self.parse_rows(self.buffer.len()))
+            Some(self.parse_rows(self.buffer.len(), true))
         })
     }
 
@@ -172,7 +184,7 @@ impl RowReader {
         if is_utf16(head) {
             let path = &self.rows.name;
             let message = format!(
-                "{path} is UTF-16 text, expected UTF-8: convert it (`iconv -f UTF-16 -t UTF-8 {path}`) and resume"
+                "{path} is UTF-16 text, expected UTF-8: set `encoding` to utf-16le or utf-16be"
             );
             return Err(invalid(message));
         }
@@ -187,10 +199,16 @@ impl RowReader {
     /// Returns the end of the row that should be the header, or `None` while it is incomplete.
     fn first_row_end(&mut self, is_complete: bool) -> Result<Option<usize>, OperatorError> {
         let Rows { settings, name, .. } = &self.rows;
-        if let Some(end) = Splitter::first(settings.delimiter(), &self.buffer) {
+        if let Some(end) = Splitter::first(self.rows.delimiter, &self.buffer)
+            && end <= settings.row_bytes_max.max(SCAN_BYTES)
+        {
             return Ok(Some(end));
         }
-        if self.buffer.len() >= settings.row_bytes_max {
+        let is_overlong = self.buffer.len() >= settings.row_bytes_max;
+        if !settings.header {
+            return Ok((is_overlong || is_complete).then_some(0));
+        }
+        if is_overlong {
             return Err(invalid(format!(
                 "the header of {name} has more than {} bytes (row_bytes_max); is a quote not closed?",
                 settings.row_bytes_max
@@ -208,14 +226,41 @@ impl RowReader {
         Ok(Some(self.buffer.len()))
     }
 
+    /// Returns the end of the rows of the next batch, or 0.
+    fn scan(&mut self) -> usize {
+        loop {
+            let seen = self.buffer.len().min(self.splitter.scanned() + SCAN_BYTES);
+            let mut end = self.splitter.scan(&self.buffer[..seen]);
+            let is_overlong = end == 0 && seen >= self.rows.settings.row_bytes_max;
+            while is_overlong
+                && self.rows.format == Format::JsonLines
+                && let Some(len) = first_object(&self.buffer[end..])
+            {
+                end += len;
+            }
+            if end > 0 || is_overlong || seen == self.buffer.len() {
+                return end;
+            }
+        }
+    }
+
     /// Parses whole rows up to `end`.
-    fn parse_rows(&mut self, end: usize) -> Parsed {
-        let parsed = self.rows.parse(
+    fn parse_rows(&mut self, end: usize, is_complete: bool) -> Parsed {
+        let has_more = self.splitter.scanned() + 1 < self.buffer.len();
+        let has_all = !self.may_grow && self.needs_sample();
+        let sample_end = match std::mem::replace(&mut self.is_sampled, true) {
+            true => end,
+            false if is_complete || has_all => self.buffer.len(),
+            false => self.splitter.scan(&self.buffer),
+        };
+        self.rows.sample(&self.buffer[..sample_end]);
+        let mut parsed = self.rows.parse(
             &self.buffer[..end],
             self.consumed.lines + 1,
             self.splitter.line_end(),
         );
         self.advance(parsed.stopped_at.unwrap_or(end));
+        parsed.stopped_at = parsed.stopped_at.or(has_more.then_some(end));
         parsed
     }
 
@@ -261,7 +306,7 @@ impl RowReader {
 
 fn splitter(rows: &Rows, head: &[u8]) -> Splitter {
     match rows.format {
-        Format::Csv => Splitter::rows(rows.settings.delimiter()),
+        Format::Csv => Splitter::rows(rows.delimiter),
         Format::JsonLines => Splitter::lines(LineEnd::Any),
         // A CR within a line is common in logs (progress bars), while text with CR as its only line
         // end is rare.

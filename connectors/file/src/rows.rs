@@ -1,18 +1,28 @@
 //! Converts whole rows to records.
 
-use crate::cell;
-use crate::settings::{ColumnType, Format, RowSettings, TimestampFormat};
+use crate::header::{Header, path_columns};
+use crate::settings::{Format, RowSettings};
 use crate::splitter::{LineEnd, Splitter};
+use crate::target::Target;
 use crate::timestamp;
+use arrow::datatypes::{DataType, Field};
 use bytes::Bytes;
 use millstream_connect::{ErrorPolicy, OperatorError, SourceFailure, field_text};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, TimestampMs};
-use serde_json::Value;
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 /// Size of records and error messages at which a batch ends. Each of them repeats the column names,
 /// so short rows under a long header can grow by a factor of thousands.
 const BATCH_BYTES: usize = 4 << 20;
+const SAMPLE_ROWS: usize = 20_480;
+/// Size of the text that decides the delimiter. The first block of every reader has it.
+const HEAD_BYTES: usize = 64 << 10;
+const NOT_UTF8: &str = "is not UTF-8 text (set `encoding`, for example to windows-1252)";
 const STRAY_QUOTE: &str = "text follows a closing quote; is an earlier quote not closed, or a quote within a value not doubled?";
 
 /// Parser of rows.
@@ -23,17 +33,10 @@ pub(crate) struct Rows {
     pub name: String,
     /// Set if parsing stops at the first failure.
     stops_at_failure: bool,
-    columns: Option<CsvColumns>,
-}
-
-/// Names and types of the CSV columns.
-struct CsvColumns {
-    names: Vec<String>,
-    /// JSON text before each value: `{"name":` or `,"name":`.
-    prefixes: Vec<Vec<u8>>,
-    types: Vec<Option<ColumnType>>,
-    key: Option<usize>,
-    timestamp: Option<(usize, TimestampFormat)>,
+    pub delimiter: u8,
+    target: Arc<Target>,
+    header: Option<Header>,
+    path_columns: Vec<(String, Option<String>)>,
 }
 
 /// Result of parsing some rows.
@@ -51,123 +54,113 @@ pub struct Parsed {
 type Row = Result<(), String>;
 
 impl Rows {
-    pub fn new(
-        settings: &RowSettings,
-        format: Format,
-        name: String,
-        policy: ErrorPolicy,
-    ) -> Result<Self, OperatorError> {
-        let mut rows = Self {
+    pub fn new(settings: &RowSettings, format: Format, name: String, target: &Arc<Target>) -> Self {
+        Self {
             settings: settings.clone(),
             format,
+            path_columns: path_columns(settings, target, &name),
             name,
-            stops_at_failure: policy == ErrorPolicy::Fail,
-            columns: None,
-        };
-        if rows.format == Format::Csv && !rows.settings.header {
-            let names = rows.settings.columns.clone();
-            rows.columns = Some(rows.columns_of(names)?);
+            stops_at_failure: target.policy == ErrorPolicy::Fail,
+            delimiter: b',',
+            target: target.clone(),
+            header: None,
         }
-        Ok(rows)
     }
 
-    /// Returns whether the column names must still be read from the first row.
+    /// Returns whether the columns of a CSV file are not known yet.
     pub fn needs_header(&self) -> bool {
-        self.format == Format::Csv && self.columns.is_none()
+        self.format == Format::Csv && self.header.is_none()
     }
 
-    /// Reads the column names from a row. Returns false if the row is an empty line.
-    pub fn take_header(&mut self, row: &[u8]) -> Result<bool, OperatorError> {
-        let mut reader = self.reader(row);
-        let mut names = csv::StringRecord::new();
-        let path = &self.name;
-        if row.starts_with(b"{") || row.starts_with(b"[{") {
-            return Err(invalid(format!(
-                "{path} contains JSON, expected CSV: set `format` to json-lines and resume"
-            )));
-        }
-        if Splitter::has_text_after_quote(self.settings.delimiter(), row) {
-            return Err(invalid(format!(
-                "in the header of {path}, {STRAY_QUOTE} Correct it and resume"
-            )));
-        }
-        let is_there = reader
-            .read_record(&mut names)
-            .map_err(|error| invalid(format!("the header of {path} is not UTF-8 text: {error}")))?;
-        if is_there {
-            self.columns = Some(self.columns_of(names.iter().map(str::to_owned).collect())?);
-        }
-        Ok(is_there)
-    }
-
-    fn columns_of(&self, names: Vec<String>) -> Result<CsvColumns, OperatorError> {
-        let settings = &self.settings;
-        let path = &self.name;
-        if let Some((at, twice)) = names
-            .iter()
-            .enumerate()
-            .find(|(at, name)| names[..*at].contains(name))
-        {
-            return Err(invalid(format!(
-                "column {} of {path} has the name {twice:?}, which an earlier column has: set `header` to false and name the columns in `columns`",
-                at + 1
-            )));
-        }
-        let hint = match names.len() {
-            1 => " as its only column (if that is several, set `delimiter`)",
-            _ => "",
-        };
-        let place = |setting: &str, name: &String| {
-            let unknown = || {
-                invalid(format!(
-                    "settings.{setting} names the column {name:?}, but {path} has {}{hint}",
-                    names.join(", ")
-                ))
+    /// Chooses the delimiter that gives the most rows as many values as the header, and then the
+    /// most columns.
+    pub fn choose_delimiter(&mut self, text: &[u8]) {
+        let head = &text[..text.len().min(HEAD_BYTES)];
+        let score = |delimiter: u8| {
+            let rows = reader(head, delimiter).into_byte_records().flatten();
+            let mut counts = rows.map(|row| row.len()).take(100);
+            let columns = match self.settings.columns.len() {
+                0 => counts.next()?,
+                named => named,
             };
-            names
-                .iter()
-                .position(|known| known == name)
-                .ok_or_else(unknown)
+            let fitting = counts.filter(|count| *count == columns).count();
+            (columns > 1 && !self.target.is_untyped).then_some((fitting, columns))
         };
-        for name in settings.types.keys() {
-            place("types", name)?;
-        }
-        let key = settings
-            .key
-            .as_ref()
-            .map(|name| place("key", name))
-            .transpose()?;
-        let time = settings
-            .timestamp
-            .as_ref()
-            .map(|time| {
-                Ok::<_, OperatorError>((place("timestamp.column", &time.column)?, time.format))
-            })
-            .transpose()?;
-        let lead = |(at, name): (usize, &String)| {
-            let mut lead = vec![if at == 0 { b'{' } else { b',' }];
-            cell::push_string(&mut lead, name);
-            lead.push(b':');
-            lead
-        };
-        Ok(CsvColumns {
-            prefixes: names.iter().enumerate().map(lead).collect(),
-            types: names
-                .iter()
-                .map(|name| settings.types.get(name).copied())
-                .collect(),
-            key,
-            timestamp: time,
-            names,
-        })
+        let found = || b"|\t;,".iter().copied().max_by_key(|it| score(*it));
+        let given = self.settings.delimiter.as_deref().unwrap_or_default();
+        self.delimiter = given.bytes().next().or_else(found).unwrap_or(b',');
     }
 
-    fn reader<'a>(&self, rows: &'a [u8]) -> csv::Reader<&'a [u8]> {
-        csv::ReaderBuilder::new()
-            .has_headers(false)
-            .flexible(true)
-            .delimiter(self.settings.delimiter())
-            .from_reader(rows)
+    /// Takes the column names from the first row, or from the settings. Returns false if the row
+    /// is an empty line, or Excel's line such as `sep=;`.
+    pub fn take_header(&mut self, row: &[u8]) -> Result<bool, OperatorError> {
+        let mut names = match self.settings.header {
+            true => self.names(row).map_err(invalid)?,
+            false => self.settings.columns.clone(),
+        };
+        if names.is_empty() {
+            return Ok(false);
+        }
+        if !self.target.is_untyped || HashSet::<&String>::from_iter(&names).len() < names.len() {
+            number(&mut names);
+        }
+        let field = |name: String| match self.settings.infer {
+            true => Field::new(name, DataType::Null, true),
+            false => Field::new(name, DataType::Utf8, true),
+        };
+        let fields = names.into_iter().map(field).collect();
+        let header = Header::new(&self.settings, &self.target, &self.name, fields);
+        self.header = Some(header.map_err(invalid)?);
+        Ok(true)
+    }
+
+    fn names(&self, row: &[u8]) -> Result<Vec<String>, String> {
+        let path = &self.name;
+        let other = |format, remedy| {
+            Err(format!(
+                "{path} contains {format}, expected CSV: {remedy} and resume"
+            ))
+        };
+        match row {
+            [b'{', ..] | [b'[', b'{' | b'\r' | b'\n', ..] => {
+                other("JSON", "set `format` to json-lines")
+            }
+            [b'P', b'K', 3, 4, ..] => other("a workbook or a ZIP archive", "export it as CSV"),
+            [b'P', b'A', b'R', b'1', 0x15, ..] => other(
+                "Parquet",
+                "read it with object-store-source and `format` parquet, or replace it",
+            ),
+            [b's', b'e', b'p', b'=', _, b'\r' | b'\n', ..] => Ok(Vec::new()),
+            _ if Splitter::has_text_after_quote(self.delimiter, row) => Err(format!(
+                "in the header of {path}, {STRAY_QUOTE} Correct it and resume"
+            )),
+            _ => {
+                let mut names = csv::StringRecord::new();
+                let read = reader(row, self.delimiter).read_record(&mut names);
+                read.map_err(|_| format!("the header of {path} {NOT_UTF8}"))?;
+                Ok(names.iter().map(str::to_owned).collect())
+            }
+        }
+    }
+
+    /// Decides the types of the CSV columns that have had no value before these whole rows.
+    pub fn sample(&self, rows: &[u8]) {
+        if let Some(header) = &self.header {
+            // A row that fails anyway must not make a column text.
+            let mut records = reader(rows, self.delimiter).into_records();
+            let valid = std::iter::from_fn(|| {
+                let begin = records.reader().position().byte() as usize;
+                let row = records.next()?.ok();
+                let text = rows.get(begin..records.reader().position().byte() as usize)?;
+                let is_valid = text.len() <= self.settings.row_bytes_max
+                    && !Splitter::has_text_after_quote(self.delimiter, text);
+                Some(row.filter(|_| is_valid))
+            });
+            header.sample(
+                valid.take(SAMPLE_ROWS).flatten(),
+                &self.settings.null_values,
+            );
+        }
     }
 
     /// Parses whole rows. `line` is the number of the first line.
@@ -180,14 +173,14 @@ impl Rows {
 
     fn parse_csv(&self, rows: &[u8], mut line: u64) -> Parsed {
         let mut parsed = Parsed::default();
-        let Some(columns) = &self.columns else {
+        let Some(header) = &self.header else {
             return parsed;
         };
-        let mut reader = self.reader(rows);
+        let mut reader = reader(rows, self.delimiter);
         let mut row = csv::ByteRecord::new();
         let mut json = Vec::new();
         let mut counted = 0;
-        let delimiter = self.settings.delimiter();
+        let delimiter = self.delimiter;
         let mut message_bytes = 0;
         loop {
             let before = usize::try_from(reader.position().byte())
@@ -217,7 +210,7 @@ impl Rows {
                 Ok(true) if Splitter::has_text_after_quote(delimiter, &rows[begin..end]) => {
                     Err(STRAY_QUOTE.to_owned())
                 }
-                Ok(true) => self.push_csv(columns, &row, &mut json, &mut parsed.records),
+                Ok(true) => self.push_csv(header, &row, &mut json, &mut parsed.records),
                 Err(error) => Err(error.to_string()),
             };
             if let Err(message) = outcome {
@@ -239,39 +232,46 @@ impl Rows {
 
     fn push_csv(
         &self,
-        columns: &CsvColumns,
+        header: &Header,
         row: &csv::ByteRecord,
         json: &mut Vec<u8>,
         records: &mut Columns,
     ) -> Row {
-        if row.len() != columns.names.len() {
-            return Err(format!(
-                "it has {} values, expected {} ({})",
-                row.len(),
-                columns.names.len(),
-                columns.names.join(", ")
-            ));
+        let own = &header.names[..header.names.len() - header.constants.len()];
+        if row.len() != own.len() {
+            let expected = format!("{} ({})", own.len(), own.join(", "));
+            return Err(format!("it has {} values, expected {expected}", row.len()));
         }
         json.clear();
+        let settings = &self.settings;
         let mut key = None;
         let mut time = -1;
-        for (at, bytes) in row.iter().enumerate() {
-            let name = &columns.names[at];
-            let text =
-                std::str::from_utf8(bytes).map_err(|_| format!("column {name:?} is not UTF-8"))?;
-            json.extend_from_slice(&columns.prefixes[at]);
-            if self.settings.null_values.iter().any(|null| null == text) {
-                json.extend_from_slice(b"null");
-                continue;
+        let is_value = |bytes: &&[u8]| {
+            settings
+                .null_values
+                .iter()
+                .all(|it| it.as_bytes() != *bytes)
+        };
+        let constants = header
+            .constants
+            .iter()
+            .map(|it| it.as_deref().map(str::as_bytes));
+        let values = row.iter().map(|it| Some(it).filter(is_value));
+        let mut table = self.target.table.lock();
+        for (at, bytes) in values.chain(constants).enumerate() {
+            let name = &header.names[at];
+            let text = bytes.map(std::str::from_utf8).transpose().map_err(|_| {
+                let shown = bytes.unwrap_or_default().escape_ascii();
+                format!("column {name:?} is \"{shown}\", which {NOT_UTF8}")
+            })?;
+            header.push_value(&mut table, at, text, json)?;
+            if settings.key.as_ref() == Some(name) {
+                key = bytes;
             }
-            let pushed = cell::push_json(json, text, columns.types[at], self.settings.infer);
-            pushed
-                .map_err(|expected| format!("column {name:?} is {text:?}, expected {expected}"))?;
-            if columns.key == Some(at) {
-                key = Some(bytes);
-            }
-            if let Some((_, format)) = columns.timestamp.filter(|(place, _)| *place == at) {
-                time = timestamp::parse(text, format).map_err(|expected| {
+            if let Some((text, setting)) = text.zip(settings.timestamp.as_ref())
+                && setting.column == *name
+            {
+                time = timestamp::parse(text, setting.format).map_err(|expected| {
                     format!("column {name:?} is {text:?}, expected {expected}")
                 })?;
             }
@@ -284,32 +284,64 @@ impl Rows {
     fn parse_lines(&self, rows: &[u8], mut line: u64, line_end: LineEnd) -> Parsed {
         let mut parsed = Parsed::default();
         let mut begin = 0;
+        let mut end = 0;
         while begin < rows.len() {
-            let whole = &rows[begin..];
-            let whole = &whole[..line_end.first(whole).unwrap_or(whole.len())];
-            let text = whole.strip_suffix(b"\n").unwrap_or(whole);
-            let text = text.strip_suffix(b"\r").unwrap_or(text);
-            let outcome = match self.format {
-                _ if whole.len() > self.settings.row_bytes_max => Err(self.too_long()),
-                Format::Lines => {
-                    parsed.records.push(-1, None, Some(text), []);
-                    Ok(())
-                }
-                Format::Csv | Format::JsonLines => {
-                    self.settings.push_json(text, &mut parsed.records)
-                }
-            };
+            if begin == end {
+                end += line_end.first(&rows[begin..]).unwrap_or(rows.len() - begin);
+            }
+            let mut whole = &rows[begin..end];
+            let mut outcome = self.push_line(whole, &mut parsed.records);
+            if outcome.is_err()
+                && self.format == Format::JsonLines
+                && let Some(len) = first_object(whole)
+            {
+                whole = &whole[..len];
+                outcome = self.push_line(whole, &mut parsed.records);
+            }
             if let Err(message) = outcome {
-                parsed.failures.push(self.failure(line, message, text));
+                parsed
+                    .failures
+                    .push(self.failure(line, message, without_line_end(whole)));
                 if self.stops_at_failure {
                     parsed.stopped_at = Some(begin);
                     return parsed;
                 }
             }
             begin += whole.len();
-            line += 1;
+            line += u64::from(begin == end);
         }
         parsed
+    }
+
+    fn push_line(&self, whole: &[u8], records: &mut Columns) -> Row {
+        let text = without_line_end(whole);
+        if whole.len() > self.settings.row_bytes_max {
+            return Err(self.too_long());
+        }
+        if self.format == Format::Lines {
+            records.push(-1, None, Some(text), []);
+            return Ok(());
+        }
+        let extended = self.with_path_columns(text);
+        self.settings
+            .push_json(extended.as_deref().unwrap_or(text), &self.target, records)
+    }
+
+    /// Returns a JSON object with those columns of the path that it lacks.
+    fn with_path_columns(&self, json: &[u8]) -> Option<Vec<u8>> {
+        self.path_columns.first()?;
+        let own: HashMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
+        let mut json = json.trim_ascii_end().strip_suffix(b"}")?.to_vec();
+        let added = self
+            .path_columns
+            .iter()
+            .filter(|it| !own.contains_key(&it.0));
+        for (at, (name, value)) in (own.len()..).zip(added) {
+            let comma = if at == 0 { "" } else { "," };
+            json.extend(format!("{comma}{}:{}", json!(name), json!(value)).bytes());
+        }
+        json.push(b'}');
+        Some(json)
     }
 
     /// Error message for a row above the size limit.
@@ -336,26 +368,37 @@ impl RowSettings {
     ///
     /// # Errors
     /// The reason why the row is invalid.
-    pub fn push_json(&self, text: &[u8], records: &mut Columns) -> Result<(), String> {
+    pub fn push_json(
+        &self,
+        text: &[u8],
+        target: &Target,
+        records: &mut Columns,
+    ) -> Result<(), String> {
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         if text.trim_ascii().is_empty() {
             return Ok(());
         }
+        let malformed = |error| format!("it is not JSON: {error}");
+        serde_json::from_slice::<IgnoredAny>(text).map_err(malformed)?;
+        if !target.is_untyped && std::str::from_utf8(text).is_err() {
+            return Err(format!("it {NOT_UTF8}"));
+        }
         if self.key.is_none() && self.timestamp.is_none() {
-            serde_json::from_slice::<serde::de::IgnoredAny>(text)
-                .map_err(|error| format!("it is not JSON: {error}"))?;
             records.push(-1, None, Some(text), []);
             return Ok(());
         }
-        let value: Value =
-            serde_json::from_slice(text).map_err(|error| format!("it is not JSON: {error}"))?;
+        let value: Value = serde_json::from_slice(text).map_err(malformed)?;
+        let missing = self.record_columns().find(|it| value.get(it.1).is_none());
+        if let Some((setting, name)) = missing.filter(|_| !target.is_untyped) {
+            return Err(format!("it has no field {name:?}, which `{setting}` names"));
+        }
         let key = self
             .key
             .as_ref()
             .and_then(|name| field_text(&value, text, name));
         let mut time = TimestampMs::NONE.0;
         if let Some(setting) = &self.timestamp
-            && let Some(text) = value.get(&setting.column).and_then(plain)
+            && let Some(text) = field_text(&value, text, &setting.column)
         {
             let wrong = |expected| {
                 format!(
@@ -370,12 +413,37 @@ impl RowSettings {
     }
 }
 
-/// Formats a JSON value as text: strings without quotes, and `None` for null.
-fn plain(value: &Value) -> Option<String> {
-    match value {
-        Value::Null => None,
-        Value::String(text) => Some(text.clone()),
-        other => Some(other.to_string()),
+/// Returns the length of a JSON object that another one follows, as in Firehose's `{…}{…}`.
+pub(crate) fn first_object(text: &[u8]) -> Option<usize> {
+    let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+    values.next()?.ok()?;
+    let (first, rest) = text.split_at(values.byte_offset());
+    (first.ends_with(b"}") && rest.trim_ascii_start().starts_with(b"{")).then_some(first.len())
+}
+
+fn without_line_end(line: &[u8]) -> &[u8] {
+    let text = line.strip_suffix(b"\n").unwrap_or(line);
+    text.strip_suffix(b"\r").unwrap_or(text)
+}
+
+fn reader(rows: &[u8], delimiter: u8) -> csv::Reader<&[u8]> {
+    let mut builder = csv::ReaderBuilder::new();
+    builder.has_headers(false).flexible(true);
+    builder.delimiter(delimiter).from_reader(rows)
+}
+
+/// Adds the number of its column to each empty or repeated name: `column_3`, `name_4`.
+fn number(names: &mut [String]) {
+    let mut taken = HashSet::from([String::new()]);
+    for (number, name) in (1..).zip(names) {
+        while !taken.insert(name.clone()) {
+            let stem = if name.is_empty() {
+                "column"
+            } else {
+                name.as_str()
+            };
+            *name = format!("{stem}_{number}");
+        }
     }
 }
 
@@ -388,10 +456,34 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_source_of_0_1_0_keeps_its_records() {
+        let settings: RowSettings = serde_json::from_str("{}").unwrap();
+        let target = Arc::new(Target {
+            is_untyped: true,
+            ..Target::default()
+        });
+        let mut reader =
+            crate::RowReader::new(&settings, Format::Csv, "/a=1/f".to_owned(), &target);
+        reader.buffer.extend(b"zip,\n35004,TRUE\n01001,true\n");
+        let records = reader.next_rows(true).unwrap().unwrap().records;
+        let expected = [r#"{"zip":35004,"":"TRUE"}"#, r#"{"zip":"01001","":true}"#];
+        assert!(
+            records
+                .values
+                .iter()
+                .flatten()
+                .eq(expected.map(str::as_bytes))
+        );
+    }
+
+    #[test]
     fn short_rows_under_a_long_header_give_batches_of_limited_size() {
         let settings: RowSettings = serde_json::from_str("{}").unwrap();
-        let mut rows =
-            Rows::new(&settings, Format::Csv, "f".to_owned(), ErrorPolicy::Skip).unwrap();
+        let target = Arc::new(Target {
+            policy: ErrorPolicy::Skip,
+            ..Target::default()
+        });
+        let mut rows = Rows::new(&settings, Format::Csv, "f".to_owned(), &target);
         rows.take_header(&vec![b'a'; BATCH_BYTES / 4]).unwrap();
         for row in ["1\r\n", "1,2\n"] {
             let parsed = rows.parse(row.repeat(9).as_bytes(), 2, LineEnd::Any);

@@ -1,6 +1,8 @@
 //! Settings of the file source.
 
+use encoding_rs::{Encoding, UTF_8};
 use millstream_connect::{Error, Problem};
+use millstream_schema::ColumnType;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -42,20 +44,28 @@ pub struct RowSettings {
     /// Column names of a CSV file without a header.
     #[serde(default)]
     pub columns: Vec<String>,
-    /// Types of CSV columns by name. A value that does not match is an error of its row.
+    /// Types of the columns of CSV and Parquet by name: text, boolean, int16, int32, int64,
+    /// float32, float64, decimal(10,2), numeric, date, time, timestamp, timestamptz, uuid or json. A
+    /// value that does not match is an error of its row. The topic's own schema wins.
     #[serde(default)]
-    pub types: BTreeMap<String, ColumnType>,
-    /// Convert values of other CSV columns to numbers and booleans if they look like one. Otherwise
-    /// they are strings.
+    pub types: BTreeMap<String, String>,
+    /// Take the types of other CSV columns from their first 20,480 rows. Otherwise they are text.
     #[serde(default = "yes")]
     pub infer: bool,
     /// CSV values that mean null.
     #[serde(default = "empty")]
     pub null_values: Vec<String>,
-    /// Separator of CSV values: one ASCII character.
-    #[serde(default = "comma")]
+    /// Separator of CSV values: one ASCII character. By default it is the comma, semicolon, tab or
+    /// pipe that the first rows have.
+    #[serde(default)]
     #[schemars(length(equal = 1))]
-    pub delimiter: String,
+    pub delimiter: Option<String>,
+    /// Encoding of text without a byte order mark, such as windows-1252; by default UTF-8.
+    #[serde(default)]
+    pub encoding: Option<String>,
+    /// Name of a further column with the path of the file or the URL of the object.
+    #[serde(default)]
+    pub path_column: Option<String>,
     /// Column or field that contains the record key.
     #[serde(default)]
     pub key: Option<String>,
@@ -76,7 +86,7 @@ pub enum Format {
     /// Comma-separated values (RFC 4180). Each row becomes a JSON object.
     #[default]
     Csv,
-    /// One JSON value per line.
+    /// One JSON value per line, or objects without a separator.
     JsonLines,
     /// Plain lines. Each one becomes a record without changes.
     Lines,
@@ -95,20 +105,6 @@ pub enum Compression {
     Gzip,
     /// Zstandard, with one or more frames.
     Zstd,
-}
-
-/// Type of a CSV column.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum ColumnType {
-    /// Text without conversion.
-    String,
-    /// 64-bit integer.
-    Integer,
-    /// Any number.
-    Number,
-    /// `true` or `false`.
-    Boolean,
 }
 
 /// Source of the record timestamp.
@@ -144,8 +140,14 @@ fn empty() -> Vec<String> {
     vec![String::new()]
 }
 
-fn comma() -> String {
-    ",".to_owned()
+/// Parses a value of `types`, which can also be the name of a type in JSON Schema.
+pub(crate) fn parse_type(name: &str) -> Option<ColumnType> {
+    ColumnType::parse(match name {
+        "string" => "text",
+        "integer" => "int64",
+        "number" => "float64",
+        other => other,
+    })
 }
 
 const fn half_a_second() -> u64 {
@@ -221,8 +223,20 @@ impl Settings {
 }
 
 impl RowSettings {
-    pub(crate) fn delimiter(&self) -> u8 {
-        self.delimiter.as_bytes().first().copied().unwrap_or(b',')
+    /// Returns the encoding of text without a byte order mark.
+    #[must_use]
+    pub fn encoding(&self) -> &'static Encoding {
+        let label = self.encoding.as_deref().unwrap_or_default();
+        Encoding::for_label(label.as_bytes()).unwrap_or(UTF_8)
+    }
+
+    /// Returns the columns with the key and the timestamp, each after the name of its setting.
+    pub(crate) fn record_columns(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        let time = self
+            .timestamp
+            .iter()
+            .map(|it| ("timestamp.column", &it.column));
+        self.key.iter().map(|name| ("key", name)).chain(time)
     }
 
     /// Returns the violations of rules that the JSON schema cannot express. Without a format, the
@@ -238,10 +252,26 @@ impl RowSettings {
             });
         };
         let may_be_csv = format.is_none_or(|format| format == Format::Csv);
-        if !self.delimiter.is_ascii() || matches!(self.delimiter(), b'"' | b'\n' | b'\r') {
+        if let Some(label) = &self.encoding
+            && Encoding::for_label_no_replacement(label.as_bytes()).is_none()
+        {
+            let expected = "an encoding such as utf-8, utf-16le, windows-1252 or shift_jis";
+            wrong("encoding", Some(format!("{label:?}")), expected);
+        }
+        for (name, kind) in self.types.iter().filter(|it| parse_type(it.1).is_none()) {
+            let expected = "a type such as text, int64, decimal(10,2), float64, date or timestamp";
+            wrong(
+                &format!("types.{name}"),
+                Some(format!("{kind:?}")),
+                expected,
+            );
+        }
+        if let Some(delimiter) = &self.delimiter
+            && (!delimiter.is_ascii() || delimiter.contains(['"', '\n', '\r']))
+        {
             wrong(
                 "delimiter",
-                Some(format!("{:?}", self.delimiter)),
+                Some(format!("{delimiter:?}")),
                 "one ASCII character other than a quote or a line break",
             );
         }
@@ -253,13 +283,14 @@ impl RowSettings {
             );
         }
         if !may_be_csv && !self.types.is_empty() {
-            wrong("types", None, "no types: only CSV columns need them");
+            wrong("types", None, "no types: only CSV and Parquet have columns");
         }
-        if format == Some(Format::Lines) && (self.key.is_some() || self.timestamp.is_some()) {
+        let has_columns = self.record_columns().next().is_some() || self.path_column.is_some();
+        if format == Some(Format::Lines) && has_columns {
             wrong(
                 "format",
                 Some("\"lines\"".to_owned()),
-                "csv or json-lines, because a key or a timestamp is taken from a column",
+                "csv or json-lines, because `key`, `timestamp` and `path_column` need columns",
             );
         }
         problems

@@ -2,6 +2,7 @@
 
 use crate::position::Position;
 use crate::settings::Settings;
+use crate::target::Target;
 use crate::tracker::{Step, Tracker};
 use async_trait::async_trait;
 use millstream_connect::{
@@ -43,14 +44,15 @@ impl Connector for FileSource {
 }
 
 impl Source for FileSource {
-    fn accept(&self, _: &Settings, position: Value, tables: &[String]) -> Result<Value, Error> {
+    fn accept(&self, _: &Settings, mut position: Value, tables: &[String]) -> Result<Value, Error> {
         if !tables.is_empty() {
             let message = "a file source has no tables: name none";
             return Err(Error::external(ErrorKind::Invalid, message));
         }
-        let mut position = parse(position)?;
-        position.history.warnings.clear();
-        Ok(json!(position))
+        if let Some(warnings) = position.pointer_mut("/history/warnings") {
+            *warnings = json!([]);
+        }
+        Ok(position)
     }
 
     fn reader(
@@ -59,16 +61,13 @@ impl Source for FileSource {
         context: SourceContext,
     ) -> Result<Box<dyn SourceReader>, Error> {
         let position = context.position.clone().map(parse).transpose()?;
-        let tracker = Some(Box::new(Tracker::new(
-            settings.clone(),
-            context.policy,
-            position,
-        )));
-        Ok(Box::new(FileReader {
-            poll_interval: Duration::from_millis(settings.poll_interval_ms),
-            context,
-            tracker,
-            reached: None,
+        Ok(Target::reader(context, |context, target| {
+            Box::new(FileReader {
+                poll_interval: Duration::from_millis(settings.poll_interval_ms),
+                context,
+                tracker: Some(Box::new(Tracker::new(settings.clone(), target, position))),
+                reached: None,
+            })
         }))
     }
 }

@@ -87,6 +87,10 @@ impl Splitter {
         self.line_end
     }
 
+    pub const fn scanned(&self) -> usize {
+        self.scanned
+    }
+
     /// Scans the new bytes of the buffer and returns the end of its last whole record, or 0.
     pub fn scan(&mut self, buffer: &[u8]) -> usize {
         let Some(delimiter) = self.delimiter else {

@@ -1,8 +1,10 @@
 //! A file as a stream of uncompressed bytes. These functions block, so they run on compute threads
 //! only.
 
+use crate::encoding::{Utf8Reader, foreign};
 use crate::position::{Consumed, Fingerprint, Position, WINDOW_BYTES};
 use crate::settings::Compression;
+use encoding_rs::Encoding;
 use flate2::read::MultiGzDecoder;
 use std::fs::{File, Metadata};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
@@ -19,7 +21,8 @@ pub(crate) struct Stream {
     file: File,
     bytes: Box<dyn Read + Send>,
     bytes_read: Arc<AtomicU64>,
-    compression: Compression,
+    /// Set if the bytes are those on disk.
+    is_plain: bool,
 }
 
 /// Counts the bytes read from the file.
@@ -39,7 +42,11 @@ impl Read for CountingReader {
 impl Stream {
     /// Opens a regular file. Other types are rejected, because reading a pipe or device could block
     /// forever.
-    pub fn open(path: &Path, compression: Compression) -> io::Result<Self> {
+    pub fn open(
+        path: &Path,
+        compression: Compression,
+        encoding: &'static Encoding,
+    ) -> io::Result<Self> {
         if !std::fs::metadata(path)?.is_file() {
             return Err(io::Error::new(
                 io::ErrorKind::Unsupported,
@@ -58,7 +65,7 @@ impl Stream {
             file: file.try_clone()?,
             bytes_read: bytes_read.clone(),
         };
-        let bytes: Box<dyn Read + Send> = match compression {
+        let mut bytes: Box<dyn Read + Send> = match compression {
             Compression::Auto | Compression::None => Box::new(counted),
             Compression::Gzip => Box::new(MultiGzDecoder::new(BufReader::with_capacity(
                 BUFFER_BYTES,
@@ -66,11 +73,16 @@ impl Stream {
             ))),
             Compression::Zstd => Box::new(zstd::stream::read::Decoder::new(counted)?),
         };
+        let is_plain =
+            compression == Compression::None && foreign(&read_at(&file, 0, 4)?, encoding).is_none();
+        if !is_plain {
+            bytes = Box::new(Utf8Reader::new(bytes, encoding));
+        }
         Ok(Self {
             file,
             bytes,
             bytes_read,
-            compression,
+            is_plain,
         })
     }
 
@@ -140,7 +152,7 @@ impl Stream {
     }
 
     pub fn is_plain(&self) -> bool {
-        self.compression == Compression::None
+        self.is_plain
     }
 
     pub fn metadata(&self) -> io::Result<Metadata> {

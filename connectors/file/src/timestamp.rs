@@ -1,10 +1,36 @@
-//! Parses record timestamps.
+//! Parses dates and times.
 
 use crate::settings::TimestampFormat;
-use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
+use arrow::compute::kernels::cast_utils::string_to_datetime;
+use chrono::{DateTime, Utc};
+use millstream_schema::ColumnType;
 
-/// Formats of a time without a zone.
-const WITHOUT_ZONE: [&str; 2] = ["%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%d %H:%M:%S%.f"];
+const DATE_BYTES: usize = 10;
+
+/// Returns the JSON form of a date or timestamp, if it fits the type. Only a declared type takes a
+/// time without a zone for one in UTC.
+pub(crate) fn form(text: &str, kind: &ColumnType, is_declared: bool) -> Option<String> {
+    let clock = text.get(DATE_BYTES..)?;
+    let time = rfc3339(text)?;
+    let has_zone = !clock
+        .bytes()
+        .skip(1)
+        .all(|it| matches!(it, b'0'..=b':' | b'.'));
+    let (digits, zone) = match *kind {
+        ColumnType::Date if clock.is_empty() => return Some(text.to_owned()),
+        ColumnType::Timestamp(digits) if !has_zone => (digits, ""),
+        ColumnType::TimestampTz(digits) if has_zone || is_declared => (digits, "Z"),
+        _ => return None,
+    };
+    let mut form = format!("{:?}", time.naive_utc());
+    if let Some(point) = form.find('.') {
+        form.truncate(form.trim_end_matches('0').len());
+        if form.len() - point - 1 > digits as usize && !(is_declared && digits >= 6) {
+            return None;
+        }
+    }
+    Some(form + zone)
+}
 
 /// Returns milliseconds since the Unix epoch. The error says what was expected.
 pub(crate) fn parse(text: &str, format: TimestampFormat) -> Result<i64, &'static str> {
@@ -16,7 +42,9 @@ pub(crate) fn parse(text: &str, format: TimestampFormat) -> Result<i64, &'static
 
 fn signed(text: &str, format: TimestampFormat) -> Result<i64, &'static str> {
     match format {
-        TimestampFormat::Rfc3339 => rfc3339(text).ok_or("a time such as 2013-01-01T10:00:00Z"),
+        TimestampFormat::Rfc3339 => rfc3339(text)
+            .map(|time| time.timestamp_millis())
+            .ok_or("a time such as 2013-01-01T10:00:00Z"),
         TimestampFormat::Seconds => {
             let seconds: f64 = text.parse().map_err(|_| "seconds since the Unix epoch")?;
             let milliseconds = (seconds * 1000.0).round();
@@ -33,20 +61,9 @@ fn signed(text: &str, format: TimestampFormat) -> Result<i64, &'static str> {
     }
 }
 
-fn rfc3339(text: &str) -> Option<i64> {
-    if let Ok(time) = DateTime::parse_from_rfc3339(text) {
-        return Some(time.timestamp_millis());
-    }
-    let time = WITHOUT_ZONE
-        .iter()
-        .find_map(|form| NaiveDateTime::parse_from_str(text, form).ok());
-    let day = || {
-        NaiveDate::parse_from_str(text, "%Y-%m-%d")
-            .ok()
-            .map(|day| day.and_time(NaiveTime::MIN))
-    };
-    time.or_else(day)
-        .map(|time| time.and_utc().timestamp_millis())
+fn rfc3339(text: &str) -> Option<DateTime<Utc>> {
+    text.is_ascii()
+        .then(|| string_to_datetime(&Utc, text).ok())?
 }
 
 #[cfg(test)]

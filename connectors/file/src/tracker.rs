@@ -11,7 +11,8 @@ use crate::history::History;
 use crate::open_file::{OpenFile, explain, stored};
 use crate::position::{Identity, Position, WINDOW_BYTES};
 use crate::settings::Settings;
-use millstream_connect::{ErrorPolicy, OperatorError, SourceBatch};
+use crate::target::Target;
+use millstream_connect::{OperatorError, SourceBatch};
 use millstream_types::ErrorKind;
 use std::fs::Metadata;
 use std::io;
@@ -35,7 +36,7 @@ pub(crate) enum Step {
 /// The current file, and the search for the next one.
 pub(crate) struct Tracker {
     settings: Arc<Settings>,
-    policy: ErrorPolicy,
+    target: Arc<Target>,
     /// Stored position, until the file is open.
     position: Option<Position>,
     reading: Option<OpenFile>,
@@ -68,14 +69,14 @@ enum Unread {
 }
 
 impl Tracker {
-    pub fn new(settings: Arc<Settings>, policy: ErrorPolicy, position: Option<Position>) -> Self {
+    pub fn new(settings: Arc<Settings>, target: Arc<Target>, position: Option<Position>) -> Self {
         let history = position
             .as_ref()
             .map(|position| position.history.clone())
             .unwrap_or_default();
         Self {
             settings,
-            policy,
+            target,
             position,
             reading: None,
             idle_polls: 0,
@@ -214,7 +215,7 @@ impl Tracker {
             .iter()
             .filter(|other| other.is_readable() && !self.examined.contains(other))
         {
-            let copy = OpenFile::resume(&self.settings, self.policy, &other.path, position);
+            let copy = OpenFile::resume(&self.settings, &self.target, &other.path, position);
             let is_copy = position.offset > 0 && copy.is_ok_and(|copy| copy.is_some());
             if !is_copy
                 && !matches!(
@@ -251,7 +252,7 @@ impl Tracker {
     /// Opens the file at the stored position, or the next one if that file is gone.
     fn open(&mut self) -> Result<SourceBatch, OperatorError> {
         let Some(position) = self.position.clone() else {
-            let reading = OpenFile::start(&self.settings, self.policy, &self.settings.path)?;
+            let reading = OpenFile::start(&self.settings, &self.target, &self.settings.path)?;
             return self.begin(reading, None);
         };
         let path = &self.settings.path;
@@ -266,12 +267,12 @@ impl Tracker {
             let known = here.is_some_and(|here| here.is(position.identity))
                 || position.offset >= WINDOW_BYTES as u64;
             let same = if known {
-                OpenFile::resume(&self.settings, self.policy, path, &position)?
+                OpenFile::resume(&self.settings, &self.target, path, &position)?
             } else {
                 None
             };
             let reading =
-                same.map_or_else(|| OpenFile::start(&self.settings, self.policy, path), Ok)?;
+                same.map_or_else(|| OpenFile::start(&self.settings, &self.target, path), Ok)?;
             return self.begin(reading, None);
         }
         if position.finished && !self.settings.follow && here.is_none() {
@@ -322,7 +323,7 @@ impl Tracker {
             tail: position.head,
             ..position.clone()
         };
-        let copy = OpenFile::resume(&self.settings, self.policy, path, &start)?;
+        let copy = OpenFile::resume(&self.settings, &self.target, path, &start)?;
         // A header does not tell files apart.
         if !copy.is_some_and(|copy| copy.has_rows()) {
             return Ok(());
@@ -348,7 +349,7 @@ impl Tracker {
             // A short match may be a coincidence.
             if end.offset == here.len()
                 && end.offset >= WINDOW_BYTES as u64
-                && OpenFile::resume(&self.settings, self.policy, path, &end)?.is_some()
+                && OpenFile::resume(&self.settings, &self.target, path, &end)?.is_some()
             {
                 let message = format!(
                     "{} equals a rotated file that was read to its end: the connector continues when it is rotated on this node too. If it is a new file, reset the connector",
@@ -433,7 +434,7 @@ impl Tracker {
         // continues in any file with the same start.
         if here.is_some()
             && (is_same || !follow)
-            && let Some(reading) = OpenFile::resume(&self.settings, self.policy, path, position)?
+            && let Some(reading) = OpenFile::resume(&self.settings, &self.target, path, position)?
         {
             return Ok(Search::Found(Box::new(reading)));
         }
@@ -448,7 +449,7 @@ impl Tracker {
                     unreadable.push(other.name());
                     continue;
                 }
-                match OpenFile::resume(&self.settings, self.policy, &other.path, position) {
+                match OpenFile::resume(&self.settings, &self.target, &other.path, position) {
                     Ok(Some(reading)) => return Ok(Search::Found(Box::new(reading))),
                     Ok(None) => {}
                     Err(error) if is_renamed => return Err(unread_file_error(&error)),
@@ -462,7 +463,7 @@ impl Tracker {
             && !is_same
             && (position.offset >= WINDOW_BYTES as u64
                 || position.offset > 0 && unreadable.is_empty())
-            && let Some(reading) = OpenFile::resume(&self.settings, self.policy, path, position)?
+            && let Some(reading) = OpenFile::resume(&self.settings, &self.target, path, position)?
         {
             return Ok(Search::Found(Box::new(reading)));
         }
@@ -476,7 +477,7 @@ impl Tracker {
         notice: Option<String>,
     ) -> Result<SourceBatch, OperatorError> {
         let settings = self.settings.clone();
-        let policy = self.policy;
+        let target = self.target.clone();
         let mut unreadable = Vec::new();
         self.opened = None;
         if settings.follow {
@@ -505,7 +506,7 @@ impl Tracker {
         }
         let may_continue = !settings.follow || self.was_replaced(done)?;
         let mut same = if may_continue {
-            OpenFile::resume(&settings, policy, &settings.path, done)?
+            OpenFile::resume(&settings, &target, &settings.path, done)?
         } else {
             None
         };
@@ -515,7 +516,7 @@ impl Tracker {
             .is_some();
         let notice = notice.or_else(|| self.reread_notice(done).filter(|_| is_doubtful));
         let reading =
-            same.map_or_else(|| OpenFile::start(&settings, policy, &settings.path), Ok)?;
+            same.map_or_else(|| OpenFile::start(&settings, &target, &settings.path), Ok)?;
         self.history.original_us = None;
         let skipped = (!unreadable.is_empty() && notice.is_none()).then(|| {
             let names = unreadable.join(", ");
@@ -539,7 +540,7 @@ impl Tracker {
     /// of them.
     fn unread(&self, other: &Sibling, done: &Position) -> Result<Unread, OperatorError> {
         for end in self.history.ends(done) {
-            let Some(mut copy) = OpenFile::resume(&self.settings, self.policy, &other.path, &end)?
+            let Some(mut copy) = OpenFile::resume(&self.settings, &self.target, &other.path, &end)?
             else {
                 continue;
             };
@@ -551,7 +552,7 @@ impl Tracker {
                 return Ok(Unread::Rest(copy));
             }
         }
-        let mut all = OpenFile::start(&self.settings, self.policy, &other.path)?;
+        let mut all = OpenFile::start(&self.settings, &self.target, &other.path)?;
         Ok(if all.has_more()? {
             Unread::All(all)
         } else {
@@ -668,7 +669,7 @@ mod tests {
             std::fs::write(&path, "a\n").unwrap();
             let settings = serde_json::json!({"path": path, "format": "lines", "follow": true});
             let settings = Arc::new(serde_json::from_value(settings).unwrap());
-            let mut tracker = Tracker::new(settings, ErrorPolicy::Fail, None);
+            let mut tracker = Tracker::new(settings, Arc::default(), None);
             while matches!(tracker.step().unwrap(), Step::Batch(_)) && !is_behind {}
             std::fs::remove_file(&path).unwrap();
             std::fs::write(&path, "c\n").unwrap();

@@ -9,6 +9,8 @@ mod harness;
 mod rotation;
 #[path = "file/text.rs"]
 mod text;
+#[path = "file/types.rs"]
+mod types;
 
 use flate2::Compression as Level;
 use flate2::write::GzEncoder;
@@ -162,8 +164,11 @@ async fn broken_rows_become_dead_letters_that_name_their_line() {
         "it has 1 values, expected 2 (a, b)"
     );
     assert_eq!(
-        header(&letters, 1, "millstream.error"),
-        "column \"b\" is \"oops\", expected a whole number of 64 bits"
+        header(&letters, 1, "millstream.error")
+            .split(';')
+            .next()
+            .unwrap(),
+        "column \"b\" is \"oops\", expected int64 (for another type, set `types.b`"
     );
     assert_eq!(
         header(&letters, 2, "millstream.error"),

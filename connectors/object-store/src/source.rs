@@ -1,7 +1,7 @@
 //! The object-store source connector.
 //!
 //! ```text
-//! list the whole prefix -> leave out the objects that were read -> ranges with If-Match -> rows -> log
+//! list the prefix -> leave out the objects that were read -> ranges with If-Match -> rows -> log
 //! ```
 //!
 //! The position has the progress in the open object. The progress in all others is in the source's
@@ -21,6 +21,7 @@ use async_trait::async_trait;
 use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, SetupContext, Source, SourceContext, SourceReader,
 };
+use millstream_connector_file::Target;
 use millstream_types::ErrorKind;
 use reader::ObjectReader;
 use serde_json::{Value, json};
@@ -79,10 +80,8 @@ impl Source for ObjectStoreSource {
     ) -> Result<Box<dyn SourceReader>, Error> {
         let bucket = Bucket::open(&settings.address)
             .map_err(|error| Error::external(error.kind, error.message))?;
-        Ok(Box::new(ObjectReader::new(
-            settings.clone(),
-            context,
-            bucket,
-        )))
+        Ok(Target::reader(context, |context, target| {
+            Box::new(ObjectReader::new(settings.clone(), context, target, bucket))
+        }))
     }
 }

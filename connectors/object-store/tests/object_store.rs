@@ -5,6 +5,8 @@
 
 #[path = "object_store/conformance.rs"]
 mod conformance;
+#[path = "object_store/listing.rs"]
+mod listing;
 
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::concat_batches;

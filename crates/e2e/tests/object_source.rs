@@ -192,6 +192,7 @@ fn each_row_arrives_once() {
     all_formats_are_read_and_bad_objects_hold_up_nothing(&setup);
     late_objects_are_found_after_a_restart(&mut setup);
     parquet_values_are_exact_or_refused(&setup);
+    parquet_files_share_one_schema(&setup);
     objects_of_the_sink_are_read(&setup);
     a_corrected_object_continues(&setup);
     an_object_changes_while_it_is_read(&setup);
@@ -246,7 +247,7 @@ fn parquet_values_are_exact_or_refused(setup: &Setup) {
     let expected = [
         concat!(
             r#"{"int":-9223372036854775808,"unsigned":18446744073709551615,"decimal":-0.00000000000000000000000000000000000001,"#,
-            r#""wide":99999999999999999999999999999999999999999999999999.10,"floats":[0.1,"NaN","-Infinity",null],"binary":"00ff","#,
+            r#""wide":"99999999999999999999999999999999999999999999999999.10","floats":[0.1,"NaN","-Infinity",null],"binary":"AP8=","#,
             r#""uuid":"00000000-0000-0000-0000-000000000001","zoned":"1970-01-01T00:00:01.000000001Z","date":"0001-01-01","#,
             r#""nested":{"m":{"1":"a\n"},"z":null},"json":{"a":[1]},"coded":"x"}"#
         ),
@@ -265,29 +266,43 @@ fn parquet_values_are_exact_or_refused(setup: &Setup) {
     assert_has(&letters, &parts);
 }
 
+fn parquet_files_share_one_schema(setup: &Setup) {
+    setup.create(
+        "hive",
+        "--on-error dead-letter --set types.zip=text --set path_column=file",
+    );
+    assert_eq!(setup.numbers("hive"), [1, 1 << 40]);
+    let query = "SELECT n + 1, hive.s.a * 2, hive.s.b, NOT late, zip, country, file FROM hive";
+    let rows = [
+        "\n2,2.0,,,35004,DE,s3://cold/hive/country=DE/a.parquet\n",
+        "\n1099511627777,3.0,x,false,01001,FR,",
+    ];
+    assert_has(&setup.node.ok(&["sql", "-o", "csv", "-c", query]), &rows);
+    assert_has(
+        &setup.dead_letters("hive"),
+        &["expected int64", "`types.n`", r#"{"n":"many","zip":1}"#],
+    );
+}
+
 fn objects_of_the_sink_are_read(setup: &Setup) {
     let access = setup.access();
     for format in ["parquet", "json-lines"] {
         setup.ok(&format!(
-            "connector create to-{format} --type object-store --topic types --set url=s3://cold/{format} --set format={format} --set roll_ms=100 {access}"
+            "connector create to-{format} --type object-store --topic hive --set path=all --set url=s3://cold/{format} --set format={format} --set roll_ms=100 {access}"
         ));
         setup.ok(&format!("wait connector/to-{format}"));
         setup.create(format, "");
     }
-    let written = setup.values("types");
-    assert_eq!(setup.values("json-lines"), written);
-    let value = |line: &str| {
-        format!(
-            "{}\n",
-            serde_json::from_str::<Value>(line).unwrap()["_value"]
-                .as_str()
-                .unwrap()
-        )
+    assert_eq!(setup.values("json-lines"), setup.values("hive"));
+    let rows = |topic: &str| {
+        setup.node.ok(&[
+            "sql",
+            "-c",
+            &format!("SELECT n, s, late, zip, country FROM {topic}"),
+        ])
     };
-    assert_eq!(
-        String::from_iter(setup.values("parquet").lines().map(value)),
-        written
-    );
+    setup.ok("wait connector/parquet");
+    assert_eq!(rows("parquet"), rows("hive"));
 }
 
 fn a_corrected_object_continues(setup: &Setup) {

@@ -22,6 +22,7 @@ const LANGUAGE_GUIDES: &str = "docs/guides/functions-";
 const STORES_GUIDE: &str = "docs/guides/stores.md";
 const TERRAFORM_GUIDE: &str = "docs/guides/terraform.md";
 const QUEUES_GUIDE: &str = "docs/guides/work-queues.md";
+const FILES_GUIDE: &str = "docs/guides/files.md";
 const TEAMS_GUIDE: &str = "docs/guides/teams.md";
 
 const IN_CONNECT: &str = "tour/connect.rs runs it in `cargo xtask test --all`";
@@ -92,6 +93,7 @@ fn guides_run_as_printed() {
                 QUEUES_GUIDE,
                 DEV_GUIDE,
                 TEAMS_GUIDE,
+                FILES_GUIDE,
             ]
             .contains(&guide.as_str())
         {
@@ -119,6 +121,11 @@ fn dev_node_guide_runs_as_printed() {
 #[test]
 fn queues_guide_runs_as_printed() {
     run_page(QUEUES_GUIDE);
+}
+
+#[test]
+fn files_guide_runs_as_printed() {
+    run_page(FILES_GUIDE);
 }
 
 #[test]

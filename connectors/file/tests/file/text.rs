@@ -89,13 +89,14 @@ async fn misleading_text_is_refused_with_a_reason() {
             .collect::<Vec<u8>>()
     };
     let cases = [
+        (b"PK\x03\x04\n".to_vec(), "contains a workbook"),
         (
-            utf16("\u{feff}id,name\n1,ada\n"),
-            "is UTF-16 text, expected UTF-8: convert it",
+            b"id\n\xe4\n".to_vec(),
+            r#"column "id" is "\xe4", which is not UTF-8 text (set `encoding`"#,
         ),
         (
             utf16("id,name\n1,ada\n"),
-            "is UTF-16 text, expected UTF-8: convert it",
+            "is UTF-16 text, expected UTF-8: set `encoding`",
         ),
         (
             b"\"id,name\n1,ada\n".to_vec(),

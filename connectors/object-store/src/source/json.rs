@@ -4,16 +4,15 @@
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::buffer::ScalarBuffer;
-use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Fields, TimeUnit};
+use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Field, TimeUnit};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Buf;
 use chrono::DateTime;
 use millstream_schema::JSON_TEXT;
-use parquet::arrow::parquet_to_arrow_schema;
-use parquet::basic::{ConvertedType, LogicalType, Type as Physical};
+use parquet::basic::{ConvertedType, Type as Physical};
 use parquet::errors::ParquetError;
-use parquet::file::metadata::FileMetaData;
-use parquet::schema::types::{ColumnDescriptor, Type, TypePtr};
+use parquet::schema::types::{Type, TypePtr};
 use serde::de::IgnoredAny;
 use std::fmt::{self, Write};
 use std::sync::Arc;
@@ -23,49 +22,6 @@ const JULIAN_DAY_OF_EPOCH: i128 = 2_440_588;
 
 /// Appends the value with an index. After an error the text is still JSON, with null for the value.
 pub(super) type Writer<'a> = Box<dyn Fn(usize, &mut Vec<u8>) -> Result<(), String> + 'a>;
-
-/// The meaning of a column of values, if its Arrow type does not tell it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Leaf {
-    Plain,
-    Int96,
-    Interval,
-    Enum,
-    Json,
-    Uuid,
-}
-
-impl Leaf {
-    /// Returns the leaves of a file's schema in their order.
-    pub fn all_of(file: &FileMetaData) -> Vec<Self> {
-        let schema = file.schema_descr();
-        let mut leaves = Vec::from_iter(schema.columns().iter().map(|column| Self::of(column)));
-        // The object-store sink marks its columns of JSON in the Arrow schema.
-        if let Ok(written) = parquet_to_arrow_schema(schema, file.key_value_metadata()) {
-            let _ = written.fields().filter_leaves(|at, field| {
-                if let Some(leaf) = leaves.get_mut(at)
-                    && *leaf == Self::Plain
-                    && field.metadata().contains_key(JSON_TEXT)
-                {
-                    *leaf = Self::Json;
-                }
-                true
-            });
-        }
-        leaves
-    }
-
-    fn of(column: &ColumnDescriptor) -> Self {
-        match (column.converted_type(), column.logical_type_ref()) {
-            _ if column.physical_type() == Physical::INT96 => Self::Int96,
-            (ConvertedType::INTERVAL, _) => Self::Interval,
-            (ConvertedType::ENUM, _) => Self::Enum,
-            (ConvertedType::JSON, _) => Self::Json,
-            (_, Some(LogicalType::Uuid)) => Self::Uuid,
-            _ => Self::Plain,
-        }
-    }
-}
 
 /// Returns a schema in which `INT96` and intervals are their 12 bytes.
 pub(super) fn with_raw_times(kind: &TypePtr) -> Result<TypePtr, ParquetError> {
@@ -90,45 +46,58 @@ pub(super) fn with_raw_times(kind: &TypePtr) -> Result<TypePtr, ParquetError> {
     ))
 }
 
-/// Returns a writer of objects. `leaves` begins with those of the first column.
-pub(super) fn object<'a>(
-    fields: &Fields,
+/// Returns the name as JSON and the writer of each column. `fields` have the logical types, and
+/// `is_untyped` asks for the forms of version 0.1.0.
+pub(super) fn members<'a, 'f>(
+    fields: impl IntoIterator<Item = &'f Field>,
     columns: &'a [ArrayRef],
-    leaves: &mut dyn Iterator<Item = Leaf>,
-) -> Result<Writer<'a>, String> {
+    is_untyped: bool,
+) -> Result<Vec<(String, Writer<'a>)>, String> {
     let mut members = Vec::new();
-    for (field, column) in fields.iter().zip(columns) {
+    for (field, column) in fields.into_iter().zip(columns) {
         let name = serde_json::Value::from(field.name().as_str()).to_string();
-        let write =
-            value(column.as_ref(), leaves).map_err(|why| format!("column {name}: {why}"))?;
+        let place = format!("column {name}: ");
+        let explain = move |why: String| format!("{place}{why}");
+        let write = value(column.as_ref(), field, is_untyped).map_err(&explain)?;
+        let write: Writer<'a> = Box::new(move |row, out| write(row, out).map_err(&explain));
         members.push((name, write));
     }
-    Ok(Box::new(move |row, out| {
-        sequence(*b"{}", members.iter(), out, |(name, write), out| {
-            out.extend_from_slice(name.as_bytes());
-            out.push(b':');
-            write(row, out).map_err(|why| format!("column {name}: {why}"))
-        })
-    }))
+    Ok(members)
 }
 
-fn value<'a>(
-    array: &'a dyn Array,
-    leaves: &mut dyn Iterator<Item = Leaf>,
-) -> Result<Writer<'a>, String> {
-    let write: Writer<'a> = match array.data_type() {
-        DataType::Struct(fields) => object(fields, array.as_struct().columns(), leaves)?,
-        DataType::List(_) => {
+pub(super) fn object(
+    members: &[(String, Writer<'_>)],
+    row: usize,
+    out: &mut Vec<u8>,
+) -> Result<(), String> {
+    sequence(*b"{}", members.iter(), out, |(name, write), out| {
+        out.extend_from_slice(name.as_bytes());
+        out.push(b':');
+        write(row, out)
+    })
+}
+
+fn value<'a>(array: &'a dyn Array, field: &Field, is_untyped: bool) -> Result<Writer<'a>, String> {
+    let write: Writer<'a> = match field.data_type() {
+        DataType::Struct(fields) => {
+            let fields = fields.iter().map(|field| &**field);
+            let members = members(fields, array.as_struct().columns(), is_untyped)?;
+            Box::new(move |row, out| object(&members, row, out))
+        }
+        DataType::List(item) => {
             let lists = array.as_list::<i32>();
-            let item = value(lists.values().as_ref(), leaves)?;
+            let item = value(lists.values().as_ref(), item, is_untyped)?;
             Box::new(move |row, out| {
                 sequence(*b"[]", items(lists.value_offsets(), row), out, &item)
             })
         }
-        DataType::Map(..) => {
+        DataType::Map(entries, _) => {
+            let DataType::Struct(pair) = entries.data_type() else {
+                return Err("it is a map without keys".to_owned());
+            };
             let maps = array.as_map();
-            let key = value(maps.keys().as_ref(), leaves)?;
-            let item = value(maps.values().as_ref(), leaves)?;
+            let key = value(maps.keys().as_ref(), &pair[0], is_untyped)?;
+            let item = value(maps.values().as_ref(), &pair[1], is_untyped)?;
             Box::new(move |row, out| {
                 sequence(*b"{}", items(maps.value_offsets(), row), out, |at, out| {
                     let start = out.len();
@@ -143,13 +112,23 @@ fn value<'a>(
             })
         }
         _ => {
-            let write = scalar(array, leaves.next().unwrap_or(Leaf::Plain))?;
+            let write = scalar(array, field, is_untyped)?;
+            let is_time = field.data_type().is_temporal() && !is_untyped;
             Box::new(move |row, out| {
                 let start = out.len();
                 write(row, out).inspect_err(|_| {
                     out.truncate(start);
                     out.extend_from_slice(b"null");
-                })
+                })?;
+                // The fraction of a second has no zeros at its end.
+                while is_time
+                    && out[start..].contains(&b'.')
+                    && let Some(last) = out.iter().rposition(u8::is_ascii_digit)
+                    && out[last] == b'0'
+                {
+                    out.remove(last);
+                }
+                Ok(())
             })
         }
     };
@@ -162,25 +141,32 @@ fn value<'a>(
     }))
 }
 
-fn scalar<'a>(array: &'a dyn Array, leaf: Leaf) -> Result<Writer<'a>, String> {
-    let write: Writer<'a> = match (array.data_type(), leaf) {
+fn scalar<'a>(array: &'a dyn Array, field: &Field, is_untyped: bool) -> Result<Writer<'a>, String> {
+    let write: Writer<'a> = match (array.data_type(), field.data_type()) {
         (DataType::Utf8, _) => {
+            let is_json = field.metadata().contains_key(JSON_TEXT);
             let texts = array.as_string::<i32>();
             Box::new(move |row, out| match texts.value(row) {
-                json if leaf == Leaf::Json && serde_json::from_str::<IgnoredAny>(json).is_ok() => {
+                json if is_json && serde_json::from_str::<IgnoredAny>(json).is_ok() => {
                     text(format_args!("{json}"), out)
                 }
                 other => string(other, out),
             })
         }
-        (DataType::Binary, Leaf::Enum) => Box::new(move |row, out| {
+        (DataType::Binary, DataType::Utf8) => Box::new(move |row, out| {
             let name = std::str::from_utf8(array.as_binary::<i32>().value(row));
             string(name.map_err(|_| "it is not UTF-8")?, out)
         }),
-        (DataType::FixedSizeBinary(12), Leaf::Int96 | Leaf::Interval)
-        | (DataType::FixedSizeBinary(16), Leaf::Uuid) => {
-            Box::new(move |row, out| packed(array.as_fixed_size_binary().value(row), leaf, out))
+        (DataType::FixedSizeBinary(12 | 16), DataType::Utf8 | DataType::Timestamp(..)) => {
+            let is_text = field.data_type().is_string();
+            Box::new(move |row, out| packed(array.as_fixed_size_binary().value(row), is_text, out))
         }
+        (_, DataType::Binary) if !is_untyped => Box::new(move |row, out| {
+            let bytes = array.as_binary_opt::<i32>().map(|all| all.value(row));
+            let bytes = bytes.unwrap_or_else(|| array.as_fixed_size_binary().value(row));
+            string(&BASE64_STANDARD.encode(bytes), out)
+        }),
+        (DataType::Decimal256(39.., _), _) if !is_untyped => formatted(array, b"\"")?,
         (DataType::Timestamp(unit, zone), _) => {
             let data = array.to_data();
             let ticks =
@@ -262,13 +248,13 @@ fn items(offsets: &[i32], row: usize) -> std::ops::Range<usize> {
 }
 
 /// Writes a UUID, an interval or an `INT96`.
-fn packed(mut bytes: &[u8], leaf: Leaf, out: &mut Vec<u8>) -> Result<(), String> {
-    match leaf {
-        Leaf::Uuid => text(
+fn packed(mut bytes: &[u8], is_text: bool, out: &mut Vec<u8>) -> Result<(), String> {
+    match bytes.len() {
+        16 => text(
             format_args!("\"{}\"", uuid::Uuid::from_u128(bytes.get_u128())),
             out,
         ),
-        Leaf::Interval => {
+        _ if is_text => {
             let [months, days, millis] = std::array::from_fn(|_| bytes.get_u32_le());
             let seconds = millis / 1000;
             text(

@@ -1,35 +1,43 @@
-//! Finds the objects to read. It always lists the whole prefix: a cursor by time would skip objects
-//! of the same second, and a cursor by name would skip late ones.
+//! Finds the objects to read.
+//!
+//! Only a complete listing finds all of them: a cursor by time would skip objects of the same second,
+//! and a cursor by name would skip late ones. One of n pages is made at every nth poll. The polls in
+//! between list one page after the last name, and one after a *front*: an object that is newer than
+//! the next name, such as the last one of a folder that grows.
 
 use super::settings::Settings;
-use crate::bucket::{Bucket, explain};
+use crate::bucket::{Bucket, Location, explain};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, future};
 use glob::Pattern;
 use millstream_connect::{Finding, OperatorError};
+use millstream_schema::is_hidden_file;
 use millstream_types::ErrorKind;
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectMeta, ObjectStoreExt};
+use std::collections::VecDeque;
 use std::ops::Range;
 
-/// Endings of the names that tools give to incomplete files.
-const TEMPORARY: [&str; 6] = [
-    ".tmp",
-    ".temp",
-    ".part",
-    ".partial",
-    ".inprogress",
-    "._COPYING_",
-];
-/// Number of objects that a probe looks at.
-const PROBED_OBJECTS: usize = 1000;
+/// Number of objects that one request lists.
+const PAGE_OBJECTS: usize = 1000;
+const FRONTS_MAX: usize = 8;
+
+/// The places at which the last complete listing expects new objects.
+#[derive(Default)]
+pub(super) struct Lister {
+    /// Number of polls before the next complete listing.
+    pub polls_left: usize,
+    last: Option<Path>,
+    fronts: VecDeque<Path>,
+}
 
 /// One version of an object.
 pub(super) struct Listed {
     pub path: Path,
     pub etag: String,
     pub bytes: u64,
+    modified_ms: i64,
 }
 
 impl Listed {
@@ -53,23 +61,57 @@ impl Listed {
     }
 }
 
-/// Returns all objects that the settings choose, in the order of their names.
-pub(super) async fn list(
-    bucket: &Bucket,
-    settings: &Settings,
-) -> Result<Vec<Listed>, OperatorError> {
-    let limit = settings.objects_max;
-    let objects = chosen(bucket, settings, usize::MAX).take(limit + 1);
-    let mut objects: Vec<Listed> = objects.try_collect().await?;
-    if objects.len() > limit {
-        let message = format!(
-            "{} has more than {limit} objects (objects_max): delete those that were read, for example with a lifecycle rule, choose fewer with `url` or `pattern`, or raise the limit, and resume",
-            settings.address.url
-        );
-        return Err(OperatorError::new(ErrorKind::Invalid, message));
+impl Lister {
+    /// Returns some objects that may be new, in the order of their names.
+    pub async fn recent(
+        &mut self,
+        bucket: &Bucket,
+        settings: &Settings,
+    ) -> Result<Vec<Listed>, OperatorError> {
+        self.polls_left -= 1;
+        let mut objects = page(bucket, settings, self.last.as_ref()).await?;
+        if let Some(last) = objects.last() {
+            self.last = Some(last.path.clone());
+        }
+        if let Some(front) = self.fronts.pop_front() {
+            objects.extend(page(bucket, settings, Some(&front)).await?);
+            self.fronts.push_back(front);
+        }
+        objects.sort_by(|one, other| one.path.cmp(&other.path));
+        objects.dedup_by(|one, other| one.path == other.path);
+        Ok(objects)
     }
-    objects.sort_unstable_by(|one, other| one.path.cmp(&other.path));
-    Ok(objects)
+
+    /// Returns all objects that the settings choose, in the order of their names.
+    pub async fn all(
+        &mut self,
+        bucket: &Bucket,
+        settings: &Settings,
+    ) -> Result<Vec<Listed>, OperatorError> {
+        let limit = settings.objects_max;
+        let mut count = 0;
+        let all = bucket.store.list(Some(&bucket.location.prefix()));
+        let objects = chosen(bucket, settings, all.inspect(|_| count += 1).boxed());
+        let mut objects: Vec<Listed> = objects.take(limit + 1).try_collect().await?;
+        if objects.len() > limit {
+            let message = format!(
+                "{} has more than {limit} objects (objects_max): delete those that were read, for example with a lifecycle rule, choose fewer with `url` or `pattern`, or raise the limit, and resume",
+                settings.address.url
+            );
+            return Err(OperatorError::new(ErrorKind::Invalid, message));
+        }
+        objects.sort_unstable_by(|one, other| one.path.cmp(&other.path));
+        let is_front = |pair: &&[Listed]| pair[0].modified_ms > pair[1].modified_ms;
+        let mut fronts = Vec::from_iter(objects.windows(2).filter(is_front).map(|pair| &pair[0]));
+        fronts.sort_by_key(|front| front.modified_ms);
+        let newest = fronts.iter().rev().take(FRONTS_MAX);
+        self.fronts = newest.map(|front| front.path.clone()).collect();
+        self.last = objects.last().map(|last| last.path.clone());
+        // A folder has no order, and its listings are free.
+        let is_folder = matches!(bucket.location, Location::Folder(_));
+        self.polls_left = if is_folder { 0 } else { count / PAGE_OBJECTS };
+        Ok(objects)
+    }
 }
 
 /// Lists the first objects, and reads a byte of one.
@@ -77,9 +119,7 @@ pub(super) async fn probe(
     bucket: &Bucket,
     settings: &Settings,
 ) -> Result<Vec<Finding>, OperatorError> {
-    let objects: Vec<Listed> = chosen(bucket, settings, PROBED_OBJECTS)
-        .try_collect()
-        .await?;
+    let objects = page(bucket, settings, None).await?;
     let url = &settings.address.url;
     let Some(first) = objects.first() else {
         let prefix = bucket.location.prefix();
@@ -112,18 +152,31 @@ pub(super) async fn probe(
     Ok(Vec::from_iter(unknown))
 }
 
-/// Returns the objects that the settings choose among the first `count`.
+/// Returns the objects that the settings choose in one request.
+async fn page(
+    bucket: &Bucket,
+    settings: &Settings,
+    after: Option<&Path>,
+) -> Result<Vec<Listed>, OperatorError> {
+    let prefix = bucket.location.prefix();
+    let all = match after {
+        Some(after) => bucket.store.list_with_offset(Some(&prefix), after),
+        None => bucket.store.list(Some(&prefix)),
+    };
+    let page = all.take(PAGE_OBJECTS).boxed();
+    chosen(bucket, settings, page).try_collect().await
+}
+
 fn chosen<'a>(
     bucket: &'a Bucket,
     settings: &Settings,
-    count: usize,
+    all: BoxStream<'a, object_store::Result<ObjectMeta>>,
 ) -> BoxStream<'a, Result<Listed, OperatorError>> {
     let prefix = bucket.location.prefix();
     let pattern = settings
         .pattern
         .as_deref()
         .and_then(|text| Pattern::new(text).ok());
-    let all = bucket.store.list(Some(&prefix)).take(count);
     let choose = move |listed: object_store::Result<ObjectMeta>| {
         let object = listed.map_err(|error| bucket.listing_error(&error))?;
         let key: &str = object.location.as_ref();
@@ -134,7 +187,7 @@ fn chosen<'a>(
             .trim_start_matches('/');
         // Folder markers are empty.
         if object.size == 0
-            || is_hidden(name)
+            || is_hidden_file(name)
             || pattern.as_ref().is_some_and(|one| !one.matches(name))
         {
             return Ok(None);
@@ -150,17 +203,11 @@ fn chosen<'a>(
             path: object.location,
             etag,
             bytes: object.size,
+            modified_ms: object.last_modified.timestamp_millis(),
         }))
     };
     all.filter_map(move |listed| future::ready(choose(listed).transpose()))
         .boxed()
-}
-
-/// Returns whether a name is hidden or temporary by the conventions of Hadoop and Spark, in which a
-/// folder such as `_day=1` is a partition.
-fn is_hidden(name: &str) -> bool {
-    let hides = |part: &str| part.starts_with('.') || part.starts_with('_') && !part.contains('=');
-    name.split('/').any(hides) || TEMPORARY.iter().any(|ending| name.ends_with(ending))
 }
 
 #[cfg(test)]
@@ -175,10 +222,10 @@ mod tests {
             "d/.a.csv.crc",
             "a.csv.tmp",
         ] {
-            assert!(is_hidden(name), "{name}");
+            assert!(is_hidden_file(name), "{name}");
         }
         for name in ["a.csv", "_day=1/a_b.csv", "tmp/a.tmp.csv"] {
-            assert!(!is_hidden(name), "{name}");
+            assert!(!is_hidden_file(name), "{name}");
         }
     }
 }

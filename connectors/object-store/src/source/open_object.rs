@@ -9,7 +9,7 @@ use super::text::Text;
 use crate::bucket::{Bucket, explain};
 use bytes::Bytes;
 use millstream_connect::{ErrorPolicy, OperatorError, SourceFailure};
-use millstream_connector_file::{Parsed, Place};
+use millstream_connector_file::{Parsed, Place, Target};
 use millstream_record::Columns;
 use millstream_runtime::{Compute, ComputeError};
 use millstream_types::ErrorKind;
@@ -39,7 +39,7 @@ pub(super) enum Step {
 /// Parameters for creating a [`Decoder`].
 pub(super) struct Input {
     pub settings: Arc<Settings>,
-    pub policy: ErrorPolicy,
+    pub target: Arc<Target>,
     pub url: String,
     pub bytes: u64,
     pub start: Place,
@@ -64,7 +64,7 @@ pub(super) struct OpenObject {
     pub progress: Progress,
     pub notice: Option<String>,
     settings: Arc<Settings>,
-    policy: ErrorPolicy,
+    target: Arc<Target>,
     decoder: Option<Box<dyn Decoder>>,
     comparison: Option<Comparison>,
     fetched_bytes: u64,
@@ -81,7 +81,7 @@ struct Comparison {
 impl OpenObject {
     pub fn new(
         settings: Arc<Settings>,
-        policy: ErrorPolicy,
+        target: Arc<Target>,
         listed: Listed,
         url: String,
         progress: Progress,
@@ -94,7 +94,7 @@ impl OpenObject {
             progress,
             notice: None,
             settings,
-            policy,
+            target,
             decoder: None,
             fetched_bytes: 0,
         }
@@ -175,13 +175,13 @@ impl OpenObject {
             .filter(|_| self.progress.etag == self.listed.etag);
         let input = Input {
             settings: self.settings.clone(),
-            policy: self.policy,
+            target: self.target.clone(),
             url: self.url.clone(),
             bytes: self.listed.bytes,
             start: rest.unwrap_or_default(),
         };
         let decoder: Box<dyn Decoder> = match self.settings.format_of(&self.url)?.text() {
-            Some(format) => Box::new(Text::new(input, format)?),
+            Some(format) => Box::new(Text::new(input, format)),
             None => Box::new(RowGroups::new(input)),
         };
         Ok(decoder)
@@ -216,7 +216,7 @@ impl OpenObject {
             self.start_over();
             return false;
         }
-        let stops = self.policy == ErrorPolicy::Fail && !comparison.failures.is_empty();
+        let stops = self.target.policy == ErrorPolicy::Fail && !comparison.failures.is_empty();
         if stops {
             parsed.records = Columns::default();
             parsed.failures = std::mem::take(&mut comparison.failures);

@@ -1,7 +1,7 @@
 //! The reader of the object-store source: lists objects, reads one after the other, and stores its
 //! progress with each batch.
 
-use super::listing::{self, Listed};
+use super::listing::{Listed, Lister};
 use super::open_object::{Event, OpenObject};
 use super::progress::{KnownObjects, Progress};
 use super::settings::Settings;
@@ -12,6 +12,7 @@ use millstream_connect::{
     Barrier, ErrorPolicy, Lag, OperatorError, SourceBatch, SourceContext, SourceFailure,
     SourceOutput, SourceReader,
 };
+use millstream_connector_file::Target;
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -39,7 +40,9 @@ struct Position {
 pub(super) struct ObjectReader {
     settings: Arc<Settings>,
     context: SourceContext,
+    target: Arc<Target>,
     bucket: Bucket,
+    lister: Lister,
     /// See [`Position::state`]. It is `None` until the state is loaded.
     state: Option<String>,
     known: KnownObjects,
@@ -99,11 +102,18 @@ impl SourceReader for ObjectReader {
 }
 
 impl ObjectReader {
-    pub fn new(settings: Arc<Settings>, context: SourceContext, bucket: Bucket) -> Self {
+    pub fn new(
+        settings: Arc<Settings>,
+        context: SourceContext,
+        target: Arc<Target>,
+        bucket: Bucket,
+    ) -> Self {
         Self {
             settings,
             context,
+            target,
             bucket,
+            lister: Lister::default(),
             state: None,
             known: KnownObjects::default(),
             waiting: VecDeque::new(),
@@ -174,11 +184,17 @@ impl ObjectReader {
 
     async fn list(&mut self) -> Result<(), OperatorError> {
         self.barrier = self.context.handle.barrier();
-        let mut objects = listing::list(&self.bucket, &self.settings).await?;
         let url_of = |object: &Listed| self.bucket.url_of(&object.path);
-        self.known.prune(objects.iter().map(url_of));
+        let denied = self.denied.clone();
+        let mut objects = if self.barrier.is_some() || self.lister.polls_left == 0 {
+            let all = self.lister.all(&self.bucket, &self.settings).await?;
+            self.known.prune(all.iter().map(url_of));
+            self.denied.clear();
+            all
+        } else {
+            self.lister.recent(&self.bucket, &self.settings).await?
+        };
         let settings = self.settings.checksum();
-        let denied = std::mem::take(&mut self.denied);
         objects.retain(|object| {
             let version = (url_of(object), object.etag.clone());
             if denied.contains(&version) {
@@ -201,7 +217,7 @@ impl ObjectReader {
         let settings = self.settings.clone();
         Some(OpenObject::new(
             settings,
-            self.context.policy,
+            self.target.clone(),
             object,
             url,
             progress,
@@ -252,7 +268,7 @@ impl ObjectReader {
             Event::Replaced => {
                 self.barrier = None;
                 self.notices.push(format!(
-                    "{url} was replaced before its end was read; the next listing finds the new version"
+                    "{url} was replaced before its end was read; the next complete listing finds the new version"
                 ));
                 self.context.runtime.clock.sleep(CHANGE_PAUSE).await;
             }

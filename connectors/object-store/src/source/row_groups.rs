@@ -1,12 +1,14 @@
 //! Decodes a Parquet object. One row group is in memory at a time.
 
-use super::json::{self, Leaf};
+use super::json;
 use super::open_object::{Decoder, Input, Step};
 use crate::parquet_limits::{self, DECODED_BYTES_MAX};
 use arrow::array::RecordBatch;
+use arrow::datatypes::Field;
 use bytes::{Buf, Bytes};
 use millstream_connect::{ErrorPolicy, SourceFailure};
-use millstream_connector_file::{Parsed, Place};
+use millstream_connector_file::{Header, Parsed, Place};
+use millstream_lake::foreign_fields;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
     ParquetRecordBatchReaderBuilder,
@@ -35,8 +37,10 @@ const RAW_BYTES_MAX: usize = 1024;
 pub(super) struct RowGroups {
     input: Input,
     window: Window,
-    /// The footer, with the meaning of each column of values.
-    footer: Option<(ArrowReaderMetadata, Vec<Leaf>)>,
+    /// The footer, with the logical columns.
+    footer: Option<(ArrowReaderMetadata, Vec<Field>)>,
+    /// Created with the first rows, so that a damaged object adds no columns to the topic.
+    header: Option<Header>,
     /// Reader of the open row group, with the number of the object's rows up to its end.
     group: Option<(ParquetRecordBatchReader, u64)>,
     /// Decoded rows for which the last batch had no room.
@@ -59,6 +63,7 @@ impl RowGroups {
             input,
             window: Window::default(),
             footer: None,
+            header: None,
             group: None,
             decoded: None,
         }
@@ -92,24 +97,7 @@ impl RowGroups {
         let Some(bytes) = self.window.get(start..size - 8) else {
             return Ok(self.fetch(start..size));
         };
-        let (footer, leaves) = parse_footer(&bytes).map_err(damaged)?;
-        let rows = &self.input.settings.rows;
-        let time = rows.timestamp.as_ref().map(|time| &time.column);
-        let names = Vec::from_iter(
-            footer
-                .schema()
-                .fields()
-                .iter()
-                .map(|one| one.name().as_str()),
-        );
-        let mut needed = rows.key.iter().chain(time);
-        if let Some(name) = needed.find(|name| !names.contains(&name.as_str())) {
-            let names = names.join(", ");
-            return Err(format!(
-                "the settings name the column {name:?}, but it has {names}"
-            ));
-        }
-        self.footer = Some((footer, leaves));
+        self.footer = Some(parse_footer(&bytes).map_err(damaged)?);
         Ok(Step::Continue)
     }
 
@@ -182,14 +170,38 @@ impl RowGroups {
 
     /// Adds rows to `parsed`. Returns false if it is complete.
     fn convert(&mut self, batch: &RecordBatch, parsed: &mut Parsed) -> Result<bool, String> {
-        let leaves = self.footer.iter().flat_map(|(_, leaves)| leaves);
-        let fields = batch.schema_ref().fields();
-        let write = json::object(fields, batch.columns(), &mut leaves.copied())?;
+        let Some((_, fields)) = &self.footer else {
+            return Ok(false);
+        };
+        let target = &self.input.target;
+        let writers = json::members(fields, batch.columns(), target.is_untyped)?;
         let settings = &self.input.settings.rows;
+        let header = match &mut self.header {
+            Some(header) => header,
+            none => none.insert(Header::new(
+                settings,
+                target,
+                &self.input.url,
+                fields.clone(),
+            )?),
+        };
+        let mut values = vec![Vec::new(); writers.len()];
         let mut text = Vec::new();
         for at in 0..batch.num_rows() {
             text.clear();
-            let mut outcome = write(at, &mut text);
+            let mut outcome =
+                writers
+                    .iter()
+                    .zip(&mut values)
+                    .try_for_each(|((_, write), value)| {
+                        value.clear();
+                        write(at, value)
+                    });
+            outcome = outcome.and_then(|()| header.push_json(&values, &mut text));
+            if outcome.is_err() {
+                text.clear();
+                outcome = outcome.and(json::object(&writers, at, &mut text));
+            }
             if text.len() > settings.row_bytes_max {
                 outcome = Err(format!(
                     "it has {} bytes as JSON, expected at most {} (row_bytes_max)",
@@ -199,14 +211,14 @@ impl RowGroups {
                 text.truncate(RAW_BYTES_MAX);
             }
             if let Err(message) =
-                outcome.and_then(|()| settings.push_json(&text, &mut parsed.records))
+                outcome.and_then(|()| settings.push_json(&text, target, &mut parsed.records))
             {
                 parsed.failures.push(SourceFailure {
                     place: format!("row {} of {}", self.row + 1, self.input.url),
                     message,
                     raw: Bytes::copy_from_slice(&text),
                 });
-                if self.input.policy == ErrorPolicy::Fail {
+                if target.policy == ErrorPolicy::Fail {
                     return Ok(false);
                 }
             }
@@ -248,18 +260,16 @@ impl Decoder for RowGroups {
 }
 
 /// Ignores the Arrow schema in the footer, so that all writers give the same few types.
-fn parse_footer(bytes: &[u8]) -> Result<(ArrowReaderMetadata, Vec<Leaf>), ParquetError> {
+fn parse_footer(bytes: &[u8]) -> Result<(ArrowReaderMetadata, Vec<Field>), ParquetError> {
     parquet_limits::check_footer(bytes)?;
     let written = ParquetMetaDataReader::decode_metadata(bytes)?;
-    let leaves = Leaf::all_of(written.file_metadata());
     let root = json::with_raw_times(&written.file_metadata().schema_descr().root_schema_ptr())?;
     let options = ParquetMetaDataOptions::new().with_schema(Arc::new(SchemaDescriptor::new(root)));
     let metadata = ParquetMetaDataReader::decode_metadata_with_options(bytes, Some(&options))?;
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
-    Ok((
-        ArrowReaderMetadata::try_new(Arc::new(metadata), options)?,
-        leaves,
-    ))
+    let footer = ArrowReaderMetadata::try_new(Arc::new(metadata), options)?;
+    let fields = foreign_fields(footer.schema().fields(), written.file_metadata());
+    Ok((footer, fields))
 }
 
 /// Returns `None` for numbers that no file can have.

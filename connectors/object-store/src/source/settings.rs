@@ -19,14 +19,14 @@ pub struct Settings {
     /// Empty, hidden and temporary objects are never read.
     #[serde(default)]
     pub pattern: Option<String>,
-    /// Format of all objects. By default the ending of each name tells it: .csv, .json, .jsonl,
+    /// Format of all objects. By default the ending of each name tells it: .csv, .tsv, .json, .jsonl,
     /// .ndjson or .parquet. Text can be compressed with gzip or zstd.
     #[serde(default)]
     pub format: Option<Format>,
     /// Conversion of rows to records.
     #[serde(flatten)]
     pub rows: RowSettings,
-    /// Milliseconds between listings. Each needs one request for every 1,000 objects.
+    /// Milliseconds between searches for new objects. They need at most three requests on average.
     #[serde(default = "ten_seconds")]
     #[schemars(range(min = 10, max = 86_400_000))]
     pub poll_interval_ms: u64,
@@ -48,7 +48,7 @@ pub struct Settings {
 pub enum Format {
     /// Comma-separated values (RFC 4180). Each row becomes a JSON object.
     Csv,
-    /// One JSON value per line.
+    /// One JSON value per line, or objects without a separator.
     JsonLines,
     /// Plain lines. Each one becomes a record without changes.
     Lines,
@@ -89,10 +89,10 @@ impl Settings {
         let name = name.to_ascii_lowercase();
         let mut endings = name.rsplit('.');
         match endings.find(|ending| !["gz", "gzip", "zst", "zstd"].contains(ending)) {
-            Some("csv") => Ok(Format::Csv),
+            Some("csv" | "tsv") => Ok(Format::Csv),
             Some("json" | "jsonl" | "ndjson") => Ok(Format::JsonLines),
             Some("parquet") => Ok(Format::Parquet),
-            _ => Err("its name does not end with .csv, .json, .jsonl, .ndjson or .parquet: set `format`, or leave it out with `pattern`".to_owned()),
+            _ => Err("its name does not end with .csv, .tsv, .json, .jsonl, .ndjson or .parquet: set `format`, or leave it out with `pattern`".to_owned()),
         }
     }
 
@@ -105,10 +105,7 @@ impl Settings {
     /// Checks rules that the JSON schema cannot express.
     pub fn check(&self) -> Result<(), Error> {
         let mut problems = self.address.problems();
-        // The rows of Parquet become lines of JSON.
-        let format = self
-            .format
-            .map(|format| format.text().unwrap_or(TextFormat::JsonLines));
+        let format = self.format.and_then(Format::text);
         problems.extend(self.rows.problems(format));
         let mut wrong = |field: &str, value: &str, expected: String| {
             problems.push(Problem {

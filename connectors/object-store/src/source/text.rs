@@ -3,7 +3,7 @@
 use super::open_object::{Decoder, Input, Step};
 use bytes::{Buf, Bytes};
 use flate2::bufread::MultiGzDecoder;
-use millstream_connector_file::{Compression, Format, Place, RowReader};
+use millstream_connector_file::{Compression, Format, Place, RowReader, Utf8Reader};
 use std::io::{self, BufRead, Read};
 
 /// Bytes per request.
@@ -15,7 +15,7 @@ pub(super) struct Text {
     input: Input,
     rows: RowReader,
     /// Created with the first bytes, which tell the compression.
-    stream: Option<Stream>,
+    stream: Option<Utf8Reader<Stream>>,
     /// Offset of the next byte to fetch.
     next: u64,
     /// Set until the header is read, after which the reader moves to the start.
@@ -40,40 +40,41 @@ struct Feed {
 }
 
 impl Text {
-    pub fn new(input: Input, format: Format) -> Result<Self, String> {
+    pub fn new(input: Input, format: Format) -> Self {
         let rows = RowReader::new(
             &input.settings.rows,
             format,
             input.url.clone(),
-            input.policy,
+            &input.target,
         );
-        Ok(Self {
-            rows: rows.map_err(|error| error.message)?,
+        Self {
+            rows,
             input,
             stream: None,
             next: 0,
             is_opening: true,
             skipped: 0,
             is_complete: false,
-        })
+        }
     }
 
     fn feed(&mut self, bytes: Bytes) -> io::Result<()> {
         if self.stream.is_none() {
             let named = Compression::of_name(std::path::Path::new(&self.input.url));
             let feed = Feed::default();
-            self.stream = Some(match named.unwrap_or(Compression::of_content(&bytes)) {
+            let stream = match named.unwrap_or(Compression::of_content(&bytes)) {
                 Compression::Auto | Compression::None => Stream::Plain(feed),
                 Compression::Gzip => Stream::Gzip(Box::new(MultiGzDecoder::new(feed))),
                 Compression::Zstd => {
                     Stream::Zstd(Box::new(zstd::stream::read::Decoder::with_buffer(feed)?))
                 }
-            });
+            };
+            self.stream = Some(Utf8Reader::new(stream, self.input.settings.rows.encoding()));
         }
         self.next += bytes.len() as u64;
         let is_last = self.next >= self.input.bytes;
         if let Some(stream) = &mut self.stream {
-            *stream.feed() = Feed { bytes, is_last };
+            *stream.inner.feed() = Feed { bytes, is_last };
         }
         Ok(())
     }
@@ -82,7 +83,8 @@ impl Text {
     fn jump(&mut self) {
         self.is_opening = false;
         self.skipped = self.rows.jump(self.input.start);
-        if let Some(Stream::Plain(feed)) = &mut self.stream
+        if let Some(stream) = self.stream.as_mut().filter(|it| it.is_transparent())
+            && let Stream::Plain(feed) = &mut stream.inner
             && self.skipped > feed.bytes.len() as u64
         {
             self.next += std::mem::take(&mut self.skipped) - feed.bytes.len() as u64;
@@ -93,12 +95,7 @@ impl Text {
 
     /// Appends a block to the buffer of the rows.
     fn read_block(&mut self) -> io::Result<()> {
-        let stream: &mut dyn Read = match &mut self.stream {
-            None => return Err(io::ErrorKind::WouldBlock.into()),
-            Some(Stream::Plain(feed)) => feed,
-            Some(Stream::Gzip(decoder)) => decoder,
-            Some(Stream::Zstd(decoder)) => decoder,
-        };
+        let stream = self.stream.as_mut().ok_or(io::ErrorKind::WouldBlock)?;
         let buffer = &mut self.rows.buffer;
         let read = Read::take(stream, BLOCK_BYTES).read_to_end(buffer);
         let skipped = self.skipped.min(buffer.len() as u64);
@@ -114,17 +111,16 @@ impl Decoder for Text {
         if let Some(bytes) = fetched {
             self.feed(bytes).map_err(|error| error.to_string())?;
         }
-        if self.is_opening
-            && self
-                .rows
-                .open(self.is_complete)
-                .map_err(|error| error.message)?
-        {
-            self.jump();
-        }
-        let rows = self.rows.next_rows(self.is_complete);
-        if let Some(parsed) = rows.map_err(|error| error.message)? {
-            return Ok(Step::Rows(Box::new(parsed)));
+        if self.is_complete || !self.rows.needs_sample() {
+            let is_open = self.rows.open(self.is_complete);
+            if is_open.map_err(|error| error.message)? && self.is_opening {
+                self.jump();
+                return Ok(Step::Continue);
+            }
+            let rows = self.rows.next_rows(self.is_complete);
+            if let Some(parsed) = rows.map_err(|error| error.message)? {
+                return Ok(Step::Rows(Box::new(parsed)));
+            }
         }
         if self.is_complete {
             return Ok(Step::End);
@@ -155,6 +151,16 @@ impl Stream {
     }
 }
 
+impl Read for Stream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Self::Plain(feed) => feed.read(buffer),
+            Self::Gzip(decoder) => decoder.read(buffer),
+            Self::Zstd(decoder) => decoder.read(buffer),
+        }
+    }
+}
+
 impl Read for Feed {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.fill_buf()?.len().min(buffer.len());
@@ -179,21 +185,24 @@ impl BufRead for Feed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millstream_connect::ErrorPolicy;
+    use millstream_connector_file::Target;
     use std::io::Write;
     use std::sync::Arc;
 
     /// Returns the values after `start`, each with the place after its batch. A fetch gets only
     /// `piece` bytes.
     fn read(object: &[u8], start: Place, piece: usize) -> Vec<(String, Place)> {
+        // A sample would have all rows.
+        let mut target = Target::default();
+        target.is_untyped = true;
         let input = Input {
             settings: Arc::new(serde_json::from_str(r#"{"url": "s3://b"}"#).unwrap()),
-            policy: ErrorPolicy::Fail,
+            target: Arc::new(target),
             url: "s3://b/a.csv".to_owned(),
             bytes: object.len() as u64,
             start,
         };
-        let mut text = Text::new(input, Format::Csv).unwrap();
+        let mut text = Text::new(input, Format::Csv);
         let mut values = Vec::new();
         let mut fetched = None;
         loop {
@@ -236,6 +245,10 @@ mod tests {
         ];
         for object in [
             parts.concat().into_bytes(),
+            format!("\u{feff}{}", parts.concat())
+                .encode_utf16()
+                .flat_map(u16::to_le_bytes)
+                .collect(),
             parts.map(gzip).concat(),
             parts.map(zstd).concat(),
         ] {

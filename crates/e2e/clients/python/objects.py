@@ -75,6 +75,11 @@ def formats():
                                    use_deprecated_int96_timestamps=True))
     put("types/c.parquet", parquet({"n": [1, 2, 3], "at": pa.array([0, 2**63 - 1, None], pa.timestamp("us"))}))
 
+    put("hive/country=DE/_SUCCESS", b"{}")
+    put("hive/country=DE/a.parquet", parquet({"n": pa.array([1], pa.int16()), "s": [{"a": 1}], "late": [None], "zip": [35004]}))
+    put("hive/country=FR/a.parquet", parquet({"n": [2**40], "s": [{"a": 1.5, "b": "x"}], "late": [True], "zip": ["01001"]}))
+    put("hive/country=US/a.parquet", parquet({"n": ["many"], "zip": [1]}))
+
 
 def load():
     """Four objects with `count` numbers each, from `first` on."""

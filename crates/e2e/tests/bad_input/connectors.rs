@@ -96,7 +96,7 @@ fn file_in_the_wrong_format_stops_its_connector() {
         &[
             "line 2 of",
             "wrong.csv",
-            "column \"n\" is \"x\", expected a whole number",
+            "column \"n\" is \"x\", expected int64",
         ],
     );
     fails_with(

@@ -141,6 +141,41 @@ fn write_files(lake: &Lake) {
     }
     let text = "COPY (SELECT 1) TO 's3://cold/outside/damaged.parquet' (FORMAT csv)";
     lake.duckdb(text).unwrap();
+    lake.duckdb(&text.replace("damaged.parquet", "hive/_SUCCESS"))
+        .unwrap();
+    for folder in [
+        "country=DE/hour=9/zip=01001",
+        "country=FR/hour=10/zip=35004",
+    ] {
+        let row = format!(
+            "SELECT '{UUID}'::uuid AS id, [{{'u': id}}] AS ids, '{{\"a\":1}}'::json AS doc"
+        );
+        lake.duckdb(&format!(
+            "COPY ({row}) TO 's3://cold/outside/hive/{folder}/a.parquet'"
+        ))
+        .unwrap();
+    }
+}
+
+const UUID: &str = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
+
+fn folders_and_logical_types_are_columns(node: &Node) {
+    let files = "read_parquet('s3://cold/outside/hive/**')";
+    sql(
+        node,
+        &format!("CREATE TABLE sql_uuids (id uuid); INSERT INTO sql_uuids VALUES ('{UUID}')"),
+    );
+    let join = format!(
+        "SELECT country, zip, ids[1]['u'] AS u, doc->>'a' AS a FROM {files} p JOIN sql_uuids USING (id) ORDER BY hour"
+    );
+    assert_eq!(
+        sql(node, &join),
+        format!("country,zip,u,a\nDE,01001,{UUID},1\nFR,35004,{UUID},1\n")
+    );
+    assert_eq!(
+        sql(node, &format!("SELECT country FROM {files} WHERE hour > 9")),
+        "country\nFR\n"
+    );
 }
 
 #[test]
@@ -181,6 +216,7 @@ fn read_parquet_reaches_only_the_files_of_a_connection() {
         sql(node, &format!("SELECT id FROM {all} WHERE f > 2")),
         "id\n7\n"
     );
+    folders_and_logical_types_are_columns(node);
     let view = format!("CREATE MATERIALIZED VIEW sql_refused AS {count}");
     fails(node, &view, "read_parquet in a stream or materialized view");
     for (url, words) in [

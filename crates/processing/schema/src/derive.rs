@@ -21,31 +21,59 @@ pub fn json_schema(title: &str, schema: &Schema) -> String {
 /// closed, so that a new column is a compatible change.
 #[must_use]
 pub fn closed_json_schema(title: &str, schema: &Schema, required: &[String]) -> String {
-    document(title, schema, required, Forms::Row).replacen(
-        '{',
-        r#"{"additionalProperties":false,"#,
-        1,
-    )
+    close(&document(title, schema, required, Forms::Row, |_, _| {}))
+}
+
+/// Like [`closed_json_schema`], but a new member of a struct is compatible too, and so is any type for
+/// a column of the type `Null`, which has had no value yet.
+#[must_use]
+pub fn growing_json_schema(title: &str, schema: &Schema) -> String {
+    close(&document(title, schema, &[], Forms::Row, narrow))
+}
+
+fn narrow(schema: &mut Value, field: &Field) {
+    match field.data_type() {
+        DataType::Null => schema["type"] = json!("null"),
+        DataType::List(item) => narrow(&mut schema["items"], item),
+        DataType::Struct(members) => {
+            schema["additionalProperties"] = json!(false);
+            members
+                .iter()
+                .for_each(|it| narrow(&mut schema["properties"][it.name()], it));
+        }
+        _ => {}
+    }
+}
+
+fn close(document: &str) -> String {
+    document.replacen('{', r#"{"additionalProperties":false,"#, 1)
 }
 
 impl Forms {
     /// Like [`json_schema`], for rows with these forms.
     #[must_use]
     pub fn json_schema(self, title: &str, schema: &Schema) -> String {
-        document(title, schema, &[], self)
+        document(title, schema, &[], self, |_, _| {})
     }
 }
 
-fn document(title: &str, schema: &Schema, required: &[String], forms: Forms) -> String {
+fn document(
+    title: &str,
+    schema: &Schema,
+    required: &[String],
+    forms: Forms,
+    adjust: fn(&mut Value, &Field),
+) -> String {
     let property = |field: &Field| {
         let mut property = of_field(field, forms);
         if let Some(comparison) = Comparison::of_encoded(field.data_type(), forms) {
             property[Comparison::KEYWORD] = json!(comparison.name());
         }
-        match required.contains(field.name()) {
-            true => property,
-            false => or_null(property),
+        if !required.contains(field.name()) {
+            property = or_null(property);
         }
+        adjust(&mut property, field);
+        property
     };
     // The top level is written manually, because a JSON map would sort the properties.
     let properties: Vec<String> = schema

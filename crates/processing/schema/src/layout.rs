@@ -31,7 +31,7 @@ pub const TYPED_KEY: &str = "_typed_key";
 pub const HEADERS: &str = "_headers";
 /// Columns that every topic has.
 pub const METADATA: [&str; 5] = [PARTITION, OFFSET, TIMESTAMP, KEY, HEADERS];
-/// Value of the record, in topics without a schema and in quarantine tables.
+/// Value of the record, in topics without a schema, in quarantine tables, and by its name.
 pub const VALUE: &str = "_value";
 /// Reason why a record is in the quarantine table.
 pub const REASON: &str = "_reason";
@@ -195,11 +195,33 @@ impl Layout {
     /// Appends the column of [`Part::Tombstone`].
     #[must_use]
     pub fn with_tombstones(&self) -> Self {
+        self.with_column(
+            new_field("_tombstone", DataType::Boolean, false),
+            Part::Tombstone,
+        )
+    }
+
+    /// Appends `_value`, unless there is such a column.
+    #[must_use]
+    pub fn with_value(self) -> Self {
+        match self.schema.column_with_name(VALUE) {
+            Some(_) => self,
+            None => self.with_column(new_field(VALUE, DataType::Utf8, true), Part::Value),
+        }
+    }
+
+    /// Returns whether [`Self::with_value`] has added a column, which only the log has.
+    #[must_use]
+    pub fn has_added_value(&self) -> bool {
+        self.parts.last() == Some(&Part::Value)
+    }
+
+    fn with_column(&self, field: FieldRef, part: Part) -> Self {
         let mut fields = self.schema.fields().to_vec();
-        fields.push(new_field("_tombstone", DataType::Boolean, false));
+        fields.push(field);
         Self {
             schema: Arc::new(Schema::new(fields)),
-            parts: [self.parts.as_slice(), &[Part::Tombstone]].concat(),
+            parts: [self.parts.as_slice(), &[part]].concat(),
             ..self.clone()
         }
     }

@@ -3,7 +3,9 @@
 use crate::Error;
 use crate::layout::typed_key::KeyDecoder;
 use crate::layout::{Layout, Part, Rows, header_fields, header_item, restore};
-use crate::{BadRow, Decoder, IdHeader, MisfitCounts, SchemaLookup, UTC};
+use crate::{
+    BadRow, Decoder, IdHeader, MisfitCounts, SchemaCache, SchemaLookup, UTC, value_subject,
+};
 use arrow::array::{
     ArrayRef, BooleanArray, Int32Array, Int64Array, ListArray, RecordBatch, RecordBatchOptions,
     StringArray, StringBuilder, StructArray, TimestampMillisecondArray,
@@ -26,6 +28,8 @@ pub struct RowBuilder {
     /// Decoder of the values, if the topic has a schema.
     decoder: Option<Decoder>,
     keys: Option<KeyDecoder>,
+    /// Schemas and their subject, if `_value` is the JSON of a typed record.
+    forms: Option<(SchemaCache, String)>,
 }
 
 /// Result of a conversion.
@@ -74,6 +78,12 @@ impl RowBuilder {
             table,
             schemas: schemas.clone(),
         });
+        let forms = (layout.rows == Rows::Valid && layout.values.is_some()).then(|| {
+            (
+                SchemaCache::new(schemas.clone()),
+                value_subject(&layout.topic),
+            )
+        });
         let mut decoder = layout
             .values
             .clone()
@@ -87,6 +97,7 @@ impl RowBuilder {
             schema: Arc::new(schema),
             decoder,
             keys,
+            forms,
         }
     }
 
@@ -192,6 +203,20 @@ impl RowBuilder {
         })
     }
 
+    fn values(&self, records: &Columns, rows: impl Iterator<Item = usize>) -> StringArray {
+        let Some((cache, subject)) = &self.forms else {
+            return texts(rows.map(|index| records.values.get(index)), push_value);
+        };
+        let values = IdHeader::Value.prefixed(records, cache.lookup());
+        let mut reader = cache.reader(subject);
+        let mut column = StringBuilder::new();
+        for value in rows.map(|index| values.get(index)) {
+            let json = value.and_then(|value| reader.decode(value).ok());
+            push_value(&mut column, json.as_deref().or(value));
+        }
+        column.finish()
+    }
+
     fn batch(
         &self,
         records: &Columns,
@@ -222,10 +247,7 @@ impl RowBuilder {
                     selected_indexes(selection, count).map(|index| records.keys.get(index)),
                     push,
                 )),
-                Part::Value => Arc::new(texts(
-                    selected_indexes(selection, count).map(|index| records.values.get(index)),
-                    push_value,
-                )),
+                Part::Value => Arc::new(self.values(records, selected_indexes(selection, count))),
                 Part::TypedKey => match &self.keys {
                     Some(decoder) => {
                         let keys = IdHeader::Key.prefixed(records, decoder.schemas.as_ref());

@@ -87,6 +87,9 @@ impl SchemaProvider for PublicSchema {
             layout = layout.with_present_columns(FormerValues::RefuseSelected);
         }
         self.0.bindings.sampled_types.lock().add(&layout);
+        if self.0.bindings.adds_value.load(Ordering::Relaxed) && self.0.lacks_value(name) {
+            layout = layout.with_value();
+        }
         let layout = Arc::new(layout);
         let mut table = TopicTable {
             context: self.0.clone(),
@@ -117,6 +120,15 @@ impl SchemaProvider for PublicSchema {
 }
 
 impl Context {
+    /// Returns whether a table reads the log, and has `_value` only for a query that names it.
+    pub(crate) fn lacks_value(&self, table: &str) -> bool {
+        let topic = table.trim_end_matches(LATEST_SUFFIX);
+        self.materialized.spec(table).is_none()
+            && self.log.topic(topic).is_some()
+            && Layout::of(topic, Rows::Valid, self.schemas.as_ref())
+                .is_ok_and(|layout| layout.with_value().has_added_value())
+    }
+
     /// Names of the topics that are listed as tables.
     pub(crate) fn table_names(&self) -> Vec<String> {
         self.log

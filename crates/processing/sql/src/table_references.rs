@@ -1,24 +1,29 @@
 //! Rewrites the tables after `FROM`. `public.t` becomes `t`, so that both have the same plan. Under
 //! a `*`, a table of `CREATE TABLE` loses the metadata columns that the statement does not name.
+//! A topic with a schema has `_value` only for a statement that needs it, and never under a `*`.
 
 use crate::Error;
 use crate::catalog::{CATALOG, PUBLIC};
 use crate::query::Context;
-use crate::topic::layout::METADATA;
+use crate::stream::wildcard::leave_out_value;
+use crate::topic::layout::{METADATA, VALUE};
 use crate::topic::primary_key::is_declared_table;
 use datafusion::error::DataFusionError;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    Expr, Ident, JoinConstraint, JoinOperator, ObjectName, Query, Select, SelectItem,
+    Expr, Ident, Join, JoinConstraint, JoinOperator, ObjectName, Query, Select, SelectItem,
     SelectItemQualifiedWildcardKind, TableAlias, TableFactor, TableWithJoins, Visit, VisitMut,
     Visitor, VisitorMut, WildcardAdditionalOptions,
 };
 use datafusion::sql::sqlparser::parser::Parser;
-use millstream_sql_dialect::{LATEST_SUFFIX, Postgres, identifier, unsupported};
+use millstream_sql_dialect::{
+    LATEST_SUFFIX, Postgres, identifier, merge_using_columns, resolve_names, unsupported,
+};
 use std::convert::Infallible;
 use std::ops::ControlFlow;
+use std::sync::atomic::Ordering;
 
 /// Use of a query's result, which decides whether `*` has the metadata columns.
 #[derive(Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
@@ -37,8 +42,25 @@ impl Context {
         mut statement: Statement,
         purpose: Purpose,
     ) -> Result<LogicalPlan, DataFusionError> {
-        rewrite(&mut statement, self, purpose)?;
-        let plan = self.functions.plan(state, statement).await?;
+        // A plain view is planned in the middle of the statement that reads it.
+        let adds_value = &self.bindings.adds_value;
+        let outer = adds_value.swap(false, Ordering::Relaxed);
+        let planning = async {
+            let mut first = statement.clone();
+            let names_value = rewrite(&mut first, self, purpose)?;
+            let planned = self.functions.plan(state, first).await;
+            // A statement that is valid without further columns keeps its meaning.
+            if planned.is_ok() || !names_value {
+                return planned;
+            }
+            resolve_names(state, &mut statement).await?;
+            adds_value.store(true, Ordering::Relaxed);
+            rewrite(&mut statement, self, purpose)?;
+            self.functions.plan(state, statement).await
+        };
+        let planned = Box::pin(planning).await;
+        adds_value.store(outer, Ordering::Relaxed);
+        let plan = planned?;
         if !self.bindings.is_stored {
             self.bindings.sampled_types.lock().check(&plan)?;
         }
@@ -46,11 +68,12 @@ impl Context {
     }
 }
 
-fn rewrite(statement: &mut Statement, context: &Context, purpose: Purpose) -> Result<(), Error> {
+/// Returns whether the statement names `_value`.
+fn rewrite(statement: &mut Statement, context: &Context, purpose: Purpose) -> Result<bool, Error> {
     let sql = match statement {
         Statement::Explain(explain) => return rewrite(&mut explain.statement, context, purpose),
         Statement::Statement(sql) => sql,
-        _ => return Ok(()),
+        _ => return Ok(false),
     };
     let mut usage = Usage {
         hidden: METADATA.to_vec(),
@@ -75,7 +98,7 @@ fn rewrite(statement: &mut Statement, context: &Context, purpose: Purpose) -> Re
         has_wildcard: Vec::new(),
     };
     let ControlFlow::Continue(()) = VisitMut::visit(sql, &mut rewriter);
-    Ok(())
+    Ok(rewriter.usage.names_value)
 }
 
 /// Facts about a whole statement.
@@ -88,31 +111,35 @@ struct Usage {
     tables: usize,
     has_distinct: bool,
     has_locks: bool,
+    names_value: bool,
 }
 
 impl Usage {
     fn reveal(&mut self, column: &str) {
+        self.names_value |= column.eq_ignore_ascii_case(VALUE);
         self.hidden.retain(|one| !one.eq_ignore_ascii_case(column));
     }
 
     fn reveal_using(&mut self, from: &TableWithJoins) {
-        use JoinOperator as J;
-        for join in &from.joins {
-            if let J::Join(on)
-            | J::Inner(on)
-            | J::Left(on)
-            | J::LeftOuter(on)
-            | J::Right(on)
-            | J::RightOuter(on)
-            | J::FullOuter(on) = &join.join_operator
-                && let JoinConstraint::Using(columns) = on
-            {
-                for column in columns.iter().flat_map(path) {
-                    self.reveal(&column);
-                }
-            }
-        }
+        let columns = from.joins.iter().filter_map(using_columns).flatten();
+        columns.flat_map(path).for_each(|name| self.reveal(&name));
     }
+}
+
+pub(crate) fn using_columns(join: &Join) -> Option<&[ObjectName]> {
+    use JoinOperator as J;
+    if let J::Join(on)
+    | J::Inner(on)
+    | J::Left(on)
+    | J::LeftOuter(on)
+    | J::Right(on)
+    | J::RightOuter(on)
+    | J::FullOuter(on) = &join.join_operator
+        && let JoinConstraint::Using(columns) = on
+    {
+        return Some(columns);
+    }
+    None
 }
 
 impl Visitor for Usage {
@@ -187,6 +214,10 @@ impl Rewriter<'_> {
             .map(|table| Ident::with_quote('"', table))
     }
 
+    fn adds_value(&self) -> bool {
+        self.context.bindings.adds_value.load(Ordering::Relaxed)
+    }
+
     fn is_shadowed(&self, table: &str) -> bool {
         self.scopes
             .iter()
@@ -217,6 +248,10 @@ impl VisitorMut for Rewriter<'_> {
     type Break = Infallible;
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Infallible> {
+        if self.adds_value() {
+            // The planner reports the same error.
+            let _ = merge_using_columns(query);
+        }
         let tables = query.with.iter().flat_map(|with| &with.cte_tables);
         let names: Vec<String> = tables.map(|table| normalized(&table.alias.name)).collect();
         let is_recursive = query.with.as_ref().is_some_and(|with| with.recursive);
@@ -243,6 +278,11 @@ impl VisitorMut for Rewriter<'_> {
             {
                 *name = vec![short].into();
             }
+        }
+        if self.adds_value() {
+            leave_out_value(select, |name| {
+                !self.is_shadowed(name) && self.context.lacks_value(name)
+            });
         }
         let has_wildcard = select.projection.iter().any(|one| wildcard(one).is_some());
         self.has_wildcard.push(has_wildcard);

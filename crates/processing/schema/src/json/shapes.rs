@@ -57,6 +57,8 @@ impl<'a> Walk<'a> {
             }
             ["number", "string"] if source_type(schema) == "float64" => Shape::Float64,
             ["string"] => text(schema),
+            // The column has had no value yet. As JSON, a view would keep the quotes of later text.
+            [] if nullable && self.path.len() == 1 => Shape::Text,
             ["array"] => self.list(schema, document),
             ["object"] => self.object(schema, document),
             [] if schema.get("properties").is_some() || schema.get("allOf").is_some() => {

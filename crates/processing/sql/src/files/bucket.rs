@@ -5,6 +5,7 @@ use crate::{Access, Error, Right};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use millstream_aws::without_credentials;
+use millstream_schema::is_hidden_file;
 use millstream_types::{ErrorKind, with_causes};
 use object_store::aws::AmazonS3Builder;
 use object_store::path::Path;
@@ -194,7 +195,7 @@ impl Bucket {
                 objects.sort_by(|a: &ObjectMeta, b| a.location.cmp(&b.location));
                 return Ok(objects);
             };
-            if matches(pattern, object.location.as_ref()) {
+            if object.size > 0 && matches(pattern, object.location.as_ref()) {
                 objects.push(object);
             }
         }
@@ -269,7 +270,12 @@ fn matches(pattern: &[&str], object: &str) -> bool {
         let [pattern, segment] = [pattern, segment].map(|text| Vec::from_iter(text.chars()));
         glob(&pattern, &segment, &'*', |a, b| a == b || *a == '?')
     };
-    !segments.iter().copied().any(is_reserved) && glob(pattern, &segments, &"**", segment_matches)
+    // Only a pattern that is hidden itself matches a name such as `_SUCCESS`.
+    let is_left_out = |segment: &&str| {
+        let names_it = |part: &&str| is_hidden_file(part) && segment_matches(part, segment);
+        is_reserved(segment) || is_hidden_file(segment) && !pattern.iter().any(names_it)
+    };
+    !segments.iter().any(is_left_out) && glob(pattern, &segments, &"**", segment_matches)
 }
 
 /// Matches `text` against a pattern in which `star` stands for any number of items. It returns only

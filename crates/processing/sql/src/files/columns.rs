@@ -1,13 +1,15 @@
 //! Finds the columns of a query in a file, and converts them to the types of SQL.
 
 use super::DataFile;
+use super::footers::Footer;
 use crate::Error;
-use arrow::array::{ArrayRef, new_null_array};
-use arrow::compute::{CastOptions, cast_with_options};
-use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
+use arrow::array::{Array, ArrayRef, AsArray, StringArray, make_array};
+use arrow::compute::{CastOptions, cast, cast_with_options};
+use arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
 use arrow::error::ArrowError;
-use millstream_lake::{field_id, is_present, read_column, sources};
-use millstream_schema::UTC;
+use millstream_lake::{field_id, foreign_fields, is_present, read_column, sources};
+use millstream_schema::{JSON_TEXT, folder_columns};
+use serde::de::IgnoredAny;
 use std::sync::Arc;
 
 /// Owner of the files of a scan.
@@ -23,14 +25,15 @@ pub(super) enum Origin {
 pub(super) type Source = (usize, FieldRef);
 
 impl Origin {
-    /// Returns the columns of a file that have the values of `column`: none if they are all null,
-    /// and several if its type has changed.
+    /// Returns the columns of a file that have the values of `column`: none if they are all null
+    /// or in the name of a folder, and several if its type has changed.
     pub(super) fn find(
         &self,
         column: &Field,
         file: &DataFile,
-        schema: &Schema,
+        footer: &Footer,
     ) -> Result<Vec<Source>, Error> {
+        let schema = footer.schema();
         if let Self::Table { stored, .. } = self {
             let found = sources(stored.fields(), column).filter_map(|source| {
                 let mut fields = schema.fields().iter();
@@ -40,11 +43,16 @@ impl Origin {
             return Ok(found.collect());
         }
         let wanted = column.data_type();
+        let logical = || foreign_fields(schema.fields(), footer.metadata().file_metadata());
         let found = match schema.column_with_name(column.name()) {
-            Some((index, field)) if is_convertible(field.data_type(), wanted) => {
+            Some((index, field))
+                if field.data_type() == wanted
+                    || is_convertible(logical()[index].data_type(), wanted) =>
+            {
                 return Ok(vec![(index, schema.fields()[index].clone())]);
             }
             Some((_, field)) => format!("has the type {}", field.data_type()),
+            None if folder_value(file, column.name()).is_ok() => return Ok(Vec::new()),
             None => "is missing".to_owned(),
         };
         Err(Error::Invalid {
@@ -61,19 +69,17 @@ impl Origin {
         &self,
         found: impl IntoIterator<Item = (&'a FieldRef, &'a ArrayRef)>,
         column: &Field,
+        file: &DataFile,
         rows: usize,
     ) -> Result<ArrayRef, ArrowError> {
         if let Self::Table { .. } = self {
             return read_column(found, column, rows);
         }
-        let options = CastOptions {
-            safe: false,
-            ..CastOptions::default()
-        };
-        match found.into_iter().next() {
-            Some((_, values)) => cast_with_options(values, column.data_type(), &options),
-            None => Ok(new_null_array(column.data_type(), rows)),
+        if let Some((_, values)) = found.into_iter().next() {
+            return converted(values, column);
         }
+        let value = folder_value(file, column.name()).unwrap_or_default();
+        converted(&StringArray::from(vec![value.as_deref(); rows]), column)
     }
 
     /// Returns whether the bounds of the only source of `column` are its own.
@@ -95,41 +101,70 @@ impl Origin {
     }
 }
 
-/// Returns the column of SQL for one of a foreign file. Its type holds every value exactly.
-pub(super) fn sql_field(field: &Field) -> FieldRef {
-    Arc::new(Field::new(field.name(), sql_type(field.data_type()), true))
+/// Returns the column of folders such as `year=2026`. It is text, unless all files have an integer or
+/// a date in its usual spelling.
+pub(super) fn folder_field(name: &str, files: &[DataFile]) -> Field {
+    let texts = StringArray::from_iter(files.iter().flat_map(|file| folder_value(file, name)));
+    let keeps = |kind: &DataType| {
+        let back = cast(&texts, kind).and_then(|values| cast(&values, &DataType::Utf8));
+        back.is_ok_and(|back| *back.as_string::<i32>() == texts)
+    };
+    let kind = [DataType::Int64, DataType::Date32].into_iter().find(keeps);
+    Field::new(name, kind.unwrap_or(DataType::Utf8), true)
 }
 
-fn sql_type(stored: &DataType) -> DataType {
+/// Fails if no folder of the file has this column.
+fn folder_value(file: &DataFile, name: &str) -> Result<Option<String>, ()> {
+    let mut columns = folder_columns(&file.name).into_iter();
+    Ok(columns.find(|column| column.0 == name).ok_or(())?.1)
+}
+
+/// Converts the values of a foreign file to their logical type.
+fn converted(values: &dyn Array, column: &Field) -> Result<ArrayRef, ArrowError> {
     use DataType as T;
-    let named = |name: &str, field: &Field| Field::new(name, sql_type(field.data_type()), true);
-    match stored {
-        T::Int8 | T::UInt8 => T::Int16,
-        T::UInt16 => T::Int32,
-        T::UInt32 => T::Int64,
-        T::UInt64 => T::Decimal128(20, 0),
-        T::Float16 => T::Float32,
-        T::FixedSizeBinary(_) => T::Binary,
-        T::Time32(_) => T::Time64(TimeUnit::Microsecond),
-        T::Timestamp(unit, Some(_)) => T::Timestamp(*unit, Some(UTC.into())),
-        T::Struct(members) => T::Struct(members.iter().map(|one| sql_field(one)).collect()),
-        T::List(item) => T::List(Arc::new(named("item", item))),
-        T::Map(entries, _) => match entries.data_type() {
-            T::Struct(pair) if pair.len() == 2 => {
-                let keys = named("keys", &pair[0]).with_nullable(false);
-                let pair = T::Struct(vec![keys, named("values", &pair[1])].into());
-                T::Map(Arc::new(Field::new("entries", pair, false)), false)
-            }
-            _ => stored.clone(),
-        },
-        _ => stored.clone(),
+    let refused = |why| Err(ArrowError::CastError(format!("{:?} {why}", column.name())));
+    let is_invalid = |text: &str| serde_json::from_str::<IgnoredAny>(text).is_err();
+    let children = match (values.data_type(), column.data_type()) {
+        (T::Struct(_), T::Struct(members)) => &members[..],
+        (T::List(_), T::List(child)) | (T::Map(..), T::Map(child, _)) => {
+            std::slice::from_ref(child)
+        }
+        (T::FixedSizeBinary(16), T::Utf8) => {
+            let text =
+                |bytes: Option<&[u8]>| Some(uuid::Uuid::from_slice(bytes?).ok()?.to_string());
+            let texts = values.as_fixed_size_binary().iter().map(text);
+            return Ok(Arc::new(StringArray::from_iter(texts)));
+        }
+        (T::Interval(_), _) => {
+            return refused("is an interval, whose months only object-store-source can read");
+        }
+        (T::Utf8, _)
+            if column.metadata().contains_key(JSON_TEXT)
+                && values.as_string::<i32>().iter().flatten().any(is_invalid) =>
+        {
+            return refused("has text that is not JSON");
+        }
+        (_, wanted) => {
+            let options = CastOptions {
+                safe: false,
+                ..CastOptions::default()
+            };
+            return cast_with_options(values, wanted, &options);
+        }
+    };
+    let data = values.to_data();
+    let mut all = Vec::new();
+    for (values, child) in data.child_data().iter().zip(children) {
+        all.push(converted(&make_array(values.clone()), child)?.to_data());
     }
+    let builder = data.into_builder().data_type(column.data_type().clone());
+    Ok(make_array(builder.child_data(all).build()?))
 }
 
 /// Returns whether a cast keeps each value or fails.
 fn is_convertible(stored: &DataType, wanted: &DataType) -> bool {
     use DataType as T;
-    match (&sql_type(stored), wanted) {
+    match (stored, wanted) {
         (T::Null, _) | (T::Float32, T::Float64) => true,
         (T::Decimal128(_, from), T::Decimal128(_, to)) => from <= to,
         (T::Timestamp(from, zone), T::Timestamp(to, wanted)) => from <= to && zone == wanted,

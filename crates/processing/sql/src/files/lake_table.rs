@@ -318,7 +318,7 @@ impl FileScan {
         let source = source.filter(|source| self.origin.keeps_bounds(source, column))?;
         let ends: ArrayRef = Arc::new(Int64Array::from(vec![*min, *max]));
         let ends = cast(&ends, source.data_type()).ok()?;
-        let ends = self.origin.convert([(source, &ends)], column, 2).ok();
+        let ends = millstream_lake::read_column([(source, &ends)], column, 2).ok();
         let ends = ends.filter(|ends| is_integer(ends.data_type()))?;
         Bounds::new(&ends, column.is_nullable())
     }

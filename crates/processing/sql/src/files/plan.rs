@@ -37,6 +37,7 @@ pub(crate) fn with_tables(plan: LogicalPlan) -> Result<LogicalPlan> {
             let provider: &dyn Any = provider.as_ref();
             if let Some(table) = provider.downcast_ref::<TopicTable>()
                 && table.layout.rows == Rows::Valid
+                && !table.layout.has_added_value()
                 && table.topic.id != EXCLUDED
                 && has_table(&table.topic) == Some(true)
             {

@@ -1,7 +1,7 @@
 //! One row group of a scan: its statistics, the fetch of its column chunks, and their decoding.
 
 use super::DataFile;
-use super::columns::Source;
+use super::columns::{Origin, Source};
 use super::footers::Footer;
 use super::prune::{Bounds, Coverage, may_match};
 use super::scan::{FileScan, Share};
@@ -125,7 +125,11 @@ impl RowGroup {
         let scan = &self.share.scan;
         let column = scan.columns.field_with_name(name).ok()?;
         let schema = self.footer.schema();
-        let found = scan.origin.find(column, self.data_file(), schema).ok()?;
+        let file = self.data_file();
+        let found = scan.origin.find(column, file, &self.footer).ok()?;
+        if found.is_empty() && matches!(scan.origin, Origin::Url(_)) {
+            return Bounds::new(&scan.origin.convert([], column, file, 2).ok()?, false);
+        }
         let [(index, source)] = found.as_slice() else {
             return None;
         };
@@ -145,7 +149,10 @@ impl RowGroup {
         let min = converter.row_group_mins([self.metadata()]).ok()?;
         let max = converter.row_group_maxes([self.metadata()]).ok()?;
         let ends = concat(&[&min, &max]).ok()?;
-        let ends = scan.origin.convert([(source, &ends)], column, 2).ok()?;
+        let ends = scan
+            .origin
+            .convert([(source, &ends)], column, file, 2)
+            .ok()?;
         Bounds::new(&ends, statistics.null_count_opt() != Some(0))
     }
 
@@ -183,7 +190,7 @@ impl FileScan {
     fn find(&self, file: &DataFile, footer: &Footer) -> Result<Vec<Vec<Source>>, Error> {
         let columns = self.schema.fields().iter();
         columns
-            .map(|column| self.origin.find(column, file, footer.schema()))
+            .map(|column| self.origin.find(column, file, footer))
             .collect()
     }
 }
@@ -231,7 +238,12 @@ impl Decoder {
             let found = sources
                 .iter()
                 .map(|(index, source)| (source, batch.column(*index)));
-            arrays.push(scan.origin.convert(found, column, batch.num_rows())?);
+            arrays.push(scan.origin.convert(
+                found,
+                column,
+                self.group.data_file(),
+                batch.num_rows(),
+            )?);
         }
         let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
         RecordBatch::try_new_with_options(scan.schema.clone(), arrays, &options)

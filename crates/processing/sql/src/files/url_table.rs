@@ -1,7 +1,7 @@
-//! `read_parquet(url)` as a table. It has the columns of its first file.
+//! `read_parquet(url)` as a table. It has the columns of its first file and of its folders.
 
 use super::OpenUrl;
-use super::columns::{Origin, sql_field};
+use super::columns::{Origin, folder_field};
 use super::exec::{Estimate, FileExec};
 use super::footers::Footer;
 use super::plan::{physical_filters, pushdown};
@@ -14,6 +14,8 @@ use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::Result;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::{ExecutionPlan, project_schema};
+use millstream_lake::foreign_fields;
+use millstream_schema::folder_columns;
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -36,11 +38,16 @@ impl UrlTable {
         context.log.readable.lock().insert(open.connection.clone());
         let footers = &context.stores.footers;
         let first = footers.get(context.files.as_ref(), &open.files[0]).await?;
-        let fields = first.schema().fields().iter().map(|one| sql_field(one));
+        let mut fields = foreign_fields(first.schema().fields(), first.metadata().file_metadata());
+        for (name, _) in folder_columns(&open.files[0].name) {
+            if first.schema().index_of(&name).is_err() {
+                fields.push(folder_field(&name, &open.files));
+            }
+        }
         Ok(Self {
             context: context.clone(),
             url: url.to_owned(),
-            schema: Arc::new(Schema::new(Vec::from_iter(fields))),
+            schema: Arc::new(Schema::new(fields)),
             open,
             first,
         })

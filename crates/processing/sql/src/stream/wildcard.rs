@@ -1,12 +1,13 @@
 //! `*` in a continuous query selects only the fields of topics, without their metadata columns.
 
 use crate::query::Context;
+use crate::table_references::using_columns;
 use crate::topic::layout::{
-    HEADERS, KEY, OFFSET, PARTITION, QUARANTINE_SUFFIX, TIMESTAMP, TYPED_KEY, key_schema,
+    HEADERS, KEY, OFFSET, PARTITION, QUARANTINE_SUFFIX, TIMESTAMP, TYPED_KEY, VALUE, key_schema,
 };
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    ExceptSelectItem, Ident, JoinConstraint, JoinOperator, ObjectName, Query, SelectItem,
+    ExceptSelectItem, Ident, JoinConstraint, JoinOperator, ObjectName, Query, Select, SelectItem,
     SelectItemQualifiedWildcardKind, SetExpr, Statement as Sql, TableFactor,
     WildcardAdditionalOptions,
 };
@@ -71,6 +72,44 @@ pub(crate) fn narrow(statement: &mut Statement, context: &Context, is_view: bool
             .filter(|_| is_merged || is_plain(options))
         {
             leave_out_metadata(options, has_typed_key);
+        }
+    }
+}
+
+/// Adds `EXCEPT (_value)` to the wildcards over the tables for which `is_typed` holds.
+pub(crate) fn leave_out_value(select: &mut Select, is_typed: impl Fn(&str) -> bool) {
+    let joins = || select.from.iter().flat_map(|from| &from.joins);
+    let first = select.from.iter().flat_map(|from| {
+        std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
+    });
+    let factors = Vec::from_iter(first);
+    let typed = Vec::from_iter(factors.iter().filter_map(|factor| match factor {
+        TableFactor::Table { name, .. } if is_typed(&last_name(name)?) => alias_of(factor),
+        _ => None,
+    }));
+    let merges = joins().any(|join| using_columns(join).is_some());
+    let aliases: Option<Vec<String>> = factors.iter().map(|factor| alias_of(factor)).collect();
+    if let Some(aliases) = aliases.filter(|all| all.len() > 1 && !merges) {
+        let items = select.projection.iter();
+        select.projection = items.flat_map(|item| qualify(item, &aliases)).collect();
+    }
+    for item in &mut select.projection {
+        let options = match item {
+            SelectItem::Wildcard(options) if !typed.is_empty() => options,
+            SelectItem::QualifiedWildcard(
+                SelectItemQualifiedWildcardKind::ObjectName(name),
+                options,
+            ) if last_name(name).is_some_and(|name| typed.contains(&name)) => options,
+            _ => continue,
+        };
+        match &mut options.opt_except {
+            Some(except) => except.additional_elements.push(Ident::new(VALUE)),
+            none => {
+                *none = Some(ExceptSelectItem {
+                    first_element: Ident::new(VALUE),
+                    additional_elements: Vec::new(),
+                })
+            }
         }
     }
 }

@@ -65,10 +65,11 @@ impl SavedScan {
             .map(|id| self.schema(id, context))
             .transpose()?;
         let layout = Layout::with_schemas(&self.topic, self.rows, values, keys);
-        let layout = Arc::new(match self.former_values {
+        let layout = match self.former_values {
             None | Some(FormerValues::Refuse) => layout,
             Some(handling) => layout.with_present_columns(handling),
-        });
+        };
+        let layout = Arc::new(layout.with_value());
         let schema = Arc::new(layout.schema.project(&self.projection)?);
         let load = |saved: &SavedPartition| Scan {
             log: context.log.clone(),

@@ -27,6 +27,8 @@ pub(crate) struct Bindings {
     /// Set for the query of a deployed stream or view, which newer checks must not stop.
     pub(crate) is_stored: bool,
     pub(crate) sampled_types: Mutex<SampledTypes>,
+    /// Set while topics with a schema have the column `_value`.
+    pub(crate) adds_value: AtomicBool,
     /// The stored plain views and the caller's permissions; `None` for a stored query.
     pub(crate) saved: Option<(Arc<dyn SavedViews>, Arc<dyn Access>)>,
     /// Queries of plain views: those of a stored query, or those that the statement has named.

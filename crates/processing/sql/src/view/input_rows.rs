@@ -79,7 +79,7 @@ impl InputRows {
             && self.newest.as_ref().is_none_or(|(id, _)| *id != latest.id)
             && let Ok(layout) = Layout::of(&self.topic, Rows::Valid, self.schemas.as_ref())
         {
-            let layout = layout.with_present_columns(self.former_values);
+            let layout = layout.with_present_columns(self.former_values).with_value();
             let read = self.planned.schema();
             let projection: Vec<usize> = read
                 .fields()

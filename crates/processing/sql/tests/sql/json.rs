@@ -121,3 +121,39 @@ async fn a_keyword_after_a_period_is_a_name() {
     let sql = r#"SELECT e.USER.id + e.localtime AS n FROM (SELECT named_struct('id', 7) AS "user", 1 AS "localtime") e"#;
     assert_eq!(column(&harness, sql, "n").await, json!([8]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_typed_topic_has_its_value_by_name_only() {
+    let harness = topic(&[r#"{"b":0}"#]).await;
+    harness
+        .topic(
+            "typed",
+            1,
+            Some(r#"{"type":"object","properties":{"a":{"type":"integer"}}}"#),
+        )
+        .await;
+    harness
+        .append(
+            "typed",
+            0,
+            &[(0, Some("k"), Some(b"\0\0\0\0\x01{\"a\":1,\"b\":2}"))],
+        )
+        .await;
+    for from in [
+        "typed x",
+        "latest(typed) x",
+        "typed x JOIN typed y USING (a)",
+        "typed x NATURAL JOIN typed y",
+        "typed x, typed y",
+    ] {
+        let all = format!("SELECT * FROM {from}");
+        let rows = harness
+            .rows(&format!("{all} WHERE x._value->>'b' = '2'"))
+            .await;
+        assert_eq!((rows.len(), rows), (1, harness.rows(&all).await), "{from}");
+    }
+    for (from, expected) in [("typed", "2"), ("typed, t", "0")] {
+        let sql = format!("SELECT _value->>'b' AS b FROM {from}");
+        assert_eq!(column(&harness, &sql, "b").await, json!([expected]));
+    }
+}

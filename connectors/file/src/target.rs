@@ -1,0 +1,219 @@
+//! The target of a source of files: its topic, with the columns of all files so far.
+//!
+//! The readers of files add and widen columns. [`Registering`] registers them before their records
+//! are written. Columns that it may not register stay in the position, for the next reader.
+
+use arrow::datatypes::{DataType, Field, Schema};
+use async_trait::async_trait;
+use millstream_connect::{
+    ErrorPolicy, OperatorError, SchemaRegistry, SourceBatch, SourceContext, SourceHandle,
+    SourceReader,
+};
+use millstream_schema::{
+    ColumnType, Inference, Registered, SchemaType, TableSchema, growing_json_schema, value_subject,
+};
+use millstream_types::ErrorKind;
+use parking_lot::Mutex;
+use serde_json::{Map, Value};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Title of the schemas to which a source of files adds versions. Stored.
+const TITLE: &str = "Rows of files";
+/// Member of a position with the columns that are not registered. Version 0.1.0 did not write it.
+const STORED: &str = "columns";
+
+/// The part of a source that all its files share.
+#[derive(Default)]
+pub struct Target {
+    /// Handling of invalid rows.
+    pub policy: ErrorPolicy,
+    /// Set for a source that version 0.1.0 has started. Its records keep their form until a reset.
+    pub is_untyped: bool,
+    /// The steps that give a registered column another type.
+    pub(crate) remedy: String,
+    pub(crate) table: Mutex<Table>,
+}
+
+#[derive(Default)]
+pub(crate) struct Table {
+    pub columns: Vec<Column>,
+    places: HashMap<String, usize>,
+    /// Id of the topic's schema.
+    pub schema: Option<i32>,
+    /// Set if the columns must not be registered.
+    pub is_private: bool,
+    /// Set once a file has columns.
+    pub is_used: bool,
+    is_changed: bool,
+}
+
+pub(crate) struct Column {
+    pub field: Field,
+    /// `None` until the column has a value.
+    pub kind: Option<ColumnType>,
+    /// Set if the type is from a schema that no source of files has registered.
+    pub is_foreign: bool,
+    /// Set if a user has chosen the type.
+    pub is_declared: bool,
+}
+
+/// A source that registers the columns of its target.
+struct Registering {
+    inner: Box<dyn SourceReader>,
+    target: Arc<Target>,
+    /// `None` behind a function, whose results the topic's schema describes.
+    subject: Option<String>,
+    schemas: Arc<dyn SchemaRegistry>,
+    handle: SourceHandle,
+}
+
+impl Target {
+    /// Creates the reader of a source with its target.
+    pub fn reader(
+        context: SourceContext,
+        new: impl FnOnce(SourceContext, Arc<Self>) -> Box<dyn SourceReader>,
+    ) -> Box<dyn SourceReader> {
+        let stored = context.position.as_ref().map(|all| &all[STORED]);
+        let topic = context.topics.concat();
+        let subject = value_subject(&topic);
+        let mut target = Self {
+            policy: context.policy,
+            is_untyped: stored.is_some_and(Value::is_null),
+            remedy: format!(
+                "pause the connector, delete the topic {topic} and the schema {subject}, and reset and resume the connector"
+            ),
+            table: Mutex::default(),
+        };
+        if target.is_untyped {
+            return new(context, Arc::new(target));
+        }
+        let table = target.table.get_mut();
+        for (name, kind) in stored.and_then(Value::as_object).into_iter().flatten() {
+            if let Some(kind) = kind.as_str().and_then(ColumnType::parse) {
+                table.set(kind.field(name));
+            }
+        }
+        table.is_private = context.is_transformed;
+        let subject = (!context.is_transformed).then_some(subject);
+        if let Some(latest) = subject.as_ref().and_then(|it| context.schemas.latest(it)) {
+            table.adopt(&latest, context.schemas.as_ref());
+        }
+        let target = Arc::new(target);
+        Box::new(Registering {
+            subject,
+            schemas: context.schemas.clone(),
+            handle: context.handle.clone(),
+            inner: new(context, target.clone()),
+            target,
+        })
+    }
+}
+
+impl Table {
+    /// Returns the index of a column, which is added if it is new.
+    pub fn place(&mut self, name: &str) -> usize {
+        *self.places.entry(name.to_owned()).or_insert_with(|| {
+            self.is_changed = true;
+            self.columns.push(Column {
+                field: Field::new(name, DataType::Null, true),
+                kind: None,
+                is_foreign: false,
+                is_declared: false,
+            });
+            self.columns.len() - 1
+        })
+    }
+
+    pub fn set(&mut self, field: Field) -> &mut Column {
+        let place = self.place(field.name());
+        let column = &mut self.columns[place];
+        self.is_changed |= column.field != field;
+        column.kind = (!field.data_type().is_null()).then(|| ColumnType::of(&field));
+        column.field = field;
+        column
+    }
+
+    fn adopt(&mut self, latest: &Registered, schemas: &dyn SchemaRegistry) {
+        let root: Value = serde_json::from_str(&latest.text).unwrap_or_default();
+        let is_own = root["title"] == TITLE;
+        let is_promised = !is_own && Inference::extending(latest).is_none();
+        let table = TableSchema::of(latest, schemas);
+        for field in table.iter().flat_map(TableSchema::fields) {
+            self.place(&field.name);
+            let property = &root["properties"][&field.name];
+            if property["type"] != "null" && property.get("millstream.undecided").is_none() {
+                let column = self.set(Arc::unwrap_or_clone(field.arrow()));
+                column.is_foreign = !is_own;
+                column.is_declared = is_promised;
+            }
+        }
+        self.schema = Some(latest.id);
+        self.is_private = !is_own;
+        self.is_changed = false;
+    }
+
+    /// Returns the schema to register, if the columns have changed.
+    fn take_change(&mut self) -> Option<String> {
+        (std::mem::take(&mut self.is_changed) && !self.is_private).then(|| {
+            let fields = Vec::from_iter(self.columns.iter().map(|it| it.field.clone()));
+            growing_json_schema(TITLE, &Schema::new(fields))
+        })
+    }
+
+    fn stored(&self) -> Map<String, Value> {
+        let entry = |column: &Column| {
+            let is_own = self.is_private && !column.is_foreign && !column.is_declared;
+            let kind = column
+                .kind
+                .as_ref()
+                .filter(|kind| is_own && **kind != ColumnType::Json)?;
+            Some((column.field.name().clone(), kind.to_string().into()))
+        };
+        self.columns.iter().filter_map(entry).collect()
+    }
+}
+
+#[async_trait]
+impl SourceReader for Registering {
+    async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
+        let mut batch = self.inner.poll().await?;
+        let table = &self.target.table;
+        let has_rows =
+            table.lock().is_used && batch.outputs.iter().any(|it| !it.records.is_empty());
+        if let Some(subject) = self.subject.as_ref().filter(|_| has_rows) {
+            let latest = || self.schemas.latest(subject).map(|latest| latest.id);
+            let known = table.lock().schema;
+            let check = || {
+                let message = format!(
+                    "the schema {subject} has changed: the connector continues with its types"
+                );
+                let changed = OperatorError::new(ErrorKind::Unavailable, message);
+                (latest() == known).then_some(()).ok_or(changed)
+            };
+            check()?;
+            let change = table.lock().take_change();
+            if let Some(text) = change {
+                if known.is_none() && self.handle.read(0).await?.next().await?.is_some() {
+                    table.lock().is_private = true;
+                } else {
+                    let registered = self
+                        .schemas
+                        .register(subject, SchemaType::Json, &text)
+                        .await;
+                    // Another source of the topic may have been faster.
+                    let id = registered.or_else(|error| check().and(Err(error)))?;
+                    table.lock().schema = Some(id);
+                }
+            }
+        }
+        if let Some(position) = &mut batch.position {
+            position[STORED] = table.lock().stored().into();
+        }
+        Ok(batch)
+    }
+
+    fn has_end(&self) -> bool {
+        true
+    }
+}
