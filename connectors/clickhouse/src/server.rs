@@ -6,6 +6,7 @@ use millstream_connect::OperatorError;
 use millstream_connect::http::{Client, Method, Reply, Request, StatusClass};
 use millstream_types::ErrorKind;
 
+const EXCEPTION_CODE: &str = "x-clickhouse-exception-code";
 /// Settings without which an insert may lose or change rows, or be confirmed before it is done.
 const INSERT_SETTINGS: [(&str, &str); 9] = [
     ("date_time_input_format", "best_effort"),
@@ -27,6 +28,15 @@ impl Server {
         reply.body().await
     }
 
+    /// Like [`Self::run`], but returns `None` if ClickHouse answers with an exception.
+    pub async fn try_run(&mut self, statement: String) -> Result<Option<Bytes>, OperatorError> {
+        let reply = self.send(&[("wait_end_of_query", "1")], statement).await?;
+        if reply.response.headers().contains_key(EXCEPTION_CODE) {
+            return Ok(None);
+        }
+        reply.body().await.map(Some)
+    }
+
     /// Returns the result of `SELECT query`, which is one unsigned number.
     pub async fn number(&mut self, query: &str) -> Result<u64, OperatorError> {
         let body = self.run(format!("SELECT {query} FORMAT TSV")).await?;
@@ -45,7 +55,7 @@ impl Server {
     pub async fn insert(
         &mut self,
         table: &TableName,
-        lines: String,
+        lines: Vec<u8>,
     ) -> Result<Option<String>, OperatorError> {
         let statement = format!("INSERT INTO {} FORMAT JSONEachRow", table.quoted());
         let mut query = vec![("query", statement.as_str())];
@@ -57,7 +67,11 @@ impl Server {
         reply.body().await.map(|_| None)
     }
 
-    async fn send(&mut self, query: &[(&str, &str)], body: String) -> Result<Reply, OperatorError> {
+    async fn send(
+        &mut self,
+        query: &[(&str, &str)],
+        body: impl Into<Bytes>,
+    ) -> Result<Reply, OperatorError> {
         let request = Request {
             method: Method::POST,
             query,
@@ -65,7 +79,7 @@ impl Server {
             ..Request::default()
         };
         let mut reply = self.0.send(request).await?;
-        let code = reply.response.headers().get("x-clickhouse-exception-code");
+        let code = reply.response.headers().get(EXCEPTION_CODE);
         let code = code.and_then(|code| code.to_str().ok()?.parse().ok());
         reply.class = classify(reply.response.status().as_u16(), code);
         Ok(reply)

@@ -4,6 +4,7 @@ use crate::server::Server;
 use crate::table::TableName;
 use crate::writer::Writer;
 use async_trait::async_trait;
+use millstream_connect::changes::MetadataColumn;
 use millstream_connect::http::{Client, Endpoint};
 use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, Operator, OperatorError, Problem, Refill,
@@ -37,6 +38,10 @@ pub struct Settings {
     /// Adds a column for each new field. If this is false, fields without a column are left out.
     #[serde(default = "yes")]
     pub alter_table: bool,
+    /// See [`MetadataColumn::SETTING`].
+    #[serde(default)]
+    #[schemars(description = MetadataColumn::SETTING)]
+    pub metadata_columns: Option<Vec<MetadataColumn>>,
     /// Minimum time in milliseconds before a small insert of a partition. Less makes rows visible
     /// sooner, and gives ClickHouse more parts to merge.
     #[serde(default = "default_interval_ms")]

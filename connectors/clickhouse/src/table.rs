@@ -1,12 +1,13 @@
 //! The definition of a table, the statements that make it, and its rows as JSON, without I/O.
 
-use crate::values::{Type, type_for};
-use millstream_connect::changes::{ColumnType, Field};
+use crate::values::{ALL_YEARS, CENTURIES, Type, type_for};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use millstream_connect::changes::{ColumnType, Field, misreads};
 use millstream_connect::{OperatorError, Refill, Row, RowField, SinkTopic, target_name};
 use millstream_types::TimestampMs;
 use serde::Deserialize;
 use serde_json::Value;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 
 const ID: &str = "_row_id";
@@ -14,6 +15,8 @@ pub(crate) const VERSION: &str = "_row_version";
 const DELETED: &str = "_row_deleted";
 /// Start of the comment of the tables that the sink creates.
 const OWN: &str = "created by Millstream";
+/// Comment of a column that gets bytes as they are. Other columns get their base64.
+const BYTES: &str = "bytes";
 /// Names that no field can have: the sink's own, and those that ClickHouse refuses.
 const RESERVED: [&str; 7] = [
     ID,
@@ -40,15 +43,17 @@ struct Description {
     comment: String,
     engine_full: String,
     sorting_key: String,
-    /// Name, type and kind of default of each column.
-    columns: Vec<[String; 3]>,
+    #[serde(default)]
+    has_all_years: bool,
+    /// Name, type, kind of default and comment of each column.
+    columns: Vec<[String; 4]>,
 }
 
 pub(crate) struct Table {
     /// The UUID. Only Atomic databases have one; in others the name and the comment stand for it.
     pub id: String,
     name: TableName,
-    is_own: bool,
+    pub is_own: bool,
     engine: String,
     sorting_key: String,
     columns: Vec<Column>,
@@ -65,6 +70,8 @@ struct Column {
     is_required: bool,
     /// Set if a schema says that the strings of this field are numbers.
     has_numbers: bool,
+    /// Set if the column has the comment [`BYTES`], and its field has no other type.
+    has_bytes: bool,
 }
 
 /// Facts that apply to all rows of an insert.
@@ -73,6 +80,8 @@ pub(crate) struct Batch<'a> {
     pub version: String,
     /// Set if fields without a column are left out.
     pub skips_others: bool,
+    /// Columns that have rounded a value.
+    pub rounded: BTreeSet<String>,
 }
 
 impl TableName {
@@ -103,7 +112,7 @@ impl TableName {
             None => "currentDatabase()".to_owned(),
         };
         format!(
-            "SELECT if(empty(uuid), concat(database, '.', name, ' ', comment), toString(uuid)) AS id, comment, engine_full, sorting_key, (SELECT groupArray([name, type, default_kind]) FROM system.columns WHERE database = {database} AND table = {name}) AS columns FROM system.tables WHERE database = {database} AND name = {name} FORMAT JSONEachRow"
+            "SELECT if(empty(uuid), concat(database, '.', name, ' ', comment), toString(uuid)) AS id, comment, engine_full, sorting_key, toBool(toString(toDateTime64OrZero('9999-12-31 00:00:00', 0, 'UTC')) > '9' AND toString(toDate32OrZero('0001-01-01')) < '1') AS has_all_years, (SELECT groupArray([name, type, default_kind, comment]) FROM system.columns WHERE database = {database} AND table = {name}) AS columns FROM system.tables WHERE database = {database} AND name = {name} FORMAT JSONEachRow"
         )
     }
 
@@ -130,12 +139,18 @@ impl fmt::Display for TableName {
 impl Table {
     pub fn parse(name: &TableName, json: &[u8]) -> Option<Self> {
         let description: Description = serde_json::from_slice(json).ok()?;
-        let column = |[name, sql_type, default]: [String; 3]| {
-            let kind = Type::parse(&sql_type);
+        let times = if description.has_all_years {
+            ALL_YEARS
+        } else {
+            CENTURIES
+        };
+        let column = |[name, sql_type, default, comment]: [String; 4]| {
+            let kind = Type::parse(&sql_type, &times);
             Column {
                 label: Value::from(name.as_str()).to_string(),
                 is_required: default.is_empty() && !matches!(kind, Type::Nullable(_)),
                 has_numbers: false,
+                has_bytes: comment == BYTES,
                 name,
                 sql_type,
                 kind,
@@ -166,14 +181,38 @@ impl Table {
         (!actions.is_empty()).then(|| format!("ALTER TABLE {table} {}", actions.join(", ")))
     }
 
-    /// Returns whether the sink has taken a field without a schema for an integer, and it now has a
-    /// fraction.
-    pub fn is_too_narrow(&self, field: &RowField) -> bool {
-        let is_integer = |at: &usize| self.columns[*at].sql_type == "Nullable(Int64)";
-        self.is_own
-            && !field.is_declared
-            && field.kind == ColumnType::Float64
-            && self.positions.get(&field.name).is_some_and(is_integer)
+    /// Returns the type of a field's column, and the type that it should get. `had_type` is set for
+    /// a field whose declared type is new, and true if it has had another one.
+    pub fn type_change(&self, field: &RowField, had_type: Option<bool>) -> Option<(&str, String)> {
+        let column = &self.columns[*self.positions.get(&field.name)?];
+        let present = column.kind.logical();
+        let wanted = logical_for(field);
+        // The deletes of former keys must still fit.
+        let may_follow = had_type == Some(true) && (!field.is_key || wanted.is_text());
+        let kind = match (&present, &wanted) {
+            _ if !self.is_own || RESERVED.contains(&field.name.as_str()) => return None,
+            (ColumnType::Integer(64), ColumnType::Float64)
+            | (ColumnType::Date, ColumnType::TimestampTz(_)) => wanted,
+            _ if may_follow && misreads(&present, &wanted) => field.kind.clone(),
+            _ => had_type.and(present.widened(&wanted))?,
+        };
+        Some((&column.sql_type, type_for(&kind)))
+    }
+
+    /// Describes the column of a field if it has a type of another family.
+    pub fn misread(&self, field: &RowField) -> Option<String> {
+        let Column {
+            name,
+            sql_type,
+            kind,
+            ..
+        } = &self.columns[*self.positions.get(&field.name)?];
+        misreads(&kind.logical(), &logical_for(field)).then(|| {
+            format!(
+                "column {name} is {sql_type}, but the topic has {}",
+                field.kind
+            )
+        })
     }
 
     /// Returns the statement that truncates the table, or drops it for other types.
@@ -189,12 +228,7 @@ impl Table {
                 "{name} is no MergeTree; empty it yourself, and run `millstream connector reset NAME --to earliest`"
             )));
         }
-        let misfit = |field: &Field| {
-            let Column { name, sql_type, .. } = &self.columns[*self.positions.get(&field.name)?];
-            let wanted = format!("Nullable({})", type_for(&field.kind));
-            (sql_type.replace(' ', "") != wanted.replace(' ', ""))
-                .then(|| format!("column {name} is {sql_type}, but the topic has {wanted}"))
-        };
+        let misfit = |field: &Field| self.misread(&RowField::declared(field, false));
         let misfits = Vec::from_iter(topic.fields().filter_map(misfit));
         let lost = "the columns, indexes, projections, TTL and settings that were added to it";
         let table = self.name.quoted();
@@ -253,6 +287,7 @@ impl Table {
                 continue;
             };
             self.columns[at].has_numbers = field.kind.is_number();
+            self.columns[at].has_bytes &= field.kind == ColumnType::Bytes;
             if field.kind == ColumnType::Json {
                 self.columns[at].kind.keep_quotes();
             }
@@ -260,7 +295,7 @@ impl Table {
     }
 
     /// Returns a row as a line of JSON, or the reason why the table cannot hold it.
-    pub fn line(&self, row: &Row, batch: &Batch<'_>) -> Result<String, String> {
+    pub fn line(&self, row: &Row, batch: &mut Batch<'_>) -> Result<Vec<u8>, String> {
         let is_delete = row.document.is_none();
         if is_delete && !self.has(DELETED) {
             return Err(format!(
@@ -296,7 +331,7 @@ impl Table {
                 values[at] = Some(json);
             }
         }
-        let mut line = String::from("{");
+        let mut line = vec![b'{'];
         for (column, json) in self.columns.iter().zip(values) {
             let Some(json) = json else {
                 if column.is_required && !is_delete {
@@ -305,13 +340,27 @@ impl Table {
                 }
                 continue;
             };
-            line.extend((line.len() > 1).then_some(','));
-            line.extend([column.label.as_str(), ":"]);
+            line.extend((line.len() > 1).then_some(b','));
+            line.extend(column.label.as_bytes());
+            line.push(b':');
             let written = column.write_as(&column.kind, json, &mut line);
-            written
-                .map_err(|expected| self.misfit(column, (Some(json), expected.as_str()), batch))?;
+            let is_key = |it: &RowField| it.is_key && it.name == column.name;
+            let expected = match written {
+                Ok(true) if batch.fields.iter().any(is_key) => {
+                    "a key that it need not round".to_owned()
+                }
+                Ok(is_rounded) => {
+                    batch
+                        .rounded
+                        .extend(is_rounded.then(|| column.name.clone()));
+                    continue;
+                }
+                Err(expected) => expected,
+            };
+            return Err(self.misfit(column, (Some(json), expected.as_str()), batch));
         }
-        Ok(line + "}\n")
+        line.extend(b"}\n");
+        Ok(line)
     }
 
     fn misfit(
@@ -325,9 +374,8 @@ impl Table {
             Some(json) => {
                 let field = batch.fields.iter().find(|field| field.name == *name);
                 let holds = |sql: &String| {
-                    column
-                        .write_as(&Type::parse(sql), json, &mut String::new())
-                        .is_ok()
+                    column.write_as(&Type::parse(sql, &CENTURIES), json, &mut Vec::new())
+                        == Ok(false)
                 };
                 field.map(|field| type_for(&field.kind)).filter(holds)
             }
@@ -346,12 +394,28 @@ impl Table {
 }
 
 impl Column {
-    fn write_as(&self, kind: &Type, json: &str, out: &mut String) -> Result<(), String> {
+    fn write_as(&self, kind: &Type, json: &str, out: &mut Vec<u8>) -> Result<bool, String> {
+        if self.has_bytes
+            && let Ok(text) = serde_json::from_str::<String>(json)
+        {
+            // The strings of ClickHouse's JSON need not be UTF-8.
+            out.push(b'"');
+            for byte in BASE64_STANDARD.decode(text).map_err(|_| "base64")? {
+                match byte {
+                    0..0x20 | b'"' | b'\\' => out.extend(format!("\\u{byte:04x}").bytes()),
+                    _ => out.push(byte),
+                }
+            }
+            out.push(b'"');
+            return Ok(false);
+        }
         let is_text = json.starts_with('"') && !self.has_numbers;
         if is_text && !kind.keeps_text(json.trim_matches('"')) {
             return Err("a value of its type, or a text that it gives back as written".to_owned());
         }
-        kind.write(json, out)
+        let mut text = String::new();
+        kind.write(json, &mut text)
+            .inspect(|_| out.extend(text.as_bytes()))
     }
 }
 
@@ -363,9 +427,25 @@ pub(crate) fn quote(text: &str, mark: char) -> String {
     format!("{mark}{escaped}{mark}")
 }
 
+/// Returns the type that a new column for this field has.
+fn logical_for(field: &RowField) -> ColumnType {
+    Type::parse(&type_for(&field.kind), &CENTURIES).logical()
+}
+
 fn definitions<'a>(fields: impl Iterator<Item = &'a RowField>) -> impl Iterator<Item = String> {
     let fields = fields.filter(|field| !RESERVED.contains(&field.name.as_str()));
-    fields.map(|it| format!("{} Nullable({})", quote(&it.name, '`'), type_for(&it.kind)))
+    fields.map(|it| {
+        let comment = if it.kind == ColumnType::Bytes {
+            BYTES
+        } else {
+            ""
+        };
+        format!(
+            "{} Nullable({}) COMMENT '{comment}'",
+            quote(&it.name, '`'),
+            type_for(&it.kind)
+        )
+    })
 }
 
 #[cfg(test)]

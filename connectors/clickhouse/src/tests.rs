@@ -51,8 +51,9 @@ fn declared_types_keep_their_values_with_clickhouse() {
         ("float64", r#""-Infinity""#, "-inf"),
         ("float32", r#""NaN""#, "nan"),
         ("boolean", "true", "true"),
-        ("numeric", r#""1.10""#, "1.10"),
-        ("date", r#""1900-01-01""#, "1900-01-01"),
+        ("numeric", r#""1.10""#, "1.1"),
+        ("bytes", r#""w6kiCg==""#, "é\"\\n"),
+        ("date", r#""9999-12-31""#, "9999-12-31"),
         (
             "timestamptz",
             r#""1969-12-31T23:59:59.5Z""#,
@@ -297,4 +298,100 @@ fn a_malformed_url_does_not_show_its_password() {
         assert_has(&message, expected);
         assert!(!message.contains("hunter"), "{message}");
     }
+}
+
+/// Registers a schema with these fields and logical types. A number is the scale of a decimal.
+fn register(process: &Process, topic: &str, columns: &[(&str, &str)]) {
+    let fields = columns.iter().map(|(name, kind)| {
+        let mut property = json!({"type": "string", "millstream.type": kind});
+        if let Ok(scale) = kind.parse::<u32>() {
+            property = json!({"type": "number", "millstream.decimal": [2 * scale, scale]});
+        }
+        ((*name).to_owned(), property)
+    });
+    let schema = json!({"type": "object", "properties": serde_json::Map::from_iter(fields)});
+    let schemas = &process.node.schemas;
+    schemas
+        .register(
+            &value_subject(topic),
+            SchemaType::Json,
+            &schema.to_string(),
+            &[],
+        )
+        .unwrap();
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
+fn columns_follow_new_types_or_warn_with_clickhouse() {
+    let (server, process) = start();
+    register(
+        &process,
+        "t",
+        &[("n", "text"), ("zip", "text"), ("d", "1"), ("p", "numeric")],
+    );
+    process.deploy(spec(&server, json!({})));
+    write(
+        &process,
+        &[("a", r#"{"n":"9","zip":"007","d":1.5,"p":"9.5"}"#)],
+    );
+    assert_eq!(process.warnings(), "");
+    register(
+        &process,
+        "t",
+        &[
+            ("n", "int64"),
+            ("zip", "int64"),
+            ("d", "3"),
+            ("p", "numeric"),
+        ],
+    );
+    write(
+        &process,
+        &[
+            (
+                "b",
+                r#"{"n":100,"zip":8,"d":100.125,"p":"99.999999999999999999999"}"#,
+            ),
+            ("c", r#"{"p":"NaN"}"#),
+        ],
+    );
+    let stored = server.query("SELECT max(n), min(zip), sum(d), max(p) FROM t FINAL");
+    assert_eq!(stored, "100\t007\t101.625\t100");
+    assert_has(
+        &process.warnings(),
+        "column zip is Nullable(String), but the topic has int64",
+    );
+    assert_has(&process.warnings(), "rounds values of column p,");
+    assert_has(&process.node.dead_letters()[0].1, r#"field "p" is "NaN""#);
+}
+
+#[test]
+#[ignore = "starts ClickHouse"]
+fn only_a_new_table_gets_origins_and_decimals_with_clickhouse() {
+    let server = ClickHouse::start();
+    // Release 0.1.0 has made this table.
+    server.query(&format!("CREATE TABLE old (p Nullable(String), b Nullable(String), {OWN} COMMENT 'created by Millstream at 1'"));
+    let process = Process::start(types());
+    for topic in ["old", "new"] {
+        process.block_on(process.node.create_topic(topic, 1, false));
+        register(&process, topic, &[("p", "numeric"), ("b", "bytes")]);
+        process.produce(topic, &[("sensors/hall", r#"{"p":"9.50","b":"AP8="}"#)]);
+    }
+    process.deploy(merged(
+        spec(&server, json!({})),
+        json!({"topics": ["old", "new"]}),
+    ));
+    process.until_committed("old");
+    process.until_committed("new");
+    assert_eq!(
+        server.query("SELECT * EXCEPT '_row_' FROM old"),
+        "9.50\tAP8="
+    );
+    assert_has(
+        &process.warnings(),
+        "table old compares values as another type: column p",
+    );
+    let stored = server.query("SELECT p, hex(b), _key, toYear(_timestamp) >= 1970 FROM new");
+    assert_eq!(stored, "9.5\t00FF\tsensors/hall\t1");
 }

@@ -4,14 +4,16 @@
 //! decimal, or moves a date into its range.
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
-use millstream_connect::changes::{ColumnType, type_arguments};
+use millstream_connect::changes::{ColumnType, fixed_point, rounds, type_arguments};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
-/// Seconds from 1900 to 2299, the range of `Date32` and `DateTime64`.
-const CENTURIES: Range<i64> = -2_208_988_800..10_413_792_000;
+/// Seconds from 1900 to 2299, the range of `Date32` and `DateTime64` in older servers.
+pub(crate) const CENTURIES: Range<i64> = -2_208_988_800..10_413_792_000;
+/// Seconds of the years 1 to 9999.
+pub(crate) const ALL_YEARS: Range<i64> = -62_135_596_800..253_402_300_800;
 const DECIMAL_DIGITS_MAX: u32 = 76;
 
 /// Type of a column.
@@ -53,17 +55,25 @@ pub(crate) fn type_for(kind: &ColumnType) -> String {
         {
             return format!("Decimal({precision}, {scale})");
         }
+        ColumnType::Decimal { .. } | ColumnType::Numeric => "Decimal(76, 20)",
         ColumnType::Uuid => "UUID",
         ColumnType::Date => "Date32",
         ColumnType::Timestamp(_) | ColumnType::TimestampTz(_) => "DateTime64(6, 'UTC')",
-        _ => "String",
+        ColumnType::Char(_)
+        | ColumnType::VarChar(_)
+        | ColumnType::Text
+        | ColumnType::Json
+        | ColumnType::Bytes
+        | ColumnType::Time(_)
+        | ColumnType::Array(_)
+        | ColumnType::Other => "String",
     };
     name.to_owned()
 }
 
 impl Type {
-    /// Parses a type as `system.columns` shows it.
-    pub fn parse(sql: &str) -> Self {
+    /// Parses a type as `system.columns` shows it, for a server whose times have this range.
+    pub fn parse(sql: &str, times: &Range<i64>) -> Self {
         let (name, rest) = sql.split_once('(').unwrap_or((sql, ""));
         let inner = rest.strip_suffix(')').unwrap_or(rest);
         let (first, second) = type_arguments(sql);
@@ -74,12 +84,12 @@ impl Type {
                 Self::Integer(-max - 1..=max)
             }
             (_, _, Some(bits)) => Self::Integer(0..=i128::MAX >> 127_u32.saturating_sub(bits)),
-            ("Nullable", ..) => Self::Nullable(Box::new(Self::parse(inner))),
-            ("LowCardinality", ..) => Self::parse(inner),
-            ("Array", ..) => Self::Array(Box::new(Self::parse(inner))),
+            ("Nullable", ..) => Self::Nullable(Box::new(Self::parse(inner, times))),
+            ("LowCardinality", ..) => Self::parse(inner, times),
+            ("Array", ..) => Self::Array(Box::new(Self::parse(inner, times))),
             ("Map", ..) => match inner.split_once(", ") {
                 Some(("String" | "LowCardinality(String)", item)) => {
-                    Self::Map(Box::new(Self::parse(item)))
+                    Self::Map(Box::new(Self::parse(item, times)))
                 }
                 _ => Self::Unknown,
             },
@@ -92,16 +102,34 @@ impl Type {
                 scale: second.unwrap_or(0) as usize,
             },
             ("Date", ..) => Self::Time(0..86_400 << 16, None),
-            ("Date32", ..) => Self::Time(CENTURIES, None),
+            ("Date32", ..) => Self::Time(times.clone(), None),
             ("DateTime", ..) => Self::Time(0..1 << 32, Some(0)),
             ("DateTime64", ..) => {
                 let digits = first.unwrap_or(3).min(9);
-                let end = CENTURIES.end.min(i64::MAX / 10_i64.pow(digits));
-                Self::Time(CENTURIES.start..end, Some(digits))
+                let limit = i64::MAX / 10_i64.pow(digits);
+                Self::Time(times.start.max(-limit)..times.end.min(limit), Some(digits))
             }
             ("String" | "FixedString", ..) => Self::Text,
             ("UUID" | "IPv4" | "IPv6" | "Enum8" | "Enum16" | "JSON", ..) => Self::Checked,
             _ => Self::Unknown,
+        }
+    }
+
+    /// Returns the type in the terms of all sinks.
+    pub fn logical(&self) -> ColumnType {
+        match self {
+            Self::Nullable(inner) => inner.logical(),
+            Self::Bool => ColumnType::Boolean,
+            Self::Integer(range) => ColumnType::Integer(range.end().count_ones() + 1),
+            Self::Float { is_short: true } => ColumnType::Float32,
+            Self::Float { .. } => ColumnType::Float64,
+            Self::Decimal { whole, scale } => ColumnType::Decimal {
+                precision: (whole + scale) as u32,
+                scale: *scale as u32,
+            },
+            Self::Time(_, digits) => digits.map_or(ColumnType::Date, ColumnType::TimestampTz),
+            Self::Text | Self::Document => ColumnType::Text,
+            Self::Array(_) | Self::Map(_) | Self::Checked | Self::Unknown => ColumnType::Other,
         }
     }
 
@@ -124,15 +152,16 @@ impl Type {
                 .parse::<f64>()
                 .is_ok_and(|it| !it.is_finite() || it.to_string() == text),
             // The scale of the column decides on the zeros at the end.
-            Self::Decimal { .. } => decimal(text, usize::MAX, usize::MAX)
-                .and_then(|plain| text.strip_prefix(plain.as_str()))
+            Self::Decimal { .. } => fixed_point(text, usize::MAX)
+                .and_then(|(plain, _)| text.strip_prefix(plain.as_str()))
                 .is_some_and(|rest| rest.trim_matches(['.', '0']).is_empty()),
             _ => true,
         }
     }
 
-    /// Appends the JSON that ClickHouse stores unchanged. The error says what the type expects.
-    pub fn write(&self, json: &str, out: &mut String) -> Result<(), String> {
+    /// Appends the JSON that ClickHouse stores unchanged, and returns whether the value was rounded
+    /// for that. The error says what the type expects.
+    pub fn write(&self, json: &str, out: &mut String) -> Result<bool, String> {
         let text = json.trim_matches('"');
         match self {
             Self::Nullable(_) if json == "null" => out.push_str(json),
@@ -144,14 +173,14 @@ impl Type {
             Self::Array(item) => {
                 let items: Vec<&RawValue> = serde_json::from_str(json).map_err(|_| "an array")?;
                 let items = items.into_iter().map(|json| (String::new(), json));
-                item.write_all(['[', ']'], items.collect(), out)?;
+                return item.write_all(['[', ']'], items.collect(), out);
             }
             Self::Map(item) => {
                 let all: BTreeMap<String, &RawValue> =
                     serde_json::from_str(json).map_err(|_| "an object")?;
                 let items = all.into_iter();
                 let items = items.map(|(name, json)| (format!("{}:", Value::from(name)), json));
-                item.write_all(['{', '}'], items.collect(), out)?;
+                return item.write_all(['{', '}'], items.collect(), out);
             }
             Self::Bool if matches!(text, "true" | "false" | "1" | "0") => out.push_str(text),
             Self::Bool => return Err("true or false".to_owned()),
@@ -164,9 +193,17 @@ impl Type {
                 out.push_str(&float(text, *is_short).ok_or("a number that it can represent")?);
             }
             Self::Decimal { whole, scale } => {
-                let expected =
-                    || format!("at most {whole} digits before the point, and {scale} after it");
-                out.push_str(&decimal(text, *whole, *scale).ok_or_else(expected)?);
+                let fits = |it: &(String, bool)| {
+                    let digits = it.0.trim_start_matches(['-', '0']);
+                    digits.find('.').unwrap_or(digits.len()) <= *whole
+                };
+                let expected = || format!("a number with at most {whole} digits before the point");
+                out.push_str(
+                    &fixed_point(text, *scale)
+                        .filter(fits)
+                        .ok_or_else(expected)?
+                        .0,
+                );
             }
             Self::Time(range, digits) => out.push_str(&time(json, range, *digits)?),
             Self::Text if json.starts_with('"') => out.push_str(json),
@@ -174,7 +211,7 @@ impl Type {
             Self::Checked if json.starts_with(['"', '{']) => out.push_str(json),
             Self::Checked => return Err("a text, or an object for JSON".to_owned()),
         }
-        Ok(())
+        Ok(!matches!(self, Self::Integer(_)) && rounds(&self.logical(), text))
     }
 
     /// Appends items of this type, each after its label.
@@ -183,15 +220,16 @@ impl Type {
         [open, close]: [char; 2],
         items: Vec<(String, &RawValue)>,
         out: &mut String,
-    ) -> Result<(), String> {
+    ) -> Result<bool, String> {
+        let mut is_rounded = false;
         out.push(open);
         for (at, (label, json)) in items.into_iter().enumerate() {
             out.extend((at > 0).then_some(','));
             out.push_str(&label);
-            self.write(json.get(), out)?;
+            is_rounded |= self.write(json.get(), out)?;
         }
         out.push(close);
-        Ok(())
+        Ok(is_rounded)
     }
 }
 
@@ -202,7 +240,7 @@ fn integer(text: &str) -> Option<i128> {
         _ => text
             .parse()
             .ok()
-            .or_else(|| decimal(text, 39, 0)?.parse().ok()),
+            .or_else(|| fixed_point(text, 0).filter(|it| !it.1)?.0.parse().ok()),
     }
 }
 
@@ -223,28 +261,6 @@ fn float(text: &str, is_short: bool) -> Option<String> {
     is_kept.then(|| format!("{wide:?}"))
 }
 
-/// Returns a number without an exponent, if it has at most these digits before and after the point.
-fn decimal(text: &str, whole_max: usize, scale_max: usize) -> Option<String> {
-    let (sign, text) = text
-        .strip_prefix('-')
-        .map_or(("", text), |rest| ("-", rest));
-    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let exponent = isize::from(exponent.parse::<i8>().ok()?);
-    let zeros = "0".repeat(exponent.unsigned_abs());
-    let digits = [zeros.as_str(), whole, fraction, zeros.as_str()].concat();
-    if whole.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    let point = (zeros.len() + whole.len()).checked_add_signed(exponent)?;
-    let whole = digits[..point].trim_start_matches('0');
-    let fraction = digits[point..].trim_end_matches('0');
-    let zero = if whole.is_empty() { "0" } else { "" };
-    let dot = if fraction.is_empty() { "" } else { "." };
-    let fits = whole.len() <= whole_max && fraction.len() <= scale_max;
-    fits.then(|| [sign, zero, whole, dot, fraction].concat())
-}
-
 /// Converts a text in ISO 8601, which is in UTC unless it has an offset, or a count of the column's
 /// units since 1970.
 fn time(json: &str, range: &Range<i64>, digits: Option<u32>) -> Result<String, String> {
@@ -257,7 +273,8 @@ fn time(json: &str, range: &Range<i64>, digits: Option<u32>) -> Result<String, S
                 + i128::from(time.timestamp_subsec_nanos())
         }),
     };
-    let stored = nanoseconds.filter(|it| it % unit_ns == 0).and_then(|it| {
+    let stored = nanoseconds.filter(|it| digits.is_some() || it % unit_ns == 0);
+    let stored = stored.map(|it| it - it.rem_euclid(unit_ns)).and_then(|it| {
         let seconds = i64::try_from(it.div_euclid(10_i128.pow(9))).ok();
         let seconds = seconds.filter(|seconds| range.contains(seconds))?;
         DateTime::from_timestamp(seconds, it.rem_euclid(10_i128.pow(9)) as u32)
@@ -272,10 +289,7 @@ fn time(json: &str, range: &Range<i64>, digits: Option<u32>) -> Result<String, S
         (Some(time), None) => Ok(format!("\"{}\"", time.date_naive())),
         (Some(time), Some(_)) => Ok(format!("\"{:?}Z\"", time.naive_utc())),
         (None, None) => Err(format!("a date {}", days())),
-        (None, Some(digits)) => Err(format!(
-            "a time {}, with at most {digits} digits after the seconds",
-            days()
-        )),
+        (None, Some(_)) => Err(format!("a time {}", days())),
     }
 }
 
@@ -296,7 +310,15 @@ mod tests {
 
     fn written(sql: &str, json: &str) -> Result<String, String> {
         let mut out = String::new();
-        Type::parse(sql).write(json, &mut out).map(|()| out)
+        Type::parse(sql, &CENTURIES)
+            .write(json, &mut out)
+            .map(|is_rounded| {
+                if is_rounded {
+                    format!("about {out}")
+                } else {
+                    out
+                }
+            })
     }
 
     #[test]
@@ -310,6 +332,12 @@ mod tests {
             ("Float64", "\"-Infinity\"", "\"-inf\""),
             ("Float64", "9007199254740992", "9007199254740992.0"),
             ("Decimal(4, 2)", "-12.340", "-12.34"),
+            ("Array(Decimal(4, 2))", "[1.235]", "about [1.24]"),
+            (
+                "DateTime64(3)",
+                "\"2024-01-31T01:00:00.0001\"",
+                "about \"2024-01-31T01:00:00Z\"",
+            ),
             ("Decimal(2, 2)", "5e-2", "0.05"),
             ("LowCardinality(String)", r#"{"a":1}"#, r#""{\"a\":1}""#),
             ("Array(Nullable(UInt8))", "[1, null]", "[1,null]"),
@@ -340,7 +368,7 @@ mod tests {
             ("Bool", "true", "1"),
             ("Decimal(6, 2)", "1.50", "01.5"),
         ] {
-            let kind = Type::parse(sql);
+            let kind = Type::parse(sql, &CENTURIES);
             assert!(kind.keeps_text(kept) && !kind.keeps_text(changed), "{sql}");
         }
     }
@@ -358,7 +386,7 @@ mod tests {
             ("Float32", "1e39"),
             ("Float32", "16777217"),
             ("Float64", "9007199254740993"),
-            ("Decimal(4, 2)", "1.234"),
+            ("Decimal(4, 2)", "99.999"),
             ("Decimal(4, 2)", "100"),
             ("Array(UInt8)", "[300]"),
             ("Array(UInt8)", "null"),
@@ -369,7 +397,6 @@ mod tests {
             ("Date32", "\"2024-01-31T01:00:00\""),
             ("DateTime", "1700000000000"),
             ("DateTime", "\"20240131\""),
-            ("DateTime64(3)", "\"2024-01-31T01:00:00.0001\""),
             ("DateTime64(9)", "\"2263-01-01\""),
         ] {
             assert!(written(sql, json).is_err(), "{sql} {json}");

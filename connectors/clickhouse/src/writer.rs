@@ -4,11 +4,13 @@ use crate::Settings;
 use crate::server::Server;
 use crate::table::{Batch, COLUMNS_MAX, Table, TableName, VERSION, quote};
 use async_trait::async_trait;
+use millstream_connect::changes::{ColumnNotes, MetadataColumn};
 use millstream_connect::{
     Failure, OperatorError, Report, Row, RowField, RowTarget, Rows, SinkContext, TargetIdentity,
 };
 use millstream_runtime::Clock;
 use millstream_types::{ErrorKind, Offset};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +24,7 @@ pub(crate) struct Writer {
     is_compacted: bool,
     clock: Arc<dyn Clock>,
     identity: TargetIdentity,
+    notes: ColumnNotes,
     /// Version of the last insert.
     version: Option<u64>,
     /// Earliest time of the next small insert.
@@ -31,6 +34,7 @@ pub(crate) struct Writer {
 #[async_trait]
 impl RowTarget for Writer {
     fn report_to(&mut self, report: Report) {
+        self.notes.report = Some(report.clone());
         self.identity.report = Some(report);
     }
 
@@ -44,23 +48,57 @@ impl RowTarget for Writer {
         Ok(None)
     }
 
+    async fn metadata_columns(&mut self) -> Result<Vec<MetadataColumn>, OperatorError> {
+        let table = self.server.table(&self.name).await?;
+        // A table that was created with metadata gets `_key` at the first record with a key.
+        let time = &MetadataColumn::Timestamp.field().name;
+        let takes = |name: &str| {
+            table
+                .as_ref()
+                .is_none_or(|it| it.has(name) || (it.is_own && it.has(time)))
+        };
+        Ok(MetadataColumn::chosen(
+            self.settings.metadata_columns.as_deref(),
+            takes,
+        ))
+    }
+
     async fn write(&mut self, rows: &Rows<'_>) -> Result<Vec<Failure>, OperatorError> {
         let fields = fields_of(rows);
-        let mut table = self.prepare(&fields).await?;
+        let types = Vec::from_iter(
+            fields
+                .iter()
+                .filter(|it| it.is_declared)
+                .map(|it| (&it.name, &it.kind)),
+        );
+        let new_types = self.notes.new_types(types).await?;
+        let mut table = self.prepare(&fields, &new_types).await?;
+        for field in &fields {
+            if let Some(&had_type) = new_types.get(&field.name)
+                && let Some(difference) = table.misread(field).filter(|_| had_type || table.is_own)
+            {
+                self.notes.warn_of_type(&difference).await?;
+            }
+        }
+        self.notes.store_types().await?;
         self.report_risks(&table, &fields).await?;
         table.declare(&fields);
-        let batch = Batch {
+        let mut batch = Batch {
             fields: &fields,
             version: self.next_version(&table).await?.to_string(),
             skips_others: !self.settings.alter_table,
+            rounded: BTreeSet::new(),
         };
         let mut failures = Vec::new();
         let mut lines = Vec::new();
         for &row in &rows.rows {
-            match table.line(row, &batch) {
+            match table.line(row, &mut batch) {
                 Ok(line) => lines.push((row, line)),
                 Err(reason) => failures.push(row.failure(reason)),
             }
+        }
+        for column in &batch.rounded {
+            self.notes.warn_of_rounding(column).await?;
         }
         self.pace(&lines).await;
         failures.extend(self.insert(&lines).await?);
@@ -70,9 +108,11 @@ impl RowTarget for Writer {
 
 impl Writer {
     pub fn new(server: Server, settings: Arc<Settings>, context: &SinkContext) -> Self {
+        let name = TableName::new(&settings.table, &context.topic);
         Self {
             server,
-            name: TableName::new(&settings.table, &context.topic),
+            notes: ColumnNotes::new(context, name.to_string()),
+            name,
             settings,
             is_compacted: context.is_compacted,
             clock: context.runtime.clock.clone(),
@@ -84,16 +124,23 @@ impl Writer {
 
     /// Returns the table with a column for each field. It is read for every insert, because a type
     /// that a user has changed meanwhile would change values without an error.
-    async fn prepare(&mut self, fields: &[RowField]) -> Result<Table, OperatorError> {
+    async fn prepare(
+        &mut self,
+        fields: &[RowField],
+        new_types: &BTreeMap<String, bool>,
+    ) -> Result<Table, OperatorError> {
         let mut table = self.server.table(&self.name).await?;
         if table.is_none() {
             self.create(fields).await?;
             table = self.server.table(&self.name).await?;
         }
         for field in fields {
-            if self.settings.alter_table && table.as_ref().is_some_and(|it| it.is_too_narrow(field))
-            {
-                self.widen(&field.name).await?;
+            let had_type = new_types.get(&field.name).copied();
+            let change = table
+                .as_ref()
+                .and_then(|it| it.type_change(field, had_type));
+            if let Some(change) = change.filter(|_| self.settings.alter_table) {
+                self.change_type(&field.name, change).await?;
                 table = self.server.table(&self.name).await?;
             }
         }
@@ -129,14 +176,27 @@ impl Writer {
         Ok(())
     }
 
-    /// Turns a column of integers into one of floats, unless one of them would lose digits.
-    async fn widen(&mut self, column: &str) -> Result<(), OperatorError> {
+    /// Changes the type of a column unless a stored value would change. ClickHouse would turn a text
+    /// that is no number into null.
+    async fn change_type(
+        &mut self,
+        column: &str,
+        (old, new): (&str, String),
+    ) -> Result<(), OperatorError> {
         let table = self.name.quoted();
         let column = quote(column, '`');
-        let inexact = format!("count() FROM {table} WHERE abs({column}) > {}", 1_u64 << 53);
-        if self.server.number(&inexact).await? == 0 {
-            let statement = format!("ALTER TABLE {table} MODIFY COLUMN {column} Nullable(Float64)");
-            self.server.run(statement).await?;
+        let changed = format!(
+            "SELECT count() FROM {table} WHERE NOT ifNull(CAST(accurateCastOrNull({column}, {}) AS {old}) = {column}, {column} IS NULL) FORMAT TSV",
+            quote(&new, '\'')
+        );
+        if self
+            .server
+            .try_run(changed)
+            .await?
+            .is_some_and(|count| count.starts_with(b"0"))
+        {
+            let statement = format!("ALTER TABLE {table} MODIFY COLUMN {column} Nullable({new})");
+            self.server.try_run(statement).await?;
         }
         Ok(())
     }
@@ -191,7 +251,7 @@ impl Writer {
 
     /// Delays a small insert, so that the next batch is larger. Each insert makes a part, and
     /// ClickHouse refuses inserts when it cannot merge them fast enough.
-    async fn pace(&mut self, lines: &[(&Row, String)]) {
+    async fn pace(&mut self, lines: &[(&Row, Vec<u8>)]) {
         let Some((last, _)) = lines.last() else {
             return;
         };
@@ -206,11 +266,11 @@ impl Writer {
     }
 
     /// Inserts the lines, and halves each part that ClickHouse refuses.
-    async fn insert(&mut self, lines: &[(&Row, String)]) -> Result<Vec<Failure>, OperatorError> {
+    async fn insert(&mut self, lines: &[(&Row, Vec<u8>)]) -> Result<Vec<Failure>, OperatorError> {
         let mut failures = Vec::new();
         let mut parts = vec![lines];
         while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
-            let body = String::from_iter(part.iter().map(|(_, line)| line.as_str()));
+            let body = Vec::from_iter(part.iter().map(|(_, line)| line.as_slice())).concat();
             match (self.server.insert(&self.name, body).await?, part) {
                 (None, _) => {}
                 (Some(reason), [(row, _)]) => failures.push(row.failure(format!(

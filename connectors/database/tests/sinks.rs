@@ -25,3 +25,5 @@ mod setup;
 mod sources;
 #[path = "sinks/tables.rs"]
 mod tables;
+#[path = "sinks/types.rs"]
+mod types;

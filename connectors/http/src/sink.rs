@@ -3,6 +3,7 @@
 use crate::post::{Origin, Post, Progress, posts, request_records_max};
 use crate::settings::{Method, PostFormat, SinkSettings};
 use async_trait::async_trait;
+use millstream_connect::changes::Reader;
 use millstream_connect::http::{self, Client, Request, StatusClass};
 use millstream_connect::{
     About, Connector, Error, ErrorPolicy, Failure, Finding, LocalPath, Operator, OperatorError,
@@ -82,6 +83,7 @@ impl Sink for HttpSink {
         context: SinkContext,
     ) -> Result<Box<dyn Operator>, Error> {
         let client = Client::new(settings.endpoint(), &context)?;
+        let reader = Reader::new(&context.topic, &context.schemas);
         let origin = Origin {
             connector: context.connector,
             topic: context.topic,
@@ -97,6 +99,7 @@ impl Sink for HttpSink {
             settings: settings.clone(),
             clock: context.runtime.clock,
             origin,
+            reader,
             client,
             sender: context.outgoing.sender,
             progress,
@@ -113,6 +116,7 @@ struct SinkOperator {
     settings: Arc<SinkSettings>,
     clock: Arc<dyn Clock>,
     origin: Origin,
+    reader: Reader,
     client: Client,
     sender: Arc<Sender>,
     progress: Progress,
@@ -169,6 +173,9 @@ impl Operator for SinkOperator {
     }
 
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
+        let is_json = self.settings.format != PostFormat::Single;
+        let decoded = is_json.then(|| self.reader.with_json_values(input));
+        let input = decoded.as_deref().unwrap_or(input);
         let first = input.offsets.first().copied().unwrap_or_default();
         self.progress.refused = self.progress.refused.split_off(&first);
         let (posts, mut failures) = posts(&self.settings, &self.origin, input, &self.progress);

@@ -2,8 +2,11 @@
 
 use crate::catalog::RestTable;
 use arrow::array::RecordBatch;
+use arrow::datatypes::{Schema, SchemaRef};
 use millstream_connect::OperatorError;
-use millstream_lake::{Advance, Claim, Columns, Encoded, Encoder, Position, Table, TableId};
+use millstream_lake::{
+    Advance, Claim, Columns, Decimals, Encoded, Encoder, Position, Table, TableId,
+};
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
 use millstream_schema::layout::{Layout, Rows, decoder_id};
@@ -21,6 +24,10 @@ pub(crate) struct Buffer {
     layout: Option<(String, Arc<Layout>)>,
     /// Set once the table has a value that was outside the range of its type.
     pub has_clamped: bool,
+    /// The table's columns when it was last opened.
+    pub columns: SchemaRef,
+    /// Those of them with the values of a former type.
+    pub retired: Vec<String>,
     /// A task whose entry is removed must read again from the table's offset.
     pub partitions: BTreeMap<PartitionIndex, Pending>,
 }
@@ -72,6 +79,8 @@ impl Buffer {
             schemas,
             layout: None,
             has_clamped: false,
+            columns: Arc::new(Schema::empty()),
+            retired: Vec::new(),
             partitions: BTreeMap::new(),
         }
     }
@@ -175,12 +184,16 @@ impl Buffer {
         let claim = Claim {
             table: self.table.clone(),
             columns: Columns {
-                schema: layout.schema.clone(),
+                schema: Decimals::schema(&layout.schema),
                 decoder: String::new(),
             },
         };
         let opened = Table::open_outside(self.runtime.clone(), self.catalog.clone(), claim);
-        opened.await.map_err(of_table)
+        let table = opened.await.map_err(of_table)?;
+        let snapshot = table.snapshot().map_err(of_table)?;
+        self.columns = snapshot.stored_schema().map_err(of_table)?;
+        self.retired = snapshot.retired_columns();
+        Ok(table)
     }
 }
 

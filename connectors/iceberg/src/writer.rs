@@ -2,17 +2,19 @@
 
 use crate::buffer::{Buffer, Pending};
 use crate::settings::Settings;
-use arrow::array::{AsArray, RecordBatch};
+use arrow::array::{AsArray, BooleanArray, RecordBatch};
+use arrow::compute::filter_record_batch;
 use arrow::datatypes::Int64Type;
 use async_trait::async_trait;
+use millstream_connect::changes::ColumnNotes;
 use millstream_connect::{
     ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext,
 };
-use millstream_lake::Position;
+use millstream_lake::{Decimals, Position};
 use millstream_record::Columns;
-use millstream_schema::SchemaLookup;
 use millstream_schema::layout::{Layout, OFFSET};
-use millstream_schema::rows::RowBuilder;
+use millstream_schema::rows::{ConvertedRows, RowBuilder};
+use millstream_schema::{BadRow, SchemaLookup};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +25,7 @@ pub(crate) struct Writer {
     context: SinkContext,
     schemas: Arc<dyn SchemaLookup>,
     buffer: Arc<Mutex<Buffer>>,
-    report: Option<Report>,
+    notes: ColumnNotes,
     /// Rows that wait until the dead letters of their batch are written.
     held: Vec<(Arc<Layout>, RecordBatch)>,
     /// Offset and timestamp of the last processed record.
@@ -35,18 +37,23 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub const fn new(
+    pub fn new(
         settings: Arc<Settings>,
         context: SinkContext,
         schemas: Arc<dyn SchemaLookup>,
         buffer: Arc<Mutex<Buffer>>,
     ) -> Self {
+        let table = format!(
+            "table {}.{}",
+            settings.namespace,
+            settings.table_of(&context.topic)
+        );
         Self {
+            notes: ColumnNotes::new(&context, table),
             settings,
             context,
             schemas,
             buffer,
-            report: None,
             held: Vec::new(),
             last: None,
             is_failing: false,
@@ -58,6 +65,34 @@ impl Writer {
         PartitionIndex(self.context.partition)
     }
 
+    /// Converts the numbers that the topic has as text. A row with one that does not fit is bad.
+    async fn convert_numbers(&mut self, rows: &mut ConvertedRows) -> Result<(), OperatorError> {
+        let stored = self.buffer.lock().await.columns.clone();
+        let internal = |error: arrow::error::ArrowError| {
+            OperatorError::new(ErrorKind::Internal, error.to_string())
+        };
+        for name in Decimals::kept_as_text(&rows.batch.schema(), &stored) {
+            self.notes.warn(&format!("has the numbers of column {name} as text; cast it in queries that compare it, or write the topic to a new table")).await?;
+        }
+        let mut decimals = Decimals::default();
+        let batch = decimals.convert(&rows.batch, &stored).map_err(internal)?;
+        for name in &decimals.rounded {
+            self.notes.warn(&format!("rounds values of column {name} to decimal(38,9); for another type, cast it in a stream")).await?;
+        }
+        let mut fits = vec![true; batch.num_rows()];
+        for ((row, name), value) in decimals.unfit {
+            if std::mem::take(&mut fits[row]) {
+                rows.bad.push(BadRow {
+                    index: rows.records.as_ref().map_or(row as u32, |all| all[row]),
+                    reason: format!("its field {name:?} is {value}, but a decimal(38,9) column expects a number with at most 29 digits before the point; correct the record, or cast the field to text or a float in a stream"),
+                });
+            }
+        }
+        rows.bad.sort_by_key(|row| row.index);
+        rows.batch = filter_record_batch(&batch, &BooleanArray::from(fits)).map_err(internal)?;
+        Ok(())
+    }
+
     /// Commits the buffer if `is_due` says so.
     async fn flush_if(
         &mut self,
@@ -66,11 +101,11 @@ impl Writer {
         let mut buffer = self.buffer.lock().await;
         if is_due(&buffer) {
             buffer.flush().await?;
-            if let Some(report) = self.report.as_ref().filter(|_| buffer.has_clamped) {
-                report.notice(format!(
-                    "table {} has the nearest possible value for timestamps or decimals outside the range of their type",
-                    buffer.table_name()
-                ));
+            if buffer.has_clamped {
+                self.notes.warn("has the nearest time for timestamps, and null for decimals, outside the range of their type; correct the producer").await?;
+            }
+            for name in &buffer.retired {
+                self.notes.warn(&format!("has the values of a former type in column {name}, and null in the new column of those rows; query both, or write the topic to a new table")).await?;
             }
         }
         let pending = buffer.partitions.get(&self.partition());
@@ -82,10 +117,13 @@ impl Writer {
 #[async_trait]
 impl Operator for Writer {
     fn report_to(&mut self, report: Report) {
-        self.report = Some(report);
+        self.notes.report = Some(report);
     }
 
     async fn start_at(&mut self, committed: Offset) -> Result<Option<Offset>, OperatorError> {
+        if let Some(report) = &self.notes.report {
+            report.show_warnings().await?;
+        }
         self.held.clear();
         self.last = None;
         // Later calls get the task's position, which is beyond the rows that are dropped here.
@@ -99,7 +137,7 @@ impl Operator for Writer {
         let bounds = self.context.topics.bounds(input).await?;
         let (start, notice) =
             start(&self.context, stored.as_ref(), committed, bounds.log_start).await?;
-        if let Some((report, notice)) = self.report.as_ref().zip(notice) {
+        if let Some((report, notice)) = self.notes.report.as_ref().zip(notice) {
             report.notice(format!("table {} {notice}", buffer.table_name()));
         }
         let pending = Pending {
@@ -120,11 +158,12 @@ impl Operator for Writer {
         let records = input.clone();
         let partition = self.context.partition;
         let compute = &self.context.runtime.compute;
-        let rows = (compute
+        let mut rows = (compute
             .run(async move { builder.build(&records, partition) })
             .await)
             .map_err(|lost| OperatorError::new(ErrorKind::Unavailable, lost.to_string()))?
             .map_err(|error| OperatorError::new(ErrorKind::Internal, error.to_string()))?;
+        self.convert_numbers(&mut rows).await?;
         self.held.push((layout, rows.batch));
         self.last = input
             .offsets

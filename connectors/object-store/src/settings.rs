@@ -50,7 +50,7 @@ pub enum Format {
     /// not name, are not stored.
     #[default]
     Parquet,
-    /// One value per line. Values must be JSON.
+    /// One value per line. Values must be JSON, or Avro or Protobuf with a registered schema.
     JsonLines,
 }
 

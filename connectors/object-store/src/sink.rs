@@ -11,9 +11,10 @@ use crate::settings::{Format, Settings};
 use crate::template::Template;
 use async_trait::async_trait;
 use bytes::Bytes;
+use millstream_connect::changes::{ColumnNotes, ColumnType, Reader};
 use millstream_connect::{
     About, Connector, Error, ErrorPolicy, Failure, Finding, LocalPath, Operator, OperatorError,
-    Outcome, SetupContext, Sink, SinkContext,
+    Outcome, Report, SetupContext, Sink, SinkContext,
 };
 use millstream_record::Columns;
 use millstream_schema::value_subject;
@@ -70,6 +71,8 @@ impl Sink for ObjectStoreSink {
         })?;
         Ok(Box::new(ObjectWriter {
             settings: settings.clone(),
+            reader: Reader::new(&context.topic, &context.schemas),
+            notes: ColumnNotes::new(&context, format!("each object of topic {}", context.topic)),
             context,
             template,
             destination: None,
@@ -100,6 +103,8 @@ struct ObjectWriter {
     settings: Arc<Settings>,
     context: SinkContext,
     template: Template,
+    reader: Reader,
+    notes: ColumnNotes,
     destination: Option<Arc<Destination>>,
     open: Option<OpenObject>,
     /// Records before this offset are in objects or in the open one.
@@ -114,7 +119,24 @@ struct ObjectWriter {
 
 #[async_trait]
 impl Operator for ObjectWriter {
+    fn report_to(&mut self, report: Report) {
+        self.notes.report = Some(report);
+    }
+
+    async fn start_at(&mut self, _: Offset) -> Result<Option<Offset>, OperatorError> {
+        if let Some(report) = &self.notes.report {
+            report.show_warnings().await?;
+        }
+        Ok(None)
+    }
+
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
+        let is_json = self.settings.format == Format::JsonLines;
+        let decoded = is_json.then(|| self.reader.with_json_values(input));
+        let input = decoded.as_deref().unwrap_or(input);
+        if !is_json {
+            self.warn_of_text_numbers().await?;
+        }
         let first = input.offsets.first().copied().unwrap_or_default();
         self.rejected = self.rejected.split_off(&first);
         // A retried batch continues after the records that were already added.
@@ -198,6 +220,29 @@ impl ObjectWriter {
             self.roll().await?;
         }
         Ok(at + taken)
+    }
+
+    /// Objects are an archive, so they keep all digits of the numbers that no decimal holds.
+    async fn warn_of_text_numbers(&mut self) -> Result<(), OperatorError> {
+        let Some(declared) = self.reader.declared().filter(|it| !it.has_envelopes) else {
+            return Ok(());
+        };
+        for field in &declared.value.fields {
+            if matches!(
+                field.kind,
+                ColumnType::Numeric
+                    | ColumnType::Decimal {
+                        precision: 39..,
+                        ..
+                    }
+            ) {
+                self.notes.warn(&format!(
+                    "has the numbers of column {} as text, which keeps all digits; cast it to a decimal in queries that compare it",
+                    field.name
+                )).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the id of the schema that gives a new object its columns.

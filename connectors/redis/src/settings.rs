@@ -1,5 +1,6 @@
 //! Settings of the sink, and the address in its URL.
 
+use millstream_connect::changes::MetadataColumn;
 use millstream_connect::{Error, Problem, Tls, target_name};
 use millstream_secret::has_reference;
 use redis::{ConnectionAddr, ConnectionInfo};
@@ -27,6 +28,10 @@ pub struct Settings {
     #[serde(default)]
     #[schemars(range(min = 1, max = 1_000_000_000_000_u64))]
     pub(crate) ttl_ms: Option<u64>,
+    /// See [`MetadataColumn::SETTING`].
+    #[serde(default)]
+    #[schemars(description = MetadataColumn::SETTING)]
+    pub metadata_columns: Option<Vec<MetadataColumn>>,
     /// Certificates for a `rediss://` URL.
     #[serde(default)]
     pub(crate) tls: Tls,

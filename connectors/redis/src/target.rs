@@ -7,6 +7,7 @@
 use crate::connection::{Connection, text};
 use crate::settings::{Format, Settings};
 use async_trait::async_trait;
+use millstream_connect::changes::MetadataColumn;
 use millstream_connect::{
     Error, Failure, OperatorError, Refill, Report, Row, RowTarget, Rows, SinkContext,
 };
@@ -53,6 +54,11 @@ impl RowTarget for Keys {
         self.require_offset().await?;
         self.execute(commands).await?;
         Ok(failures)
+    }
+
+    async fn metadata_columns(&mut self) -> Result<Vec<MetadataColumn>, OperatorError> {
+        let setting = self.settings.metadata_columns.as_deref();
+        Ok(MetadataColumn::chosen(setting, |_| true))
     }
 
     fn report_to(&mut self, report: Report) {

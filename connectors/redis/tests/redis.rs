@@ -376,3 +376,20 @@ fn a_snapshot_deletes_only_the_keys_of_its_prefix() {
     rig.deploy(json!({"prefix": ""}));
     assert_has(&process.snapshot(false).unwrap_err(), &["empty `prefix`"]);
 }
+
+#[test]
+fn an_appended_row_has_its_origin() {
+    let rig = Rig::with_topic(false, &[]);
+    rig.produce(&[("sensors/hall", r#"{"celsius":21}"#)]);
+    rig.deploy(json!({}));
+    rig.until_committed(1);
+    let key = rig.redis.cli(&["KEYS", "t:*"]);
+    let row = rig.redis.cli(&["GET", &key]);
+    assert_has(
+        &row,
+        &[
+            r#"{"celsius":21,"_timestamp":""#,
+            r#"Z","_key":"sensors/hall"}"#,
+        ],
+    );
+}

@@ -6,6 +6,7 @@ use millstream_types::ErrorKind;
 use serde::Deserialize;
 use serde_json::Value;
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 /// A longer id fails the whole request.
 const ID_BYTES_MAX: usize = 512;
@@ -70,8 +71,14 @@ pub(crate) fn unfit(row: &Row) -> Option<String> {
     })
 }
 
-/// Returns the body of a request.
-pub(crate) fn body(rows: &[&Row]) -> String {
+/// Returns whether a flat mapping refuses this value.
+pub(crate) fn needs_object(json: &str) -> bool {
+    let has_objects = || serde_json::from_str::<Vec<serde_json::Map<String, Value>>>(json).is_ok();
+    !json.starts_with(['{', 'n']) && !has_objects()
+}
+
+/// Returns the body of a request. The `wrapped` fields get an object where they need one.
+pub(crate) fn body(rows: &[&Row], wrapped: &BTreeSet<String>) -> String {
     let mut body = String::new();
     for row in rows {
         let id = Value::from(row.id.as_str());
@@ -80,9 +87,14 @@ pub(crate) fn body(rows: &[&Row]) -> String {
             continue;
         };
         body += &format!("{{\"index\":{{\"_id\":{id}}}}}\n");
-        if document.contains("\"_") {
-            let member =
-                |(name, json): (String, &str)| format!("{}:{json}", Value::from(field_name(&name)));
+        if document.contains("\"_") || !wrapped.is_empty() {
+            let member = |(name, json): (String, &str)| {
+                let label = Value::from(field_name(&name));
+                match wrapped.contains(&name) && needs_object(json) {
+                    true => format!("{label}:{{\"value\":{json}}}"),
+                    false => format!("{label}:{json}"),
+                }
+            };
             let members = Vec::from_iter(row.members().into_iter().map(member));
             body += &format!("{{{}}}", members.join(","));
         } else {
@@ -122,7 +134,7 @@ impl Item {
             ),
             (_, StatusClass::Refused) if !is_about_index(name, reason) => {
                 return Ok(Some(format!(
-                    "index {index} refuses the document: {reason} ({name}); correct the record, or write to an index whose mapping takes it"
+                    "index {index} refuses the document: {reason} ({name}); correct the record, write to an index whose mapping takes it, or run `millstream connector snapshot` if the field has got another type"
                 )));
             }
             _ => (ErrorKind::Invalid, "name another index in `index`"),

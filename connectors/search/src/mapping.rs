@@ -1,25 +1,73 @@
-//! The mapping of an index that had none, without I/O.
+//! The mapping of the fields that the user has not mapped, without I/O.
 //!
-//! The server's own guesses would index 10.5 as 10 after a first value of 10, round numbers to 32
-//! bits, and refuse a text after a first one that looks like a date.
+//! The server's own guesses would index 10.5 as 10 after a first value of 10, and round numbers to
+//! 32 bits.
 
 use crate::bulk::field_name;
 use millstream_connect::RowField;
-use millstream_connect::changes::{ColumnType, Field};
+use millstream_connect::changes::{ColumnType, KEY, MetadataColumn, is_time, misreads};
+use millstream_task::matches_pattern;
 use serde_json::{Map, Value, json};
 
-/// Returns the rules for the fields without a schema, with the mark of [`is_own`].
-pub(crate) fn defaults() -> Value {
-    let exact = json!({"type": "long", "coerce": false, "ignore_malformed": true});
-    let whole = json!({"type": "double", "fields": {"long": exact}});
-    json!({
-        "_meta": {"created_by": "millstream"},
-        "date_detection": false,
-        "dynamic_templates": [
-            {"whole_numbers": {"match_mapping_type": "long", "mapping": whole}},
-            {"fractions": {"match_mapping_type": "double", "mapping": {"type": "double"}}},
-        ],
-    })
+/// The default formats, and that of SQL, which has a space before the time.
+const DATE_FORMAT: &str = "strict_date_optional_time||epoch_millis||uuuu-MM-dd HH:mm:ss[.SSSSSSSSS][.SSSSSSSS][.SSSSSSS][.SSSSSS][.SSSSS][.SSSS][.SSS][.SS][.S][XXX]";
+
+/// Returns the mapping of a new index. Other tasks learn from it that rows get these columns.
+pub(crate) fn initial(metadata: &[MetadataColumn]) -> Value {
+    let fields = metadata
+        .iter()
+        .map(|it| RowField::declared(it.field(), false));
+    let properties =
+        Map::from_iter(fields.filter_map(|it| Some((it.name.clone(), of_field(&it, "")?))));
+    match properties.is_empty() {
+        true => json!({}),
+        false => json!({"properties": properties}),
+    }
+}
+
+/// Returns the updates that a mapping needs. `flat` is the server's type for JSON of any shape.
+pub(crate) fn updates(mapping: &Value, fields: &[RowField], flat: &str) -> Vec<Value> {
+    // The user has decided about all other fields.
+    if mapping.get("dynamic").is_some_and(|it| it != "true") {
+        return Vec::new();
+    }
+    let mut templates = mapping["dynamic_templates"]
+        .as_array()
+        .cloned()
+        .unwrap_or_default();
+    let rules = templates
+        .iter()
+        .filter_map(Value::as_object)
+        .flat_map(Map::values);
+    let patterns =
+        Vec::from_iter(rules.filter_map(|it| it["match"].as_str().or(it["path_match"].as_str())));
+    let update = |field: &RowField| {
+        let name = field_name(&field.name).into_owned();
+        let has_rule = patterns
+            .iter()
+            .any(|it| *it != "*" && matches_pattern(it, &name));
+        if has_rule || !property(mapping, &name).is_null() {
+            return None;
+        }
+        let property = of_field(field, flat)?;
+        Some(json!({"properties": {name: property}}))
+    };
+    let mut updates = Vec::from_iter(fields.iter().filter_map(update));
+    if templates.iter().all(|it| it.get("whole_numbers").is_none()) {
+        let exact = json!({"type": "long", "coerce": false, "ignore_malformed": true});
+        let whole = json!({"type": "double", "fields": {"long": exact}});
+        templates.extend([
+            json!({"whole_numbers": {"match_mapping_type": "long", "mapping": whole}}),
+            json!({"fractions": {"match_mapping_type": "double", "mapping": {"type": "double"}}}),
+        ]);
+        updates.push(json!({"dynamic_templates": templates}));
+    }
+    updates
+}
+
+/// Returns the update for an index that no user has mapped, with the mark of [`is_own`].
+pub(crate) fn mark() -> Value {
+    json!({"_meta": {"created_by": "millstream"}, "date_detection": false})
 }
 
 /// Returns whether a sink has written this mapping.
@@ -27,34 +75,80 @@ pub(crate) fn is_own(mapping: &Value) -> bool {
     mapping["_meta"]["created_by"] == "millstream"
 }
 
-/// Returns the declared fields that a mapping lacks, and that [`defaults`] would not map well.
-pub(crate) fn missing(mapping: &Value, fields: &[RowField]) -> Map<String, Value> {
-    let property = |field: &RowField| {
-        let name = field_name(&field.name).into_owned();
-        let is_missing = !name.contains('.') && mapping["properties"].get(&name).is_none();
-        Some((name, of_type(&field.kind)?)).filter(|_| is_missing && field.is_declared)
-    };
-    fields.iter().filter_map(property).collect()
+/// Returns the mapping of a field, or null. A dot in a name stands for an object.
+pub(crate) fn property<'a>(mapping: &'a Value, name: &str) -> &'a Value {
+    field_name(name)
+        .split('.')
+        .fold(mapping, |parent, part| &parent["properties"][part])
 }
 
-/// Describes a field that a new index would map to another type.
-pub(crate) fn misfit(mapping: &Value, field: &Field) -> Option<String> {
-    let name = field_name(&field.name);
-    let known = mapping["properties"].get(&*name)?.get("type")?;
-    let wanted = &of_type(&field.kind)?["type"];
-    (known != wanted).then(|| format!("field {name} is {known}, but the topic has {wanted}"))
+/// Returns the type as which queries see a field with this mapping.
+pub(crate) fn logical(property: &Value) -> ColumnType {
+    match property["type"].as_str().unwrap_or_default() {
+        "boolean" => ColumnType::Boolean,
+        "byte" | "short" | "integer" | "long" | "unsigned_long" => ColumnType::Integer(64),
+        "half_float" | "float" => ColumnType::Float32,
+        "double" => ColumnType::Float64,
+        "scaled_float" => ColumnType::Decimal {
+            precision: 19,
+            scale: property["scaling_factor"].as_f64().unwrap_or(1.0).log10() as u32,
+        },
+        "date" => ColumnType::TimestampTz(3),
+        "date_nanos" => ColumnType::TimestampTz(9),
+        "text" | "keyword" => ColumnType::Text,
+        "flattened" | "flat_object" => ColumnType::Json,
+        "binary" => ColumnType::Bytes,
+        _ => ColumnType::Other,
+    }
+}
+
+/// Describes a field with a schema that a new index would map to a type of another family.
+pub(crate) fn misfit(mapping: &Value, field: &RowField) -> Option<String> {
+    let RowField { name, kind, .. } = field;
+    let known = property(mapping, name);
+    let is_misfit = match (
+        logical(known),
+        of_field(field, "flattened").map(|it| logical(&it)),
+    ) {
+        (ColumnType::Integer(_), Some(ColumnType::Float64)) => true,
+        (present, Some(wanted)) => misreads(&present, &wanted),
+        (ColumnType::Other, None) => false,
+        (present, None) => *kind != ColumnType::Json && !present.is_text(),
+    };
+    let present = known["type"].as_str().unwrap_or("object");
+    (is_misfit && !known.is_null())
+        .then(|| format!("field {name} is {present}, but the topic has {kind}"))
+}
+
+/// Returns `None` for a field that the templates or the server's defaults map well.
+fn of_field(field: &RowField, flat: &str) -> Option<Value> {
+    match &field.kind {
+        _ if field.is_free_form => Some(json!({"type": flat})),
+        kind if !field.is_declared && !is_time(kind) => None,
+        ColumnType::Text if field.name == KEY => Some(json!({"type": "keyword"})),
+        kind => of_type(kind),
+    }
 }
 
 fn of_type(kind: &ColumnType) -> Option<Value> {
-    // NaN and infinity stay in the document, whose field `_ignored` then names them.
-    let lenient = |name: &str| json!({"type": name, "ignore_malformed": true});
     Some(match kind {
+        ColumnType::Boolean => json!({"type": "boolean"}),
         ColumnType::Integer(..=64) => json!({"type": "long", "coerce": false}),
-        ColumnType::Date | ColumnType::Timestamp(_) | ColumnType::TimestampTz(_) => lenient("date"),
+        ColumnType::Integer(_)
+        | ColumnType::Float32
+        | ColumnType::Float64
+        | ColumnType::Decimal { .. }
+        | ColumnType::Numeric => json!({"type": "double"}),
+        ColumnType::Date | ColumnType::Timestamp(_) | ColumnType::TimestampTz(_) => {
+            json!({"type": "date", "format": DATE_FORMAT})
+        }
         ColumnType::Uuid | ColumnType::Time(_) => json!({"type": "keyword"}),
         ColumnType::Bytes => json!({"type": "binary"}),
         ColumnType::Array(item) => return of_type(item),
-        kind if kind.is_number() => lenient("double"),
-        _ => return None,
+        ColumnType::Char(_)
+        | ColumnType::VarChar(_)
+        | ColumnType::Text
+        | ColumnType::Json
+        | ColumnType::Other => return None,
     })
 }

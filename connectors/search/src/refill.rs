@@ -3,7 +3,7 @@
 use crate::mapping;
 use crate::writer::Server;
 use millstream_connect::http::Method;
-use millstream_connect::{OperatorError, Refill};
+use millstream_connect::{OperatorError, Refill, RowField};
 use millstream_types::ErrorKind;
 
 pub(crate) async fn empty(mut server: Server, refill: &Refill) -> Result<(), OperatorError> {
@@ -18,7 +18,11 @@ pub(crate) async fn empty(mut server: Server, refill: &Refill) -> Result<(), Ope
             refill.check_unshared(&target)?;
         }
         let known = &index.description["mappings"];
-        let misfits = Vec::from_iter(topic.fields().filter_map(|it| mapping::misfit(known, it)));
+        let misfits = Vec::from_iter(
+            topic
+                .fields()
+                .filter_map(|it| mapping::misfit(known, &RowField::declared(it, false))),
+        );
         let lost = "the aliases, mappings and settings that were added to it";
         let is_own = mapping::is_own(known) && !index.is_alias;
         let drops = is_own && refill.drops(&format!("index {name}"), &misfits, lost)?;

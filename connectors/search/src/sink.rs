@@ -2,6 +2,7 @@
 
 use crate::writer::{Server, Writer};
 use async_trait::async_trait;
+use millstream_connect::changes::MetadataColumn;
 use millstream_connect::http::{Client, Endpoint, Method};
 use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, Operator, OperatorError, Problem, Refill,
@@ -35,6 +36,10 @@ pub struct Settings {
     /// Certificates for an `https://` URL.
     #[serde(default)]
     pub tls: Tls,
+    /// See [`MetadataColumn::SETTING`].
+    #[serde(default)]
+    #[schemars(description = MetadataColumn::SETTING)]
+    pub metadata_columns: Option<Vec<MetadataColumn>>,
     /// Timeout in milliseconds. A request without a response is then retried.
     #[serde(default = "default_timeout_ms")]
     #[schemars(range(min = 1, max = 600_000))]
@@ -65,7 +70,7 @@ impl Settings {
         }
     }
 
-    fn index_of(&self, topic: &str) -> String {
+    pub(crate) fn index_of(&self, topic: &str) -> String {
         target_name(&self.index, topic).to_lowercase()
     }
 }
@@ -148,7 +153,7 @@ impl Sink for SearchSink {
         context: SinkContext,
     ) -> Result<Box<dyn Operator>, Error> {
         let server = Server::new(Client::new(settings.endpoint(), &context)?, settings);
-        let writer = Writer::new(server, settings.index_of(&context.topic), &context);
+        let writer = Writer::new(server, settings, &context);
         Ok(row_writer(&context, writer))
     }
 }

@@ -11,7 +11,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::thread::{Builder, JoinHandle};
 
-const MAPPED: &str = r#"{"t":{"settings":{},"mappings":{"dynamic":"true"}}}"#;
+const MAPPED: &str = r#"{"t":{"settings":{},"mappings":{"dynamic":"false"}}}"#;
 
 fn types() -> ConnectorTypes {
     ConnectorTypes::default().with_sink(SearchSink)
@@ -125,6 +125,8 @@ fn indexes_follow_their_topics_with_opensearch() {
     bad_records_do_not_hold_up_others(&server);
     fields_are_mapped_without_loss(&server);
     a_mapping_of_the_user_stays(&server);
+    unmapped_fields_get_their_types(&server);
+    declared_types_are_queried_or_reported(&server);
     a_blocked_or_deleted_index_is_reported(&server);
     a_rollover_is_reported(&server);
     data_streams_are_refused(&server);
@@ -182,7 +184,8 @@ fn fields_are_mapped_without_loss(server: &OpenSearch) {
         )
         .unwrap();
     let first = r#"{"id":9007199254740992,"at":"2024-01-31T01:00:00.123456Z","price":10,"note":"2024-01-31"}"#;
-    let second = r#"{"id":9007199254740993,"at":"infinity","price":10.5,"note":"soon"}"#;
+    let second =
+        r#"{"id":9007199254740993,"at":"2024-01-01 00:00:00.5","price":10.5,"note":"soon"}"#;
     process.produce("typed", &[("a", first), ("b", second)]);
     deploy(&process, server, "typed");
     assert_eq!(process.node.dead_letters(), []);
@@ -286,4 +289,110 @@ fn a_blocked_or_deleted_index_is_reported(server: &OpenSearch) {
     process.produce("blocked", &[("b", "{}")]);
     process.until_committed("blocked");
     assert_has(&process.warnings(), "connector snapshot c");
+}
+
+/// Registers a schema with these fields and logical types. A number is the scale of a decimal.
+fn register(process: &Process, topic: &str, columns: &[(&str, &str)]) {
+    let fields = columns.iter().map(|(name, kind)| {
+        let mut property = json!({"type": "string", "millstream.type": kind});
+        if let Ok(scale) = kind.parse::<u32>() {
+            property = json!({"type": "number", "millstream.decimal": [2 * scale, scale]});
+        }
+        ((*name).to_owned(), property)
+    });
+    let schema = json!({"type": "object", "properties": serde_json::Map::from_iter(fields)});
+    let schemas = &process.node.schemas;
+    schemas
+        .register(
+            &value_subject(topic),
+            SchemaType::Json,
+            &schema.to_string(),
+            &[],
+        )
+        .unwrap();
+}
+
+fn unmapped_fields_get_their_types(server: &OpenSearch) {
+    server.call(
+        "PUT",
+        "/part",
+        r#"{"mappings":{"properties":{"n":{"type":"integer"}}}}"#,
+    );
+    for (topic, origins) in [("part", 0), ("fresh", 1)] {
+        let process = Process::start(types());
+        process.block_on(process.node.create_topic(topic, 1, false));
+        process.produce(
+            topic,
+            &[
+                (
+                    "sensors/hall",
+                    r#"{"stars":4,"@timestamp":"2024-01-31T03:00:00+02:00"}"#,
+                ),
+                (
+                    "sensors/roof",
+                    r#"{"stars":4.9,"@timestamp":"2024-01-31T02:00:00Z","n":1.5}"#,
+                ),
+            ],
+        );
+        deploy(&process, server, topic);
+        for (query, count) in [
+            (json!({"range": {"stars": {"gt": 4.5}}}), 1),
+            (
+                json!({"range": {"@timestamp": {"lt": "2024-01-31T01:30:00Z"}}}),
+                1,
+            ),
+            (json!({"term": {"_key": "sensors/hall"}}), origins),
+            (
+                json!({"range": {"_timestamp": {"gte": "1970-01-01"}}}),
+                2 * origins,
+            ),
+        ] {
+            assert_eq!(server.search(topic, &query).len(), count, "{topic} {query}");
+        }
+        assert_eq!(
+            process.warnings().contains("rounds values of column n,"),
+            topic == "part"
+        );
+        let index = server.call("GET", &format!("/{topic}"), "");
+        assert_eq!(
+            crate::mapping::is_own(&index[topic]["mappings"]),
+            topic == "fresh"
+        );
+    }
+}
+
+fn declared_types_are_queried_or_reported(server: &OpenSearch) {
+    let process = node("shapes");
+    register(
+        &process,
+        "shapes",
+        &[("p", "numeric"), ("j", "json"), ("n", "text")],
+    );
+    process.produce(
+        "shapes",
+        &[
+            ("a", r#"{"p":"9.5","j":"{\"a\":1}","n":"1"}"#),
+            ("b", r#"{"p":"20","j":"{\"a\":{\"b\":2}}"}"#),
+            ("c", r#"{"p":"100","j":"[3]"}"#),
+            ("d", r#"{"p":"NaN"}"#),
+        ],
+    );
+    deploy(&process, server, "shapes");
+    for (query, price) in [
+        (json!({"range": {"p": {"gt": 50}}}), "100"),
+        (json!({"term": {"j.a.b": 2}}), "20"),
+        (json!({"term": {"j.value": 3}}), "100"),
+    ] {
+        let found = server.search("shapes", &query);
+        assert!(matches!(&found[..], [row] if row["p"] == price), "{query}");
+    }
+    assert_has(&process.node.dead_letters()[0].1, "NaN");
+    assert_has(&process.warnings(), "column j that is no object");
+    register(&process, "shapes", &[("n", "int64")]);
+    process.produce("shapes", &[("a", r#"{"n":1}"#)]);
+    process.until_committed("shapes");
+    assert_has(
+        &process.warnings(),
+        "field n is text, but the topic has int64",
+    );
 }

@@ -2,14 +2,15 @@
 
 use crate::{Settings, bulk, mapping};
 use async_trait::async_trait;
+use millstream_connect::changes::{ColumnNotes, ColumnType, MetadataColumn, rounds};
 use millstream_connect::http::{Client, Method, Reply, Request, StatusClass};
 use millstream_connect::{
-    Failure, OperatorError, Report, Row, RowTarget, Rows, SinkContext, TargetIdentity,
+    Failure, OperatorError, Report, Row, RowField, RowTarget, Rows, SinkContext, TargetIdentity,
 };
 use millstream_task::matches_pattern;
 use millstream_types::{ErrorKind, Offset};
 use serde_json::{Value, json};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 /// Size above which a request is halved.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
@@ -34,6 +35,13 @@ pub(crate) struct Writer {
     identity: TargetIdentity,
     /// Set if a row can replace an earlier one.
     is_table: bool,
+    notes: ColumnNotes,
+    /// The setting `metadata_columns`; empty for a compacted topic.
+    metadata: Option<Vec<MetadataColumn>>,
+    /// Updates of the mapping that the server has refused.
+    refused: Vec<Value>,
+    /// Fields of the current rows with values that [`bulk::needs_object`].
+    wrapped: BTreeSet<String>,
     /// Inputs that earlier attempts at the current rows have settled, with their refusals. A busy
     /// server takes a part of each request, so it might never take all rows at once.
     settled: HashMap<u32, Option<String>>,
@@ -145,6 +153,15 @@ impl Server {
 }
 
 impl Index {
+    /// Returns the type for JSON of any shape. OpenSearch sets bit 27 in its version numbers.
+    fn flat_type(&self) -> &'static str {
+        let version = self.description["settings"]["index"]["version"]["created"].as_str();
+        match version.and_then(|it| it.parse::<u32>().ok()) {
+            Some(0x800_0000..) => "flat_object",
+            _ => "flattened",
+        }
+    }
+
     /// Describes the setting that keeps rows out of this index.
     pub fn block(&self, name: &str) -> Option<String> {
         let blocks = self.description["settings"]["index"]["blocks"].as_object();
@@ -159,6 +176,7 @@ impl Index {
 #[async_trait]
 impl RowTarget for Writer {
     fn report_to(&mut self, report: Report) {
+        self.notes.report = Some(report.clone());
         self.identity.report = Some(report);
     }
 
@@ -170,9 +188,21 @@ impl RowTarget for Writer {
         Ok(None)
     }
 
+    async fn metadata_columns(&mut self) -> Result<Vec<MetadataColumn>, OperatorError> {
+        let index = self.server.index(&self.index).await?;
+        let known = index.as_ref().map(|it| &it.description["mappings"]);
+        let takes = |name: &str| known.is_none_or(|it| !mapping::property(it, name).is_null());
+        Ok(MetadataColumn::chosen(self.metadata.as_deref(), takes))
+    }
+
     async fn write(&mut self, rows: &Rows<'_>) -> Result<Vec<Failure>, OperatorError> {
         self.is_table |= rows.rows.iter().any(|row| row.key != "{}");
-        self.prepare(rows).await?;
+        let fields = rows.fields();
+        let index = self.prepare(&fields).await?;
+        self.check_types(&index.description["mappings"], &fields)
+            .await?;
+        self.check_values(&index.description["mappings"], rows)
+            .await?;
         let mut open = Vec::new();
         for &row in &rows.rows {
             if let Some(reason) = bulk::unfit(row) {
@@ -197,8 +227,16 @@ impl RowTarget for Writer {
 }
 
 impl Writer {
-    pub fn new(server: Server, index: String, context: &SinkContext) -> Self {
+    pub fn new(server: Server, settings: &Settings, context: &SinkContext) -> Self {
+        let index = settings.index_of(&context.topic);
         Self {
+            notes: ColumnNotes::new(context, format!("index {index}")),
+            metadata: context
+                .is_compacted
+                .then(Vec::new)
+                .or_else(|| settings.metadata_columns.clone()),
+            refused: Vec::new(),
+            wrapped: BTreeSet::new(),
             server,
             index,
             identity: TargetIdentity::new(context),
@@ -207,8 +245,8 @@ impl Writer {
         }
     }
 
-    /// Creates the index, and maps new fields unless a user or a template has mapped the index.
-    async fn prepare(&mut self, rows: &Rows<'_>) -> Result<(), OperatorError> {
+    /// Creates the index, and maps the fields that no user or template has mapped.
+    async fn prepare(&mut self, fields: &[RowField]) -> Result<Index, OperatorError> {
         let index = match self.server.index(&self.index).await? {
             Some(index) => index,
             None => self.create().await?,
@@ -218,22 +256,92 @@ impl Writer {
         }
         self.check_identity(Some(&index)).await?;
         let known = &index.description["mappings"];
-        let path = [self.index.as_str(), "_mapping"];
-        if *known == json!({}) {
-            let body = mapping::defaults().to_string();
-            let reply = self.server.send(Method::PUT, &path, body).await?;
-            reply.body().await?;
-        } else if !mapping::is_own(known) {
-            return Ok(());
+        let is_unmapped = *known == json!({}) || *known == self.initial_mapping();
+        let mut updates = Vec::from_iter(is_unmapped.then(mapping::mark));
+        updates.extend(mapping::updates(known, fields, index.flat_type()));
+        updates.retain(|update| !self.refused.contains(update));
+        if updates.is_empty() {
+            return Ok(index);
         }
-        let missing = mapping::missing(known, &rows.fields());
-        if !missing.is_empty() {
-            let body = json!({"properties": missing}).to_string();
-            let reply = self.server.send(Method::PUT, &path, body).await?;
-            // The server then maps these fields itself, or refuses the documents that have them.
-            if reply.class != StatusClass::Refused {
+        for update in updates {
+            let path = [self.index.as_str(), "_mapping"];
+            let reply = self
+                .server
+                .send(Method::PUT, &path, update.to_string())
+                .await?;
+            if reply.class != StatusClass::Refused && reply.response.status().as_u16() != 403 {
                 reply.body().await?;
+                continue;
             }
+            self.notes.warn(&format!(
+                "refuses the mapping {update}, so the server guesses types; allow the user to manage the index, or map the fields yourself"
+            )).await?;
+            self.refused.push(update);
+        }
+        Ok(self.server.index(&self.index).await?.unwrap_or(index))
+    }
+
+    fn initial_mapping(&self) -> Value {
+        mapping::initial(&MetadataColumn::chosen(self.metadata.as_deref(), |_| true))
+    }
+
+    /// Warns of fields with a mapping for another type. No server changes one in place.
+    async fn check_types(
+        &mut self,
+        known: &Value,
+        fields: &[RowField],
+    ) -> Result<(), OperatorError> {
+        let types = Vec::from_iter(
+            fields
+                .iter()
+                .filter(|it| it.is_declared)
+                .map(|it| (&it.name, &it.kind)),
+        );
+        let new_types = self.notes.new_types(types).await?;
+        for field in fields {
+            if let Some(&had_type) = new_types.get(&field.name)
+                && (had_type || mapping::is_own(known))
+                && let Some(difference) = mapping::misfit(known, field)
+            {
+                self.notes.warn_of_type(&difference).await?;
+            }
+        }
+        self.notes.store_types().await
+    }
+
+    /// Warns of values that the index takes, but that its queries see differently.
+    async fn check_values(&mut self, known: &Value, rows: &Rows<'_>) -> Result<(), OperatorError> {
+        let mut rounded = BTreeSet::new();
+        let mut ignored = BTreeSet::new();
+        self.wrapped.clear();
+        for (name, json) in rows.rows.iter().flat_map(|row| row.members()) {
+            let property = mapping::property(known, &name);
+            let is_word = matches!(
+                json.trim_matches(['"', '-']),
+                "NaN" | "Infinity" | "infinity"
+            );
+            let is_exact = property["fields"].get("long").is_some() && json.parse::<i64>().is_ok();
+            match mapping::logical(property) {
+                ColumnType::Json if bulk::needs_object(json) => self.wrapped.insert(name),
+                _ if is_word && property["ignore_malformed"] == true => ignored.insert(name),
+                ColumnType::Text | ColumnType::Json | ColumnType::Other => continue,
+                _ if is_exact || property["coerce"] == false => continue,
+                // Every field also takes an array.
+                kind => rounds(&ColumnType::Array(Box::new(kind)), json) && rounded.insert(name),
+            };
+        }
+        for name in rounded {
+            self.notes.warn_of_rounding(&name).await?;
+        }
+        for name in ignored {
+            self.notes
+                .warn(&format!(
+                    "has NaN or infinity in column {name}, which only a query of `_ignored` finds"
+                ))
+                .await?;
+        }
+        for name in &self.wrapped {
+            self.notes.warn(&format!(r#"has {{"value": …}} for each value of column {name} that is no object; query {name}.value for those"#)).await?;
         }
         Ok(())
     }
@@ -252,10 +360,8 @@ impl Writer {
 
     async fn create(&mut self) -> Result<Index, OperatorError> {
         let path = [self.index.as_str()];
-        let reply = self
-            .server
-            .send(Method::PUT, &path, "{}".to_owned())
-            .await?;
+        let body = json!({"mappings": self.initial_mapping()}).to_string();
+        let reply = self.server.send(Method::PUT, &path, body).await?;
         let created = reply.body().await;
         // Another partition may have created it.
         match self.server.index(&self.index).await? {
@@ -266,7 +372,7 @@ impl Writer {
 
     /// Sends one request and settles its rows. Returns false if they need smaller requests.
     async fn send(&mut self, rows: &[&Row]) -> Result<bool, OperatorError> {
-        let body = bulk::body(rows);
+        let body = bulk::body(rows, &self.wrapped);
         let size = body.len();
         if size > REQUEST_BYTES_MAX && rows.len() > 1 {
             return Ok(false);

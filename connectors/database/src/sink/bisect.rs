@@ -126,7 +126,7 @@ pub(super) fn explain<S: Session>(
     let reason = shortened(reason);
     let remedy = match violation {
         Violation::Type => {
-            let differences = mapped.layout.differences::<S>(&mapped.table, |column, wanted| !column.holds(wanted));
+            let differences = mapped.layout.differences::<S>(&mapped.table, |_, column, wanted| !column.holds(wanted));
             match differences.as_slice() {
                 [] if reason.contains(" enum ") => "; add the value to the enum with ALTER TYPE".to_owned(),
                 [] => "; give the column a type that can hold the value".to_owned(),

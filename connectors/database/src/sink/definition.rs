@@ -1,16 +1,24 @@
-//! Creates tables, and adds and widens their columns. Nothing is ever dropped.
+//! Creates tables, and adds, widens and retypes their columns. Nothing is ever dropped.
 
 use super::mapping::{Layout, Source};
 use super::{Session, Table, TableName};
 use millstream_connect::OperatorError;
-use millstream_connect::changes::{ColumnType, Field};
+use millstream_connect::changes::{ColumnType, is_time, misreads};
 use millstream_types::ErrorKind;
 
 /// Returns the SQL type for a field. Between databases of one kind it is the source's own type.
-pub(super) fn sql_type<S: Session>(field: &Field) -> String {
-    match &field.native {
+pub(super) fn column_type<S: Session>(source: &Source<'_>, layout: &Layout<'_>) -> String {
+    let field = source.field;
+    let sql_type = match &field.native {
         Some(native) if native.database == S::NAME => native.sql.clone(),
+        _ if source.is_key && field.is_untyped() && is_time(&field.kind) => {
+            S::sql_type(&ColumnType::Text)
+        }
         _ => S::sql_type(&field.kind),
+    };
+    match source.is_key {
+        true => S::key_type(sql_type, layout.key_len),
+        false => sql_type,
     }
 }
 
@@ -26,7 +34,7 @@ pub(super) fn definitions<S: Session>(layout: &Layout<'_>) -> String {
         } else {
             "NULL"
         };
-        let sql_type = column_type::<S>(source, layout.key_len);
+        let sql_type = column_type::<S>(source, layout);
         definitions.push(format!("{} {sql_type} {null}", S::quote(source.name)));
     }
     if !keys.is_empty() {
@@ -37,11 +45,24 @@ pub(super) fn definitions<S: Session>(layout: &Layout<'_>) -> String {
     definitions.join(", ")
 }
 
-/// Returns the statement that makes a table fit for the fields, if it needs one.
-pub(super) fn alteration<S: Session>(layout: &Layout<'_>, table: &Table) -> Option<String> {
+/// The statements that make a table fit for the fields.
+#[derive(Default, PartialEq, Eq)]
+pub(super) struct Alteration {
+    pub additions: Option<String>,
+    /// One statement for each column, because the server may refuse some, as for a view's column.
+    pub types: Vec<String>,
+}
+
+/// `retyped` has the fields whose columns may get a type of another family.
+pub(super) fn alteration<S: Session>(
+    layout: &Layout<'_>,
+    table: &Table,
+    retyped: &[String],
+) -> Alteration {
     let mut clauses = Vec::new();
+    let mut types = Vec::new();
     for source in layout.in_order().filter(|source| source.needs_column()) {
-        let wanted = column_type::<S>(source, layout.key_len);
+        let wanted = column_type::<S>(source, layout);
         let Some(column) = source.column.map(|at| &table.columns[at]) else {
             clauses.push(format!(
                 "ADD COLUMN {} {wanted} NULL",
@@ -54,9 +75,12 @@ pub(super) fn alteration<S: Session>(layout: &Layout<'_>, table: &Table) -> Opti
             table.is_own && !column.has_default && (layout.is_declared || !source.is_key);
         let kind = S::column_type(&wanted);
         // The old type would accept some texts and change them, such as '007' to 7.
-        if may_widen && source.field.native.is_some() && kind.is_text() && column.kind.parses_text()
-        {
-            clauses.push(S::change_type(&S::quote(&column.name), &wanted));
+        let needs_text =
+            source.field.native.is_some() && kind.is_text() && column.kind.parses_text();
+        let follows =
+            retyped.contains(&source.field.name) && !source.is_key && misreads(&column.kind, &kind);
+        if may_widen && (needs_text || follows) {
+            types.push(S::change_type(&S::quote(&column.name), &wanted));
             continue;
         }
         let wider = column.kind.widened(&kind).filter(|_| may_widen);
@@ -68,11 +92,14 @@ pub(super) fn alteration<S: Session>(layout: &Layout<'_>, table: &Table) -> Opti
             }
         });
         if let Some(wider) = wider.filter(|wider| is_wider::<S>(wider, &column.kind)) {
-            clauses.push(S::change_type(&S::quote(&column.name), &wider));
+            types.push(S::change_type(&S::quote(&column.name), &wider));
         }
     }
-    let name = table.name.quoted::<S>();
-    (!clauses.is_empty()).then(|| format!("ALTER TABLE {name} {}", clauses.join(", ")))
+    let statement = |clauses: String| format!("ALTER TABLE {} {clauses}", table.name.quoted::<S>());
+    Alteration {
+        additions: (!clauses.is_empty()).then(|| statement(clauses.join(", "))),
+        types: types.into_iter().map(statement).collect(),
+    }
 }
 
 /// Creates a table, and its schema if that is missing too.
@@ -108,7 +135,7 @@ pub(super) async fn create<S: Session>(
     }
 }
 
-/// Runs the statement of [`alteration`].
+/// Runs [`Alteration::additions`].
 pub(super) async fn alter<S: Session>(
     session: &mut S,
     table: &TableName,
@@ -122,15 +149,6 @@ pub(super) async fn alter<S: Session>(
             Err(OperatorError::new(error.kind, message))
         }
         altered => altered.map(drop),
-    }
-}
-
-fn column_type<S: Session>(source: &Source<'_>, key_len: usize) -> String {
-    let sql_type = sql_type::<S>(source.field);
-    if source.is_key {
-        S::key_type(sql_type, key_len)
-    } else {
-        sql_type
     }
 }
 

@@ -1,12 +1,13 @@
 //! Decides which field goes into which column, and which columns are the key, without I/O.
 
 use super::{Column, Mode, Session, Settings, Table, definition};
-use millstream_connect::changes::{Changes, ColumnType, Field, KEY};
+use millstream_connect::changes::{Changes, ColumnType, Field, KEY, MetadataColumn, misreads};
 
 /// Facts about a task that decide between upserts and appends.
 pub(super) struct Intent<'a> {
     pub settings: &'a Settings,
     pub is_compacted: bool,
+    pub partition: i32,
     /// Key of the task's last upserts.
     pub last_key: &'a [String],
 }
@@ -26,13 +27,17 @@ pub(super) struct Source<'a> {
     pub is_key: bool,
     /// Set if the schema of the record's key allows null.
     pub allows_null: bool,
+    /// Set if the values are no field, but a fact about the record of this partition.
+    pub metadata: Option<(MetadataColumn, i32)>,
     order: usize,
 }
 
 impl Source<'_> {
     /// Returns whether a table without a column for this field should get one.
     pub const fn needs_column(&self) -> bool {
-        self.is_key || (self.in_value.is_some() && self.field.needs_column)
+        self.is_key
+            || self.metadata.is_some()
+            || (self.in_value.is_some() && self.field.needs_column)
     }
 }
 
@@ -67,6 +72,8 @@ impl<'a> Layout<'a> {
         if layout.upserts(changes, table, intent) {
             let key = layout.choose_key::<S>(changes, table, intent)?;
             layout.put_first(&key);
+        } else if layout.sources.iter().any(Source::needs_column) {
+            layout.add_metadata(changes, table, intent);
         }
         Ok(layout)
     }
@@ -83,22 +90,80 @@ impl<'a> Layout<'a> {
     pub fn differences<S: Session>(
         &self,
         table: &Table,
-        differs: fn(&ColumnType, &ColumnType) -> bool,
+        differs: impl Fn(&Field, &ColumnType, &ColumnType) -> bool,
     ) -> Vec<String> {
         let describe = |source: &Source<'_>| {
             let column = &table.columns[source.column?];
-            let wanted = definition::sql_type::<S>(source.field);
-            (source.needs_column() && differs(&column.kind, &S::column_type(&wanted))).then(|| {
-                let change = S::change_type(&S::quote(&column.name), &wanted);
-                format!(
-                    "column {} is {}, but the topic has {wanted} (ALTER TABLE {} {change})",
-                    column.name,
-                    column.sql_type,
-                    table.name.quoted::<S>()
-                )
-            })
+            let wanted = definition::column_type::<S>(source, self);
+            (source.needs_column() && differs(source.field, &column.kind, &S::column_type(&wanted)))
+                .then(|| {
+                    let change = S::change_type(&S::quote(&column.name), &wanted);
+                    format!(
+                        "column {} is {}, but the topic has {wanted} (ALTER TABLE {} {change})",
+                        column.name,
+                        column.sql_type,
+                        table.name.quoted::<S>()
+                    )
+                })
         };
         self.in_order().filter_map(describe).collect()
+    }
+
+    /// Describes the columns of the chosen fields that have a type of another family.
+    pub fn misread<S: Session>(
+        &self,
+        table: &Table,
+        is_chosen: impl Fn(&str) -> bool,
+    ) -> Vec<String> {
+        self.differences::<S>(table, |field, column, wanted| {
+            // MariaDB's `json` is text.
+            let is_json = column.is_text() && *wanted == ColumnType::Json;
+            is_chosen(&field.name) && misreads(column, wanted) && !is_json
+        })
+    }
+
+    /// Adds the metadata columns, except those whose names a field has.
+    fn add_metadata(&mut self, changes: &Changes<'_>, table: Option<&Table>, intent: &Intent<'_>) {
+        let find = |name: &str| {
+            table?
+                .columns
+                .iter()
+                .position(|it| same_but_for_case(&it.name, name))
+        };
+        // A table that was created with metadata gets `_key` at the first record with a key.
+        let has_time = find(&MetadataColumn::Timestamp.field().name).is_some();
+        let adds = table.is_none_or(|table| table.is_own && has_time);
+        let has_keys = !changes.key.fields.is_empty();
+        let takes = |name: &str| find(name).is_some() || (adds && (name != KEY || has_keys));
+        for metadata in MetadataColumn::chosen(intent.settings.metadata_columns.as_deref(), takes) {
+            let field = metadata.field();
+            let column = find(&field.name);
+            // A plain key goes as it is into a column of bytes or numbers.
+            if table
+                .zip(column)
+                .is_none_or(|(table, at)| table.columns[at].kind.is_text())
+            {
+                self.sources
+                    .retain(|it| it.name != field.name || it.in_value.is_some());
+            }
+            if !self
+                .sources
+                .iter()
+                .any(|it| same_but_for_case(it.name, &field.name))
+            {
+                self.sources.push(Source {
+                    name: &field.name,
+                    field,
+                    in_key: None,
+                    in_value: None,
+                    column,
+                    is_key: false,
+                    allows_null: true,
+                    metadata: Some((metadata, intent.partition)),
+                    order: usize::MAX,
+                });
+            }
+        }
     }
 
     /// Gives each field the column of its name, or else a free one that differs only in case.
@@ -279,6 +344,7 @@ fn sources<'a, S: Session>(changes: &'a Changes<'_>) -> Vec<Source<'a>> {
             column: None,
             is_key: false,
             allows_null: in_key.is_some_and(|at| keys[at].is_nullable),
+            metadata: None,
             order,
         }
     };

@@ -2,7 +2,6 @@
 
 use super::mapping::{Intent, Layout, Unfit};
 use super::{Mode, Session, Settings, Table, TableName, offsets};
-use millstream_connect::changes::ColumnType;
 use millstream_connect::{OperatorError, Refill, SetupContext, SinkTarget, SinkTopic};
 use millstream_types::ErrorKind;
 
@@ -39,6 +38,7 @@ pub async fn empty<S: Session>(
         let intent = Intent {
             settings,
             is_compacted: context.compacted_topics.contains(&topic.name),
+            partition: 0,
             last_key: &[],
         };
         let misfits = misfits::<S>(topic, &table, &intent);
@@ -72,12 +72,10 @@ pub async fn empty<S: Session>(
 
 /// Describes the key or the types of a table that cannot become those of its topic in place.
 fn misfits<S: Session>(topic: &SinkTopic, table: &Table, intent: &Intent<'_>) -> Vec<String> {
-    let differs =
-        |column: &ColumnType, wanted: &ColumnType| column.is_text() && wanted.parses_text();
     let upserts = intent.is_compacted && intent.settings.mode != Mode::Append;
     let declared = topic.declared.as_ref();
     match declared.map(|changes| Layout::new::<S>(changes, Some(table), intent)) {
-        Some(Ok(layout)) => layout.differences::<S>(table, differs),
+        Some(Ok(layout)) => layout.misread::<S>(table, |_| true),
         Some(Err(Unfit::Table(_))) => vec!["the records have another key".to_owned()],
         _ if upserts && table.keys.is_empty() => vec!["it has no key".to_owned()],
         _ => Vec::new(),

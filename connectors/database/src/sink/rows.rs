@@ -3,9 +3,11 @@
 use super::mapping::{Layout, Source};
 use super::{Column, Table};
 use millstream_connect::Failure;
-use millstream_connect::changes::{Change, Changes, Entry, Form, UNAVAILABLE};
+use millstream_connect::changes::{
+    Change, Changes, ColumnType, Entry, Field, Form, UNAVAILABLE, rounds,
+};
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// Maximum number of bytes of a value in a message.
 const SHOWN_BYTES_MAX: usize = 60;
@@ -103,6 +105,8 @@ pub(super) struct Rows<'a> {
     pub entries: Vec<Entry>,
     /// Set if changes were left out because of [`has_former_key`].
     pub has_former_keys: bool,
+    /// Columns that drop digits of a value.
+    pub rounded: BTreeSet<&'a str>,
     cells: Vec<Cell>,
     text: Vec<u8>,
 }
@@ -136,6 +140,7 @@ impl<'a> Rows<'a> {
             key_len: layout.key_len,
             entries: Vec::new(),
             has_former_keys: false,
+            rounded: BTreeSet::new(),
             cells: Vec::new(),
             text: Vec::new(),
         };
@@ -273,6 +278,37 @@ impl<'a> Rows<'a> {
         key(a).cmp(key(b))
     }
 
+    /// Converts a value for the column with this index.
+    fn cell(&mut self, at: usize, field: &Field, json: &[u8]) -> Result<Cell, String> {
+        let column = self.columns[at];
+        let start = self.text.len();
+        let form = field.convert(json, &column.kind, &mut self.text);
+        let form = form.map_err(|reason| unfit(self.table, column, json, &reason))?;
+        let may_round = match column.kind {
+            ColumnType::Float32 | ColumnType::Float64 => {
+                field.kind != column.kind || !json.contains(&b'.')
+            }
+            ColumnType::Integer(_) | ColumnType::Json | ColumnType::Bytes => false,
+            _ => !column.kind.is_text(),
+        };
+        if may_round && rounds(&column.kind, &String::from_utf8_lossy(&self.text[start..])) {
+            if at < self.key_len {
+                return Err(unfit(
+                    self.table,
+                    column,
+                    json,
+                    "a rounded key could replace another row",
+                ));
+            }
+            self.rounded.insert(&column.name);
+        }
+        Ok(Cell {
+            form: Some(form),
+            start,
+            end: self.text.len(),
+        })
+    }
+
     fn push(
         &mut self,
         changes: &Changes<'_>,
@@ -284,6 +320,14 @@ impl<'a> Rows<'a> {
         for (at, slot) in slots.iter().enumerate() {
             let is_key = at < self.key_len;
             let column = slot.column;
+            if let Some((metadata, partition)) = slot.source.and_then(|it| it.metadata) {
+                let cell = match metadata.json(change.record, partition) {
+                    Some(json) => self.cell(at, metadata.field(), json.as_bytes())?,
+                    None => slot.absent,
+                };
+                self.cells.push(cell);
+                continue;
+            }
             let found = slot
                 .source
                 .filter(|_| is_key || !change.entry.is_delete)
@@ -317,14 +361,7 @@ impl<'a> Rows<'a> {
                 }
                 Some((field, json)) => {
                     has_field = true;
-                    let start = self.text.len();
-                    let form = field.convert(json, &column.kind, &mut self.text);
-                    let form = form.map_err(|reason| unfit(self.table, column, json, &reason))?;
-                    Cell {
-                        form: Some(form),
-                        start,
-                        end: self.text.len(),
-                    }
+                    self.cell(at, field, json)?
                 }
             };
             // A schema may allow a row of nulls.

@@ -1,6 +1,7 @@
 //! Settings of the database sinks, and the names of their tables.
 
 use super::TableName;
+use millstream_connect::changes::MetadataColumn;
 use millstream_connect::{Error, Problem, Tls, target_name};
 use millstream_secret::has_reference;
 use schemars::JsonSchema;
@@ -38,6 +39,10 @@ pub struct Settings {
     /// created. If this is false, fields without a column are left out.
     #[serde(default = "yes")]
     pub alter_table: bool,
+    /// See [`MetadataColumn::SETTING`].
+    #[serde(default)]
+    #[schemars(description = MetadataColumn::SETTING)]
+    pub metadata_columns: Option<Vec<MetadataColumn>>,
     /// Maximum number of connections, for all topics together. More let more partitions write at
     /// the same time.
     #[serde(default = "default_connections")]

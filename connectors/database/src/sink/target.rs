@@ -1,14 +1,16 @@
 //! The table of one task: its definition, and warnings about the rows that it lacks.
 
+use super::definition::Alteration;
 use super::identity::{Change, Identity};
 use super::mapping::{Intent, Layout, Source, Unfit};
 use super::pool::Pool;
 use super::rows::Rows;
 use super::setup::has_rows;
 use super::{Mode, Session, Settings, Table, TableName, definition};
-use millstream_connect::changes::{Changes, ColumnType, UNAVAILABLE};
+use millstream_connect::changes::{Changes, ColumnNotes, RecordSchema, UNAVAILABLE};
 use millstream_connect::{OperatorError, Report, SinkContext, TargetIdentity};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +32,13 @@ pub(super) struct Target<S: Session> {
     pub report: Option<Report>,
     /// The table's definition, and the time when it was read.
     pub described: Option<(Arc<Table>, Duration)>,
+    pub notes: ColumnNotes,
+    /// The latest schema of the values. No column follows an earlier one.
+    pub latest: Option<Arc<RecordSchema>>,
+    /// Result of [`ColumnNotes::new_types`] for the changes that are being mapped.
+    new_types: BTreeMap<String, bool>,
+    /// Changes of types that the server has refused.
+    refused: Vec<String>,
     last_key: Vec<String>,
     /// Set once the table has been compared with a registered schema or a record.
     pub was_declared: bool,
@@ -60,6 +69,10 @@ impl<S: Session> Target<S> {
         let is_set = settings.mode != Mode::Auto || !settings.key().is_empty();
         drift.upserts = is_set.then_some(settings.mode != Mode::Append);
         Self {
+            notes: ColumnNotes::new(&context, format!("table {name}")),
+            latest: None,
+            new_types: BTreeMap::new(),
+            refused: Vec::new(),
             name,
             settings: settings.clone(),
             pool,
@@ -223,6 +236,7 @@ impl<S: Session> Target<S> {
         changes: &'a Changes<'a>,
         offset: Offset,
     ) -> Result<Result<Mapped<'a>, String>, OperatorError> {
+        self.find_new_types(&changes.value).await?;
         let now = self.context.runtime.clock.elapsed();
         let fresh = self
             .described
@@ -272,6 +286,45 @@ impl<S: Session> Target<S> {
         Ok(Ok(mapped))
     }
 
+    async fn find_new_types(&mut self, schema: &Arc<RecordSchema>) -> Result<(), OperatorError> {
+        let is_latest = schema.is_declared
+            && self
+                .latest
+                .as_ref()
+                .is_none_or(|it| Arc::ptr_eq(it, schema));
+        let types = Vec::from_iter(
+            schema
+                .fields
+                .iter()
+                .filter(|_| is_latest)
+                .map(|it| (&it.name, &it.kind)),
+        );
+        self.new_types = self.notes.new_types(types).await?;
+        Ok(())
+    }
+
+    /// A column that keeps its type still takes the values that fit, and the others fail.
+    async fn alter(
+        &mut self,
+        session: &mut S,
+        alteration: Alteration,
+    ) -> Result<(), OperatorError> {
+        if let Some(sql) = &alteration.additions {
+            definition::alter(session, &self.name, sql).await?;
+        }
+        for sql in alteration.types {
+            match session.run(&format!("run {sql}"), &sql).await {
+                Err(error) if error.kind.is_retriable() => return Err(error),
+                Err(error) => {
+                    self.notice(format!("a column keeps its type: {error}"));
+                    self.refused.push(sql);
+                }
+                Ok(_) => {}
+            }
+        }
+        Ok(())
+    }
+
     async fn define(
         &mut self,
         session: &mut S,
@@ -285,12 +338,12 @@ impl<S: Session> Target<S> {
             return Ok(());
         };
         if let Some(table) = table {
-            let Some(sql) = self.alteration(&layout, &table) else {
+            let Some(alteration) = self.alteration(&layout, &table) else {
                 return Ok(());
             };
             self.compare_identity(session).await?;
             self.warn_of_dropped_columns(session, &layout).await?;
-            definition::alter(session, &self.name, &sql).await?;
+            self.alter(session, alteration).await?;
             let altered = self.read_identity(session).await?;
             if let Some(identities) = self.identity.clone().zip(altered.clone()) {
                 pool.note_alteration(&self.name, identities);
@@ -453,6 +506,7 @@ impl<S: Session> Target<S> {
         let intent = Intent {
             settings: &self.settings,
             is_compacted: self.context.is_compacted,
+            partition: self.context.partition,
             last_key: if table.is_some() { &self.last_key } else { &[] },
         };
         match Layout::new::<S>(changes, table, &intent) {
@@ -462,10 +516,17 @@ impl<S: Session> Target<S> {
         }
     }
 
-    fn alteration(&self, layout: &Layout<'_>, table: &Table) -> Option<String> {
-        self.settings
-            .alter_table
-            .then(|| definition::alteration::<S>(layout, table))?
+    fn alteration(&self, layout: &Layout<'_>, table: &Table) -> Option<Alteration> {
+        // A conversion can change values, and only a compacted topic is sure to still have them.
+        let is_copy = self.context.is_compacted && layout.key_len > 0;
+        let retyped = self
+            .new_types
+            .iter()
+            .filter(|(_, had_type)| is_copy && **had_type);
+        let retyped = Vec::from_iter(retyped.map(|(name, _)| name.clone()));
+        let mut alteration = definition::alteration::<S>(layout, table, &retyped);
+        alteration.types.retain(|sql| !self.refused.contains(sql));
+        (self.settings.alter_table && alteration != Alteration::default()).then_some(alteration)
     }
 
     /// Remembers the key, and tells the user what the table does not get.
@@ -496,19 +557,14 @@ impl<S: Session> Target<S> {
             ))
             .await?;
         }
-        for difference in layout.differences::<S>(table, ColumnType::rounds) {
-            self.notice(format!("table {name} rounds values: {difference}"));
+        let differences = layout.misread::<S>(table, |name| {
+            let new = self.new_types.get(name);
+            new.is_some_and(|had_type| *had_type || table.is_own)
+        });
+        for difference in differences {
+            self.notes.warn_of_type(&difference).await?;
         }
-        if table.is_own && changes.value.is_of_source() {
-            let is_outdated =
-                |column: &ColumnType, wanted: &ColumnType| column.is_text() && wanted.parses_text();
-            for difference in layout.differences::<S>(table, is_outdated) {
-                self.notice(format!(
-                    "table {name} compares values as text: {difference}"
-                ));
-            }
-        }
-        Ok(())
+        self.notes.store_types().await
     }
 
     /// Returns the fact that the table was empty when the sink began to write it with this key.

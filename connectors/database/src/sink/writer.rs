@@ -107,6 +107,7 @@ enum OnRefusal {
 impl<S: Session> Operator for Writer<S> {
     fn report_to(&mut self, report: Report) {
         self.target.drift.report = Some(report.clone());
+        self.target.notes.report = Some(report.clone());
         self.target.report = Some(report);
     }
 
@@ -379,6 +380,7 @@ impl<S: Session> Writer<S> {
     ) -> Result<Attempt, Refusal> {
         let mut failures = Vec::new();
         let records = self.reader.read(input, &mut failures);
+        self.target.latest = self.reader.declared().map(|it| it.value);
         let runs = Changes::split(&records, &mut failures);
         let is_ahead = |run: &Changes<'_>| run.has_unknown_fields && run.value.is_of_source();
         if attempts.expects_schema && runs.iter().any(is_ahead) {
@@ -463,6 +465,9 @@ impl<S: Session> Writer<S> {
     ) -> Result<Option<Attempt>, Refusal> {
         let mut misfits = Vec::new();
         let rows = Rows::new(mapped.changes, &mapped.layout, &mapped.table, &mut misfits);
+        for column in &rows.rounded {
+            self.target.notes.warn_of_rounding(column).await?;
+        }
         if rows.has_former_keys {
             self.target.warn_of_former_keys().await?;
         }

@@ -89,7 +89,10 @@ async fn events_are_appended_and_new_fields_become_columns() {
     rig.settle("t").await;
     assert_eq!(
         rig.columns("t"),
-        either("n bigint, text text", "n bigint, text longtext")
+        either(
+            "n bigint, text text, _timestamp timestamp with time zone, _key text",
+            "n bigint, text longtext, _timestamp datetime(6), _key longtext"
+        )
     );
     let more = r#"{"n":1.5,"later":true,"nested":{"a":[1]}}"#;
     rig.produce("t", &[many[0], ("user", more), ("user", "")])

@@ -8,17 +8,23 @@
 //! uses [`Reader`] and [`Changes`].
 #![expect(missing_docs, reason = "the names of the types of columns say it")]
 
+mod column_notes;
+mod digits;
 mod document;
 mod encoding;
 mod inference;
 mod key;
 mod members;
+mod metadata;
 mod reader;
 mod record_schema;
 mod rows;
 mod writer;
 
+pub use column_notes::{ColumnNotes, misreads};
+pub use digits::{fixed_point, rounds};
 pub use encoding::Form;
+pub use metadata::MetadataColumn;
 pub use millstream_schema::{ColumnType, type_arguments};
 pub use reader::{Reader, Record};
 pub use record_schema::{Field, Native, RecordSchema};
@@ -54,8 +60,8 @@ pub struct Changes<'a> {
     pub has_envelopes: bool,
     /// Set if a value has a field that its schema lacks.
     pub has_unknown_fields: bool,
-    entries: Vec<Entry>,
-    /// For each entry the JSON text of its key fields, then of its value fields.
+    records: Vec<&'a Record<'a>>,
+    /// For each record the JSON text of its key fields, then of its value fields.
     texts: Vec<Option<&'a [u8]>>,
 }
 
@@ -74,6 +80,7 @@ pub struct Entry {
 /// One change. A field that its record lacks has no text.
 pub struct Change<'a> {
     pub entry: Entry,
+    pub record: &'a Record<'a>,
     pub key: &'a [Option<&'a [u8]>],
     pub value: &'a [Option<&'a [u8]>],
 }
@@ -99,17 +106,18 @@ impl<'a> Changes<'a> {
             has_envelopes: value.is_envelope,
             value,
             has_unknown_fields: false,
-            entries: Vec::new(),
+            records: Vec::new(),
             texts: Vec::new(),
         }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = Change<'_>> {
         let width = self.width();
-        self.entries.iter().enumerate().map(move |(at, entry)| {
+        self.records.iter().enumerate().map(move |(at, &record)| {
             let (key, value) = self.texts[at * width..][..width].split_at(self.key.fields.len());
             Change {
-                entry: *entry,
+                entry: record.entry,
+                record,
                 key,
                 value,
             }
@@ -128,12 +136,12 @@ impl<'a> Changes<'a> {
             value: schema_of(records.iter().filter_map(|record| record.value.as_ref())),
             has_envelopes: records.iter().any(|record| record.is_envelope),
             has_unknown_fields: false,
-            entries: Vec::with_capacity(records.len()),
+            records: Vec::with_capacity(records.len()),
             texts: Vec::new(),
         };
         let width = changes.width();
         for record in records {
-            let start = changes.entries.len() * width;
+            let start = changes.records.len() * width;
             changes.texts.truncate(start);
             changes.texts.resize(start + width, None);
             let (key, value) = changes.texts[start..].split_at_mut(changes.key.fields.len());
@@ -147,7 +155,7 @@ impl<'a> Changes<'a> {
             match part.map_or(Ok(false), |part| changes.value.read(part, value)) {
                 Ok(has_others) => {
                     changes.has_unknown_fields |= has_others;
-                    changes.entries.push(record.entry);
+                    changes.records.push(record);
                 }
                 Err(reason) => failures.push(Failure {
                     input: record.entry.input,
@@ -161,6 +169,15 @@ impl<'a> Changes<'a> {
     fn width(&self) -> usize {
         self.key.fields.len() + self.value.fields.len()
     }
+}
+
+/// Returns whether a type is a date or a timestamp. A key that only looks like one stays text,
+/// because different texts can be the same time.
+pub const fn is_time(kind: &ColumnType) -> bool {
+    matches!(
+        kind,
+        ColumnType::Date | ColumnType::Timestamp(_) | ColumnType::TimestampTz(_)
+    )
 }
 
 /// Returns the number of leading parts with the same schema. Null parts fit any schema.

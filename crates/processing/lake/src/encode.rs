@@ -27,7 +27,7 @@ const ROW_GROUP_BYTES: usize = 64 << 20;
 /// Encodes rows as one file. It does no I/O, and belongs on a compute thread.
 pub struct Encoder {
     schema: Arc<Schema>,
-    stored: SchemaRef,
+    pub(crate) stored: SchemaRef,
     /// The stored schema with the names of the file.
     file: SchemaRef,
     writer: ArrowWriter<Vec<u8>>,

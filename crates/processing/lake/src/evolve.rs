@@ -4,6 +4,7 @@
 
 use crate::Error;
 use crate::comment::{Comment, JSON, NANOSECONDS, PRESENCE, TIME_OF_DAY};
+use crate::decimals::FROM_TEXT;
 use arrow::datatypes::{
     DataType, Field, FieldRef, Fields, Schema as ArrowSchema, SchemaRef, TimeUnit,
 };
@@ -184,6 +185,11 @@ impl Evolution {
                 let key = self.evolved(&old.key_field, key)?;
                 let pair = key.zip(self.evolved(&old.value_field, value)?);
                 pair.map(|(key, value)| Type::Map(MapType::new(key, value)))
+            }
+            (text @ Type::Primitive(PrimitiveType::String), DataType::Decimal128(..))
+                if self.keeps_old_columns && new.metadata().contains_key(FROM_TEXT) =>
+            {
+                Some(text.clone())
             }
             (Type::Primitive(old), new) => {
                 let wider = primitive(new).and_then(|new| wider(old, &new));
@@ -443,6 +449,17 @@ mod tests {
             assert_eq!(after(&[old.clone(), new.clone()]), expected);
             assert_eq!(after(&[old, new.clone(), new]), expected, "repeated");
         }
+    }
+
+    #[test]
+    fn numbers_that_a_table_has_as_text_stay_in_their_column() {
+        let topic = ArrowSchema::new(vec![millstream_schema::ColumnType::Numeric.field("a")]);
+        let versions = [
+            topic.fields().clone(),
+            crate::Decimals::schema(&topic).fields().clone(),
+        ];
+        assert_eq!(after(&versions), "1 a string");
+        assert_eq!(after(&versions[1..]), "1 a decimal(38,9)");
     }
 
     #[test]

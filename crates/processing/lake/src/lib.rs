@@ -14,6 +14,7 @@ mod catalog;
 mod checksums;
 mod comment;
 mod convert;
+mod decimals;
 mod encode;
 mod error;
 mod evolve;
@@ -36,6 +37,7 @@ mod writer;
 
 pub use catalog::{Catalog, Loaded};
 pub use convert::{convert, convert_batch, field_id};
+pub use decimals::Decimals;
 pub use encode::{Encoded, Encoder};
 pub use error::Error;
 pub use foreign::foreign_fields;

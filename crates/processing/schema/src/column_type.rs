@@ -188,25 +188,6 @@ impl ColumnType {
         }
     }
 
-    /// Returns whether a column of this type drops digits of a value of `other` without an error.
-    pub fn rounds(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Decimal { scale, .. }, _) if other.is_number() => {
-                other.digits().is_none_or(|(_, wanted)| wanted > *scale)
-            }
-            (Self::Float32 | Self::Float64, Self::Decimal { .. } | Self::Numeric)
-            | (Self::Float32, Self::Float64)
-            | (Self::Date, Self::Timestamp(_) | Self::TimestampTz(_)) => true,
-            (Self::Time(_), Self::Time(_))
-            | (
-                Self::Timestamp(_) | Self::TimestampTz(_),
-                Self::Timestamp(_) | Self::TimestampTz(_),
-            ) => !self.holds(other),
-            (Self::Array(own), Self::Array(other)) => own.rounds(other),
-            _ => false,
-        }
-    }
-
     /// Returns a type of the same family that holds the values of this type and of `wanted`, if
     /// this type is too narrow and there is one.
     pub fn widened(&self, wanted: &Self) -> Option<Self> {

@@ -64,6 +64,11 @@ pub enum Form {
 }
 
 impl Field {
+    /// Returns whether no schema says which JSON type the values have.
+    pub fn is_untyped(&self) -> bool {
+        self.encoding == Encoding::Document
+    }
+
     /// Appends the value for a column of this type. The error says what is wrong with the value.
     pub fn convert(
         &self,
@@ -108,11 +113,21 @@ impl Field {
     fn scalar(&self, json: &[u8], column: &ColumnType, out: &mut Vec<u8>) -> Result<Form, String> {
         let start = out.len();
         let is_document = self.encoding == Encoding::Document && *column == ColumnType::Json;
+        let is_text = self.is_untyped() || self.kind.is_text();
         match (json, column) {
             _ if is_document => out.extend_from_slice(json),
             (b"true" | b"false", _) if column.is_number() || *column == ColumnType::Boolean => {
                 out.push(b'0' + u8::from(json == b"true"));
                 return Ok(Form::Number);
+            }
+            ([b'"', b'0', b'0'..=b'9', ..], _) if is_text && column.is_number() => {
+                return Err("a number would lose the zero at the start".to_owned());
+            }
+            // PostgreSQL would store the present time.
+            (br#""now""# | br#""today""# | br#""yesterday""# | br#""tomorrow""#, _)
+                if super::is_time(column) =>
+            {
+                return Err("expected a date".to_owned());
             }
             _ if self.decode(json, out)? == Form::Bytes => return Ok(Form::Bytes),
             (_, ColumnType::Bytes) => return Ok(Form::Bytes),

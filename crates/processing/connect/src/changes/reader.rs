@@ -1,9 +1,10 @@
 //! Finds the schema of each key and value, converts them to JSON, and unwraps envelopes.
 
+use super::document::Documents;
 use super::members::{is_json, members};
 use super::{Changes, Entry, KEY, OPERATION_HEADER, RecordSchema, SNAPSHOT_HEADER};
 use crate::Failure;
-use millstream_record::Columns;
+use millstream_record::{BinaryColumn, Columns};
 use millstream_schema::{
     Error, IdHeader, JsonForm, SchemaCache, SchemaLookup, SchemaType, SubjectReader, TableSchema,
     key_subject, value_subject, wire,
@@ -21,6 +22,8 @@ type Encoded<'a, 'p> = (&'a [u8], &'p [u8]);
 /// A record whose key and value are JSON text.
 pub struct Record<'a> {
     pub(super) entry: Entry,
+    pub(super) offset: i64,
+    pub(super) timestamp_ms: i64,
     pub(super) key: Option<Part<'a>>,
     /// For a delete: the old row, if the record has it.
     pub(super) value: Option<Part<'a>>,
@@ -96,6 +99,11 @@ impl Reader {
     pub fn read<'a>(&mut self, input: &'a Columns, failures: &mut Vec<Failure>) -> Vec<Record<'a>> {
         self.values.refresh();
         self.keys.refresh();
+        let Columns {
+            offsets,
+            timestamps,
+            ..
+        } = input;
         let mut records = Vec::with_capacity(input.len());
         let headers = &input.headers;
         let keys = IdHeader::Key.prefixed(input, self.keys.cache.lookup());
@@ -116,6 +124,8 @@ impl Reader {
                         .and_then(|it| it.1)
                         .is_some_and(|id| !id.is_empty()),
                 },
+                offset: offsets[input as usize],
+                timestamp_ms: timestamps[input as usize],
                 key: key.map(|key| self.key(key)),
                 value: None,
                 is_envelope: false,
@@ -129,6 +139,31 @@ impl Reader {
             }
         }
         records
+    }
+
+    /// Returns the records with JSON for each value that has a schema id, or is Avro or Protobuf.
+    pub fn with_json_values<'a>(&mut self, input: &'a Columns) -> Cow<'a, Columns> {
+        if input.values.iter().flatten().all(is_json) {
+            return Cow::Borrowed(input);
+        }
+        self.values.refresh();
+        let prefixed = IdHeader::Value.prefixed(input, self.values.cache.lookup());
+        let mut values = BinaryColumn::new();
+        for (at, value) in input.values.iter().enumerate() {
+            let json = value.zip(prefixed.get(at)).and_then(|encoded| {
+                let part = self.values.decode(encoded).ok()?;
+                let is_row = part.schema.as_ref().is_some_and(|it| !it.is_envelope);
+                if !is_row || encoded.0.ends_with(&part.text) {
+                    return Some(part.text.into_owned());
+                }
+                Some(Documents::default().write(&part, false).ok()?.into_bytes())
+            });
+            values.push(json.as_deref().or(value));
+        }
+        Cow::Owned(Columns {
+            values,
+            ..input.clone()
+        })
     }
 
     fn key<'a>(&mut self, key: Encoded<'a, '_>) -> Part<'a> {

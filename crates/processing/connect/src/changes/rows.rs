@@ -1,9 +1,11 @@
 //! Whole rows, as a [`RowTarget`](super::RowTarget) gets them.
 
-use super::inference::type_of;
+use super::encoding::Encoding;
+use super::inference::observe;
 use super::members::for_each_member;
-use super::{ColumnType, RecordSchema};
+use super::{ColumnType, Field, KEY, RecordSchema};
 use crate::Failure;
+use millstream_schema::InferredType;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -35,6 +37,21 @@ pub struct RowField {
     pub is_key: bool,
     /// Cleared if the type was inferred from values.
     pub is_declared: bool,
+    /// Set for a database's JSON column, whose values have any shape. A struct has one shape.
+    pub is_free_form: bool,
+}
+
+impl RowField {
+    /// Returns the field of a schema.
+    pub fn declared(field: &Field, is_key: bool) -> Self {
+        Self {
+            name: field.name.clone(),
+            kind: field.kind.clone(),
+            is_key,
+            is_declared: true,
+            is_free_form: field.kind == ColumnType::Json && field.encoding == Encoding::Plain,
+        }
+    }
 }
 
 impl Row {
@@ -59,7 +76,7 @@ impl Row {
 
 impl Rows<'_> {
     /// Returns the fields of the keys, and then those of the documents. The last schema that has a
-    /// field decides its type. Otherwise the first value does, and a field of nulls is left out.
+    /// field decides its type. Otherwise its values do, and a field of nulls is left out.
     pub fn fields(&self) -> Vec<RowField> {
         let keys = self
             .rows
@@ -69,36 +86,58 @@ impl Rows<'_> {
             .rows
             .iter()
             .map(|row| (row.members(), &row.value_schema, false));
-        let mut fields: Vec<RowField> = Vec::new();
-        let mut positions = HashMap::<String, usize>::new();
+        let mut all: Vec<Seen<'_>> = Vec::new();
+        let mut positions = HashMap::new();
         for (members, schema, is_key) in keys.chain(values) {
             for (hint, (name, json)) in members.into_iter().enumerate() {
-                let declared = schema.as_deref().and_then(|schema| {
-                    Some(schema.fields[schema.position(&name, hint)?].kind.clone())
-                });
-                let is_declared = declared.is_some();
-                let Some(kind) = declared.or_else(|| type_of(json.as_bytes())) else {
-                    continue;
-                };
-                let Some(&at) = positions.get(&name) else {
-                    positions.insert(name.clone(), fields.len());
-                    fields.push(RowField {
-                        name,
-                        kind,
+                let declared = schema
+                    .as_deref()
+                    .and_then(|it| it.fields.get(it.position(&name, hint)?));
+                let at = *positions.entry(name).or_insert_with_key(|name: &String| {
+                    all.push(Seen {
+                        name: name.clone(),
                         is_key,
-                        is_declared,
+                        ..Seen::default()
                     });
-                    continue;
-                };
-                let known = &mut fields[at];
-                let is_wider = matches!(known.kind, ColumnType::Integer(_)) && kind.is_number();
-                if is_declared || (is_wider && !known.is_declared) {
-                    known.kind = kind;
-                    known.is_declared = is_declared;
+                    all.len() - 1
+                });
+                let seen = &mut all[at];
+                match (declared, seen.declared) {
+                    // A producer with an older schema does not narrow the field.
+                    (Some(new), Some(old))
+                        if new.kind.widened(&old.kind).as_ref() == Some(&old.kind) => {}
+                    (Some(_), _) => seen.declared = declared,
+                    (None, _) => observe(&mut seen.inferred, json.as_bytes()),
                 }
             }
         }
-        fields
+        all.into_iter().filter_map(Seen::field).collect()
+    }
+}
+
+/// The occurrences of one name in some rows.
+#[derive(Default)]
+struct Seen<'a> {
+    name: String,
+    is_key: bool,
+    declared: Option<&'a Field>,
+    inferred: InferredType,
+}
+
+impl Seen<'_> {
+    fn field(self) -> Option<RowField> {
+        if let Some(field) = self.declared {
+            return Some(RowField::declared(field, self.is_key));
+        }
+        let kind = self.inferred.kind()?;
+        let is_text = (self.is_key || self.name == KEY) && super::is_time(&kind);
+        Some(RowField {
+            name: self.name,
+            kind: if is_text { ColumnType::Text } else { kind },
+            is_key: self.is_key,
+            is_declared: false,
+            is_free_form: false,
+        })
     }
 }
 

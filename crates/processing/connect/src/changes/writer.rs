@@ -4,7 +4,7 @@
 
 use super::document::Documents;
 use super::key::{Key, KeyForm};
-use super::{Reader, Record, Row, Rows, SCHEMA_DELAY_MAX};
+use super::{MetadataColumn, Reader, Record, Row, Rows, SCHEMA_DELAY_MAX};
 use crate::identity::{TargetIdentity, key_form_fact};
 use crate::{ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext};
 use async_trait::async_trait;
@@ -23,6 +23,11 @@ pub trait RowTarget: Send + 'static {
     /// # Errors
     /// After a retriable kind the rows come again. Any other kind stops the task.
     async fn write(&mut self, rows: &Rows<'_>) -> Result<Vec<Failure>, OperatorError>;
+
+    /// Returns the columns that appended rows get; see [`MetadataColumn::chosen`].
+    async fn metadata_columns(&mut self) -> Result<Vec<MetadataColumn>, OperatorError> {
+        Ok(Vec::new())
+    }
 
     fn report_to(&mut self, report: Report) {
         drop(report);
@@ -59,6 +64,7 @@ pub fn row_writer(context: &SinkContext, target: impl RowTarget) -> Box<dyn Oper
         has_envelopes: false,
         stops: context.policy == ErrorPolicy::Fail,
         form: KeyForm::default(),
+        metadata: None,
         learning: context.shared.get_or_init(Learning::default),
     })
 }
@@ -90,6 +96,8 @@ struct RowWriter {
     /// Set if the task stops at the first failure.
     stops: bool,
     form: KeyForm,
+    /// Set at the first batch of a topic that is not compacted.
+    metadata: Option<Vec<MetadataColumn>>,
     learning: Arc<Learning>,
 }
 
@@ -128,6 +136,9 @@ impl Operator for RowWriter {
     }
 
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
+        if self.metadata.is_none() && !self.is_compacted {
+            self.metadata = Some(self.target.metadata_columns().await?);
+        }
         let Decoded {
             mut rows,
             keys,
@@ -237,6 +248,7 @@ impl RowWriter {
             let offset = input.offsets[at];
             row.id = format!("{}-{}-{offset}", self.topic_id, self.partition);
             row.key.push_str("{}");
+            self.add_metadata(record, &mut row);
             // The results of a transform have the offset of their input.
             let earlier = at - input.offsets[..at].partition_point(|other| *other < offset);
             if earlier > 0 {
@@ -245,6 +257,30 @@ impl RowWriter {
         }
         decoded.rows.push(row);
         Ok(())
+    }
+
+    /// Adds the metadata columns, except those whose names a field has.
+    fn add_metadata(&self, record: &Record<'_>, row: &mut Row) {
+        for column in self.metadata.iter().flatten() {
+            let name = column.field().name.as_str();
+            let is_declared = row
+                .value_schema
+                .as_ref()
+                .is_some_and(|it| it.position(name, 0).is_some());
+            let is_named = row.document.as_ref().is_some_and(|it| it.contains(name));
+            if is_declared || (is_named && row.members().iter().any(|it| it.0 == name)) {
+                continue;
+            }
+            if let Some((document, json)) = row
+                .document
+                .as_mut()
+                .zip(column.json(record, self.partition))
+            {
+                document.pop();
+                let comma = if document.trim_end() == "{" { "" } else { "," };
+                document.extend([comma, "\"", name, "\":", json.as_str(), "}"]);
+            }
+        }
     }
 
     async fn assign_ids(

@@ -1,6 +1,6 @@
 //! The columns that a topic's table has with the latest schemas.
 
-use crate::Columns;
+use crate::{Columns, Decimals};
 use millstream_schema::layout::{Layout, Rows, decoder_id};
 use millstream_schema::{FormerValues, SchemaLookup};
 use millstream_task::Error;
@@ -41,7 +41,11 @@ impl Decoding {
 
     pub fn columns(&self) -> Columns {
         Columns {
-            schema: self.layout.schema.clone(),
+            // SQL reads the other tables, and needs all digits.
+            schema: match self.is_upsert {
+                true => Decimals::schema(&self.layout.schema),
+                false => self.layout.schema.clone(),
+            },
             decoder: self.id.clone(),
         }
     }

@@ -10,7 +10,7 @@ use super::report::{Former, Report};
 use super::schedule::{Backlog, duration, poll_interval};
 use super::unknown::NAMES_MAX;
 use super::{Writer, internal, topic_deleted};
-use crate::{Advance, Claim, Position, Retention, Table};
+use crate::{Advance, Claim, Decimals, Position, Retention, Table};
 use futures::future::try_join_all;
 use millstream_connect::History;
 use millstream_task::{Bounds, Error, LakeContent, LakeRebuild, LakeTask, TombstoneWatch};
@@ -51,6 +51,8 @@ pub(super) struct Follower<'a> {
     is_compared: bool,
     content: LakeContent,
     former: Former,
+    /// Columns whose numbers the table has as text.
+    text_numbers: Vec<String>,
     /// Start of the last pass, on the process clock.
     passed_at: Duration,
     record_bytes: u64,
@@ -82,6 +84,7 @@ impl<'a> Follower<'a> {
             is_compared: false,
             content: LakeContent::default(),
             former: Former::default(),
+            text_numbers: Vec::new(),
             passed_at: Duration::ZERO,
             record_bytes: RECORD_BYTES,
             problems: Vec::new(),
@@ -470,6 +473,8 @@ impl<'a> Follower<'a> {
         let room = NAMES_MAX.saturating_sub(unknown.len());
         tally.unknown_fields.retain(|name| !unknown.contains(name));
         unknown.extend(tally.unknown_fields.into_iter().take(room));
+        self.notes.rounded_columns.extend(tally.rounded_columns);
+        self.notes.nulled_columns.extend(tally.nulled_columns);
         self.notes.has_spread_keys |= tally.has_spread_keys;
         self.notes.newest_dropped = self.notes.newest_dropped.max(tally.newest_dropped);
         let forks = ports.topics.forks(self.partition(PartitionIndex(0)));
@@ -532,6 +537,8 @@ impl<'a> Follower<'a> {
         if self.content.metadata_location != self.table.loaded().location {
             let snapshot = self.table.snapshot()?;
             let form = self.notes.form.clone().unwrap_or_else(|| self.form());
+            let stored = snapshot.stored_schema()?;
+            self.text_numbers = Decimals::kept_as_text(&self.decoding.layout.schema, &stored);
             self.former = Former {
                 rows: former_rows(&snapshot, &self.decoding.id),
                 columns: snapshot.leftover_columns(self.decoding.layout.schema.fields())?,
@@ -562,6 +569,7 @@ impl<'a> Follower<'a> {
             progress,
             metadata: &self.table.loaded().metadata,
             former: &self.former,
+            text_numbers: &self.text_numbers,
             logs: &self.logs,
             has_former_rows: has_former_rows && !self.decoding.is_upsert,
             now: ports.runtime.clock.now(),

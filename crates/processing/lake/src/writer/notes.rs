@@ -36,6 +36,10 @@ pub(super) struct Notes {
     pub unknown_fields: BTreeSet<String>,
     /// Values that the present schema, which is inferred, has read as null.
     pub misfits: MisfitCounts,
+    /// Columns of [`crate::Decimals`] with rounded values.
+    pub rounded_columns: BTreeSet<String>,
+    /// Columns of [`crate::Decimals`] with null for values that do not fit.
+    pub nulled_columns: BTreeSet<String>,
     /// Set from a schema that can change old rows until a user asks for a rebuild.
     pub has_new_schema: bool,
     /// Cause of the last rebuild that no user has asked for.

@@ -6,7 +6,7 @@ use super::schedule::PASS_BYTES;
 use super::unknown::Sample;
 use super::upsert::Keys;
 use super::{WriterPorts, internal};
-use crate::{BadRows, Encoder, Pick, Table};
+use crate::{BadRows, Decimals, Encoder, Pick, Table};
 use arrow::array::RecordBatch;
 use futures::future::try_join_all;
 use millstream_record::Columns;
@@ -34,6 +34,8 @@ pub(super) struct Tally {
     pub last_bad_record: Option<String>,
     pub unknown_fields: BTreeSet<String>,
     pub misfits: millstream_schema::MisfitCounts,
+    pub rounded_columns: BTreeSet<String>,
+    pub nulled_columns: BTreeSet<String>,
     pub has_spread_keys: bool,
     pub newest_dropped: Option<i64>,
 }
@@ -185,13 +187,24 @@ impl Pass {
             || self.keys.as_ref().is_some_and(Keys::is_full)
     }
 
+    fn write(&mut self, rows: &RecordBatch) -> Result<(), Error> {
+        let mut decimals = Decimals::default();
+        let rows = decimals
+            .convert(rows, &self.encoder.stored)
+            .map_err(internal)?;
+        self.tally.rounded_columns.extend(decimals.rounded);
+        let nulled = decimals.unfit.into_keys().map(|(_, column)| column);
+        self.tally.nulled_columns.extend(nulled);
+        Ok(self.encoder.write(&rows)?)
+    }
+
     fn encode_again(&mut self, partition: i32, records: &Columns) -> Result<(), Error> {
         let Some(keys) = &mut self.keys else {
             return Ok(());
         };
         let converted = self.builder.build(records, partition).map_err(internal)?;
         let rows = keys.note(&converted.batch, partition).map_err(internal)?;
-        Ok(self.encoder.write(&rows)?)
+        self.write(&rows)
     }
 
     fn encode(&mut self, partition: i32, records: &Columns) -> Result<(), Error> {
@@ -219,6 +232,6 @@ impl Pass {
             Some(keys) => keys.note(&converted.batch, partition).map_err(internal)?,
             None => converted.batch,
         };
-        Ok(self.encoder.write(&rows)?)
+        self.write(&rows)
     }
 }

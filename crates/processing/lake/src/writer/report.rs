@@ -25,6 +25,7 @@ pub(super) struct Report<'a> {
     pub progress: &'a Progress,
     pub metadata: &'a TableMetadata,
     pub former: &'a Former,
+    pub text_numbers: &'a [String],
     pub logs: &'a BTreeMap<PartitionIndex, Bounds>,
     /// Set if the log still has records whose rows can differ from those that SQL gives for them.
     pub has_former_rows: bool,
@@ -62,6 +63,7 @@ impl Report<'_> {
             let warning = millstream_schema::misfit_warning(topic, field, *count);
             warnings.push(format!("{warning}; then run {rebuild}"));
         }
+        self.add_numbers(&mut warnings, &mut notices);
         let is_explained = self.add_former_rows(&mut warnings, &mut notices);
         let clamped = self.progress.clamped_values;
         if clamped > 0 {
@@ -90,6 +92,30 @@ impl Report<'_> {
             notices.push(spread.to_owned());
         }
         (warnings, notices)
+    }
+
+    fn add_numbers(&self, warnings: &mut Vec<String>, notices: &mut Vec<String>) {
+        let rebuild = format!("`millstream lake rebuild {}`", self.topic);
+        let remedy = format!(
+            "For another type, make the table from a view with a cast. {rebuild} ends this warning once the topic has no such values"
+        );
+        for name in &self.notes.rounded_columns {
+            warnings.push(format!(
+                "the table rounds values of column {name} to decimal(38,9). {remedy}"
+            ));
+        }
+        for name in &self.notes.nulled_columns {
+            warnings.push(format!("the table has null for the values of column {name} that decimal(38,9) cannot hold: NaN, infinity, or more than 29 digits before the point. {remedy}"));
+        }
+        for name in self.text_numbers {
+            let text = format!(
+                "the table has the numbers of column {name} as text, so other engines need a cast to compare them"
+            );
+            match self.notes.form.as_ref().is_some_and(|form| form.is_upsert) {
+                true => warnings.push(format!("{text}; {rebuild} makes them decimals")),
+                false => notices.push(text),
+            }
+        }
     }
 
     fn rollback(&self) -> Option<String> {

@@ -1,0 +1,121 @@
+//! The stored notes of a sink about the columns of one target: the types of their fields, and the
+//! warnings that it has given.
+//!
+//! A sink changes the family of a column only when its field changes, so that it never undoes the
+//! choice of a user.
+
+use super::ColumnType;
+use crate::{OperatorError, Report, SinkContext};
+use std::collections::{BTreeMap, HashSet};
+
+/// Types by the names of their fields; stored.
+type Types = BTreeMap<String, String>;
+
+pub struct ColumnNotes {
+    /// Handle of the task, from `report_to`.
+    pub report: Option<Report>,
+    connector: String,
+    /// A name such as "index orders".
+    target: String,
+    stored: Types,
+    pending: Types,
+    warned: HashSet<String>,
+}
+
+impl ColumnNotes {
+    pub fn new(context: &SinkContext, target: String) -> Self {
+        Self {
+            report: None,
+            connector: context.connector.clone(),
+            target,
+            stored: Types::new(),
+            pending: Types::new(),
+            warned: HashSet::new(),
+        }
+    }
+
+    /// Returns the fields whose types are not stored, each with whether it has had another one.
+    pub async fn new_types(
+        &mut self,
+        fields: Vec<(&String, &ColumnType)>,
+    ) -> Result<BTreeMap<String, bool>, OperatorError> {
+        self.pending = fields
+            .into_iter()
+            .map(|(name, kind)| (name.clone(), kind.to_string()))
+            .collect();
+        let is_known = self
+            .pending
+            .iter()
+            .all(|(name, kind)| self.stored.get(name) == Some(kind));
+        if !is_known && let Some(report) = &self.report {
+            self.stored = report.load_fact(&self.fact()).await?.unwrap_or_default();
+        }
+        self.pending
+            .retain(|name, kind| self.stored.get(name) != Some(&*kind));
+        let names = self.pending.keys();
+        Ok(names
+            .map(|name| (name.clone(), self.stored.contains_key(name)))
+            .collect())
+    }
+
+    /// Stores the last [`Self::new_types`], once the target has followed them or has a warning.
+    pub async fn store_types(&mut self) -> Result<(), OperatorError> {
+        if !self.pending.is_empty()
+            && let Some(report) = &self.report
+        {
+            let mut all = self.stored.clone();
+            all.append(&mut self.pending);
+            report.store_fact(&self.fact(), &all).await?;
+            self.stored = all;
+        }
+        Ok(())
+    }
+
+    /// Warns of a column that [`misreads`] its field.
+    pub async fn warn_of_type(&mut self, difference: &str) -> Result<(), OperatorError> {
+        self.warn(&format!(
+            "compares values as another type: {difference}; `millstream connector snapshot {}` writes it again, with the topic's types if the sink has created it",
+            self.connector
+        )).await
+    }
+
+    pub async fn warn_of_rounding(&mut self, column: &str) -> Result<(), OperatorError> {
+        self.warn(&format!(
+            "rounds values of column {column}, which the topic has exactly; round them in a view, or give the column a type with more digits"
+        )).await
+    }
+
+    /// Gives a lasting warning whose subject is the target. An accepted one does not come back.
+    pub async fn warn(&mut self, predicate: &str) -> Result<(), OperatorError> {
+        let message = format!("{} {predicate}", self.target);
+        if !self.warned.contains(&message)
+            && let Some(report) = &self.report
+            && !report.remembers(&message).await?
+        {
+            let accept = format!("`millstream connector accept {}`", self.connector);
+            report
+                .warn(format!("{message}. {accept} ends this warning"))
+                .await?;
+            report.remember(&message).await?;
+        }
+        self.warned.insert(message);
+        Ok(())
+    }
+
+    fn fact(&self) -> String {
+        format!("types of {}", self.target)
+    }
+}
+
+/// Returns whether a column orders or shows values differently than a `wanted` one of any width.
+pub fn misreads(column: &ColumnType, wanted: &ColumnType) -> bool {
+    use ColumnType::{Array, Date, Decimal, Float32, Float64, Numeric, Timestamp, TimestampTz};
+    match (column, wanted) {
+        (Array(column), Array(wanted)) => misreads(column, wanted),
+        (Float32 | Float64, Decimal { .. } | Numeric) => true,
+        (Timestamp(_) | TimestampTz(_), Date) => false,
+        _ if column.is_number() => !wanted.is_number(),
+        _ if column.is_text() => !wanted.is_text(),
+        _ => std::mem::discriminant(column) != std::mem::discriminant(wanted),
+    }
+}
