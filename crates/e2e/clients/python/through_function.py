@@ -1,4 +1,4 @@
-"""Sends values of confluent-kafka's three serializers through functions, across schema changes.
+"""Sends values of confluent-kafka's three serializers through functions and rules, across schema changes.
 
     through_function.py BOOTSTRAP REGISTRY MILLSTREAM HTTP GUEST FOLDER
 
@@ -127,7 +127,25 @@ def across_changes(version, ending, default, unknown):
     expect(consume(f"{topic}_masked", deserializer, 3), [value | {"email": "***"} for value in seen])
     expect(consume(f"{topic}_kept", deserializer, 3), values)
     expect(rows(f"SELECT id FROM {topic}_kept WHERE city = 'c'"), [{"id": PERSON["id"]}])
+    through_rule(topic, deserializer, values)
     write(passed=topic)
+
+
+def through_rule(topic, deserializer, values):
+    """A rule matches the values of every version, and its targets get JSON or the same schema."""
+    targets = {"plain": {}, "same": {"same_schema": True}, "piped": {"same_schema": True, "function": f"{topic}_masked"},
+               "misfit": {"same_schema": True, "input": '{"id": "x"}', "dead_letter_topic": f"{topic}_dead"}}
+    rule = {"input": {"topic": topic}, "pattern": {"nick": ["n"]},
+            "targets": [{"id": name, "topic": f"{topic}_{name}"} | more for name, more in targets.items()]}
+    pathlib.Path("rule.json").write_text(json.dumps(rule))
+    millstream("rule", "create", topic, "--file", "rule.json")
+    expect(consume(f"{topic}_plain", lambda data, _: json.loads(data), 2), values[1:])
+    expect(consume(f"{topic}_same", deserializer, 2), values[1:])
+    expect(consume(f"{topic}_piped", deserializer, 2), [value | {"email": "***"} for value in values[1:]])
+    expect(consume(f"{topic}_dead", deserializer, 2), values[1:])
+    expect(rows(f"SELECT id FROM {topic}_same WHERE city = 'c'"), [{"id": PERSON["id"]}])
+    warning = json.loads(millstream("rule", "describe", topic, "-o", "json"))["warning"]
+    assert f'"{topic}_plain" has none' in warning and "--same-schema" in warning, warning
 
 
 def protobuf_tables():

@@ -177,8 +177,13 @@ impl Delivery {
             endpoint.and_then(|endpoint| endpoint.resolve(&services.ports.environment, &rule.name));
         let (endpoint, secrets) = endpoint.map_err(Fault::temporary)?;
         let sender = &services.ports.sender;
+        let json = self
+            .route
+            .values
+            .json(record, 0)
+            .map_err(Fault::temporary)?;
         let sent = async {
-            let event = rule.envelope.wrap(record.values.get(0).unwrap_or_default());
+            let event = rule.envelope.wrap(&json);
             let mut request = endpoint.request(sender, &event, body, self.content_type())?;
             if let (Some(name), Some(connection)) =
                 (&endpoint.http.connection, &endpoint.credentials)

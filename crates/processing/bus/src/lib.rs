@@ -32,6 +32,7 @@ mod schedule;
 mod selector;
 mod spec;
 mod transform;
+mod values;
 mod webhook;
 mod work_queue;
 

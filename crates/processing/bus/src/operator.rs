@@ -96,6 +96,7 @@ impl Operator for HttpOperator {
 
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         self.dispatcher.wait_for_capacity().await?;
+        self.route.prepare(input).await?;
         let mut outcome = Outcome::default();
         let mut events = Vec::new();
         let offsets = &input.offsets;
@@ -145,7 +146,7 @@ impl Operator for HttpOperator {
 
 /// Returns a record as an event to deliver, if it matches.
 fn event(route: &Route, input: &Columns, at: usize) -> Result<Option<Event>, String> {
-    if !route.accepts(input, at)? {
+    if route.accepted(input, at)?.is_none() {
         return Ok(None);
     }
     let subject = match &route.rule.input {

@@ -5,15 +5,20 @@ use crate::rule::{Content, Rule, RuleTarget};
 use crate::rules::Services;
 use crate::selector::header;
 use crate::spec::Envelope;
+use crate::values::Values;
+use bytes::Bytes;
 use millstream_record::Columns;
+use millstream_schema::{Error as SchemaError, IdHeader, value_subject};
 use millstream_task::{
     Failure, FunctionReference, FunctionUse, ORIGIN_HEADERS, OpenFunction, OperatorError, Origin,
     Outcome, Output, Span,
 };
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OnceCell;
+use tokio::sync::{Mutex, OnceCell};
 
 /// Time after which a route lets other work use its compute thread.
 const TIME_SLICE: Duration = Duration::from_millis(5);
@@ -36,6 +41,9 @@ pub struct Route {
     pub matches_itself: bool,
     /// Spans of the input whose events the target does not get.
     pub skipped: Vec<Span>,
+    pub values: Values,
+    /// Ids of the schemas that a target with `same_schema` has got.
+    copied_ids: Mutex<BTreeSet<i32>>,
     target: usize,
     function: OnceCell<Arc<dyn OpenFunction>>,
 }
@@ -45,6 +53,8 @@ impl Route {
         Self {
             matches_itself: source == Source::DeadLetters || rule.pattern.is_costly(),
             skipped: Vec::new(),
+            values: Values::new(&services.schemas, &rule.input.topic()),
+            copied_ids: Mutex::default(),
             services,
             rule,
             source,
@@ -57,12 +67,43 @@ impl Route {
         &self.rule.targets[self.target]
     }
 
-    /// Returns whether a selected record matches. The error says why it cannot be read.
-    pub fn accepts(&self, records: &Columns, at: usize) -> Result<bool, String> {
-        Ok(!self.matches_itself
-            || self
-                .rule
-                .matches(records.values.get(at).unwrap_or_default())?)
+    /// Returns the JSON of a selected record, if it matches. The error says why it cannot be read.
+    pub fn accepted<'a>(
+        &self,
+        records: &'a Columns,
+        at: usize,
+    ) -> Result<Option<Cow<'a, [u8]>>, String> {
+        let json = self
+            .values
+            .json(records, at)
+            .map_err(|error| error.to_string())?;
+        // The selector passes a record on if it does not know its schema yet.
+        let has_matched = !self.matches_itself && matches!(json, Cow::Borrowed(_));
+        Ok((has_matched || self.rule.matches(&json)?).then_some(json))
+    }
+
+    /// Waits for the schemas of records, and registers them for a target with `same_schema`.
+    pub async fn prepare(&self, records: &Columns) -> Result<(), OperatorError> {
+        let failure = |error: SchemaError| OperatorError::new(error.kind(), error.to_string());
+        let registry = &self.services.ports.registry;
+        self.values
+            .catch_up(records, registry.as_ref())
+            .await
+            .map_err(failure)?;
+        if self.target().same_schema
+            && let Some(topic) = self.target().to.topic()
+        {
+            let mut copied = self.copied_ids.lock().await;
+            registry
+                .copy_versions(
+                    &self.rule.input.topic(),
+                    &value_subject(&topic),
+                    &mut copied,
+                )
+                .await
+                .map_err(failure)?;
+        }
+        Ok(())
     }
 
     /// Returns whether an event arrived while the rule was disabled.
@@ -103,22 +144,16 @@ impl Route {
         input: &Columns,
         partition: TopicPartition,
     ) -> Result<(Output, Vec<Failure>), OperatorError> {
-        let content = |this: &Self, input: &Columns, at: usize| {
-            let stored = input.values.get(at).unwrap_or_default();
-            let content = || {
-                this.rule
-                    .content(this.target(), stored, input.timestamps[at])
-            };
-            this.accepts(input, at)?.then(content).transpose()
-        };
-        let is_copy = matches!(self.target().content, Content::Event)
-            && self.rule.envelope == Envelope::CloudEvents;
-        let contents: Vec<_> = if is_copy && !self.matches_itself {
-            (0..input.len())
-                .map(|at| content(self, input, at))
-                .collect()
+        self.prepare(input).await?;
+        let is_plain = input
+            .values
+            .iter()
+            .flatten()
+            .all(|value| value.starts_with(b"{"));
+        let contents: Vec<_> = if self.is_copy() && is_plain && !self.matches_itself {
+            (0..input.len()).map(|at| self.content(input, at)).collect()
         } else {
-            self.compute(input, content).await?
+            self.compute(input, Self::content).await?
         };
         let is_genuine = self.check_origins(input).await?;
         let mut output = Output::default();
@@ -135,8 +170,10 @@ impl Route {
                     });
                 }
                 Ok(Some(value)) => {
+                    let is_stored = input.values.get(at) == Some(&value[..]);
                     let headers = input.headers.get(at).filter(|(name, _)| {
-                        self.source != Source::DeadLetters || !name.starts_with(ORIGIN_HEADERS)
+                        (self.source != Source::DeadLetters || !name.starts_with(ORIGIN_HEADERS))
+                            && (is_stored || *name != IdHeader::Value.name())
                     });
                     output.records.push(
                         input.timestamps[at],
@@ -162,7 +199,27 @@ impl Route {
                 .call(name, partition.partition, &output, &mut failures)
                 .await?;
         }
+        if self.target().same_schema && !self.is_copy() {
+            output = self.values.encode(input, &output, &mut failures);
+        }
         Ok((output, failures))
+    }
+
+    fn is_copy(&self) -> bool {
+        matches!(self.target().content, Content::Event)
+            && self.rule.envelope == Envelope::CloudEvents
+    }
+
+    fn content(&self, input: &Columns, at: usize) -> Result<Option<Bytes>, String> {
+        let Some(json) = self.accepted(input, at)? else {
+            return Ok(None);
+        };
+        if self.target().same_schema && self.is_copy() {
+            return Ok(input.values.get(at).map(Bytes::copy_from_slice));
+        }
+        self.rule
+            .content(self.target(), &json, input.timestamps[at])
+            .map(Some)
     }
 
     /// Returns for each record whether it is from the rule's input. Without this check, a writer of

@@ -38,6 +38,7 @@ pub struct RuleTarget {
     pub id: String,
     pub to: Target,
     pub content: Content,
+    pub same_schema: bool,
     pub retry: Retry,
     pub dead_letter_topic: String,
 }
@@ -91,10 +92,13 @@ impl Rule {
         })?;
         let pattern =
             Pattern::from_value(&json["pattern"]).map_err(|error| in_spec(error.to_string()))?;
-        if spec.transform.is_some() && spec.target.is_none() {
-            return Err(in_spec(
-                "transform belongs to a target: move it into an entry of targets".to_owned(),
-            ));
+        let of_target = spec.transform.as_ref().map(|_| "transform");
+        if let Some(field) = of_target.or(spec.same_schema.then_some("same_schema"))
+            && spec.target.is_none()
+        {
+            return Err(in_spec(format!(
+                "{field} belongs to a target: move it into an entry of targets"
+            )));
         }
         let label = |key: &str| {
             spec.labels
@@ -194,9 +198,19 @@ impl Rule {
             id: spec.id.clone(),
             to,
             content: self.compile_content(spec)?,
+            same_schema: spec.same_schema,
             retry: spec.retry.unwrap_or(rule.retry),
             dead_letter_topic: rule.dead_letter_topic(spec).to_owned(),
         };
+        if spec.same_schema
+            && !matches!(
+                (&self.input, &target.to),
+                (Input::Topic(_), Target::Topic(_))
+            )
+        {
+            let expected = "false, unless the input and the target are topics";
+            return Err(self.invalid("same_schema", expected, true));
+        }
         match (&target.to, &self.input, &target.content) {
             (Target::Http(http), ..) => http.check(&self.name)?,
             (Target::Destination(call), ..) => Http::check_headers(&self.name, &call.headers)?,

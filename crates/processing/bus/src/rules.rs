@@ -20,6 +20,7 @@ use crate::selector;
 use crate::spec::{Input, RuleSpec, Target};
 use async_trait::async_trait;
 use millstream_runtime::Runtime;
+use millstream_schema::{Registry, SchemaCache, value_subject};
 use millstream_secret::Environment;
 use millstream_sender::Sender;
 use millstream_task::object::{Footprint, ObjectKind};
@@ -30,6 +31,7 @@ use millstream_task::{
 use millstream_types::{ErrorKind, TopicPartition};
 use serde::Deserialize;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Suffix of the lane that reads a target's dead letters.
@@ -51,12 +53,14 @@ pub struct RulePorts {
     pub connections: Arc<dyn Connections>,
     pub sender: Arc<Sender>,
     pub functions: Arc<dyn FunctionRunner>,
+    pub registry: Arc<dyn Registry>,
 }
 
 /// Parts that all rules of a node share.
 pub(crate) struct Services {
     pub ports: RulePorts,
     pub retries: Arc<RetryTopic>,
+    pub schemas: SchemaCache,
 }
 
 /// Kind of deployment that sends the events which match a pattern to targets.
@@ -68,6 +72,7 @@ impl Rules {
     pub fn new(ports: RulePorts) -> Self {
         Self(Arc::new(Services {
             retries: Arc::new(RetryTopic::new(ports.runtime.clone(), ports.topics.clone())),
+            schemas: SchemaCache::new(ports.registry.clone()),
             ports,
         }))
     }
@@ -338,6 +343,17 @@ impl Kind for Rules {
             // A missing variable of the node stops the rule before events use up their attempts.
             if let Target::Http(http) = &target.to {
                 Endpoint::of(http.clone()).resolve(&self.0.ports.environment, &rule.name)?;
+            }
+            if let (Target::Topic(topic), true) = (&target.to, target.same_schema) {
+                let registry = &self.0.ports.registry;
+                registry
+                    .copy_versions(
+                        &rule.input.topic(),
+                        &value_subject(topic),
+                        &mut BTreeSet::new(),
+                    )
+                    .await
+                    .map_err(|error| TaskError::new(error.kind(), error.to_string()))?;
             }
         }
         let waiting = self.0.retries.waiting(&rule.name).await?;

@@ -79,11 +79,20 @@ impl Selector for RuleSelector {
         {
             picks.extend(filters.iter().map(|filter| (*filter, None)));
         }
-        if let Some(value) = records.values.get(at) {
-            picks.extend(self.costly.iter().map(|filter| (*filter, None)));
-            self.groups
-                .iter()
-                .for_each(|group| group.select(value, &mut picks));
+        if records.values.get(at).is_none() {
+            return picks;
+        }
+        picks.extend(self.costly.iter().map(|filter| (*filter, None)));
+        let filters = || self.groups.iter().flat_map(|group| &group.filters);
+        match filters()
+            .next()
+            .map(|(_, route)| route.values.json(records, at))
+        {
+            Some(Ok(json)) => {
+                (self.groups.iter()).for_each(|group| group.select(&json, &mut picks))
+            }
+            // The operators wait for the schema, or report why the record cannot be decoded.
+            _ => picks.extend(filters().map(|(filter, _)| (*filter, None))),
         }
         picks
     }

@@ -44,6 +44,9 @@ pub struct RuleSpec {
     /// Content that `target` gets instead of the event.
     #[serde(default)]
     pub transform: Option<Transform>,
+    /// Set to give the topic of `target` the schemas of the input topic.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub same_schema: bool,
     /// Retries of failed HTTP deliveries.
     #[serde(default)]
     pub retry: Retry,
@@ -92,6 +95,9 @@ pub struct TargetSpec {
     pub transform: Option<Transform>,
     /// Deployed function whose result for the event is sent.
     pub function: Option<String>,
+    /// Set to give `topic` the schemas of the input topic, and to encode its values with them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub same_schema: bool,
     /// Replaces the retries of the rule.
     pub retry: Option<Retry>,
     /// Replaces the dead-letter topic of the rule.
@@ -249,6 +255,7 @@ impl RuleSpec {
         let mut short = TargetSpec {
             id: DEFAULT_TARGET.to_owned(),
             transform: self.transform.clone(),
+            same_schema: self.same_schema,
             ..TargetSpec::default()
         };
         match self.target.clone() {

@@ -93,7 +93,9 @@ impl Codec {
             Some(FunctionUse::Connector | FunctionUse::Produce) => {
                 codec.outputs.push(Target::Fixed(Encoding::OfInput));
             }
-            Some(FunctionUse::Rule | FunctionUse::Sql) => {
+            // A rule decodes and encodes its events itself.
+            Some(FunctionUse::Rule) => return Ok(None),
+            Some(FunctionUse::Sql) => {
                 codec.outputs.push(Target::Fixed(Encoding::Json));
             }
         }

@@ -1,7 +1,10 @@
 //! Port to the registry for deployments that register the schemas of their outputs.
 
-use crate::{Compatibility, Error, Level, MemorySchemas, Reference, Schema, SchemaLookup};
+use crate::{
+    Compatibility, Error, Level, MemorySchemas, Reference, Schema, SchemaLookup, value_subject,
+};
 use async_trait::async_trait;
+use std::collections::BTreeSet;
 
 /// The registry, with the right to add versions.
 #[async_trait]
@@ -65,6 +68,29 @@ impl dyn Registry {
             Some(id) => Ok(id),
             None => self.append(subject, schema, references, latest).await,
         }
+    }
+
+    /// Adds each version of a topic's value schema to the subject `to`, unless `copied` has its id.
+    ///
+    /// # Errors
+    /// The errors of `ensure`.
+    pub async fn copy_versions(
+        &self,
+        topic: &str,
+        to: &str,
+        copied: &mut BTreeSet<i32>,
+    ) -> Result<(), Error> {
+        let from = value_subject(topic);
+        for (version, id) in self.version_ids(&from) {
+            if !copied.contains(&id)
+                && let Some(registered) = self.by_version(&from, version)
+            {
+                let schema = Schema::of(&registered, self)?;
+                self.ensure(to, &schema, &registered.references).await?;
+                copied.insert(id);
+            }
+        }
+        Ok(())
     }
 }
 

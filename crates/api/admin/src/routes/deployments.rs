@@ -11,9 +11,10 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Intent, Right};
-use millstream_bus::{DEAD_LETTER_TOPIC, Delay, SYSTEM_BUS};
+use millstream_bus::{DEAD_LETTER_TOPIC, Delay, RuleSpec, SYSTEM_BUS};
 use millstream_connect::Direction;
 use millstream_operations::TopicPosition;
+use millstream_schema::value_subject;
 use millstream_task::object::Object;
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, Error, LoggedError,
@@ -479,7 +480,8 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
     described["may_operate"] = json!(caller.allows(&caller.target_of(Intent::Operate, key)));
     let is_new_author = caller.author().map(|new| new.user).as_deref() != author(&stored);
     described["may_take_over"] = json!(is_new_author && caller.may_change(&stored));
-    described["warning"] = json!(cycle_warning(node, caller, key));
+    described["warning"] =
+        json!(cycle_warning(node, caller, key).or_else(|| untyped_warning(node, &stored)));
     if !status.shards.is_empty() {
         described["shards"] = json!(status.shards);
     }
@@ -495,6 +497,32 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
             .collect::<Vec<_>>()
     );
     Ok(Json(described))
+}
+
+/// Names an output of a function or rule that lacks a schema although an input has one.
+fn untyped_warning(node: &Node, stored: &Deployment) -> Option<String> {
+    let spec = &stored.spec;
+    let names = |field: &str| serde_json::from_value::<Vec<String>>(spec[field].clone()).ok();
+    let (inputs, outputs) = match stored.key.kind {
+        DeploymentKind::Function if spec["same_schema"] != true => {
+            (names("inputs")?, names("outputs")?)
+        }
+        DeploymentKind::Rule => {
+            let rule: RuleSpec = serde_json::from_value(spec.clone()).ok()?;
+            let plain = rule.all_targets().into_iter().filter(|it| !it.same_schema);
+            (
+                vec![rule.input.topic()],
+                plain.filter_map(|it| it.topic).collect(),
+            )
+        }
+        _ => return None,
+    };
+    let is_typed = |topic: &&String| node.lookup.latest(&value_subject(topic)).is_some();
+    let input = inputs.iter().find(is_typed)?;
+    let output = outputs.iter().find(|topic| !is_typed(topic))?;
+    Some(format!(
+        "{input:?} has a schema and {output:?} has none, so SQL finds no columns there and sinks guess the types: add --same-schema (same_schema in a file) if the fields stay the same, or register a schema"
+    ))
 }
 
 /// Looks for a cycle through this deployment, among those that the caller may see. It is allowed,

@@ -98,6 +98,9 @@ struct Create {
     /// The target topic.
     #[arg(long, group = "to")]
     to_topic: Option<String>,
+    /// Give the target topic the schemas of the input topic. Without this, it gets plain JSON.
+    #[arg(long)]
+    same_schema: bool,
     /// The target HTTP endpoint, which receives each event in a POST request.
     #[arg(long, group = "to")]
     to_url: Option<String>,
@@ -275,6 +278,9 @@ fn spec(create: &Create) -> Result<Map<String, Value>, Error> {
     }
     if let Some(topic) = &create.to_topic {
         spec.insert("target".into(), json!({"topic": topic}));
+    }
+    if create.same_schema {
+        spec.insert("same_schema".into(), json!(true));
     }
     if let Some(url) = &create.to_url {
         spec.insert("target".into(), json!({"http": {"url": url}}));

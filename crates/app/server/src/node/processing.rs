@@ -236,6 +236,7 @@ impl Parts {
             connections: self.access.clone(),
             sender,
             functions,
+            registry: Arc::new(QuorumSchemas(self.core.quorum.clone())),
         });
         host.register(Arc::new(rules.clone()));
         rules

@@ -91,6 +91,7 @@ impl Harness {
             connections: named.clone(),
             sender: Arc::new(Sender::new(runtime.clock.clone())),
             functions: named.clone(),
+            registry: Arc::new(millstream_schema::MemorySchemas::new()),
         });
         host.register(Arc::new(rules.clone()));
         host.start();

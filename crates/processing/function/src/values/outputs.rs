@@ -139,30 +139,16 @@ impl Codec {
                 copied_ids,
             } => {
                 if !self.is_preview {
-                    self.copy_versions(subject, &mut *copied_ids.lock().await)
-                        .await?;
+                    let mut copied = copied_ids.lock().await;
+                    for topic in &self.inputs {
+                        self.registry
+                            .copy_versions(topic, subject, &mut copied)
+                            .await?;
+                    }
                 }
                 Ok(Encoding::OfInput)
             }
         }
-    }
-
-    async fn copy_versions(&self, to: &str, copied: &mut BTreeSet<i32>) -> Result<(), SchemaError> {
-        for topic in &self.inputs {
-            let from = value_subject(topic);
-            for (version, id) in self.registry.version_ids(&from) {
-                if !copied.contains(&id)
-                    && let Some(registered) = self.registry.by_version(&from, version)
-                {
-                    let schema = Schema::of(&registered, self.registry.as_ref())?;
-                    self.registry
-                        .ensure(to, &schema, &registered.references)
-                        .await?;
-                    copied.insert(id);
-                }
-            }
-        }
-        Ok(())
     }
 
     fn compile(&self, declared: &OutputSchema) -> Result<Arc<JsonForm>, SchemaError> {
