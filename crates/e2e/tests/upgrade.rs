@@ -112,6 +112,35 @@ fn a_view_whose_meaning_has_changed_stops_until_its_reset() {
     assert_eq!(sql("SELECT * FROM unchanged"), "v,n\nOslo,2\n");
 }
 
+/// A build before the forms of `row` has made the archive from the file `views.sql` in it.
+#[test]
+fn existing_topics_keep_their_forms_and_keys() {
+    let node = start_on_copy(&Path::new(ARCHIVES).with_file_name("original_forms.tar.zst"));
+    let shop = crate::views::shop::Shop(&node);
+    let project = node.folder().join("project");
+    let statements = fs::read_to_string(node.folder().join("views.sql")).unwrap();
+    let statements = Vec::from_iter(statements.lines());
+    fs::create_dir_all(project.join("sql")).unwrap();
+    fs::write(project.join("project.toml"), "name = 'old'").unwrap();
+    fs::write(project.join("sql/t.sql"), statements[0]).unwrap();
+    let schemas =
+        || ["t-value", "v-key", "v-value", "s-value"].map(|it| node.ok(&["schema", "show", it]));
+    let before = schemas();
+    node.ok(&["apply", "--adopt", "-C", project.to_str().unwrap()]);
+    for statement in &statements[2..] {
+        shop.sql(&statement.replace("CREATE", "CREATE OR REPLACE"));
+    }
+    assert_eq!(schemas(), before);
+    shop.sql(&statements[1].replace(", 1,", ", 2,"));
+    shop.expect("SELECT ratio::int, raws[1] FROM t", &["2,ff00"]);
+    shop.expect("SELECT ratio::int FROM v", &["2"]);
+    shop.expect(
+        "SELECT ratio::int FROM v WHERE at = '2026-01-01 10:00:00.5'",
+        &["2"],
+    );
+    shop.expect("SELECT ratio::int, raw FROM s", &["1,ff00", "2,ff00"]);
+}
+
 #[test]
 fn the_bucket_of_every_release_restores_a_cluster() {
     for archive in archives() {

@@ -11,4 +11,5 @@ mod reads;
 mod results;
 pub mod shop;
 mod streams;
+mod types;
 mod workers;

@@ -122,8 +122,10 @@ impl Statements {
         if self.streams.topics.topic(name).is_some() {
             columns = table.with_stored_widths(&columns, self.streams.lookup.as_ref());
         }
+        let stored = |text: &String| table.stored_equivalent(text, self.streams.lookup.as_ref());
+        let schema = table_schema(&table, &columns)?.map(|text| stored(&text).unwrap_or(text));
         change.table = Some(DeclaredTable {
-            schema: table_schema(&table, &columns)?,
+            schema,
             partitions: table.partitions,
             configs: table.configs,
         });

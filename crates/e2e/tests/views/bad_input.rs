@@ -51,10 +51,8 @@ fn invalid_statements_suggest_a_fix() {
     );
     shop.refuses("DROP STREAM w", "write DROP MATERIALIZED VIEW");
     let floats = "AS SELECT (CASE _key WHEN '1' THEN 'NaN' ELSE 'inf' END)::double AS f FROM customers GROUP BY 1";
-    shop.refuses(
-        &format!("CREATE MATERIALIZED VIEW f {floats}"),
-        "the key column \"f\" has NaN",
-    );
+    shop.sql(&format!("CREATE MATERIALIZED VIEW f {floats}"));
+    assert_eq!(shop.rows("SELECT * FROM f"), ["NaN", "inf"]);
     shop.sql(&format!(
         "CREATE OR REPLACE MATERIALIZED VIEW f WITH (format = 'avro') {floats}"
     ));

@@ -3,8 +3,11 @@
 //! metadata of an Arrow field. Other tools ignore it.
 
 use crate::{ColumnType, Shape, decimal, type_arguments};
-use serde_json::{Value, json};
+use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 pub(crate) const TYPE: &str = "millstream.type";
 /// Keyword with the name of Debezium's encoding, for a value that lacks the JSON form of `row`.
@@ -13,6 +16,9 @@ pub const ENCODING: &str = "millstream.encoding";
 pub const NATIVE: &str = "millstream.native";
 /// Keyword with the scale of an encoded decimal.
 pub const SCALE: &str = "millstream.scale";
+/// Keyword of a view's schema with the Arrow types of columns or their items, which its readers
+/// restore. A logical type does not determine them: a time is text if a database has printed it.
+const LAYOUTS: &str = "millstream.types";
 
 /// Names of the types without arguments; stored: never rename.
 static NAMES: [(ColumnType, &str); 15] = [
@@ -123,6 +129,99 @@ pub fn or_null(mut schema: Value) -> Value {
         None => {}
     }
     schema
+}
+
+/// Returns a field without the keyword in its metadata, at any depth.
+#[must_use]
+pub fn unmarked(field: &FieldRef) -> FieldRef {
+    let mut plain = field
+        .as_ref()
+        .clone()
+        .with_data_type(match field.data_type() {
+            DataType::Struct(members) => DataType::Struct(members.iter().map(unmarked).collect()),
+            DataType::List(item) => DataType::List(unmarked(item)),
+            DataType::Map(entries, is_sorted) => DataType::Map(unmarked(entries), *is_sorted),
+            other => other.clone(),
+        });
+    plain.metadata_mut().remove(TYPE);
+    Arc::new(plain)
+}
+
+/// Adds the Arrow types of a view's `columns` to the text of their JSON Schema or Avro schema.
+#[must_use]
+pub fn with_layouts(text: &str, columns: &Schema) -> String {
+    let entry = |field: &FieldRef| {
+        Some((
+            field.name().clone(),
+            Value::from(lost_type(field.data_type())?.to_string()),
+        ))
+    };
+    let types: Map<String, Value> = columns.fields().iter().filter_map(entry).collect();
+    match text.strip_suffix('}').filter(|_| !types.is_empty()) {
+        Some(members) => format!("{members},{LAYOUTS:?}:{}}}", Value::Object(types)),
+        None => text.to_owned(),
+    }
+}
+
+/// Returns the columns that a view's schema decodes to, with the types that its text names.
+#[must_use]
+pub fn view_columns(text: &str, decoded: SchemaRef) -> SchemaRef {
+    if !text.contains(LAYOUTS) {
+        return decoded;
+    }
+    let root: Value = serde_json::from_str(text).unwrap_or_default();
+    let field = |field: &FieldRef| {
+        let name = root[LAYOUTS][field.name()].as_str();
+        match name.and_then(|name| name.parse().ok()) {
+            Some(element) => with_element(field, element),
+            None => field.as_ref().clone(),
+        }
+    };
+    Arc::new(Schema::new(
+        decoded.fields().iter().map(field).collect::<Vec<_>>(),
+    ))
+}
+
+/// Returns the stored and the declared type of each column in the text of a view's schema.
+#[must_use]
+pub fn view_types(text: &str) -> BTreeMap<String, [Value; 2]> {
+    let root: Value = serde_json::from_str(text).unwrap_or_default();
+    let json = root["properties"].as_object().into_iter().flatten();
+    let avro = root["fields"].as_array().into_iter().flatten();
+    json.map(|(name, column)| (name.as_str(), column))
+        .chain(avro.filter_map(|column| Some((column["name"].as_str()?, column))))
+        .map(|(name, column)| {
+            (
+                name.to_owned(),
+                [column.clone(), root[LAYOUTS][name].clone()],
+            )
+        })
+        .collect()
+}
+
+fn lost_type(data_type: &DataType) -> Option<&DataType> {
+    use DataType as T;
+    match data_type {
+        T::List(item) => lost_type(item.data_type()),
+        T::Int8
+        | T::Int16
+        | T::Int32
+        | T::Float32
+        | T::Binary
+        | T::Time32(_)
+        | T::Time64(_)
+        | T::Timestamp(_, None)
+        | T::Duration(_)
+        | T::Interval(_) => Some(data_type),
+        _ => None,
+    }
+}
+
+fn with_element(field: &Field, element: DataType) -> Field {
+    field.clone().with_data_type(match field.data_type() {
+        DataType::List(item) => DataType::List(Arc::new(with_element(item, element))),
+        _ => element,
+    })
 }
 
 /// Returns the type `name` with the arguments that are in the parentheses of `sql`.

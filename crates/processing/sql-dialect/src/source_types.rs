@@ -9,6 +9,7 @@ mod times;
 
 pub(crate) use keys::function;
 pub use keys::uuid_key;
+pub use lineage::{typed_column, typed_columns};
 pub use times::{interval_text, time_text};
 
 use crate::Error;

@@ -5,7 +5,6 @@
 //! and also work while it is stopped.
 
 pub(crate) mod bindings;
-pub(crate) mod column_types;
 pub(crate) mod compile;
 mod consistency;
 mod encoding;

@@ -9,6 +9,7 @@ use crate::topic::layout::Layout;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::logical_expr::LogicalPlan;
+use millstream_schema::keyword;
 use millstream_sql_dialect::has_text_form;
 use std::sync::Arc;
 
@@ -144,7 +145,7 @@ impl Program {
                 node.schema
                     .fields()
                     .iter()
-                    .map(|field| field.data_type().to_string()),
+                    .map(|field| keyword::unmarked(field).data_type().to_string()),
             );
         }
         // The state of 0.1.0 has Arrow's spelling of these texts.

@@ -1,7 +1,7 @@
 //! Converts the rows of `INSERT` and `CREATE TABLE ... AS` to records that match the schema of
 //! their topic.
 
-use super::table_columns::marked;
+use super::table_columns::{has_bytes, marked};
 use super::{CreateTable, Insert};
 use crate::Error;
 use crate::topic::layout::{KEY, Layout, METADATA, OFFSET, PARTITION, Part, TYPED_KEY, VALUE};
@@ -17,8 +17,8 @@ use base64::engine::general_purpose::STANDARD;
 use millstream_record::Columns;
 use millstream_schema::rows::record_bytes;
 use millstream_schema::{
-    Comparison, Encoder, FieldShape, IdHeader, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC,
-    closed_json_schema, value_subject, wire,
+    Comparison, Encoder, FieldShape, Forms, IdHeader, JSON_TEXT, JsonForm, SchemaLookup,
+    SchemaType, UTC, closed_json_schema, value_subject, wire,
 };
 use millstream_sql_dialect::{
     SqlState, interval_text, jsonb_text, parse_bytea, parse_instant, postgres_texts, text_array,
@@ -335,18 +335,11 @@ impl RecordWriter {
             return json(target, &texts);
         }
         if takes_json || column.data_type().is_nested() {
-            // The encoder writes bytes as hexadecimal digits, which Avro and Protobuf would take
-            // for other bytes.
-            let nested = Schema::new(vec![source.clone()]);
-            if self.binary_id.is_some()
-                && nested
-                    .flattened_fields()
-                    .iter()
-                    .any(|field| field.data_type().is_binary())
-            {
+            // Avro would take the text of bytes for other bytes.
+            if self.binary_id.is_some() && has_bytes(source) {
                 return Err("bytes inside of a list or struct can't be written; give the value as JSON text".to_owned());
             }
-            return json(source, column);
+            return self.row_texts(source, column, target);
         }
         // A stream's column of bytes has a comparison, and its digits have no prefix.
         if column.data_type().is_binary()
@@ -406,8 +399,24 @@ impl RecordWriter {
             DataType::Decimal128(..) if self.binary_id.is_some() => {
                 json(target, &cast(column, &DataType::Utf8)?)
             }
-            _ => json(target, column),
+            _ => self.row_texts(target, column, target),
         }
+    }
+
+    /// Returns values in the forms of `row`. A key keeps the spelling of its stored rows, and bytes
+    /// stay hexadecimal where the schema has text for them.
+    fn row_texts(
+        &self,
+        field: &FieldRef,
+        column: &ArrayRef,
+        target: &FieldRef,
+    ) -> Result<StringArray, String> {
+        let is_original = has_bytes(field) || self.primary_key.contains(target.name());
+        if is_original && !has_bytes(target) {
+            return json(field, column);
+        }
+        let texts = Forms::Row.encoder().texts(field, column.as_ref());
+        texts.map_err(|error| error.to_string())
     }
 
     fn value(
@@ -657,15 +666,8 @@ fn checked_json(texts: StringArray) -> Result<StringArray, String> {
 }
 
 fn json(field: &FieldRef, column: &ArrayRef) -> Result<StringArray, String> {
-    let texts = Encoder::new()
-        .texts(field, column.as_ref())
-        .map_err(|error| error.to_string())?;
-    if column.data_type().is_floating() && texts.iter().any(|text| text == Some("null")) {
-        return Err(
-            "NaN and infinity can't be written; replace them with a number or null".to_owned(),
-        );
-    }
-    Ok(texts)
+    let texts = Encoder::for_results().texts(field, column.as_ref());
+    texts.map_err(|error| error.to_string())
 }
 
 /// Returns PostgreSQL's text form of each `bytea`, as JSON.

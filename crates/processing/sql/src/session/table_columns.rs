@@ -5,8 +5,9 @@ use super::{CreateTable, Words};
 use crate::Error;
 use crate::topic::layout::{Layout, METADATA, VALUE};
 use arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
-use millstream_schema::{Comparison, INT32, SchemaLookup};
-use millstream_sql_dialect::{oltp_feature, unsupported};
+use millstream_schema::{ColumnType, FieldShape, INT32, SchemaLookup, SchemaType, value_subject};
+use millstream_sql_dialect::{oltp_feature, typed_column, unsupported};
+use serde_json::Value;
 use std::sync::Arc;
 
 /// Phrases that end the type of a column.
@@ -120,10 +121,14 @@ impl CreateTable {
         let column = |field: &FieldRef| {
             let stored = layout
                 .as_ref()
-                .and_then(|layout| layout.schema.field_with_name(field.name()).ok());
-            match stored.map(|stored| stored.data_type()) {
-                Some(wide) if is_widened(field.data_type(), wide) => {
-                    Arc::new(field.as_ref().clone().with_data_type(wide.clone()))
+                .and_then(|layout| layout.schema.fields().find(field.name()));
+            match stored {
+                Some((_, wide)) if is_widened(field.data_type(), wide.data_type()) => wide.clone(),
+                // That version stored bytes in arrays and structs as hexadecimal text.
+                Some((_, text))
+                    if field.data_type().is_nested() && has_bytes(field) && !has_bytes(text) =>
+                {
+                    text.clone()
                 }
                 _ => field.clone(),
             }
@@ -131,6 +136,27 @@ impl CreateTable {
         Arc::new(Schema::new(Vec::from_iter(
             declared.fields().iter().map(column),
         )))
+    }
+
+    /// Returns the registered schema if it differs from `declared` only by the keywords that
+    /// version 0.1.0 did not write.
+    #[must_use]
+    pub fn stored_equivalent(&self, declared: &str, schemas: &dyn SchemaLookup) -> Option<String> {
+        let parts = |text: &str| {
+            let schema = millstream_schema::Schema::parse(SchemaType::Json, text, &[], schemas);
+            let mut rest: Value = serde_json::from_str(text).ok()?;
+            rest.as_object_mut()?.remove("properties");
+            let untyped = |field: FieldShape| {
+                let width = Some(field.kind).filter(|kind| matches!(kind, ColumnType::Integer(_)));
+                (field.name, field.shape, field.comparison, width)
+            };
+            Some((
+                Vec::from_iter(schema.ok()?.fields().0.into_iter().map(untyped)),
+                rest,
+            ))
+        };
+        let stored = schemas.latest(&value_subject(&self.name))?.text;
+        (parts(&stored)? == parts(declared)?).then_some(stored)
     }
 }
 
@@ -143,16 +169,18 @@ fn is_widened(declared: &DataType, stored: &DataType) -> bool {
     }
 }
 
-/// Makes a field compare as a UUID if `uuids` has its name, and makes bytes and small integers keep
-/// their type.
+/// Returns whether a field has bytes, at any depth.
+pub(super) fn has_bytes(field: &FieldRef) -> bool {
+    let nested = Schema::new(vec![field.clone()]);
+    (nested.flattened_fields().iter()).any(|field| field.data_type().is_binary())
+}
+
+/// Makes a field a UUID if `uuids` has its name, and makes small integers keep their range.
 pub(super) fn marked(field: &FieldRef, uuids: &[String]) -> FieldRef {
-    let mut field = field.as_ref().clone();
-    if uuids.contains(field.name()) {
-        let comparison = Comparison::Uuid.name().to_owned();
-        field
-            .metadata_mut()
-            .insert(Comparison::KEYWORD.to_owned(), comparison);
-    }
+    let mut field = match uuids.contains(field.name()) {
+        true => ColumnType::Uuid.field(field.name()),
+        false => typed_column(field),
+    };
     match field.data_type().clone() {
         DataType::Int16 | DataType::Int32 => {
             field.metadata_mut().insert(INT32.to_owned(), String::new());
@@ -169,6 +197,7 @@ fn null_of(sql_type: &str) -> String {
     match sql_type.trim().to_ascii_lowercase().as_str() {
         // A cast to JSON gives plain text.
         "json" | "jsonb" => "to_jsonb(CAST(NULL AS text))".to_owned(),
+        "uuid" => "CAST(NULL AS text)".to_owned(),
         _ => format!("CAST(NULL AS {sql_type})"),
     }
 }

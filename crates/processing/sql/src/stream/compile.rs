@@ -24,8 +24,10 @@ use datafusion::logical_expr::{Expr, LogicalPlan, TableScan, Volatility};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
+use millstream_schema::Encoder;
 use millstream_sql_dialect::{
-    guard_condition, guard_expression, parse_continuous_query, resolve_names, unsupported,
+    guard_condition, guard_expression, parse_continuous_query, resolve_names, typed_columns,
+    unsupported,
 };
 use std::any::Any;
 use std::sync::Arc;
@@ -44,6 +46,7 @@ pub(crate) struct Program {
     pub(crate) schema: SchemaRef,
     /// Output columns that become the record key.
     pub(crate) partition_by: Vec<String>,
+    pub(crate) encoder: Encoder,
 }
 
 /// An operation on the rows of the previous step.
@@ -78,7 +81,10 @@ pub(crate) async fn spec(
                 &header.query,
                 &program.schema,
             ),
-            ..header.spec(&program.input, &program.schema)?
+            ..header.spec(
+                &program.input,
+                &Arc::new(typed_columns(&plan, &program.schema)),
+            )?
         }
     };
     if spec.inputs().contains(&spec.output) {
@@ -197,6 +203,7 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
         steps: chain.steps,
         schema,
         partition_by: Vec::new(),
+        encoder: Encoder::for_results(),
     })
 }
 

@@ -122,10 +122,16 @@ impl Header {
     /// Returns the spec of a query over `input` with these result columns, without the statement's
     /// text.
     pub(crate) fn spec(&self, input: &str, columns: &SchemaRef) -> Result<StreamSpec, Error> {
-        rekey::keys(&self.partition_by, &RecordBatch::new_empty(columns.clone()))?;
+        let forms = Forms::Row;
+        rekey::keys(
+            &self.partition_by,
+            &RecordBatch::new_empty(columns.clone()),
+            &forms.encoder(),
+        )?;
         let output = self.topic.clone().unwrap_or_else(|| self.name.clone());
         Ok(StreamSpec {
-            schema: Forms::Original.json_schema(&output, columns),
+            schema: forms.json_schema(&output, columns),
+            forms,
             name: self.name.clone(),
             query: self.query.clone(),
             input: input.to_owned(),

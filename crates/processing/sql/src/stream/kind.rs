@@ -100,6 +100,7 @@ impl Kind for StreamKind {
         source_columns.check(self.0.schemas().as_ref())?;
         let program = Arc::new(Program {
             partition_by: spec.partition_by.clone(),
+            encoder: spec.forms.encoder(),
             ..self.0.compile(&spec).await?
         });
         let schemas = self.0.schemas();

@@ -14,7 +14,7 @@ use datafusion::common::exec_err;
 use datafusion::error::DataFusionError;
 use millstream_record::{BinaryColumn, Columns};
 use millstream_runtime::Compute;
-use millstream_schema::{Encoder, SchemaLookup};
+use millstream_schema::SchemaLookup;
 use millstream_task::{Failure, Operator, OperatorError, Outcome};
 use millstream_types::{ErrorKind, PartitionIndex};
 use std::sync::Arc;
@@ -84,11 +84,11 @@ impl Program {
         };
         let (batch, sources) = self.steps(converted.batch, sources).map_err(guest_error)?;
         let mut values = BinaryColumn::with_capacity(batch.num_rows(), input.values.data().len());
-        Encoder::new()
+        self.encoder
             .encode(&batch, &mut values)
             .map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
-        let keys =
-            rekey::keys(&self.partition_by, &batch).map_err(|error| guest_error(error.into()))?;
+        let keys = rekey::keys(&self.partition_by, &batch, &self.encoder)
+            .map_err(|error| guest_error(error.into()))?;
         let quarantine = self.layout.rows == crate::topic::layout::Rows::Quarantined;
         let failures = converted.bad.into_iter().filter(|_| !quarantine);
         Ok(Outcome {

@@ -85,6 +85,16 @@ pub fn decide(
         shares_topic,
         ..spec
     };
+    // A shared topic that has bytes as hexadecimal text fits only the original forms.
+    let misfits =
+        |latest: &Registered| shares_topic && check_schema(&spec, latest, schemas).is_err();
+    if replaced.map_or_else(|| latest.iter().any(misfits), |old| old.forms != spec.forms) {
+        spec.forms = Forms::Original;
+        spec.schema = schema_of(
+            &spec,
+            &columns(&output_schema(&spec), &spec.output, schemas)?,
+        );
+    }
     if shares_topic {
         if let Some(latest) = &latest {
             check_schema(&spec, latest, schemas)?;
@@ -182,6 +192,9 @@ fn with_earlier_columns(
     for column in earlier {
         if let Some(now) = all.iter_mut().find(|one| one.name == column.name) {
             keep_floats(&mut now.shape, &column.shape);
+            if now.kind != column.kind {
+                now.kind = FieldShape::new(&now.name, now.shape.clone()).kind;
+            }
         }
         match all.iter().find(|one| one.name == column.name) {
             None => all.push(column),
@@ -198,8 +211,12 @@ fn with_earlier_columns(
             }
         }
     }
-    let fields: Vec<FieldRef> = all.iter().map(FieldShape::arrow).collect();
-    Ok(Forms::Original.json_schema(&spec.output, &Schema::new(fields)))
+    Ok(schema_of(spec, &all))
+}
+
+fn schema_of(spec: &StreamSpec, columns: &[FieldShape]) -> String {
+    let fields: Vec<FieldRef> = columns.iter().map(FieldShape::arrow).collect();
+    spec.forms.json_schema(&spec.output, &Schema::new(fields))
 }
 
 /// Keeps a float column that now gets decimals or `real`, because it can read these types. Older

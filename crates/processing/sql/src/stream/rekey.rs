@@ -13,6 +13,7 @@ use millstream_task::Output;
 pub(crate) fn keys(
     partition_by: &[String],
     rows: &RecordBatch,
+    encoder: &Encoder,
 ) -> Result<Option<BinaryColumn>, Error> {
     let invalid = |reason: String| Error::Invalid {
         reason: format!("PARTITION BY {reason}"),
@@ -43,7 +44,7 @@ pub(crate) fn keys(
         }
         several => {
             let columns = rows.project(several).map_err(|error| unfit(&error))?;
-            Encoder::new()
+            encoder
                 .encode(&columns, &mut keys)
                 .map_err(|error| unfit(&error))?;
         }

@@ -1,6 +1,7 @@
 //! Spec of a deployed continuous query.
 
 use crate::{Error, SqlFunction, StateSpec, ViewSpec};
+use millstream_schema::Forms;
 use millstream_sql_dialect::Semantics;
 use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 use serde::{Deserialize, Serialize};
@@ -70,6 +71,9 @@ pub struct StreamSpec {
     /// Time zone when the statement ran.
     #[serde(default)]
     pub semantics: Semantics,
+    /// Spelling of the values in the output topic, which a replacement keeps.
+    #[serde(default)]
+    pub forms: Forms,
 }
 
 impl StreamSpec {

@@ -1,7 +1,6 @@
 //! Compiles a continuous query with state: to the spec that is stored, and from that spec to the
 //! plan of its task.
 
-use super::column_types;
 use super::encoding::{key_rows, schema_text};
 use super::operator::DataflowOperator;
 use super::options::RecordFormat;
@@ -14,12 +13,13 @@ use crate::stream::header::Header;
 use crate::topic::latest::LatestTable;
 use crate::{Engine, Error, StreamSpec};
 use arrow::array::RecordBatch;
+use arrow::datatypes::Schema;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::datasource::source_as_provider;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
-use millstream_schema::{key_subject, value_subject};
-use millstream_sql_dialect::{tokens, unsupported};
+use millstream_schema::{Forms, key_subject, keyword, value_subject};
+use millstream_sql_dialect::{tokens, typed_columns, unsupported};
 use millstream_task::{StatefulInput, StatefulMode, StatefulOutput, StatefulPlan};
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,7 +90,8 @@ pub(crate) fn spec(
             "name a topic after FROM",
         )
     })?;
-    let mut spec = header.spec(&first.topic, &program.schema)?;
+    let mut columns = Arc::new(typed_columns(plan, &program.schema));
+    let mut spec = header.spec(&first.topic, &columns)?;
     let records = program.sources.iter().filter(|source| !source.is_latest);
     let plain_views = context.bindings.queries.lock().clone();
     let is_materialized = |name: &&String| context.materialized.spec(name).is_some();
@@ -117,13 +118,17 @@ pub(crate) fn spec(
         .map(|_| format!("{}-late", spec.name));
     spec.inputs = inputs.into_iter().collect();
     if header.is_view {
-        let text = schema_text(
-            header.format,
-            "Row",
-            &RecordBatch::new_empty(program.schema.clone()),
-        )?;
-        spec.schema = column_types::annotate(&text, &program.schema);
-        spec.view = Some(view_spec(&program, header.format)?);
+        let replaced = context.materialized.spec(&header.name);
+        if replaced.is_some_and(|old| old.forms == Forms::Original) {
+            spec.forms = Forms::Original;
+            columns = Arc::new(Schema::new(Vec::from_iter(
+                columns.fields().iter().map(keyword::unmarked),
+            )));
+        }
+        let rows = RecordBatch::new_empty(columns);
+        let text = schema_text(header.format, spec.forms, "Row", &rows)?;
+        spec.schema = keyword::with_layouts(&text, &program.schema);
+        spec.view = Some(view_spec(&program.key, rows, header.format, spec.forms)?);
     } else if spec.partitions.is_none() {
         spec.partitions = context.log.topic(&spec.input).map(|topic| topic.partitions);
     }
@@ -142,10 +147,14 @@ fn schema_ids(topic: &str, context: &Context) -> [(String, Option<i32>); 2] {
     })
 }
 
-fn view_spec(program: &Program, format: RecordFormat) -> Result<ViewSpec, Error> {
-    let rows = RecordBatch::new_empty(program.schema.clone());
+fn view_spec(
+    key: &Key,
+    rows: RecordBatch,
+    format: RecordFormat,
+    forms: Forms,
+) -> Result<ViewSpec, Error> {
     let key = key_rows(
-        &program.key,
+        key,
         &Changes {
             rows,
             deleted: Vec::new(),
@@ -158,7 +167,7 @@ fn view_spec(program: &Program, format: RecordFormat) -> Result<ViewSpec, Error>
         .map(|field| field.name().clone())
         .collect();
     let key_schema = key
-        .map(|key| schema_text(format, "Key", &key))
+        .map(|key| schema_text(format, forms, "Key", &key))
         .transpose()?;
     Ok(ViewSpec {
         format,

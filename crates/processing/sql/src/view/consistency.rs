@@ -2,9 +2,9 @@
 //! view commits on its own, so such a view could combine rows from different moments. It gets the
 //! queries of the views in between instead of their topics, or a warning if that is not possible.
 
-use super::column_types;
 use super::options::StateOptions;
 use crate::{Error, StreamSpec};
+use millstream_schema::keyword;
 use millstream_task::{ErrorPolicy, Topics};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +64,7 @@ impl Lineage {
         (spec, inlined): (&StreamSpec, &StreamSpec),
         topics: &dyn Topics,
     ) -> Result<bool, Error> {
-        if column_types::by_name(&spec.schema) != column_types::by_name(&inlined.schema)
+        if keyword::view_types(&spec.schema) != keyword::view_types(&inlined.schema)
             || self.diamond(inlined.inputs()).is_some()
         {
             return Ok(false);

@@ -8,7 +8,7 @@ use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, Float32Type, Float64Type, Schema, TimeUnit};
 use arrow::error::ArrowError;
 use millstream_record::BinaryColumn;
-use millstream_schema::{Encoder, Forms, UTC, avro_schema, encode_avro};
+use millstream_schema::{ColumnType, Forms, UTC, avro_schema, encode_avro};
 use std::sync::Arc;
 
 /// Last key column of a view without unique columns. It numbers equal rows.
@@ -16,40 +16,53 @@ pub(super) const COPY: &str = "_copy";
 
 /// Encoder for the keys or the values of a topic.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum RowEncoder {
-    Json,
-    Avro { schema_id: i32 },
+pub(super) struct RowEncoder {
+    forms: Forms,
+    /// Id of the schema, if it is Avro.
+    avro_id: Option<i32>,
 }
 
 impl RowEncoder {
+    pub(super) const fn json(forms: Forms) -> Self {
+        Self {
+            forms,
+            avro_id: None,
+        }
+    }
+
     pub(super) fn of(spec: &StreamSpec, subject: &str) -> Self {
         let avro = spec
             .view
             .as_ref()
             .filter(|view| view.format == RecordFormat::Avro);
-        avro.and_then(|view| view.schema_ids.get(subject))
-            .map_or(Self::Json, |id| Self::Avro { schema_id: *id })
+        Self {
+            forms: spec.forms,
+            avro_id: avro.and_then(|view| view.schema_ids.get(subject).copied()),
+        }
     }
 
     pub(super) fn encode(self, rows: &RecordBatch) -> Result<BinaryColumn, Error> {
-        let rows = to_stored_types(rows).map_err(encoding_error)?;
+        let rows = to_stored_types(rows, self.forms).map_err(encoding_error)?;
         let mut values = BinaryColumn::new();
-        match self {
-            Self::Json => Encoder::new()
-                .encode(&rows, &mut values)
-                .map_err(encoding_error)?,
-            Self::Avro { schema_id } => {
-                encode_avro(schema_id, &rows, &mut values).map_err(encoding_error)?
-            }
-        }
-        Ok(values)
+        let encoded = match self.avro_id {
+            None => self.forms.encoder().encode(&rows, &mut values),
+            Some(id) => encode_avro(id, &rows, &mut values),
+        };
+        encoded.map(|()| values).map_err(encoding_error)
     }
 
-    /// Encodes keys. JSON writes NaN and infinities as null, so their rows would overwrite each
-    /// other.
+    /// Encodes keys. It refuses a float that has the JSON of another value, because their rows
+    /// would overwrite each other.
     pub(super) fn encode_keys(self, keys: &RecordBatch) -> Result<BinaryColumn, Error> {
-        if matches!(self, Self::Json)
-            && let Some(at) = keys.columns().iter().position(has_non_finite)
+        let is_ambiguous = |value: f64| match self.forms {
+            Forms::Original => !value.is_finite(),
+            Forms::Row => value.is_nan() && value.is_sign_negative(),
+        };
+        if self.avro_id.is_none()
+            && let Some(at) = keys
+                .columns()
+                .iter()
+                .position(|it| has_float(it, is_ambiguous))
         {
             return Err(encoding_error(format!(
                 "the key column {:?} has NaN or an infinity, which JSON lacks; exclude it with WHERE, or use WITH (format = 'avro')",
@@ -62,25 +75,25 @@ impl RowEncoder {
     /// Returns the start of all keys whose first columns have the values of `row`.
     pub(super) fn prefix(self, row: &RecordBatch, is_whole_key: bool) -> Result<Vec<u8>, Error> {
         let mut prefix = self.encode(row)?.data().to_vec();
-        if let (Self::Json, Some(brace), false) = (self, prefix.last_mut(), is_whole_key) {
+        if let (None, Some(brace), false) = (self.avro_id, prefix.last_mut(), is_whole_key) {
             *brace = b',';
         }
         Ok(prefix)
     }
 }
 
-fn has_non_finite(column: &ArrayRef) -> bool {
+fn has_float(column: &ArrayRef, is_wanted: impl Fn(f64) -> bool) -> bool {
     match column.data_type() {
         DataType::Float32 => column
             .as_primitive::<Float32Type>()
             .iter()
             .flatten()
-            .any(|value| !value.is_finite()),
+            .any(|value| is_wanted(value.into())),
         DataType::Float64 => column
             .as_primitive::<Float64Type>()
             .iter()
             .flatten()
-            .any(|value| !value.is_finite()),
+            .any(is_wanted),
         _ => false,
     }
 }
@@ -88,14 +101,17 @@ fn has_non_finite(column: &ArrayRef) -> bool {
 /// Returns the schema of rows like these. Fails if they cannot be encoded.
 pub(super) fn schema_text(
     format: RecordFormat,
+    forms: Forms,
     name: &str,
     rows: &RecordBatch,
 ) -> Result<String, Error> {
-    let schema = to_stored_types(rows).map_err(encoding_error)?.schema();
+    let schema = to_stored_types(rows, forms)
+        .map_err(encoding_error)?
+        .schema();
     match format {
-        RecordFormat::Json => RowEncoder::Json
+        RecordFormat::Json => RowEncoder::json(forms)
             .encode(rows)
-            .map(|_| Forms::Original.json_schema(name, &schema)),
+            .map(|_| forms.json_schema(name, &schema)),
         RecordFormat::Avro => avro_schema(name, &schema).map_err(|error| Error::Invalid {
             reason: format!("{error}; rename it with AS, cast it, or use WITH (format = 'json')"),
         }),
@@ -122,13 +138,17 @@ pub(super) fn key_rows(key: &Key, changes: &Changes) -> Result<Option<RecordBatc
 
 /// Casts columns to the types that a reader of the topic gets, so that a lookup encodes the same
 /// key as the writer.
-fn to_stored_types(rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
+fn to_stored_types(rows: &RecordBatch, forms: Forms) -> Result<RecordBatch, ArrowError> {
     let mut fields = Vec::new();
     let mut columns = Vec::new();
     for (field, column) in rows.schema_ref().fields().iter().zip(rows.columns()) {
         let data_type = match field.data_type() {
-            DataType::Timestamp(unit, _) => {
-                DataType::Timestamp((*unit).max(TimeUnit::Millisecond), Some(UTC.into()))
+            DataType::Timestamp(unit, zone) => {
+                let has_zone = zone.is_some() || forms == Forms::Original;
+                DataType::Timestamp(
+                    (*unit).max(TimeUnit::Millisecond),
+                    has_zone.then(|| UTC.into()),
+                )
             }
             DataType::Utf8View | DataType::LargeUtf8 => DataType::Utf8,
             integer if integer.is_integer() => DataType::Int64,
@@ -142,7 +162,11 @@ fn to_stored_types(rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
                 ..CastOptions::default()
             },
         )?);
-        fields.push(field.as_ref().clone().with_data_type(data_type));
+        let stored = field.as_ref().clone().with_data_type(data_type);
+        fields.push(match forms {
+            Forms::Original => stored,
+            Forms::Row => ColumnType::of(field).mark(stored),
+        });
     }
     let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
     RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), columns, &options)

@@ -21,7 +21,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use millstream_record::{BinaryColumn, Columns};
 use millstream_runtime::{Runtime, Slot};
-use millstream_schema::{Decoder, SchemaType};
+use millstream_schema::{Decoder, Forms, SchemaType};
 use millstream_sql_dialect::unsupported;
 use millstream_task::{Output, TopicView, Topics};
 use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
@@ -402,7 +402,7 @@ impl Reader {
                 topic: self.topic().to_owned(),
                 reason: bad.reason.clone(),
             }),
-            None => RowEncoder::Json.encode(&decoded.batch),
+            None => RowEncoder::json(Forms::Original).encode(&decoded.batch),
         }
     }
 }

@@ -85,12 +85,12 @@ impl DataflowOperator {
         rows: &RecordBatch,
         inputs: &[u32],
     ) -> Result<Output, Error> {
-        let keys = rekey::keys(&self.spec.partition_by, rows)?;
+        let keys = rekey::keys(&self.spec.partition_by, rows, &self.spec.forms.encoder())?;
         Ok(rekey::output(
             input,
             inputs,
             keys.as_ref(),
-            &RowEncoder::Json.encode(rows)?,
+            &RowEncoder::json(self.spec.forms).encode(rows)?,
         ))
     }
 
@@ -100,7 +100,11 @@ impl DataflowOperator {
             Some(rows) => Some(
                 RowEncoder::of(&self.spec, &key_subject(&self.spec.output)).encode_keys(&rows)?,
             ),
-            None => rekey::keys(&self.spec.partition_by, &changes.rows)?,
+            None => rekey::keys(
+                &self.spec.partition_by,
+                &changes.rows,
+                &self.spec.forms.encoder(),
+            )?,
         };
         let mut records = Columns::default();
         for (row, is_deleted) in changes.deleted.iter().enumerate() {

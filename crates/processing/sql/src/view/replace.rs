@@ -4,8 +4,9 @@
 use super::compile::definition;
 use super::encoding::COPY;
 use super::options::RecordFormat;
-use super::{StateSpec, ViewCreation, ViewSpec, column_types};
+use super::{StateSpec, ViewCreation, ViewSpec};
 use crate::{Engine, Error, StreamSpec};
+use millstream_schema::keyword;
 use millstream_task::{DeploymentStatus, State, Topics};
 use millstream_types::Offset;
 use serde_json::Value;
@@ -176,9 +177,9 @@ impl StreamSpec {
     /// Describes a change of the columns of `old` that the queries of its readers may not survive.
     #[must_use]
     pub fn breaking_change(&self, old: &Self) -> Option<String> {
-        let after = column_types::by_name(&self.schema);
+        let after = keyword::view_types(&self.schema);
         let has_same_format = self.view.as_ref()?.format == old.view.as_ref()?.format;
-        column_types::by_name(&old.schema)
+        keyword::view_types(&old.schema)
             .iter()
             .find_map(|(name, old)| match after.get(name) {
                 None => Some(format!("lose its column {name:?}")),
@@ -254,8 +255,8 @@ pub(super) fn compare(old: &StreamSpec, new: &StreamSpec) -> ViewCreation {
     if continued == old.state.as_ref().map(|state| definition(old, state)) {
         return ViewCreation::Continue;
     }
-    let before = column_types::by_name(&old.schema);
-    let after = column_types::by_name(&new.schema);
+    let before = keyword::view_types(&old.schema);
+    let after = keyword::view_types(&new.schema);
     // With the same columns the schemas stay, and the task creates a new topic itself.
     if before != after && new.needs_new_topic(old).is_some() {
         return ViewCreation::Recreate;
@@ -271,8 +272,8 @@ fn has_same_placement(old: &StreamSpec, new: &StreamSpec) -> bool {
 }
 
 fn retyped_column(old: &StreamSpec, new: &StreamSpec) -> Option<String> {
-    let after = column_types::by_name(&new.schema);
-    column_types::by_name(&old.schema)
+    let after = keyword::view_types(&new.schema);
+    keyword::view_types(&old.schema)
         .into_iter()
         .find(|(name, old)| after.get(name).is_some_and(|new| new != old))
         .map(|(name, _)| name)

@@ -1,7 +1,6 @@
 //! A materialized view as a table of its current rows. Equalities on the first key columns become a
 //! lookup.
 
-use super::column_types;
 use super::encoding::RowEncoder;
 use super::health::OnPartial;
 use super::spec::PinnedSchemas;
@@ -26,7 +25,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use futures::{StreamExt, TryFutureExt};
-use millstream_schema::{JSON_TEXT, SchemaLookup, key_subject};
+use millstream_schema::{JSON_TEXT, SchemaLookup, key_subject, keyword};
 use millstream_task::TopicView;
 use std::sync::Arc;
 
@@ -67,7 +66,7 @@ impl ViewTable {
         let text = schemas
             .latest(&spec.subject())
             .map(|registered| registered.text);
-        let schema = column_types::declared(&text.unwrap_or_default(), schema);
+        let schema = keyword::view_columns(&text.unwrap_or_default(), schema);
         // A view can have a column such as `_key`. It keeps its name, and the hidden metadata
         // column gets another.
         let mut fields = schema.fields().to_vec();

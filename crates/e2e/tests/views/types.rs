@@ -1,0 +1,90 @@
+//! A column keeps its logical type and its JSON form through streams, views and tables.
+
+use super::shop::Shop;
+use millstream_e2e::Node;
+use serde_json::{Value, json};
+
+const COLUMNS: &str = "id, price, doc, ids, raw, ratio, at";
+
+fn captured_row(node: &Node) -> Value {
+    let text = |kind: &str| json!({"type": ["string", "null"], "millstream.type": kind});
+    let mut columns = json!({
+        "id": {"type": "integer"}, "price": text("numeric"), "doc": text("json"), "raw": text("bytes"),
+        "ids": {"type": "array", "items": text("uuid"), "millstream.compare": "uuid"},
+        "ratio": {"type": ["number", "string"], "millstream.type": "float64"},
+        "at": {"type": "string", "format": "date-time-local"},
+    });
+    columns["price"]["millstream.compare"] = json!("number");
+    let row = json!({"id": 1, "price": "9.50", "doc": "{\"a\": 1}", "raw": "/wA=", "ratio": "NaN",
+        "ids": ["a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"], "at": "2024-01-31T10:00:00.5"});
+    node.ok(&["topic", "create", "t", "--partitions", "1"]);
+    Shop(node).register("t-value", &json!({"type": "object", "properties": columns}));
+    Shop(node).produce("t", &format!("1|{row}\n"));
+    row
+}
+
+/// Returns the types that the schema of a topic names for some columns or their items.
+fn types(node: &Node, topic: &str, columns: &str) -> String {
+    let schema = node.ok(&["schema", "show", &format!("{topic}-value")]);
+    let schema: Value = serde_json::from_str(&schema).unwrap();
+    let name = |column: &str| {
+        let property = &schema["properties"][column];
+        let item = property.get("items").unwrap_or(property);
+        item["millstream.type"].as_str().unwrap_or("-").to_owned()
+    };
+    Vec::from_iter(columns.split(", ").map(name)).join(" ")
+}
+
+#[test]
+fn a_copied_column_keeps_its_type_and_its_json() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    let row = captured_row(&node);
+    shop.sql(&format!(
+        "CREATE MATERIALIZED VIEW packed WITH (format = 'avro') AS SELECT {COLUMNS} FROM t"
+    ));
+    for (noun, name, from) in [
+        ("STREAM", "streamed", "t"),
+        ("MATERIALIZED VIEW", "viewed", "latest(t)"),
+        ("STREAM", "unpacked", "packed"),
+        ("TABLE", "copied", "t"),
+    ] {
+        shop.sql(&format!(
+            "CREATE {noun} {name} AS SELECT {COLUMNS} FROM {from}"
+        ));
+        shop.expect(&format!("SELECT id FROM {name}"), &["1"]);
+        let written = node.ok(&["topic", "consume", name]);
+        let written: Value = serde_json::from_str(&written).unwrap();
+        assert_eq!(written, row, "{name}");
+        assert_eq!(
+            types(&node, name, COLUMNS),
+            "- numeric json uuid bytes float64 -",
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_computed_column_has_the_type_of_all_its_values() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    captured_row(&node);
+    shop.sql(
+        "CREATE MATERIALIZED VIEW v AS SELECT at, raw, max(price) AS a, max(coalesce(price, '0')) AS b, \
+         max(CASE WHEN id > 0 THEN doc ELSE NULL END) AS c, max(ids[1]) AS d, max(price::text) AS e, \
+         max(coalesce(ids[1], 'none')) AS f, max(at::time) AS g, max(id::int) AS h FROM t GROUP BY 1, 2",
+    );
+    assert_eq!(
+        types(&node, "v", "a, b, c, d, e, f, g, h"),
+        "numeric numeric json uuid - - time int32"
+    );
+    shop.expect(
+        "SELECT a FROM v WHERE at = '2024-01-31 10:00:00.5' AND raw = '\\xff00'::bytea",
+        &["9.50"],
+    );
+    // The older records of a replaced stream are no UUIDs.
+    shop.sql("CREATE STREAM s AS SELECT 'x' AS a, price FROM t");
+    shop.expect("SELECT a FROM s", &["x"]);
+    shop.sql("CREATE OR REPLACE STREAM s AS SELECT ids[1] AS a, price FROM t");
+    assert_eq!(types(&node, "s", "a, price"), "- numeric");
+}
