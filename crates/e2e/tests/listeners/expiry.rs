@@ -42,12 +42,12 @@ fn certificate_is_a_problem_for_its_last_30_days() {
         file.display()
     );
     assert_eq!(node.metric(&series), 1);
-    assert!(node.status("json").contains("certificate_expiry"));
+    assert!(node.status("table").contains("expiry date"));
     assert_eq!(verdict(), "warning");
 
     issue(&file, "31");
     eventually("the problem ends", TIMEOUT, || {
-        (!node.status("json").contains("certificate_expiry")).then_some(())
+        (!node.status("table").contains("expiry date")).then_some(())
     });
     assert_eq!(verdict(), "ok");
     // A date after 2049 has another encoding.

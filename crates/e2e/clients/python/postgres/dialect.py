@@ -58,7 +58,7 @@ db.lists("SELECT _key FROM copies ORDER BY _offset", ["\\x" + b"ERROR caf\xe9".h
 
 # Stored views are planned again at every start, and must get the names of 0.1.0.
 for number, (query, names) in enumerate([
-    ("id, count(*), max(d::text) FROM large GROUP BY id", ["id", "count(*)", "max(large.d)"]),
+    ("id, count(*), max(d::numeric(30, 0)::text) FROM large GROUP BY id", ["id", "count(*)", "max(large.d)"]),
     ("max(id), max(id::text) FROM large", ["max(id)", "max(id::TEXT)"]),
     ("* FROM (SELECT id::text, abs(id) FROM large) s", ["large.id", "abs(large.id)"]),
     ("a.*, city FROM large a JOIN cities b ON a.id = b.id", ["id", "d", "city"]),

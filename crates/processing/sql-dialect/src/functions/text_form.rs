@@ -27,7 +27,7 @@ pub(super) const NAME: &str = "text_form";
 /// Type of a `numeric` without a scale. PostgreSQL keeps a scale with each such value, and we do not.
 const NUMERIC: DataType = DataType::Decimal128(38, 10);
 /// Functions for which DataFusion converts any argument to text, in Arrow's spelling.
-const TAKING_TEXT: [&str; 10] = [
+const TAKING_TEXT: [&str; 13] = [
     "character_length",
     "left",
     "right",
@@ -38,6 +38,9 @@ const TAKING_TEXT: [&str; 10] = [
     "string_agg",
     "split_part",
     "overlay",
+    "regexp_replace",
+    "substr_index",
+    "find_in_set",
 ];
 
 /// Prepares the text of an interval for Arrow's cast, which cannot read `02:30:00`.
@@ -92,9 +95,7 @@ pub(crate) fn check(plan: &LogicalPlan) -> Result<()> {
                 Expr::WindowFunction(call) => (call.fun.name(), call.params.args.as_slice()),
                 _ => ("", &[][..]),
             };
-            if TAKING_TEXT.contains(&name)
-                && args.first().is_some_and(|value| differs(&type_of(value)))
-            {
+            if TAKING_TEXT.contains(&name) && args.iter().any(|value| differs(&type_of(value))) {
                 let what = format!("{name} of a time or a fraction");
                 return Err(unsupported(&what, "cast the value to text").into());
             }
