@@ -96,7 +96,7 @@ pub struct Notice {
 }
 
 /// Maximum number of notices in a task's status. The oldest one is dropped first.
-const NOTICES_MAX: usize = 10;
+pub(crate) const NOTICES_MAX: usize = 10;
 
 /// Counters since the start of the tasks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
