@@ -111,6 +111,7 @@ impl Checkpoint {
             self.failed_rows,
             self.is_on_disk,
             self.waiting,
+            self.stored_time,
         )
     }
 }
