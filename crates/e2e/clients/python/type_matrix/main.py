@@ -30,6 +30,7 @@ from values import DOCUMENTS, is_same
 PATTERNS = [(pattern.split("/") + ["*"] * 3)[:4] for pattern in os.environ.get("MILLSTREAM_CELLS", "*").split(",")]
 HAS_ALL_PATHS = "MILLSTREAM_CELLS" in os.environ or int(os.environ.get("MILLSTREAM_SCALE", 1)) > 1
 BLESSES = "MILLSTREAM_BLESS" in os.environ
+WIDEST = {"smallint": "bigint", "integer": "bigint", "zip": "text"}
 expected_types = {} if BLESSES else page.read()
 
 
@@ -134,7 +135,11 @@ def check_column(target, column, rows):
         check_message([attempt(check_queries, target, column)] if limit.effect == "unordered" else target.warnings, column, limit)
     elif target.has_queries:
         check_queries(target, column)
-    found, key = target.types[column.name], (target.source, page.declared(column, target.source), target.label)
+    # A database can widen these columns while a stream or view runs, so its output has the widest type.
+    is_widened = target.source in ("postgres", "mysql") and target.step in ("stream", "view")
+    label = WIDEST.get(column.label, column.label) if is_widened else column.label
+    declared = page.declared(next(one for one in COLUMNS if one.label == label), target.source)
+    found, key = target.types[column.name], (target.source, declared, target.label)
     expected = expected_types.setdefault(key, found)
     assert found == expected, f"the type is {found}, but {expected} with another step or in {page.PATH.name}"
 

@@ -24,6 +24,9 @@ materialized view, and a function or rule with `--same-schema`. A test writes ea
 null and its extremes, and checks `ORDER BY`, `max`, a range, equality and a path into JSON with the
 target's own queries.
 
+A stream or view gives a captured integer 64 bits and a `varchar` no limit, because the database can
+widen them while it runs.
+
 | target | the tables show |
 |---|---|
 | sql | the column in Millstream's SQL |

@@ -27,7 +27,7 @@ class Target:
 
     def __init__(self, label, source, step, topic, is_compacted):
         self.label, self.source, self.topic, self.is_compacted = label, source, topic, is_compacted
-        self.name = f"{source}_{step}_{label}"
+        self.step, self.name = step, f"{source}_{step}_{label}"
 
     def sink(self, kind, **settings):
         policy = {"on_error": "dead-letter", "dead_letter_topic": f"{self.name}.refused"}
