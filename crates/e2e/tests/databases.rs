@@ -4,6 +4,7 @@
 //! transaction has a million rows.
 
 mod readers;
+mod rebuild;
 mod text_types;
 mod wait;
 mod whole_transactions;

@@ -338,3 +338,20 @@ async fn a_large_value_that_compaction_has_removed_gets_a_warning() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_keeps_the_table_of_a_user_and_the_warning_of_its_type() {
+    let rig = Rig::new();
+    rig.compacted("t").await;
+    rig.sql("CREATE TABLE t (id int PRIMARY KEY, n text)");
+    rig.deploy(json!({}), json!({})).await;
+    for kind in ["text", "integer"] {
+        rig.register("t-value", &source_schema(&[("id", "integer"), ("n", kind)]));
+        rig.put("t", 0..1).await;
+        rig.settle("t").await;
+    }
+    rig.sql("DELETE FROM t");
+    rig.host.refill(&key(), &[], true).await.unwrap();
+    until("the table is complete", || rig.sql(COUNT) == "1").await;
+    assert_has(&rig.notices(), &["column n is text"]);
+}

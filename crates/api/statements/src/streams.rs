@@ -105,6 +105,11 @@ impl Streams {
             &spec,
             self.host.deployment(&stream_key(&spec.name)).as_ref(),
         )?;
+        // A view that is replaced keeps its state, or has a check of its history.
+        if spec.view.is_none() || self.host.deployment(&stream_key(&spec.name)).is_none() {
+            let warnings = spec.truncation_warnings(self.topics.as_ref()).await;
+            client.warnings.lock().extend(warnings);
+        }
         if spec.view.is_some() {
             // The view deletes an empty topic with its name, and creates it again with other
             // options.

@@ -38,7 +38,9 @@ fn new_readers_of_a_table_without_its_start_are_warned() {
     node.ok(&["topic", "empty", "t", "--yes"]);
     warns(&node, "SELECT * FROM latest(t)", WARNING);
     shop.sql(&count("later"));
-    shop.sql("CREATE STREAM joined AS SELECT e.k, c.k AS found FROM e LEFT JOIN latest(t) c ON c.k = e.k");
+    let join = "CREATE STREAM joined AS SELECT e.k, c.k AS found FROM e LEFT JOIN latest(t) c ON c.k = e.k";
+    let created = String::from_utf8(node.run(&["sql", "-c", join]).stderr).unwrap();
+    assert!(created.contains(WARNING), "{created}");
     for name in ["early", "later", "joined"] {
         node.ok(&["wait", name]);
         node.ok(&["stream", "restart", name]);

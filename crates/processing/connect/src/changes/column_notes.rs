@@ -52,10 +52,19 @@ impl ColumnNotes {
         }
         self.pending
             .retain(|name, kind| self.stored.get(name) != Some(&*kind));
-        let names = self.pending.keys();
-        Ok(names
-            .map(|name| (name.clone(), self.stored.contains_key(name)))
-            .collect())
+        let mut new_types = BTreeMap::new();
+        for name in self.pending.keys() {
+            // A user's column keeps its type in a snapshot, so its warning must come back.
+            let fact = format!("{}{name} of {} was retyped", Report::PERMANENT, self.target);
+            let mut had_type = self.stored.contains_key(name);
+            match &self.report {
+                Some(report) if had_type => report.remember(&fact).await?,
+                Some(report) => had_type = report.remembers(&fact).await?,
+                None => {}
+            }
+            new_types.insert(name.clone(), had_type);
+        }
+        Ok(new_types)
     }
 
     /// Stores the last [`Self::new_types`], once the target has followed them or has a warning.

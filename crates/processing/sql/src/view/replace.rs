@@ -123,6 +123,21 @@ impl StreamSpec {
         Ok(())
     }
 
+    /// Returns a warning for each table of a new computation whose topic has lost its start.
+    pub async fn truncation_warnings(&self, topics: &dyn Topics) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for input in self.inputs() {
+            let is_table = self
+                .state
+                .iter()
+                .any(|it| !it.record_inputs.contains(input));
+            if is_table && matches!(self.lost_records(input, topics).await, Ok(Some(_))) {
+                warnings.extend(topics.topic(input).map(|it| it.truncation_warning()));
+            }
+        }
+        warnings
+    }
+
     /// Describes the records of an input that a new computation would miss.
     pub(super) async fn lost_records(
         &self,

@@ -3,7 +3,7 @@
 use super::Host;
 use crate::input::start;
 use crate::notes::Note;
-use crate::{Deployment, DeploymentKey, Emptying, Error, ResetTo};
+use crate::{Deployment, DeploymentKey, Emptying, Error, Report, ResetTo};
 use millstream_types::{PartitionIndex, TopicPartition};
 
 impl Host {
@@ -46,7 +46,7 @@ impl Host {
             if !offsets.is_empty() {
                 topics.commit(&key.group(), &offsets).await?;
             }
-            let is_refilled = |note: &str| names.iter().any(|name| name == Note::topic(note));
+            let is_refilled = |note: &str| !note.contains(Report::PERMANENT) && names.iter().any(|name| name == Note::topic(note));
             entry.notes().forget(is_refilled).await
         })
         .await

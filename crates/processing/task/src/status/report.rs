@@ -26,6 +26,8 @@ pub struct Report {
 impl Report {
     /// Start of the names of facts that outlast a reset.
     pub const LASTING: &'static str = "lasting ";
+    /// Start of the names of facts that also outlast the snapshot of a sink.
+    pub const PERMANENT: &'static str = "lasting always ";
 
     /// Reports a failed attempt that the operator will retry. The status shows the error until
     /// [`Self::recovered`].
