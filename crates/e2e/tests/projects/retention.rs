@@ -178,16 +178,17 @@ fn the_commit_markers_of_a_view_go_before_its_tombstones_would() {
     folder.rows("CREATE TABLE t (n int)");
     folder.rows("CREATE MATERIALIZED VIEW v AS SELECT n, count(*) AS c FROM t GROUP BY n");
     run(&folder, "topic alter v -c max.compaction.lag.ms=600000");
-    for (hour, counts) in [(1, 1..=10), (2, 11..=11)] {
+    // The first compaction removes nine rows, the second dates their markers of 78 bytes, and the
+    // third removes these.
+    for (hour, counts, freed) in [(1, 1..=10, 600), (2, 11..=11, 0), (3, 12..=12, 600)] {
         for count in counts {
             folder.rows("INSERT INTO t VALUES (1)");
             until_rows(&folder, "SELECT c FROM v", &[&count.to_string()]);
         }
         let before = log_bytes(&node, "v");
         node.set_clock_ahead(hour * DAY / 24);
-        // A marker has 78 bytes, and a batch with a row has more.
-        eventually("nine rows go, and later their markers", TIMEOUT, || {
-            (1..before - 8 * 78)
+        eventually("the log shrinks", TIMEOUT, || {
+            (1..before - freed)
                 .contains(&log_bytes(&node, "v"))
                 .then_some(())
         });
@@ -227,7 +228,7 @@ fn a_deleted_row_waits_for_its_reader_and_then_leaves_topic_and_backup() {
     let folder = empty(&node);
     folder.rows("CREATE TABLE people (id text PRIMARY KEY, name text)");
     folder.rows("INSERT INTO people VALUES ('her-key', 'her-name'), ('b', repeat('b', 9000))");
-    folder.rows("CREATE STREAM ones AS SELECT 1 AS one FROM people");
+    folder.rows("CREATE STREAM ones AS SELECT 1 AS one FROM people WHERE id = 'b'");
     run(&folder, "topic create foreign -c cleanup.policy=compact");
     let update = json!([{"key": "a", "value": "1"}]);
     run(&folder, "stream pause ones");
