@@ -235,7 +235,7 @@ fn late_objects_are_found_after_a_restart(setup: &mut Setup) {
     setup.node.kill_and_restart();
     assert_eq!(setup.numbers("in")[20..], [20, 21]);
     assert_eq!(setup.dead_letters("in").lines().count(), 6);
-    setup.ok("connector reset in --to earliest");
+    setup.ok("connector reset in --to earliest --yes");
     assert_eq!(setup.numbers("in").len(), 44);
     setup.ok("connector restart in");
     assert_eq!(setup.numbers("in").len(), 44);

@@ -233,7 +233,8 @@ impl RecordSchema {
 /// Returns the field for a column of a registered schema. `node` is its place in the schema's text.
 fn declared(shape: &FieldShape, node: &Value, is_avro: bool) -> Field {
     let annotated = keyword::read(node);
-    let needs_column = node["deprecated"] != true || annotated.is_none();
+    let needs_column =
+        node["type"] != "null" && (node["deprecated"] != true || annotated.is_none());
     let (kind, encoding) = match annotated {
         Some(kind) => (kind.clone(), annotated_encoding(&kind, node)),
         None => shape_type(&shape.shape, &shape.kind, without_null(node), is_avro),

@@ -92,7 +92,8 @@ impl Rows<'_> {
             for (hint, (name, json)) in members.into_iter().enumerate() {
                 let declared = schema
                     .as_deref()
-                    .and_then(|it| it.fields.get(it.position(&name, hint)?));
+                    .and_then(|it| it.fields.get(it.position(&name, hint)?))
+                    .filter(|field| field.needs_column || json != "null");
                 let at = *positions.entry(name).or_insert_with_key(|name: &String| {
                     all.push(Seen {
                         name: name.clone(),

@@ -254,6 +254,7 @@ impl<'a> Check<'a> {
         let format = |side: Side<'a>| side.tree.get("format").and_then(Json::as_str);
         if let Some(read) = format(r)
             && format(w) != Some(read)
+            && type_names(w.tree).is_none_or(|names| names != ["null"])
         {
             self.add_conflict(format!("the reader demands the format {read:?}"));
         }
