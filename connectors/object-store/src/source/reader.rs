@@ -131,7 +131,7 @@ impl ObjectReader {
         let name = &self.context.connector;
         let lost = |why: String| {
             let message = format!(
-                "connector {name:?} does not know which objects it has read, because {why}: `millstream connector reset {name} --to earliest` reads all of them again"
+                "connector {name:?} does not know which objects it has read, because {why}: `millstream connector reset {name} --to earliest --yes` reads all of them again"
             );
             OperatorError::new(ErrorKind::Invalid, message)
         };
