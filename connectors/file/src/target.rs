@@ -18,8 +18,6 @@ use serde_json::{Map, Value};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Title of the schemas to which a source of files adds versions. Stored.
-const TITLE: &str = "Rows of files";
 /// Member of a position with the columns that are not registered. Version 0.1.0 did not write it.
 const STORED: &str = "columns";
 
@@ -136,7 +134,7 @@ impl Table {
 
     fn adopt(&mut self, latest: &Registered, schemas: &dyn SchemaRegistry) {
         let root: Value = serde_json::from_str(&latest.text).unwrap_or_default();
-        let is_own = root["title"] == TITLE;
+        let is_own = root["title"] == TableSchema::FILES_TITLE;
         let is_promised = !is_own && Inference::extending(latest).is_none();
         let table = TableSchema::of(latest, schemas);
         for field in table.iter().flat_map(TableSchema::fields) {
@@ -157,7 +155,7 @@ impl Table {
     fn take_change(&mut self) -> Option<String> {
         (std::mem::take(&mut self.is_changed) && !self.is_private).then(|| {
             let fields = Vec::from_iter(self.columns.iter().map(|it| it.field.clone()));
-            growing_json_schema(TITLE, &Schema::new(fields))
+            growing_json_schema(TableSchema::FILES_TITLE, &Schema::new(fields))
         })
     }
 

@@ -104,3 +104,42 @@ fn a_value_above_the_limit_of_its_topic_is_written_after_the_remedy() {
         (lengths == [1, 3 << 20, 1]).then_some(())
     });
 }
+
+#[test]
+fn types_of_a_file_outlast_a_kill_and_a_late_one_stops_its_readers() {
+    let mut node = Node::start(&[]);
+    let path = node.folder().join("f.csv");
+    let mut file = File::create(&path).unwrap();
+    file.write_all(b"zip;late\n01001;\n").unwrap();
+    let create = format!(
+        "connector create f --type=file --topic=f --set=follow=true --set=path={}",
+        path.display()
+    );
+    node.ok(&Vec::from_iter(create.split(' ')));
+    let sql = |node: &Node, query: &str| node.ok(&["sql", "-o", "csv", "-c", query]);
+    let view = "CREATE OR REPLACE MATERIALIZED VIEW v AS SELECT max(late) AS m FROM f";
+    sql(&node, view);
+    sql(&node, "CREATE STREAM s AS SELECT * FROM f");
+    sql(
+        &node,
+        "CREATE STREAM z AS SELECT zip FROM f WHERE _value->>'late' = '9'",
+    );
+    node.kill();
+    file.write_all(b"35004;9\n35005;10\n").unwrap();
+    node.restart();
+    node.ok(&["wait", "z"]);
+    assert_eq!(
+        sql(
+            &node,
+            "SELECT _value->'zip' = '\"35004\"' AS is_text FROM z"
+        ),
+        "is_text\ntrue\n"
+    );
+    for reader in ["v", "s"] {
+        let error = node.fails(&["wait", reader]);
+        assert!(error.contains("from string to integer"), "{error}");
+    }
+    sql(&node, view);
+    node.ok(&["wait", "v"]);
+    assert_eq!(sql(&node, "SELECT m FROM v"), "m\n10\n");
+}

@@ -22,6 +22,8 @@ pub struct TableSchema {
 impl TableSchema {
     /// Name of the only column if values are not objects, such as plain numbers.
     pub const SINGLE: &'static str = "_value";
+    /// Title of the schemas to which sources of files add versions. Stored.
+    pub const FILES_TITLE: &'static str = "Rows of files";
 
     /// Returns the columns of a registered schema.
     ///
@@ -108,6 +110,13 @@ impl TableSchema {
     #[must_use]
     pub fn is_inferred(&self) -> bool {
         matches!(&self.schema.body, Body::Json(parsed) if parsed.root.get(infer::KEYWORD).is_some())
+    }
+
+    /// Returns the JSON Schema if a source of files has registered it.
+    #[must_use]
+    pub fn of_files(&self) -> Option<serde_json::Value> {
+        let root: serde_json::Value = serde_json::from_str(self.schema.text()).ok()?;
+        (root["title"] == Self::FILES_TITLE).then_some(root)
     }
 
     /// Returns whether values are objects with fields.

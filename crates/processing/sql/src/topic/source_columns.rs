@@ -1,4 +1,4 @@
-//! The columns of a database source's table. A continuous query stops when one that it reads is
+//! The columns of a source's table or files. A continuous query stops when one that it reads is
 //! dropped, renamed or given another kind of type, because its plan has the column's old meaning.
 
 use super::layout::Layout;
@@ -45,7 +45,7 @@ impl SourceColumns {
             let change = match present.get(name) {
                 None => "was dropped or renamed in the database; correct the query".to_owned(),
                 Some(now) if now != kind => format!(
-                    "has changed from {kind} to {now} in the database; repeat or correct the statement"
+                    "has changed from {kind} to {now} in the source; repeat or correct the statement"
                 ),
                 Some(_) => continue,
             };
@@ -69,7 +69,8 @@ pub(crate) fn read_columns(
     query: &str,
     output: &Schema,
 ) -> ColumnKinds {
-    let root = source_schema(layout);
+    let of_files = layout.values.as_ref().and_then(|table| table.of_files());
+    let root = of_files.unwrap_or_else(|| source_schema(layout));
     let names = projection.iter().map(|at| layout.schema.field(*at).name());
     let mut read: BTreeSet<String> = names.map(|name| name.to_lowercase()).collect();
     if is_envelope(&root) {
@@ -89,11 +90,23 @@ pub(crate) fn read_columns(
 fn kinds(root: &Value) -> ColumnKinds {
     properties(root)
         .filter(|(_, column)| column["deprecated"] != true)
-        .filter_map(|(name, column)| {
-            let native = column["millstream.native"].as_str()?;
-            Some((name.clone(), kind(column, native)))
-        })
+        .map(
+            |(name, column)| match column["millstream.native"].as_str() {
+                Some(native) => (name.clone(), kind(column, native)),
+                None => (name.clone(), file_kind(column)),
+            },
+        )
         .collect()
+}
+
+/// A column that has had no value yet is planned as text.
+fn file_kind(column: &Value) -> String {
+    let name = column["format"].as_str().or(column["type"][0].as_str());
+    match column.get("millstream.decimal") {
+        Some(digits) => format!("decimal({},{})", digits[0], digits[1]),
+        None if name == Some("number") => kind(column, ""),
+        None => name.unwrap_or("string").to_owned(),
+    }
 }
 
 fn kind(column: &Value, native: &str) -> String {
