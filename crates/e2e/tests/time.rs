@@ -126,7 +126,6 @@ fn a_node_that_is_ahead_of_the_majority_deletes_nothing_by_age() {
     }
     cluster.nodes[2].set_clock_ahead(30 * DAY);
     cluster.nodes[2].kill_and_restart();
-    cluster.until_in_sync(3);
     keeps_all(&cluster.nodes[0], 2);
 
     cluster

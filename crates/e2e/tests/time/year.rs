@@ -27,6 +27,8 @@ const OUTPUTS: [&str; 4] = ["counts", "copied", "matched", "later"];
 /// With jumps of this length or more, twenty make a year.
 const JUMP_DAYS_MIN: u64 = 19;
 const HOLD_DAYS: u64 = 30;
+/// The Iceberg table also has the events that the log has deleted.
+const TABLE_TOTALS: &str = r#"SELECT count(*), sum(n) FROM "events$history""#;
 
 #[test]
 fn results_stay_exact_or_a_problem_names_the_loss_before() {
@@ -215,11 +217,7 @@ impl Year {
         ok(node, "wait --timeout 120");
         assert_eq!(sql(node, "SELECT * FROM total"), self.totals());
         ok(node, "lake commit events");
-        // The table has the events that the log has deleted.
-        assert_eq!(
-            sql(node, "SELECT count(*), sum(n) FROM events"),
-            self.totals()
-        );
+        assert_eq!(sql(node, TABLE_TOTALS), self.totals());
         for topic in OUTPUTS {
             until_rows(
                 node,
@@ -266,9 +264,6 @@ impl Year {
         ok(&self.node, "stream accept-loss total");
         ok(&self.node, "wait --timeout 120");
         assert_eq!(sql(&self.node, "SELECT * FROM total"), before);
-        assert_eq!(
-            sql(&self.node, "SELECT count(*), sum(n) FROM events"),
-            self.totals()
-        );
+        assert_eq!(sql(&self.node, TABLE_TOTALS), self.totals());
     }
 }
