@@ -395,3 +395,17 @@ fn only_a_new_table_gets_origins_and_decimals_with_clickhouse() {
     let stored = server.query("SELECT p, hex(b), _key, toYear(_timestamp) >= 1970 FROM new");
     assert_eq!(stored, "9.5\t00FF\tsensors/hall\t1");
 }
+
+#[test]
+#[ignore = "starts ClickHouse"]
+fn a_field_without_a_type_gets_no_column_with_clickhouse() {
+    let (server, process) = start();
+    let schema = r#"{"type":"object","properties":{"n":{"type":"null"}}}"#;
+    let schemas = &process.node.schemas;
+    schemas
+        .register("t-value", SchemaType::Json, schema, &[])
+        .unwrap();
+    process.deploy(spec(&server, json!({})));
+    write(&process, &[("a", r#"{"n":null}"#)]);
+    assert_eq!(server.query("SELECT * EXCEPT '_row_' FROM t"), "a");
+}

@@ -299,8 +299,11 @@ impl Writer {
         );
         let new_types = self.notes.new_types(types).await?;
         for field in fields {
+            // The server guesses text for a number in quotes.
+            let is_guessed =
+                mapping::property(known, &field.name)["type"] == "text" && field.kind.is_number();
             if let Some(&had_type) = new_types.get(&field.name)
-                && (had_type || mapping::is_own(known))
+                && (had_type || is_guessed || mapping::is_own(known))
                 && let Some(difference) = mapping::misfit(known, field)
             {
                 self.notes.warn_of_type(&difference).await?;

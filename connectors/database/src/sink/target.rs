@@ -292,13 +292,11 @@ impl<S: Session> Target<S> {
                 .latest
                 .as_ref()
                 .is_none_or(|it| Arc::ptr_eq(it, schema));
-        let types = Vec::from_iter(
-            schema
-                .fields
-                .iter()
-                .filter(|_| is_latest)
-                .map(|it| (&it.name, &it.kind)),
-        );
+        let fields = schema
+            .fields
+            .iter()
+            .filter(|it| is_latest && it.needs_column);
+        let types = Vec::from_iter(fields.map(|it| (&it.name, &it.kind)));
         self.new_types = self.notes.new_types(types).await?;
         Ok(())
     }
