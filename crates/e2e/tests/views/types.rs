@@ -52,7 +52,7 @@ fn a_copied_column_keeps_its_type_and_its_json() {
         shop.sql(&format!(
             "CREATE {noun} {name} AS SELECT {COLUMNS} FROM {from}"
         ));
-        shop.expect(&format!("SELECT id FROM {name}"), &["1"]);
+        node.ok(&["wait", name]);
         let written = node.ok(&["topic", "consume", name]);
         let written: Value = serde_json::from_str(&written).unwrap();
         assert_eq!(written, row, "{name}");
@@ -84,7 +84,7 @@ fn a_computed_column_has_the_type_of_all_its_values() {
     );
     // The older records of a replaced stream are no UUIDs.
     shop.sql("CREATE STREAM s AS SELECT 'x' AS a, price FROM t");
-    shop.expect("SELECT a FROM s", &["x"]);
+    node.ok(&["wait", "stream/s"]);
     shop.sql("CREATE OR REPLACE STREAM s AS SELECT ids[1] AS a, price FROM t");
     assert_eq!(types(&node, "s", "a, price"), "- numeric");
 }
