@@ -82,6 +82,10 @@ fn a_computed_column_has_the_type_of_all_its_values() {
         "SELECT a FROM v WHERE at = '2024-01-31 10:00:00.5' AND raw = '\\xff00'::bytea",
         &["9.50"],
     );
+    shop.sql("CREATE TABLE own (id uuid, doc jsonb)");
+    shop.sql("CREATE MATERIALIZED VIEW packed WITH (format = 'avro') AS SELECT * FROM own");
+    shop.sql("CREATE STREAM unpacked AS SELECT * FROM packed");
+    assert_eq!(types(&node, "unpacked", "id, doc"), "uuid json");
     // The older records of a replaced stream are no UUIDs.
     shop.sql("CREATE STREAM s AS SELECT 'x' AS a, price FROM t");
     node.ok(&["wait", "stream/s"]);

@@ -5,10 +5,10 @@ use crate::dataflow::{Changes, Key};
 use crate::{Error, StreamSpec};
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, RecordBatchOptions};
 use arrow::compute::{CastOptions, cast_with_options};
-use arrow::datatypes::{DataType, Field, Float32Type, Float64Type, Schema, TimeUnit};
+use arrow::datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type, Schema, TimeUnit};
 use arrow::error::ArrowError;
 use millstream_record::BinaryColumn;
-use millstream_schema::{ColumnType, Forms, UTC, avro_schema, encode_avro};
+use millstream_schema::{ColumnType, Forms, JSON_TEXT, UTC, avro_schema, encode_avro};
 use std::sync::Arc;
 
 /// Last key column of a view without unique columns. It numbers equal rows.
@@ -112,10 +112,26 @@ pub(super) fn schema_text(
         RecordFormat::Json => RowEncoder::json(forms)
             .encode(rows)
             .map(|_| forms.json_schema(name, &schema)),
-        RecordFormat::Avro => avro_schema(name, &schema).map_err(|error| Error::Invalid {
-            reason: format!("{error}; rename it with AS, cast it, or use WITH (format = 'json')"),
-        }),
+        RecordFormat::Avro => {
+            avro_schema(name, &with_json_strings(&schema, forms)).map_err(|error| Error::Invalid {
+                reason: format!(
+                    "{error}; rename it with AS, cast it, or use WITH (format = 'json')"
+                ),
+            })
+        }
     }
+}
+
+/// Names the type of columns with JSON text, which Avro stores as strings.
+fn with_json_strings(schema: &Schema, forms: Forms) -> Schema {
+    let column = |field: &FieldRef| {
+        let mut field = field.as_ref().clone();
+        match (field.metadata_mut().remove(JSON_TEXT), forms) {
+            (Some(_), Forms::Row) => ColumnType::Json.mark(field),
+            _ => field,
+        }
+    };
+    Schema::new(Vec::from_iter(schema.fields().iter().map(column)))
 }
 
 /// Returns the key columns of changes, or `None` if the rows have no key.
