@@ -183,6 +183,7 @@ def pipeline(database, binaries, table, seconds):
                 delays = [delays_ms(database, node) for node in nodes]
                 for node in nodes:
                     node.run("lake", "commit", f"{node.name}.public.orders")
+                    node.run("tier", "backup")
         for percent in (50, 99):
             add(table, f"delay through a view to the sink, p{percent}", "ms", [one[len(one) * percent // 100] for one in delays])
 
