@@ -355,3 +355,25 @@ async fn a_snapshot_keeps_the_table_of_a_user_and_the_warning_of_its_type() {
     until("the table is complete", || rig.sql(COUNT) == "1").await;
     assert_has(&rig.notices(), &["column n is text"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_sink_checks_rarely_and_again_before_its_next_write() {
+    let rig = twenty_rows().await;
+    let reads = || -> u64 {
+        let query = either(
+            "SELECT seq_scan + idx_scan FROM pg_stat_user_tables WHERE relname = 'millstream_offsets'",
+            "SELECT 0",
+        );
+        rig.sql(query).parse().unwrap()
+    };
+    // PostgreSQL publishes its counts within 10 s. MySQL has none.
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    let before = reads();
+    tokio::time::sleep(Duration::from_secs(16)).await;
+    let checks = reads() - before;
+    assert!(checks <= 4, "{checks} checks");
+    rig.sql("TRUNCATE t");
+    rig.put("t", 20..21).await;
+    until("the row arrives", || rig.sql(COUNT) == "1").await;
+    assert_has(&rig.notices(), &["replaced or truncated"]);
+}
