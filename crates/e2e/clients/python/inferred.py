@@ -74,9 +74,9 @@ run("wait")
 
 check_queries()
 gives("SELECT name FROM names ORDER BY host", [("web",), (None,), ("pay",), (None,)])
-check_dead_letters("pods.dead-letters", "pod.cpus", 1)
+check_dead_letters("pods-dead-letters", "pod.cpus", 1)
 for name in ("idles", "copy", "files"):
-    check_dead_letters(f"{name}.dead-letters", "idle", 2)
+    check_dead_letters(f"{name}-dead-letters", "idle", 2)
 
 # A view keeps its warning across a restart, and passes it to the readers of its readers.
 for verb in ("pause", "resume"):

@@ -30,7 +30,7 @@ from values import DOCUMENTS, is_same
 PATTERNS = [(pattern.split("/") + ["*"] * 3)[:4] for pattern in os.environ.get("MILLSTREAM_CELLS", "*").split(",")]
 HAS_ALL_PATHS = "MILLSTREAM_CELLS" in os.environ or int(os.environ.get("MILLSTREAM_SCALE", 1)) > 1
 BLESSES = "MILLSTREAM_BLESS" in os.environ
-WIDEST = {"smallint": "bigint", "integer": "bigint", "zip": "text"}
+WIDEST = {"smallint": "bigint", "integer": "bigint", "zip": "text", "enum": "text"}
 expected_types = {} if BLESSES else page.read()
 
 
@@ -47,7 +47,8 @@ def paths():
 
 
 def columns_of(source):
-    return [column for column in COLUMNS if source in column.declared and any(fnmatch.fnmatch(column.label, pattern[3]) for pattern in PATTERNS)]
+    patterns = [*WIDEST.values(), *(pattern[3] for pattern in PATTERNS)]
+    return [column for column in COLUMNS if source in column.declared and any(fnmatch.fnmatch(column.label, one) for one in patterns)]
 
 
 def attempt(action, *arguments):
@@ -135,11 +136,10 @@ def check_column(target, column, rows):
         check_message([attempt(check_queries, target, column)] if limit.effect == "unordered" else target.warnings, column, limit)
     elif target.has_queries:
         check_queries(target, column)
-    # A database can widen these columns while a stream or view runs, so its output has the widest type.
-    is_widened = target.source in ("postgres", "mysql") and target.step in ("stream", "view")
-    label = WIDEST.get(column.label, column.label) if is_widened else column.label
-    declared = page.declared(next(one for one in COLUMNS if one.label == label), target.source)
-    found, key = target.types[column.name], (target.source, declared, target.label)
+    found, key = target.types[column.name], (target.source, page.declared(column, target.source), target.label)
+    # A source can widen these columns while a stream or view runs, so its output may have the widest type.
+    if target.step in ("stream", "view") and column.label in WIDEST and found == target.types[f"c_{WIDEST[column.label]}"]:
+        return
     expected = expected_types.setdefault(key, found)
     assert found == expected, f"the type is {found}, but {expected} with another step or in {page.PATH.name}"
 
@@ -178,7 +178,7 @@ def main():
     failures = collections.defaultdict(dict)
     # The targets of one source work at the same time.
     for source, group in itertools.groupby(paths(), lambda path: path[0]):
-        for path, target in [(path, attempt(start, *path)) for path in group if columns_of(source)]:
+        for path, target in [(path, attempt(start, *path)) for path in group]:
             for cell, error in cells(source, target) if target else ():
                 counts.update(cells=1, failed=int(error is not None))
                 if error is not None:

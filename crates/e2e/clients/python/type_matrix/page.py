@@ -24,7 +24,7 @@ materialized view, and a function or rule with `--same-schema`. A test writes ea
 null and its extremes, and checks `ORDER BY`, `max`, a range, equality and a path into JSON with the
 target's own queries.
 
-A stream or view gives a captured integer 64 bits and a `varchar` no limit, because the database can
+A stream or view gives an integer up to 64 bits and a `varchar` no limit, because their source can
 widen them while it runs.
 
 | target | the tables show |
@@ -35,7 +35,7 @@ widen them while it runs.
 | append-table, upsert-table | the column that DuckDB reads from [the topic's own table](../guides/lake.md); a compacted topic has an upsert table |
 | redis, http | the value in the JSON document |
 
-CSV declares no types, so its table shows a value of each column. A time of day in a `BIGINT` counts
+CSV declares no types, so its table shows a value of each column. A time of day in a `bigint` counts
 microseconds, because Spark cannot read Iceberg's `time`. MariaDB's `JSON` is another name for
 `longtext`, and travels as text. An empty cell is not tested.
 """

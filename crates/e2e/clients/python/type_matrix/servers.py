@@ -42,7 +42,7 @@ def millstream(statement):
 @functools.cache
 def mysql_client():
     url = urllib.parse.urlparse(SERVERS["mysql"])
-    options = "--no-defaults --batch --force --unbuffered --skip-column-names --binary-as-hex --default-character-set=utf8mb4"
+    options = "--no-defaults --batch --force --unbuffered --skip-column-names --default-character-set=utf8mb4"
     login = [f"-h{url.hostname}", f"-P{url.port}", f"-u{url.username}", f"-p{url.password}", url.path[1:]]
     return subprocess.Popen(["mariadb", *options.split(), "--init-command=SET time_zone = '+00:00'", *login],
                             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, encoding="utf-8")

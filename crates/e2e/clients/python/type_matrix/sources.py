@@ -129,7 +129,7 @@ def add_step(step, source, topic, columns):
         case "view", "postgres" | "mysql":
             millstream(f'CREATE MATERIALIZED VIEW {name} AS {select} latest("{topic}")')
         case "view", _:
-            options = {"parquet": "WITH (key = 'id')", "avro": "WITH (format = 'avro')"}.get(source, "")
+            options = {"avro": "WITH (format = 'avro')"}.get(source, "WITH (key = 'id')")
             millstream(f'CREATE MATERIALIZED VIEW {name} {options} AS {select} "{topic}"')
         case "rule", _:
             run(f"rule create {name} --topic {topic} --to-topic {name} --same-schema --pattern", '{"note": ["note"]}')

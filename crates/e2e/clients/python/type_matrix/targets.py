@@ -5,6 +5,7 @@ import functools
 import http.server
 import json
 import pathlib
+import re
 import subprocess
 import sys
 import threading
@@ -57,9 +58,14 @@ class SqlTarget(Target):
         return column.name
 
     def read(self, columns):
-        self.types = {name: kind for name, kind, *_ in self.query(self.describe())}
+        self.types = self.column_types()
         names = ["id", *(column.name for column in columns)]
         return [dict(zip(names, row)) for row in self.query(f"SELECT id, {', '.join(map(self.selected, columns))} FROM {self.table}")]
+
+    def column_types(self):
+        """Returns the types with PostgreSQL's short names for those of times."""
+        rows = self.query(self.describe())
+        return {name: kind.lower().replace(" with time zone", "tz").replace(" without time zone", "") for name, kind, *_ in rows}
 
     def describe(self):
         return f"DESCRIBE {self.table}"
@@ -123,6 +129,9 @@ class Millstream(SqlTarget):
     def query(self, statement):
         return millstream(statement).fetchall()
 
+    def column_types(self):
+        return {column.name: column.type_display for column in millstream(f"SELECT * FROM {self.table} LIMIT 0").description}
+
 
 class Mysql(SqlTarget):
     query = staticmethod(mysql)
@@ -130,12 +139,15 @@ class Mysql(SqlTarget):
     def start(self):
         self.sink("mysql", url=SERVERS["mysql"], table=self.name, connections=1)
 
+    def selected(self, column):
+        return f"hex({column.name})" if column.kind == "bytes" or self.types[column.name] == "bit(1)" else column.name
+
     def member(self, column):
         return f"json_value({column.name}, '$.a')"
 
     def value(self, column, found):
-        if found and column.kind == "bytes" and found.startswith("0x"):
-            return bytes.fromhex(found[2:])
+        if found is not None and column.kind == "bytes":
+            return bytes.fromhex(found)
         return f"{found}Z" if found and column.kind == "timestamptz" else found
 
     @staticmethod
@@ -164,15 +176,13 @@ class ClickHouse(SqlTarget):
         assert answer.ok, answer.text
         return document(answer.content)["data"]
 
-    def describe(self):
-        return f"SELECT name, replaceRegexpOne(type, '^Nullable.(.*).$', '\\\\1') FROM system.columns WHERE table = '{self.name}'"
-
-    def selected(self, column):
-        return f"'0x' || hex({column.name})" if column.kind == "bytes" else column.name
+    def column_types(self):
+        return {name: re.sub(r"^Nullable\((.*)\)$", r"\1", kind) for name, kind, *_ in self.query(f"DESCRIBE {self.name}")}
 
     def member(self, column):
         return f"JSONExtractString({column.name}, 'a')"
 
+    selected = Mysql.selected
     value = Mysql.value
     literal = staticmethod(Mysql.literal)
 
@@ -191,7 +201,7 @@ class DuckDb(SqlTarget):
         return (datetime.datetime.min + datetime.timedelta(microseconds=found)).time() if is_micros else found
 
     def literal(self, kind, value):
-        if kind == "time" and self.types["c_time"] == "BIGINT":
+        if kind == "time" and self.types["c_time"] == "bigint":
             return f"epoch_us(TIME '{value}')"
         return f"from_hex('{value.hex()}')" if kind == "bytes" else SqlTarget.literal(kind, value)
 

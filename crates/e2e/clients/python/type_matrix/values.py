@@ -30,7 +30,7 @@ def document(text):
 
 
 PARSERS = {
-    "boolean": {"True": True, "1": True, "0x01": True, "False": False, "0": False, "0x00": False}.__getitem__,
+    "boolean": {"True": True, "1": True, "False": False, "0": False}.__getitem__,
     "integer": decimal.Decimal,
     "decimal": decimal.Decimal,
     "real": lambda text: struct.unpack("f", struct.pack("f", float(text)))[0],
