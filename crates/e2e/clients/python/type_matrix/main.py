@@ -129,6 +129,17 @@ def check_queries(target, column):
         assert is_same(column.kind, found, column.values[ids[-2]]), f"max is {found!r}"
 
 
+def type_after_sql(target, column):
+    """Returns the other type that a column may have after a stream or view. The page gives the reasons."""
+    if column.label in WIDEST:
+        return target.types[f"c_{WIDEST[column.label]}"]
+    if (target.source, target.label) == ("mysql", "mysql"):
+        return {"bytes": "longblob", "text": "longtext", "timestamptz": "datetime(6)", "unsigned": "decimal(20,0)"}.get(column.label)
+    if (target.source, column.label) == ("avro", "time") and target.label in ("sql", "iceberg", "parquet", "append-table"):
+        return target.types["c_text"]
+    return None
+
+
 def check_column(target, column, rows):
     for id in range(6):
         check_value(target, column, rows[id], column.values.get(id))
@@ -137,8 +148,7 @@ def check_column(target, column, rows):
     elif target.has_queries:
         check_queries(target, column)
     found, key = target.types[column.name], (target.source, page.declared(column, target.source), target.label)
-    # A source can widen these columns while a stream or view runs, so its output may have the widest type.
-    if target.step in ("stream", "view") and column.label in WIDEST and found == target.types[f"c_{WIDEST[column.label]}"]:
+    if target.step in ("stream", "view") and found == type_after_sql(target, column):
         return
     expected = expected_types.setdefault(key, found)
     assert found == expected, f"the type is {found}, but {expected} with another step or in {page.PATH.name}"

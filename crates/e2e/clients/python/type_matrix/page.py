@@ -24,8 +24,12 @@ materialized view, and a function or rule with `--same-schema`. A test writes ea
 null and its extremes, and checks `ORDER BY`, `max`, a range, equality and a path into JSON with the
 target's own queries.
 
-A stream or view gives an integer up to 64 bits and a `varchar` no limit, because their source can
-widen them while it runs.
+After a stream or view, the answers are the same, but some columns have another type:
+
+- An integer has up to 64 bits and a `varchar` no limit, because their source can widen them meanwhile.
+- In MySQL, its own `text`, `blob`, `timestamp` and `bigint unsigned` become `longtext`, `longblob`,
+  `datetime` and `decimal(20,0)`.
+- Avro's time of day gets the types of PostgreSQL's `time`, unless the view writes Avro.
 
 | target | the tables show |
 |---|---|

@@ -99,6 +99,14 @@ impl Field {
                     out.extend_from_slice(json);
                 }
             }
+            (
+                kind @ ColumnType::Decimal {
+                    precision: ..=38, ..
+                },
+                _,
+            ) if self.has_row_form => {
+                self.decode_to_json(json, kind, out)?;
+            }
             (_, Encoding::Plain | Encoding::Document | Encoding::Base64) => {
                 out.extend_from_slice(json);
             }
@@ -244,6 +252,9 @@ impl Field {
             {
                 text = text.replace(' ', "T");
                 text.extend(matches!(kind, ColumnType::TimestampTz(_)).then_some('Z'));
+            }
+            if is_count && self.has_row_form && matches!(self.encoding, Encoding::Time { .. }) {
+                text.truncate(text.trim_end_matches('0').trim_end_matches('.').len());
             }
             show(serde_json::Value::from(text), out);
         }

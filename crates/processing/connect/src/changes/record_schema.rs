@@ -45,6 +45,11 @@ pub struct Field {
     pub needs_column: bool,
     /// Set for a column that the source has captured, and excludes now.
     pub is_excluded: bool,
+    /// Set for embedded JSON that its producer declares to have any shape.
+    pub(super) has_any_shape: bool,
+    /// Set if a document gets decimals and times in the forms of `row`. The field of a key keeps its
+    /// text, which is in the ids of stored rows.
+    pub(super) has_row_form: bool,
 }
 
 /// An SQL type of one kind of database.
@@ -66,6 +71,8 @@ impl Field {
             is_nullable: false,
             needs_column: true,
             is_excluded: false,
+            has_any_shape: false,
+            has_row_form: false,
         }
     }
 }
@@ -111,6 +118,8 @@ impl RecordSchema {
                 true => declared(shape, child(row.unwrap_or(&root), &shape.name), is_avro),
                 false => declared(shape, &root, is_avro),
             };
+            field.has_any_shape &= !is_avro && root["millstream.inferred"].is_null();
+            field.has_row_form = is_avro && single_field != KEY;
             if let Some(native) = &mut field.native {
                 database
                     .unwrap_or_default()
@@ -253,6 +262,10 @@ fn declared(shape: &FieldShape, node: &Value, is_avro: bool) -> Field {
             shape.nullable
         },
         needs_column,
+        has_any_shape: shape.shape == Shape::Json
+            && ["type", "anyOf", "oneOf", "allOf", "$ref", "enum", "const"]
+                .iter()
+                .all(|word| node[*word].is_null()),
         is_excluded: node["millstream.excluded"] == true,
         ..Field::new(&shape.name, kind, encoding)
     }

@@ -37,7 +37,7 @@ pub struct RowField {
     pub is_key: bool,
     /// Cleared if the type was inferred from values.
     pub is_declared: bool,
-    /// Set for a database's JSON column, whose values have any shape. A struct has one shape.
+    /// Set for a JSON column, whose values have any shape. A struct has one shape.
     pub is_free_form: bool,
 }
 
@@ -49,7 +49,8 @@ impl RowField {
             kind: field.kind.clone(),
             is_key,
             is_declared: true,
-            is_free_form: field.kind == ColumnType::Json && field.encoding == Encoding::Plain,
+            is_free_form: field.has_any_shape
+                || (field.kind == ColumnType::Json && field.encoding == Encoding::Plain),
         }
     }
 }
