@@ -229,7 +229,10 @@ fn a_deleted_row_waits_for_its_reader_and_then_leaves_topic_and_backup() {
     folder.rows("CREATE TABLE people (id text PRIMARY KEY, name text)");
     folder.rows("INSERT INTO people VALUES ('her-key', 'her-name'), ('b', repeat('b', 9000))");
     folder.rows("CREATE STREAM ones AS SELECT 1 AS one FROM people WHERE id = 'b'");
-    run(&folder, "topic create foreign -c cleanup.policy=compact");
+    run(
+        &folder,
+        "topic create foreign -c cleanup.policy=compact -c segment.ms=9000000000",
+    );
     let update = json!([{"key": "a", "value": "1"}]);
     run(&folder, "stream pause ones");
     folder.rows("UPDATE people SET name = 'her-name 2' WHERE id = 'her-key'");

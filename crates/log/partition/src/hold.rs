@@ -64,8 +64,7 @@ impl PartitionHandle {
         let Some(positions) = positions else {
             return removal.forced.min(removal.due);
         };
-        let now = runtime.clock.trusted_now();
-        let (allowed, next) = removal.decide(&holds, &positions, limit_ms, now);
+        let (allowed, next) = removal.decide(&holds, &positions, limit_ms);
         if next != holds
             && let Err(error) = log.set_holds(removal.cleanup, next).await
         {

@@ -18,7 +18,7 @@ use checkpoint_file::{
     HIGH_WATERMARKS, HIGH_WATERMARKS_BY_ID, LOG_STARTS, Offsets, RECOVERY_POINTS,
 };
 use millstream_runtime::{refill_reserve, release_for_deletion, restore_reserve};
-use millstream_storage::{Cleanup, Error as LogError, Log, Removal};
+use millstream_storage::{Cleanup, Error as LogError, Hold, Log, Removal};
 use millstream_telemetry::catalogue::{
     LEADER_COUNT, LOG_FLUSH_TIME, OFFLINE_FOLDERS, OFFLINE_REPLICAS, PARTITION_COUNT,
     REFUSING_FOLDERS,
@@ -172,7 +172,11 @@ async fn expire(handle: &PartitionHandle, now: TimestampMs) -> Result<(), LogErr
     }
     let mut start = log.retained_from(now, committed).await?;
     if !log.is_tiered() {
+        // After a restart, held records are not due until the high watermark has passed them again.
+        let is_above = |hold: &Hold| committed < hold.end && hold.end <= log.log_end();
+        let is_starting = log.holds(Cleanup::Retention).iter().any(is_above);
         let removal = Removal {
+            now: Some(now).filter(|now| now.0 > 0 && !is_starting),
             cleanup: Cleanup::Retention,
             due: start,
             // No record is old at the time zero, so only the size counts.

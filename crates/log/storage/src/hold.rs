@@ -44,32 +44,33 @@ pub struct Removal {
     pub due: Offset,
     /// End of the records that are gone, or must go because of a limit of space.
     pub forced: Offset,
+    /// The time by which they are due, or `None` if the clock was not trusted then.
+    pub now: Option<TimestampMs>,
 }
 
 impl Removal {
     /// Returns the end of the records that may go, and the holds that replace `holds`. No hold
     /// begins or ends without a trusted time or a known position.
     #[must_use]
-    pub fn decide(
-        self,
-        holds: &[Hold],
-        readers: &Positions,
-        limit_ms: i64,
-        now: Option<TimestampMs>,
-    ) -> (Offset, Vec<Hold>) {
+    pub fn decide(self, holds: &[Hold], readers: &Positions, limit_ms: i64) -> (Offset, Vec<Hold>) {
         let mut allowed = self.due;
         let mut next = Vec::new();
         for (reader, position) in readers {
             let needed = position.unwrap_or(Offset::ZERO).max(self.forced);
             let known = holds.iter().find(|hold| hold.reader == *reader);
             let known = known.filter(|hold| *position < Some(hold.end)).cloned();
-            match (now.filter(|_| position.is_some()), known) {
+            // A compaction that was due can look complete for a moment after a restart.
+            let postponed = known
+                .as_ref()
+                .filter(|_| self.cleanup == Cleanup::Compaction);
+            let due = postponed.map_or(self.due, |hold| hold.end);
+            match (self.now.filter(|_| position.is_some()), known) {
                 (None, known) => next.extend(known),
                 (Some(now), Some(hold)) if hold.left_ms(limit_ms, now) <= 0 => {
                     next.push(hold);
                     continue;
                 }
-                (Some(now), known) if needed < self.due => next.push(Hold {
+                (Some(now), known) if needed < due => next.push(Hold {
                     cleanup: self.cleanup,
                     reader: reader.clone(),
                     since: known.as_ref().map_or(now, |hold| hold.since.min(now)),
@@ -109,6 +110,7 @@ mod tests {
             let mut removal = Removal {
                 cleanup: Cleanup::Retention,
                 due: Offset::ZERO,
+                now: None,
                 forced: Offset::ZERO,
             };
             for now in 0..300 {
@@ -116,7 +118,7 @@ mod tests {
                 if below(50) == 0 {
                     removal.forced = removal.forced + below(removal.due - removal.forced);
                 }
-                let time = (below(10) > 0).then_some(TimestampMs(now));
+                removal.now = (below(10) > 0).then_some(TimestampMs(now));
                 let mut positions = Positions::new();
                 for (reader, pause) in readers.iter_mut().zip([2, 20, 80]) {
                     if below(pause) == 0 {
@@ -125,10 +127,10 @@ mod tests {
                     }
                     positions.insert(pause.to_string(), (below(10) > 0).then_some(reader.next));
                 }
-                let (allowed, next) = removal.decide(&holds, &positions, LIMIT, time);
+                let (allowed, next) = removal.decide(&holds, &positions, LIMIT);
                 let mut least = removal.due;
                 for (reader, (name, position)) in readers.iter_mut().zip(&positions) {
-                    let is_seen = time.is_some() && position.is_some();
+                    let is_seen = removal.now.is_some() && position.is_some();
                     let is_over =
                         |since: Option<i64>| is_seen && since.is_some_and(|at| now - at >= LIMIT);
                     if is_seen && reader.next < removal.due {
@@ -159,10 +161,11 @@ mod tests {
             let removal = Removal {
                 cleanup: Cleanup::Retention,
                 due: Offset(now + 5),
+                now: Some(TimestampMs(now)),
                 forced: Offset::ZERO,
             };
             let readers = [("table t".to_owned(), Some(Offset(now)))].into();
-            let (allowed, next) = removal.decide(&holds, &readers, LIMIT, Some(TimestampMs(now)));
+            let (allowed, next) = removal.decide(&holds, &readers, LIMIT);
             assert_eq!(allowed, Offset(now));
             holds = next;
         }

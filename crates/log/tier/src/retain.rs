@@ -278,9 +278,11 @@ impl Shared {
         };
         // No record is old at the time zero, so only the size counts.
         let forced = start_at(TimestampMs(0));
+        let now = self.runtime.clock.trusted_now();
         let removal = Removal {
             cleanup: Cleanup::Retention,
-            due: start_at(self.retention_time()),
+            due: now.map_or(forced, start_at),
+            now,
             forced,
         };
         let expired = Some(source.release(removal).await).filter(|at| *at > source.log_start());

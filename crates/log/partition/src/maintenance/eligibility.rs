@@ -45,6 +45,7 @@ pub(super) async fn assess(
     let removal = Removal {
         cleanup: Cleanup::Compaction,
         due,
+        now: shared.runtime.clock.trusted_now(),
         forced: if is_large { due } else { Offset::ZERO },
     };
     let allowed = handle.release(removal).await;
