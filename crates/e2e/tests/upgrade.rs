@@ -92,11 +92,7 @@ fn a_view_whose_meaning_has_changed_stops_until_its_reset() {
         });
     };
     sql("INSERT INTO sales SELECT * FROM sales");
-    for (view, row) in [
-        ("joined", "Oslo,2"),
-        ("times", "2026-01-01 10:00:00+00,2"),
-        ("prices", "1.5,2"),
-    ] {
+    for (view, row) in [("joined", "Oslo,2"), ("times", "2026-01-01 10:00:00+00,2")] {
         let status = format!("SELECT * FROM system.materialized_views WHERE name = '{view}'");
         wait_for(&status, "reset it to earliest");
         node.ok(&["stream", "reset", view, "--yes", "--to", "earliest"]);
@@ -109,6 +105,14 @@ fn a_view_whose_meaning_has_changed_stops_until_its_reset() {
             row
         );
     }
+    wait_for(
+        "SELECT * FROM system.materialized_views WHERE name = 'prices'",
+        "state its decimal places",
+    );
+    sql(
+        "CREATE OR REPLACE MATERIALIZED VIEW prices AS SELECT price::numeric(5, 1)::text AS v, count(*) AS n FROM sales GROUP BY 1",
+    );
+    wait_for("SELECT * FROM prices", "v,n\n1.5,2\n");
     assert_eq!(sql("SELECT * FROM unchanged"), "v,n\nOslo,2\n");
 }
 

@@ -108,16 +108,14 @@ impl Node {
         let http_address = http.address;
         #[cfg(feature = "sql")]
         let postgres = postgres::Listener::bind(&runtime, &settings, files).await?;
-        let tls = dynamic.iter().map(|one| &one.tls).chain([&http.tls]);
+        let mut tls = Vec::from_iter(dynamic.iter().filter_map(|one| one.tls.clone()));
+        tls.extend(http.tls.clone());
         #[cfg(feature = "sql")]
-        let tls = tls.chain(postgres.as_ref().map(|one| &one.tls));
-        let tls = tls.flatten().cloned().collect();
+        tls.extend(postgres.as_ref().and_then(|one| one.tls.clone()));
         let metrics = Metrics::new();
         let addresses = addresses(&listeners);
         let (http, routers) = http::serve(&runtime, http, files);
-        millstream_quorum::check_format(&*runtime.disk, &settings.data_dir).await?;
-        let links = Links::open(&runtime, &settings).await?;
-        settings.set_node_id(links.node);
+        let links = open_links(&runtime, &mut settings).await?;
         let core = Core::start(&runtime, &metrics, &settings, (&addresses, &links)).await?;
         let broker = Arc::new(core.broker(&runtime, &metrics, &settings, &dynamic)?);
         serve_kafka_to_nodes(&runtime, &metrics, &settings, &links, broker.clone())?;
@@ -133,10 +131,8 @@ impl Node {
         reconfigurer.start().await;
         core.leadership().start_balancer(&runtime, &settings);
         let serve = |listener| millstream_net::serve(listener, &runtime, &metrics, broker.clone());
-        let mut serving = Vec::new();
-        if serves_before_ready(&core) {
-            serving.extend(listeners.drain(..).map(serve));
-        }
+        let early = serves_before_ready(&core).then(|| std::mem::take(&mut listeners));
+        let mut serving = Vec::from_iter(early.into_iter().flatten().map(serve));
         let parts = Parts {
             #[cfg(feature = "sql")]
             postgres_access: core.access("postgres", &runtime, &settings, &broker)?,
@@ -231,6 +227,14 @@ impl Node {
         self.runtime.tasks.stop_and_wait(TASKS_STOP_TIMEOUT).await;
         closed
     }
+}
+
+/// Checks the format of the data folder, and learns the node's id in its cluster.
+async fn open_links(runtime: &Runtime, settings: &mut Settings) -> Result<Links, Error> {
+    millstream_quorum::check_format(&*runtime.disk, &settings.data_dir).await?;
+    let links = Links::open(runtime, settings).await?;
+    settings.set_node_id(links.node);
+    Ok(links)
 }
 
 /// Returns whether Kafka's clients are served during the start. A member of a cluster can refer them
