@@ -102,6 +102,9 @@ impl<'a> Schema<'a> {
             .as_str()
             .unwrap_or("JSON value");
         match element(schema) {
+            Some(element) if element["enum"].is_array() => {
+                format!("list of {}", self.type_name(element))
+            }
             Some(element) if name == "array" => format!("list of {}s", self.type_name(element)),
             Some(element) => format!("{}s by name", self.type_name(element)),
             None => name.to_owned(),

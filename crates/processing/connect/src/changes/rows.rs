@@ -105,7 +105,6 @@ impl Rows<'_> {
                 });
                 let seen = &mut all[at];
                 match (declared, seen.declared) {
-                    (Some(field), _) if !field.needs_column && json == "null" => {}
                     // A producer with an older schema does not narrow the field.
                     (Some(new), Some(old))
                         if new.kind.widened(&old.kind).as_ref() == Some(&old.kind) => {}
