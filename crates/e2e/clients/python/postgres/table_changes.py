@@ -86,9 +86,10 @@ db.fails("INSERT INTO blobs VALUES ('a', 'noon')", "22000", "not a time")
 db.run("INSERT INTO blobs VALUES (%s, '9:00', NULL)", [b"\0\xff"])
 db.run(r"INSERT INTO blobs VALUES ('\x00FF', NULL, '\x01') ON CONFLICT (k) DO UPDATE SET b = excluded.b || '\xfe'")
 db.gives("SELECT * FROM blobs WHERE k = %s", [(b"\0\xff", "09:00:00", b"\1\xfe")], b"\0\xff")
-db.run(r"UPDATE blobs SET b = '\x80'; CREATE TABLE blob_copies AS SELECT b FROM blobs; CREATE STREAM digits AS SELECT b FROM blob_copies")
+db.run(r"UPDATE blobs SET b = '\x80'; CREATE TABLE blob_copies AS SELECT b FROM blobs; CREATE STREAM blob_stream AS SELECT b FROM blob_copies")
 db.lists("SELECT b FROM blob_copies", [b"\x80"])
-db.fails(r"SELECT b FROM digits WHERE b = '\x80'", "0A000", "as text")
+eventually(lambda: db.run("SELECT b FROM blob_stream").fetchall())
+db.lists(r"SELECT b FROM blob_stream WHERE b = '\x80'", [b"\x80"])
 
 LOWER = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"
 db.run(f"""CREATE TABLE devices (id uuid PRIMARY KEY, n int); ALTER TABLE devices ADD owner UUID; INSERT INTO devices VALUES ('{LOWER}', 1, NULL);
