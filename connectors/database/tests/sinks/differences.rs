@@ -129,6 +129,12 @@ async fn a_restore_from_before_removed_tombstones_stops_the_sink() {
     rig.node.topics.compact("t", 0, 20..30);
     rig.sql("INSERT INTO t (id) VALUES (0); UPDATE millstream_offsets SET next_offset = 20");
     assert_has(&rig.failure().await, &["deleted rows can have been missed"]);
+    rig.host.accept_loss(&key()).await.unwrap();
+    rig.put("t", 21..22).await;
+    until("the sink goes on, and the deleted row stays", || {
+        rig.sql("SELECT count(*), min(id) FROM t") == "13|0"
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

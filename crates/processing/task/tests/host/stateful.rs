@@ -446,7 +446,7 @@ async fn results_that_retention_has_deleted_need_a_reset() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_table_that_is_compacted_during_a_long_pause_needs_a_reset() {
+async fn a_table_that_is_compacted_during_a_long_pause_needs_a_decision() {
     let (node, host, _) = start().await;
     node.topics.compact("more", 0, 0..0);
     for (round, pause_seconds) in [(0, 5), (1, 61)] {
@@ -464,4 +464,16 @@ async fn a_table_that_is_compacted_during_a_long_pause_needs_a_reset() {
     fails_with(&host, "deleted rows can have been missed").await;
     host.reset(&key(), ResetTo::Earliest).await.unwrap();
     expect(&node, json!({"a": 2})).await;
+
+    // Only the state still has the first two rows.
+    host.pause(&key()).await.unwrap();
+    state(&host, &key(), State::Paused).await;
+    node.produce("more", 0, &["removed"]).await;
+    node.produce("more", 0, &["a"]).await;
+    node.topics.compact("more", 0, 0..5);
+    tokio::time::sleep(Duration::from_secs(61)).await;
+    host.resume(&key()).await.unwrap();
+    fails_with(&host, "accept-loss").await;
+    host.accept_loss(&key()).await.unwrap();
+    expect(&node, json!({"a": 3})).await;
 }
