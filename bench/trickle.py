@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures what a small pipeline costs at 10 changes a second, and when it is idle.
 
-    trickle.py [--seconds 300] [--before BINARY] [--only pipeline,tables]      about 15 minutes
+    trickle.py [--seconds 300] [--before BINARY] [--only pipeline,tables]      about 17 minutes
 
 pipeline   Two captured PostgreSQL tables, a function with state, two views, a rule for a tenth of the changes, a PostgreSQL sink,
            and a lake table and the backup on S3. Those two write every 300 s, so --seconds should be a multiple of that.
@@ -31,7 +31,7 @@ import databases
 import results
 from functions import say
 
-RATE, CUSTOMERS, ORDERS, UPDATES, DAY_S = 10, 50, 1000, 40, 86_400
+RATE, CUSTOMERS, ORDERS, UPDATES, DAY_S = 10, 50, 1000, 100, 86_400
 # The time after the last change in which deployments finish their commits.
 SETTLE_S = 15
 PARTS = {"__transaction_state": "transactions", "__consumer_offsets": "offsets", "__millstream_state": "state",
@@ -198,12 +198,14 @@ def tables(database, binaries, table, seconds):
                 node.capture(database, names)
                 node.copy(database, f"{node.name}.public.*")
 
-            def update():
-                for version in range(1, UPDATES + 1):
+            def update(first):
+                for version in range(first, first + UPDATES):
                     database.source.execute(f"UPDATE {names[0]} SET version = {version}")
                     databases.until(lambda: all(database.target_has(f"{node.name}.{names[0]}", 1, version) for node in nodes), "the copy")
 
-            grown = during(nodes, update)
+            # The first updates still store what the snapshot has changed in the position.
+            update(1)
+            grown = during(nodes, lambda: update(1 + UPDATES))
             for name in ("logs", "disk writes"):
                 add(table, f"1 of {count} tables changes: {name}", "bytes per update", [one[name] / UPDATES for one in grown])
             add_days(table, f"0 of {count} tables change", during(nodes, lambda: time.sleep(min(seconds, 20))), ())
