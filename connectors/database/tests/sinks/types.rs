@@ -101,6 +101,28 @@ async fn no_value_changes_in_silence() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_time_loses_no_zone_and_is_never_the_present() {
+    let rig = Rig::new();
+    rig.sql(&format!(
+        "CREATE TABLE t (at {})",
+        either("timestamp", "datetime")
+    ));
+    rig.append(&[
+        r#"{"at":"2024-01-31T10:00:00+02:00"}"#,
+        r#"{"at":"2024-01-31 10:00:00+02"}"#,
+        r#"{"at":"2024-01-31 10:00:00.000 +0200"}"#,
+        r#"{"at":"2024-01-31 10:00:00 PST"}"#,
+        r#"{"at":"Now"}"#,
+    ])
+    .await;
+    rig.deploy(json!({"on_error": "dead-letter"}), json!({}))
+        .await;
+    rig.settle("t").await;
+    assert_eq!(rig.sql("SELECT extract(hour FROM at) FROM t"), "8;8;8");
+    assert_eq!(rig.dead_letters().len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn appended_rows_have_their_origin_where_the_table_takes_it() {
     let rig = Rig::new();
     rig.sql("CREATE TABLE plain (celsius int); CREATE TABLE keyed (celsius int, _key text)");

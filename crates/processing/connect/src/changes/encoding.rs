@@ -131,11 +131,8 @@ impl Field {
             ([b'"', b'0', b'0'..=b'9', ..], _) if is_text && column.is_number() => {
                 return Err("a number would lose the zero at the start".to_owned());
             }
-            // PostgreSQL would store the present time.
-            (br#""now""# | br#""today""# | br#""yesterday""# | br#""tomorrow""#, _)
-                if super::is_time(column) =>
-            {
-                return Err("expected a date".to_owned());
+            _ if is_text && super::is_time(column) && has_lost_word(json, column) => {
+                return Err("expected a date or a time such as 2024-01-31T10:00:00Z".to_owned());
             }
             _ if self.decode(json, out)? == Form::Bytes => return Ok(Form::Bytes),
             (_, ColumnType::Bytes) => return Ok(Form::Bytes),
@@ -381,12 +378,36 @@ fn is_number(text: &[u8]) -> bool {
 fn to_utc(out: &mut Vec<u8>, start: usize) {
     if out[start..].ends_with(b"Z") {
         out.pop();
-    } else if let [.., b'+' | b'-', _, _, b':', _, _] = out[start..]
-        && let Ok(time) = DateTime::parse_from_rfc3339(&String::from_utf8_lossy(&out[start..]))
+    } else if let [.., b'+' | b'-', _, _]
+    | [.., b'+' | b'-', _, _, _, _]
+    | [.., b'+' | b'-', _, _, b':', _, _] = out[start..]
+        && let Ok(time) = DateTime::parse_from_str(
+            &String::from_utf8_lossy(&out[start..]).replace(['T', 't'], " "),
+            "%F %T%.f %#z",
+        )
     {
         out.truncate(start);
         show(time.naive_utc(), out);
     }
+}
+
+/// Returns whether PostgreSQL would replace a word by the present time, or drop the name of a zone.
+fn has_lost_word(json: &[u8], column: &ColumnType) -> bool {
+    let is_one_of = |word: &[u8], all: &str| {
+        all.split(' ')
+            .any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
+    };
+    let has_zone = matches!(column, ColumnType::TimestampTz(_));
+    // Names of months and days come before the first colon.
+    let time = json
+        .splitn(2, |byte| *byte == b':')
+        .nth(1)
+        .unwrap_or_default();
+    let is_gap = |byte: &u8| !byte.is_ascii_alphabetic();
+    let is_relative =
+        |word: &[u8]| word.len() > 2 && is_one_of(word, "now today yesterday tomorrow");
+    let is_zone = |word: &[u8]| word.len() > 2 && !is_one_of(word, "utc gmt");
+    json.split(is_gap).any(is_relative) || (!has_zone && time.split(is_gap).any(is_zone))
 }
 
 fn decimal(mut bytes: Vec<u8>, scale: u32, out: &mut Vec<u8>) -> Result<(), String> {
