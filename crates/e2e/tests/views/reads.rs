@@ -49,7 +49,14 @@ fn new_readers_of_a_table_without_its_start_are_warned() {
         let described = String::from_utf8(described.stdout).unwrap();
         assert_eq!(described.contains(WARNING), name != "early", "{described}");
     }
-    warns(&node, "SELECT * FROM later", WARNING);
+    warns(
+        &node,
+        "SELECT * FROM later",
+        "`millstream stream accept-loss later` ends",
+    );
+    node.ok(&["stream", "accept-loss", "later"]);
+    node.ok(&["wait", "later"]);
+    assert_eq!(notices(&node, "SELECT * FROM later"), ["", ""]);
     assert_eq!(notices(&node, "SELECT * FROM early"), ["", ""]);
 }
 

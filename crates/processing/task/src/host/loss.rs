@@ -44,6 +44,7 @@ impl Host {
                     let inputs = start::inputs(topics, &plan.input_topics())?;
                     topics.abort(&group).await?;
                     pass_gaps(topics, &group, &inputs).await?;
+                    entry.notes().forget(Note::is_warnings).await?;
                     accept_loss(&entry.context, key, &inputs).await
                 }
                 Work::Operator(plan) => {

@@ -49,7 +49,7 @@ impl TopicView {
     pub fn truncation_warning(&self) -> String {
         let name = &self.name;
         format!(
-            "topic {name} is read as a table, but retention or a client has deleted its first records, so rows that have not changed since can be missing; `millstream topic alter {name} --config cleanup.policy=compact` keeps the others, and `millstream connector snapshot SOURCE` writes a captured table again"
+            "topic {name} is read as a table, but retention or a client has deleted its first records, so rows that have not changed since can be missing; `millstream topic alter {name} --config cleanup.policy=compact` keeps the last record of each key and deletes its earlier ones, and `millstream connector snapshot SOURCE` writes a captured table again. New readers warn until the topic is created again"
         )
     }
 

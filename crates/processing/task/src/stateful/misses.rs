@@ -18,8 +18,15 @@ impl StatefulTask<'_> {
         let bounds = context.topics.bounds(handle.input.partition).await?;
         let mut report = handle.report();
         report.notes = Some(Notes::new(context, &self.runner.positions, &self.job.key));
+        let key = &self.job.key;
+        let accept = format!(
+            "`millstream {} accept-loss {}`",
+            key.kind.as_str(),
+            key.name
+        );
+        let warning = format!("{}. {accept} ends this warning", topic.truncation_warning());
         match bounds.is_truncated() {
-            true if is_new => Ok(report.warn(topic.truncation_warning()).await?),
+            true if is_new => Ok(report.warn(warning).await?),
             true => Ok(report.show_warnings().await?),
             false => Ok(()),
         }
