@@ -173,7 +173,7 @@ async fn probe(
         findings.push(Finding::error(message));
     }
     for topic in context.topics.iter().filter(|topic| !is_pattern(topic)) {
-        let is_compacted = context.compacted_topics.contains(topic);
+        let is_compacted = context.compacted_topics.contains_key(topic);
         let name = TableName::new(&settings.table, topic);
         let table = server.table(&name).await?;
         let rows = format!("count() FROM {}", name.quoted());

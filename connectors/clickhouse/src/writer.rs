@@ -218,6 +218,10 @@ impl Writer {
     ) -> Result<(), OperatorError> {
         let target = self.name.to_string();
         self.identity.check(&target, &table.id).await?;
+        let count = format!("count() FROM {}", self.name.quoted());
+        let has_rows =
+            async { table.is_own && self.server.number(&count).await.is_ok_and(|it| it > 0) };
+        self.identity.check_start(&target, has_rows).await?;
         let mut written = Vec::from_iter(fields.iter().map(|it| it.name.as_str()));
         written.retain(|name| table.has(name));
         self.identity.note_columns(&written).await?;

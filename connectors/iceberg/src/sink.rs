@@ -75,9 +75,10 @@ impl Connector for IcebergSink {
     }
 
     async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {
-        let compacted = context.compacted_topics.iter();
+        let compacted = context.compacted_topics.values();
         let mut findings: Vec<Finding> = compacted
-            .map(|topic| Finding::error(refusal_of_compacted(topic)))
+            .filter(|topic| !keeps_changes(&topic.configs))
+            .map(|topic| Finding::error(refusal_of_compacted(&topic.name)))
             .collect();
         let client = Arc::new(Client::new(
             Arc::new(settings.clone()),
@@ -115,7 +116,8 @@ impl Sink for IcebergSink {
         settings: &Arc<Settings>,
         context: SinkContext,
     ) -> Result<Box<dyn Operator>, Error> {
-        if context.is_compacted {
+        let topic = context.topics.topic(&context.topic);
+        if context.is_compacted && !topic.is_some_and(|it| keeps_changes(&it.configs)) {
             let message = refusal_of_compacted(&context.topic);
             return Err(Error::external(ErrorKind::Invalid, message));
         }
@@ -132,6 +134,14 @@ impl Sink for IcebergSink {
             buffer,
         )))
     }
+}
+
+/// Returns whether a compacted topic keeps every change for as long as the default retention would,
+/// as that of a source with `format=debezium` does.
+fn keeps_changes(configs: &BTreeMap<String, String>) -> bool {
+    const WEEK_MS: u64 = 7 * 24 * 60 * 60 * 1000;
+    let lag_ms = configs.get("min.compaction.lag.ms");
+    lag_ms.and_then(|it| it.parse::<u64>().ok()) >= Some(WEEK_MS)
 }
 
 fn refusal_of_compacted(topic: &str) -> String {

@@ -2,15 +2,11 @@
 
 use crate::connection::{Connection, NO_CLUSTERS, text};
 use crate::settings::{Format, Settings};
-use crate::target::OFFSET_PREFIX;
+use crate::target::{OFFSET_PREFIX, scan};
 use millstream_connect::{Finding, OperatorError, SetupContext};
 use millstream_task::is_pattern;
 use millstream_types::ErrorKind;
-use redis::Value;
 use std::collections::BTreeMap;
-
-/// Number of existing keys that the probe looks at.
-const SAMPLED_KEYS: usize = 1000;
 
 pub(crate) async fn findings(settings: &Settings, context: &SetupContext) -> Vec<Finding> {
     let address = match settings.address() {
@@ -63,20 +59,13 @@ async fn find_other_keys(
     format: Format,
     context: &SetupContext,
 ) -> Result<Option<Finding>, OperatorError> {
-    let mut commands = redis::pipe();
-    commands.cmd("SCAN").arg(0).arg("COUNT").arg(SAMPLED_KEYS);
-    let replies = connection.send(&commands).await?;
-    let page = replies.first().and_then(Value::as_sequence);
-    let keys = page.and_then(|page| page.get(1)?.as_sequence());
-    let keys = keys.unwrap_or_default().iter().filter_map(text);
-    let keys =
-        Vec::from_iter(keys.filter(|key| prefixes.iter().any(|prefix| key.starts_with(prefix))));
+    let (keys, _) = scan(connection, "0", prefixes).await?;
     if keys.is_empty() {
         return Ok(None);
     }
-    commands.clear();
+    let mut commands = redis::pipe();
     for key in &keys {
-        commands.cmd("TYPE").arg(*key);
+        commands.cmd("TYPE").arg(key);
     }
     let types = connection.send(&commands).await?;
     let wanted = format.key_type();

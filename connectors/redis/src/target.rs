@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use millstream_connect::changes::MetadataColumn;
 use millstream_connect::{
     Error, Failure, OperatorError, Refill, Report, Row, RowTarget, Rows, SinkContext,
+    TargetIdentity,
 };
 use millstream_runtime::Clock;
 use millstream_task::Topics;
@@ -23,7 +24,7 @@ use std::time::Duration;
 pub(crate) const OFFSET_PREFIX: &str = "millstream:offset:";
 /// Interval at which an idle task checks that the server still has its offset.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of keys that one request of a snapshot looks at.
+/// Number of keys that one [`scan`] looks at.
 const SCAN_KEYS: usize = 1000;
 
 pub(crate) struct Keys {
@@ -34,7 +35,7 @@ pub(crate) struct Keys {
     /// Offset that the server has.
     stored: Offset,
     next_check: Duration,
-    report: Option<Report>,
+    identity: TargetIdentity,
     clock: Arc<dyn Clock>,
     topics: Arc<dyn Topics>,
     topic: String,
@@ -62,11 +63,11 @@ impl RowTarget for Keys {
     }
 
     fn report_to(&mut self, report: Report) {
-        self.report = Some(report);
+        self.identity.report = Some(report);
     }
 
     async fn start_at(&mut self, committed: Offset) -> Result<Option<Offset>, OperatorError> {
-        let Some(report) = self.report.clone() else {
+        let Some(report) = self.identity.report.clone() else {
             return Ok(None);
         };
         // Without this fact the task is new or was reset, and its own offset counts.
@@ -90,6 +91,17 @@ impl RowTarget for Keys {
         }
         self.store_offset(start).await?;
         report.remember(&fact).await?;
+        let has_rows = async {
+            let page = scan(
+                &mut self.connection,
+                "0",
+                std::slice::from_ref(&self.prefix),
+            )
+            .await;
+            page.is_ok_and(|(keys, _)| !keys.is_empty())
+        };
+        let target = format!("the prefix {:?}", self.prefix);
+        self.identity.check_start(&target, has_rows).await?;
         Ok(Some(start))
     }
 
@@ -123,7 +135,7 @@ impl Keys {
             prefix,
             stored: Offset::ZERO,
             next_check: Duration::ZERO,
-            report: None,
+            identity: TargetIdentity::new(context),
             clock,
             topics: context.topics.clone(),
             topic: context.topic.clone(),
@@ -176,41 +188,44 @@ pub(crate) async fn empty(
     mut connection: Connection,
     refill: &Refill,
 ) -> Result<(), OperatorError> {
-    let prefixes = Vec::from_iter(refill.topics.iter().map(|it| it.target.name.as_bytes()));
-    if prefixes.iter().any(|prefix| prefix.is_empty()) {
+    let prefixes = Vec::from_iter(refill.topics.iter().map(|it| it.target.name.clone()));
+    if prefixes.iter().any(String::is_empty) {
         let reason = "with an empty `prefix` the sink cannot tell its keys from others; if the database has no others, run FLUSHDB, after which the sink writes its rows again";
         return Err(Refill::refusal(reason));
     }
     let mut cursor = "0".to_owned();
     loop {
-        let mut commands = redis::pipe();
-        commands
-            .cmd("SCAN")
-            .arg(&cursor)
-            .arg("COUNT")
-            .arg(SCAN_KEYS);
-        let replies = connection.send(&commands).await?;
-        let Some([next, Value::Array(keys)]) = replies.first().and_then(Value::as_sequence) else {
-            let message = "the server does not answer SCAN like Redis; check `url`";
-            return Err(OperatorError::new(ErrorKind::Invalid, message));
-        };
-        commands.clear();
-        for key in keys {
-            if let Value::BulkString(key) = key
-                && prefixes.iter().any(|prefix| key.starts_with(prefix))
-                && !key.starts_with(OFFSET_PREFIX.as_bytes())
-            {
-                commands.cmd("DEL").arg(&key[..]);
-            }
-        }
-        if !refill.is_dry_run && !commands.is_empty() {
+        let (keys, next) = scan(&mut connection, &cursor, &prefixes).await?;
+        if !refill.is_dry_run && !keys.is_empty() {
+            let mut commands = redis::pipe();
+            commands.cmd("DEL").arg(&keys);
             connection.send(&commands).await?;
         }
-        match text(next).filter(|next| *next != "0" && !refill.is_dry_run) {
-            Some(next) => next.clone_into(&mut cursor),
-            None => return Ok(()),
+        if next == "0" || refill.is_dry_run {
+            return Ok(());
         }
+        cursor = next;
     }
+}
+
+/// Returns the keys of one page that can be rows below these prefixes, and the next cursor.
+pub(crate) async fn scan(
+    connection: &mut Connection,
+    cursor: &str,
+    prefixes: &[String],
+) -> Result<(Vec<String>, String), OperatorError> {
+    let mut commands = redis::pipe();
+    commands.cmd("SCAN").arg(cursor).arg("COUNT").arg(SCAN_KEYS);
+    let replies = connection.send(&commands).await?;
+    let Some([next, Value::Array(keys)]) = replies.first().and_then(Value::as_sequence) else {
+        let message = "the server does not answer SCAN like Redis; check `url`";
+        return Err(OperatorError::new(ErrorKind::Invalid, message));
+    };
+    let mut keys = Vec::from_iter(keys.iter().filter_map(text).map(str::to_owned));
+    keys.retain(|key| {
+        prefixes.iter().any(|it| key.starts_with(it)) && !key.starts_with(OFFSET_PREFIX)
+    });
+    Ok((keys, text(next).unwrap_or("0").to_owned()))
 }
 
 fn transaction() -> Pipeline {

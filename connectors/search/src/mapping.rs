@@ -65,12 +65,16 @@ pub(crate) fn updates(mapping: &Value, fields: &[RowField], flat: &str) -> Vec<V
     updates
 }
 
-/// Returns the update for an index that no user has mapped, with the mark of [`is_own`].
-pub(crate) fn mark() -> Value {
-    json!({"_meta": {"created_by": "millstream"}, "date_detection": false})
+/// Returns the update for an index that no user has mapped. One that the sink has created gets the
+/// mark of [`is_own`].
+pub(crate) fn mark(is_created: bool) -> Value {
+    match is_created {
+        true => json!({"_meta": {"created_by": "millstream"}, "date_detection": false}),
+        false => json!({"date_detection": false}),
+    }
 }
 
-/// Returns whether a sink has written this mapping.
+/// Returns whether a sink has created the index with this mapping.
 pub(crate) fn is_own(mapping: &Value) -> bool {
     mapping["_meta"]["created_by"] == "millstream"
 }

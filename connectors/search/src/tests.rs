@@ -218,6 +218,17 @@ fn a_mapping_of_the_user_stays(server: &OpenSearch) {
         server.call("GET", "/strict", "")["strict"]["mappings"],
         mappings
     );
+
+    server.call("PUT", "/bare", "");
+    let process = node("bare");
+    process.produce("bare", &[("a", r#"{"n":1}"#)]);
+    deploy(&process, server, "bare");
+    let mappings = &server.call("GET", "/bare", "")["bare"]["mappings"];
+    assert_eq!(mappings["properties"]["n"]["type"], "double");
+    assert!(
+        !crate::mapping::is_own(mappings),
+        "a snapshot could drop it"
+    );
 }
 
 fn a_rollover_is_reported(server: &OpenSearch) {

@@ -14,6 +14,8 @@ use std::collections::{BTreeSet, HashMap};
 
 /// Size above which a request is halved.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
+/// Name of the fact with the index that a task has found missing, and creates.
+const CREATED: &str = "created index";
 
 /// The API of a server.
 pub(crate) struct Server {
@@ -256,8 +258,17 @@ impl Writer {
         }
         self.check_identity(Some(&index)).await?;
         let known = &index.description["mappings"];
+        let target = format!("index {}", self.index);
+        let has_rows = async {
+            mapping::is_own(known) && self.server.count(&self.index).await.is_ok_and(|it| it > 0)
+        };
+        self.identity.check_start(&target, has_rows).await?;
         let is_unmapped = *known == json!({}) || *known == self.initial_mapping();
-        let mut updates = Vec::from_iter(is_unmapped.then(mapping::mark));
+        let mut updates = Vec::new();
+        if is_unmapped && let Some(report) = &self.identity.report {
+            let created: Option<String> = report.load_fact(CREATED).await?;
+            updates.push(mapping::mark(created.as_ref() == Some(&self.index)));
+        }
         updates.extend(mapping::updates(known, fields, index.flat_type()));
         updates.retain(|update| !self.refused.contains(update));
         if updates.is_empty() {
@@ -362,6 +373,9 @@ impl Writer {
     }
 
     async fn create(&mut self) -> Result<Index, OperatorError> {
+        if let Some(report) = &self.identity.report {
+            report.store_fact(CREATED, &self.index).await?;
+        }
         let path = [self.index.as_str()];
         let body = json!({"mappings": self.initial_mapping()}).to_string();
         let reply = self.server.send(Method::PUT, &path, body).await?;

@@ -218,9 +218,14 @@ impl<'a> Layout<'a> {
     ) -> Result<Vec<usize>, Unfit> {
         let set = intent.settings.key();
         let is_set = !set.is_empty();
-        let names = if is_set { set } else { changes.key_names() };
+        let mut names = if is_set { set } else { changes.key_names() };
+        // The sink would create its table for the whole key, as for a view without GROUP BY.
+        let is_copy =
+            |table: &Table| table.is_own && intent.is_compacted && changes.key.is_declared;
+        if names.is_empty() && table.is_none_or(is_copy) {
+            names.push(KEY);
+        }
         let Some(table) = table else {
-            let names = if names.is_empty() { vec![KEY] } else { names };
             return self.find_fields(&names);
         };
         let indexed = |key: &Vec<String>| {

@@ -37,7 +37,7 @@ pub async fn empty<S: Session>(
         };
         let intent = Intent {
             settings,
-            is_compacted: context.compacted_topics.contains(&topic.name),
+            is_compacted: context.compacted_topics.contains_key(&topic.name),
             partition: 0,
             last_key: &[],
         };

@@ -270,6 +270,12 @@ impl<S: Session> Target<S> {
             table,
             layout,
         };
+        if !self.is_written {
+            let quoted = self.name.quoted::<S>();
+            let has_old_rows = async { mapped.table.is_own && has_rows(session, &quoted).await };
+            let target = format!("table {}", self.name);
+            self.drift.check_start(&target, has_old_rows).await?;
+        }
         self.note(&mapped).await?;
         self.store_fields(&mapped.layout).await?;
         self.warn_of_excluded_columns(&mapped).await?;

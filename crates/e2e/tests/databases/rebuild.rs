@@ -46,15 +46,36 @@ fn snapshots_follow_another_key_of_a_view_and_growth_warns() {
         ok(&node, &format!("connector delete {sink}"));
     }
     group_by("k");
-    for (sink, url) in sinks {
-        assert!(create(sink, &url).contains("has rows"));
+    for (sink, url) in &sinks {
+        assert!(create(sink, url).contains("has rows"));
+        let is_redis = *sink == "redis";
+        until_described(
+            &node,
+            sink,
+            if is_redis {
+                "had rows before"
+            } else {
+                "another key"
+            },
+        );
         let ended = node.run(&["connector", "snapshot", sink]);
-        assert_eq!(ended.status.success(), sink == "redis", "{ended:?}");
+        assert_eq!(ended.status.success(), is_redis, "{ended:?}");
         ok(&node, &format!("connector snapshot {sink} --yes"));
         ok(&node, &format!("wait {sink}"));
     }
     assert_eq!(database.sql("shop", "SELECT sum(n) FROM v").trim(), "13");
     assert_eq!(redis.cli(&["KEYS", "v:*"]), "v:a");
+
+    // The former key is still a column, but the view has only one row.
+    ok(&node, "connector delete redis");
+    ok(&node, "connector delete postgres");
+    sql("CREATE OR REPLACE MATERIALIZED VIEW v AS SELECT max(k) AS k, sum(n) AS n FROM t");
+    create("postgres", &database.url("shop"));
+    ok(&node, "connector snapshot postgres --yes");
+    ok(&node, "wait postgres");
+    sql("INSERT INTO t VALUES (3, 'b', 1)");
+    ok(&node, "wait postgres");
+    assert_eq!(database.sql("shop", "SELECT sum(n) FROM v").trim(), "14");
 
     ok(&node, "topic alter t --partitions 9");
     node.kill_and_restart();

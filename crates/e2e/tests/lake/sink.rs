@@ -122,6 +122,25 @@ fn the_sink_conforms() {
 }
 
 #[test]
+fn a_topic_with_the_options_of_debezium_is_appended() {
+    let lake = Lake::on_s3(&[]);
+    let server = Interactive::script("rest_catalog.py", &[&lake.s3().unwrap()]);
+    let mut catalog = started(&lake, &server);
+    catalog["token"] = json!("fixed-token");
+    create_topic(&lake, "changes");
+    let alter = "topic alter changes --config cleanup.policy=compact --config min.compaction.lag.ms=604800000";
+    lake.node.ok(&words(alter));
+    produce(&lake, "changes", 0..2);
+    produce(&lake, "changes", 0..2);
+    let settings = "--set bearer_token=fixed-token --set commit_ms=20";
+    lake.node
+        .ok(&words(&command("create", "changes", &catalog, settings)));
+    lake.node.ok(&["wait", "connector/changes"]);
+    let rows = lake.read_from(Reader::PyIceberg, &catalog, ["streams", "changes"]);
+    assert_eq!(rows.unwrap().len(), 4);
+}
+
+#[test]
 fn a_hostile_manifest_list_stops_only_its_sink() {
     let lake = Lake::on_s3(&["task.commit.interval.ms=20"]);
     let store = lake.s3().unwrap();

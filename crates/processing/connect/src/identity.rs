@@ -6,8 +6,8 @@
 use crate::changes::Reader;
 use crate::host::is_compacted;
 use crate::{OperatorError, Report, SinkContext};
-use millstream_task::{TopicView, Topics};
-use millstream_types::TopicId;
+use millstream_task::{DeploymentKey, DeploymentKind, TopicView, Topics};
+use millstream_types::{Offset, TopicId, TopicPartition};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -31,6 +31,7 @@ pub struct TargetIdentity {
     topics: Arc<dyn Topics>,
     topic: String,
     topic_id: TopicId,
+    has_checked_start: bool,
     has_rows: bool,
     has_envelopes: bool,
     known_target: Option<String>,
@@ -75,6 +76,7 @@ impl TargetIdentity {
             topics: context.topics.clone(),
             topic: context.topic.clone(),
             topic_id: context.topic_id,
+            has_checked_start: false,
             has_rows: false,
             has_envelopes: false,
             known_target: None,
@@ -113,6 +115,34 @@ impl TargetIdentity {
             report.store_fact(TARGET, id.to_owned()).await?;
         }
         self.known_target = Some(id.to_owned());
+        Ok(())
+    }
+
+    /// Warns if the copy of a table starts with rows, as after a view has got another key and a new
+    /// sink. Call it before each write; only the first call of a new sink awaits `has_rows`.
+    ///
+    /// # Errors
+    /// The log or the store of facts is unavailable.
+    pub async fn check_start(
+        &mut self,
+        target: &str,
+        has_rows: impl Future<Output = bool>,
+    ) -> Result<(), OperatorError> {
+        let Some(report) = self.report.as_ref().filter(|_| !self.has_checked_start) else {
+            return Ok(());
+        };
+        let fact = format!("{}has started", Report::PERMANENT);
+        if self.was_compacted
+            && !report.remembers(&fact).await?
+            && self.is_at_start().await?
+            && has_rows.await
+            // Another task may have written those rows meanwhile.
+            && !report.remembers(&fact).await?
+        {
+            self.warn(format!("{target} had rows before this sink started, which stay even if the topic does not have them")).await?;
+        }
+        report.remember(&fact).await?;
+        self.has_checked_start = true;
         Ok(())
     }
 
@@ -155,7 +185,9 @@ impl TargetIdentity {
             self.warn(format!("the rows of topic {name} have switched between one for each key and one for each record, as with another cleanup.policy, and the target has those of the earlier kind")).await?;
         }
         if now.is_table {
-            self.check_table(report, &topic, is_new).await?;
+            // A sink of version 0.1.0 has no facts about its start, although it was not reset.
+            let is_reset = stored.is_some() && self.is_at_start().await?;
+            self.check_table(report, &topic, is_new || is_reset).await?;
         }
         if (self.has_rows || earlier.is_some()) && stored != Some(now) {
             report.store_fact(ORIGIN, now).await?;
@@ -226,25 +258,42 @@ impl TargetIdentity {
         is_new: bool,
     ) -> Result<(), OperatorError> {
         let name = &topic.name;
-        let is_truncated = is_new && is_truncated(self.topics.as_ref(), topic).await?;
-        let truncation = is_truncated.then(|| topic.truncation_warning());
-        let growth = self.topics.has_grown(topic.id).then(|| format!(
-            "topic {name} has grown to {} partitions, so the records of a key can arrive out of order, and deleted or older rows can come back; let the sink read a materialized view over latest(\"{name}\") instead",
-            topic.partitions
-        ));
-        for (fact, warning) in [("truncation", truncation), ("growth", growth)] {
-            let fact = self.fact(&format!("{fact} of {} partitions", topic.partitions));
-            if let Some(warning) = warning
-                && !report.remembers(&fact).await?
-            {
-                let accept = format!("`millstream connector accept {}`", self.connector);
-                report
-                    .warn(format!("{warning}. {accept} ends this warning"))
-                    .await?;
-                report.remember(&fact).await?;
-            }
+        let accept = format!(
+            "`millstream connector accept {}` ends this warning",
+            self.connector
+        );
+        let start = self.fact("start");
+        if is_new
+            && !report.remembers(&start).await?
+            && is_truncated(self.topics.as_ref(), topic).await?
+        {
+            report
+                .warn(format!("{}. {accept}", topic.truncation_warning()))
+                .await?;
+        }
+        report.remember(&start).await?;
+        let count = topic.partitions;
+        let growth = self.fact(&format!("growth to {count} partitions"));
+        if self.topics.has_grown(topic.id) && !report.remembers(&growth).await? {
+            report.warn(format!(
+                "topic {name} has grown to {count} partitions, so the records of a key can arrive out of order, and deleted or older rows can come back; let the sink read a materialized view over latest(\"{name}\") instead. {accept}"
+            )).await?;
+            report.remember(&growth).await?;
         }
         Ok(())
+    }
+
+    /// Returns whether the sink has committed none of the records that its topic has.
+    async fn is_at_start(&self) -> Result<bool, OperatorError> {
+        let topic = self.topics.topic(&self.topic);
+        let partitions = Vec::from_iter(topic.iter().flat_map(TopicView::topic_partitions));
+        let offsets = committed(self.topics.as_ref(), &self.connector, &partitions).await?;
+        for (partition, offset) in partitions.into_iter().zip(offsets) {
+            if offset > Some(self.topics.bounds(partition).await?.log_start) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn origin(&self, is_compacted: bool) -> Origin {
@@ -258,6 +307,17 @@ impl TargetIdentity {
     fn fact(&self, fact: &str) -> String {
         format!("{} {fact}", self.topic_id)
     }
+}
+
+pub(crate) async fn committed(
+    topics: &dyn Topics,
+    connector: &str,
+    partitions: &[TopicPartition],
+) -> Result<Vec<Option<Offset>>, OperatorError> {
+    let kind = DeploymentKind::Connector;
+    let name = connector.to_owned();
+    let group = DeploymentKey { kind, name }.group();
+    Ok(topics.committed(&group, partitions).await?)
 }
 
 /// Returns whether any partition of a topic is truncated.

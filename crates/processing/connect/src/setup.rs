@@ -2,6 +2,7 @@
 
 use crate::Outgoing;
 use millstream_runtime::Runtime;
+use millstream_task::TopicView;
 use millstream_types::{ClusterId, TopicId};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ pub struct SetupContext {
     /// Topics of the spec, as they are written there, and those that match its patterns.
     pub topics: Vec<String>,
     /// Those of `topics` whose `cleanup.policy` includes `compact`.
-    pub compacted_topics: Vec<String>,
+    pub compacted_topics: BTreeMap<String, TopicView>,
     /// The HTTP sender and the stored connections.
     pub outgoing: Outgoing,
 }
@@ -51,7 +52,7 @@ impl SetupContext {
                 "the topics {other} and {topic} both write to {target}, where rows with equal ids replace and delete each other; put {{topic}} into `{setting}`, or give each topic a connector"
             )))
         };
-        self.compacted_topics.iter().filter_map(collision).collect()
+        self.compacted_topics.keys().filter_map(collision).collect()
     }
 }
 

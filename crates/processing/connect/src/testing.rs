@@ -317,7 +317,7 @@ pub fn setup_context() -> SetupContext {
         topic_ids: Vec::new(),
         connector: "c".into(),
         topics: Vec::new(),
-        compacted_topics: Vec::new(),
+        compacted_topics: [].into(),
         outgoing: Outgoing {
             sender: Arc::new(Sender::new(runtime.clock.clone())),
             connections: Arc::new(|_| None),

@@ -2,10 +2,10 @@
 //! cleanup.
 
 use super::{ConnectorHost, is_compacted};
+use crate::identity::committed;
 use crate::{Error, Finding, SetupContext, SourceProgress, Spec, Table};
 use millstream_secret::Secrets;
-use millstream_task::{DeploymentKey, DeploymentKind};
-use millstream_task::{is_pattern, matches_pattern};
+use millstream_task::{DeploymentKey, is_pattern, matches_pattern};
 use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::time::Duration;
@@ -112,8 +112,8 @@ impl ConnectorHost {
             cluster: self.cluster,
             topic_ids: self.topics.topics().iter().map(|topic| topic.id).collect(),
             compacted_topics: compacted
-                .map(|topic| topic.name)
-                .filter(|name| topics.contains(name))
+                .filter(|topic| topics.contains(&topic.name))
+                .map(|topic| (topic.name.clone(), topic))
                 .collect(),
             outgoing: self.outgoing(),
             runtime: self.runtime.clone(),
@@ -123,14 +123,11 @@ impl ConnectorHost {
     }
 
     async fn is_new(&self, context: &SetupContext) -> bool {
-        let kind = DeploymentKind::Connector;
-        let name = context.connector.clone();
-        let group = DeploymentKey { kind, name }.group();
         let mut partitions = Vec::new();
         for topic in context.topics.iter().filter_map(|it| self.topics.topic(it)) {
             partitions.extend(topic.topic_partitions());
         }
-        let offsets = self.topics.committed(&group, &partitions).await;
+        let offsets = committed(self.topics.as_ref(), &context.connector, &partitions).await;
         offsets.is_ok_and(|offsets| offsets.iter().all(Option::is_none))
     }
 

@@ -7,7 +7,7 @@
 use super::{Process, key, merged};
 use crate::ConnectorTypes;
 use millstream_schema::{SchemaType, value_subject};
-use millstream_task::State;
+use millstream_task::{ResetTo, State};
 use millstream_task_memory::Operation;
 use millstream_types::{ErrorKind, Offset};
 use serde_json::{Value, json};
@@ -211,6 +211,15 @@ fn truncated_topic(case: &mut Case<'_>) {
     case.deploy("fail");
     case.until_warning("has deleted its first records");
     assert_has(&case.refusal(), "no longer has all records");
+    let process = &case.process;
+    process
+        .block_on(process.host().accept_warnings(&key()))
+        .unwrap();
+    process.until("the warning ends", || process.warnings().is_empty());
+    process
+        .block_on(process.host().reset(&key(), ResetTo::Earliest))
+        .unwrap();
+    case.until_warning("has deleted its first records");
 }
 
 fn another_sink(case: &mut Case<'_>) {
@@ -229,9 +238,13 @@ fn another_sink(case: &mut Case<'_>) {
     let probe = async { process.node.connectors().probe("other", &spec).await };
     assert_has(&process.block_on(probe).unwrap()[0].message, "has rows of");
     process
-        .block_on(process.host().deploy(other, spec))
+        .block_on(process.host().deploy(other.clone(), spec))
         .unwrap();
     assert_has(&case.refusal(), "connector other");
+    process.until("a lasting warning", || {
+        format!("{:?}", process.host().deployment_status(&other)).contains("had rows before")
+    });
+    assert_eq!(process.warnings(), "");
 }
 
 /// The last change of a key wins, within a batch and across batches.
