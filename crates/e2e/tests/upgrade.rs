@@ -143,6 +143,20 @@ fn existing_topics_keep_their_forms_and_keys() {
         &["2"],
     );
     shop.expect("SELECT ratio::int, raw FROM s", &["1,ff00", "2,ff00"]);
+    shop.sql(&statements[1].replace(", 1,", ", 'NaN',"));
+    shop.expect("SELECT ratio::text FROM v", &["NaN"]);
+    shop.expect("SELECT ratio::text FROM s", &["1", "2", "NaN"]);
+    assert_eq!(shop.rows("SELECT to_json(ratio) #>> '{}' FROM t"), ["NaN"]);
+    // The archive's `decimals.sql` has two views over the Protobuf decimals 9.5 and 100.
+    shop.produce("p", "1|{\"price\": \"20\"}\n");
+    shop.expect("SELECT n FROM counted", &["3"]);
+    shop.expect_failure("highest", "reset it to earliest");
+    node.ok(&["stream", "reset", "highest", "--yes", "--to", "earliest"]);
+    shop.expect(
+        "SELECT state FROM system.materialized_views WHERE name = 'highest'",
+        &["running"],
+    );
+    shop.expect("SELECT price FROM highest", &["100"]);
 }
 
 #[test]

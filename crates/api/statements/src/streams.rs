@@ -7,7 +7,7 @@ use millstream_metadata::schemas::Register;
 use millstream_metadata::{Schema as Content, SchemaType};
 use millstream_operations::{Schemas, SchemasError};
 use millstream_runtime::Clock;
-use millstream_schema::SchemaLookup;
+use millstream_schema::{SchemaLookup, keyword};
 use millstream_sql::{
     Creation, ExistingNames, ExistingTopic, OwnedSchema, StreamSpec, decide_stream,
     drop_stream_name, drops_view,
@@ -105,6 +105,9 @@ impl Streams {
             &spec,
             self.host.deployment(&stream_key(&spec.name)).as_ref(),
         )?;
+        client.warnings.lock().extend(spec.schema.contains(keyword::SAMPLED).then(|| {
+            format!("objects in {:?} get only the members of the inferred schema; select _value->'FIELD' to keep the others", spec.name)
+        }));
         // A view that is replaced keeps its state, or has a check of its history.
         if spec.view.is_none() || self.host.deployment(&stream_key(&spec.name)).is_none() {
             let warnings = spec.truncation_warnings(self.topics.as_ref()).await;

@@ -93,6 +93,15 @@ for condition in (f"pod {TEAM}", "pod->'labels'->>'team' = 'pay'", "pod #>> '{la
 refuses(f"CREATE MATERIALIZED VIEW paying AS SELECT host FROM (SELECT host, pod AS p FROM hosts) WHERE p {TEAM}", "_value")
 gives(f"SELECT host FROM hosts WHERE _value->'pod' {TEAM}", [("c",)])
 gives("SELECT host FROM hosts WHERE pod->'labels'->>'app' = 'x'", [("a",)], {"pod.cpus": 1})
+notices.clear()
+connection.execute("CREATE MATERIALIZED VIEW copied AS SELECT host, pod FROM hosts")
+assert any("only the members of the inferred schema" in notice for notice in notices), notices
+for name in ("pods", "copied"):
+    refuses(f"SELECT host FROM {name} WHERE pod {TEAM}", "_value->'pod'")
+connection.execute("CREATE MATERIALIZED VIEW whole AS SELECT host, _value->'pod' AS pod FROM hosts")
+gives(f"SELECT host FROM whole WHERE pod {TEAM}", [("c",)])
+for value in ("coalesce(level, note)", "_value->'level'"):
+    refuses(f"SELECT host FROM hosts WHERE {value} LIKE 'err%'", "its strings have quotes")
 for condition in ("level LIKE 'err%'", "level ~ '^err'", "upper(level) = 'ERROR'", "starts_with(level, 'err')", "length(level) = 5"):
     refuses(f"SELECT host FROM hosts WHERE {condition}", "(level #>> '{}')", "_value")
 gives("SELECT host FROM hosts WHERE (level #>> '{}') LIKE 'err%' AND level::text LIKE '\"err%'", [("a",)])

@@ -128,6 +128,8 @@ def across_changes(version, ending, default, unknown):
     expect(consume(f"{topic}_kept", deserializer, 3), values)
     expect(rows(f"SELECT id FROM {topic}_kept WHERE city = 'c'"), [{"id": PERSON["id"]}])
     through_rule(topic, deserializer, values)
+    if version is avro:
+        untyped_output(topic)
     write(passed=topic)
 
 
@@ -146,6 +148,14 @@ def through_rule(topic, deserializer, values):
     expect(rows(f"SELECT id FROM {topic}_same WHERE city = 'c'"), [{"id": PERSON["id"]}])
     warning = json.loads(millstream("rule", "describe", topic, "-o", "json"))["warning"]
     assert f'"{topic}_plain" has none' in warning and "--same-schema" in warning, warning
+
+
+def untyped_output(topic):
+    """A deploy names an output without a schema, and no other."""
+    for name, options, warns in [("untyped", ["--decode"], True), ("typed", ["--output-schema", "out.avsc"], False)]:
+        command = [binary, "function", "deploy", name, guest, "--input", topic, "--to", name, "--http", http, *options]
+        printed = subprocess.run(command, capture_output=True, text=True, check=True).stderr
+        assert (f'"{name}" has none' in printed) == warns, printed
 
 
 def protobuf_tables():

@@ -37,6 +37,24 @@ fn readers_of_debezium_envelopes_notice_a_renamed_column() {
     shop.until("SELECT max(after.price) FROM TOPIC", "20");
 }
 
+#[test]
+fn a_step_does_not_copy_values_in_debeziums_encoding() {
+    let shop = Shop::with_format(Engine::Postgres, "debezium");
+    shop.change("ALTER TABLE items ADD fee numeric(5, 2), ADD due date");
+    shop.change("UPDATE items SET fee = 9.5, due = '1970-01-03'");
+    shop.until("SELECT max(after.due) FROM latest(TOPIC)", "2");
+    for statement in [
+        "CREATE STREAM s AS SELECT * FROM TOPIC",
+        "CREATE STREAM s AS SELECT coalesce(after.fee, before.fee) AS n FROM TOPIC",
+        "CREATE MATERIALIZED VIEW s AS SELECT max(after.due) AS n FROM latest(TOPIC)",
+    ] {
+        let refusal = shop.node.fails(&["sql", "-c", &shop.with_topic(statement)]);
+        assert!(refusal.contains("Debezium's encoding"), "{refusal}");
+    }
+    shop.sql("CREATE MATERIALIZED VIEW s AS SELECT after.fee::text AS fee, after.due::bigint AS n FROM latest(TOPIC)");
+    shop.until("SELECT max(n) FROM s", "2");
+}
+
 struct Shop {
     database: Database,
     engine: Engine,

@@ -1,7 +1,7 @@
 //! A column keeps its logical type and its JSON form through streams, views and tables.
 
-use super::shop::Shop;
-use millstream_e2e::Node;
+use super::shop::{Shop, TIMEOUT, produce};
+use millstream_e2e::{Node, eventually};
 use serde_json::{Value, json};
 
 const COLUMNS: &str = "id, price, doc, ids, raw, ratio, at";
@@ -91,4 +91,53 @@ fn a_computed_column_has_the_type_of_all_its_values() {
     node.ok(&["wait", "stream/s"]);
     shop.sql("CREATE OR REPLACE STREAM s AS SELECT ids[1] AS a, price FROM t");
     assert_eq!(types(&node, "s", "a, price"), "- numeric");
+}
+
+#[test]
+fn a_wide_avro_decimal_is_a_number() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    let decimal = |name: &str, precision: u32| {
+        let kind =
+            json!({"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": 1});
+        json!({"name": name, "type": kind, "default": "\u{f}"})
+    };
+    let fields = [decimal("a", 65), decimal("b", 65), decimal("c", 9)];
+    let record = |fields: &[Value]| json!({"type": "record", "name": "T", "fields": fields});
+    node.ok(&["topic", "create", "t", "--partitions", "1"]);
+    shop.register("t-value", &record(&fields[..1]));
+    let least = format!("-{}.5", "9".repeat(60));
+    let lines = ["9.5", "100", least.as_str()].map(|a| format!("1|{}\n", json!({"a": a})));
+    shop.produce("t", &lines.concat());
+    shop.register("t-value", &record(&fields));
+    assert_eq!(shop.rows("SELECT b, c FROM t"), ["1.5,1.5"; 3]);
+    shop.sql("CREATE MATERIALIZED VIEW v AS SELECT a FROM t");
+    shop.expect("SELECT min(a), max(a) FROM v", &[format!("{least},100.0")]);
+    assert_eq!(types(&node, "v", "a"), "numeric");
+}
+
+#[test]
+fn a_stream_writes_no_record_that_its_schema_cannot_read() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    let stream = "CREATE OR REPLACE STREAM s AS SELECT idle FROM t";
+    node.ok(&["topic", "create", "t", "--partitions", "1"]);
+    shop.produce("t", "1|{\"idle\": 100}\n");
+    node.ok(&["schema", "infer", "t", "--register"]);
+    shop.sql(stream);
+    let stops = |words: &str| {
+        eventually(words, TIMEOUT, || {
+            node.ok(&["stream", "describe", "s"])
+                .contains(words)
+                .then_some(())
+        });
+    };
+    node.ok(&["wait"]);
+    assert!(produce(&node.http, &["t", "--raw"], "1|{\"idle\": 12.5}\n"));
+    stops("widens the field");
+    node.ok(&["schema", "infer", "t", "--register"]);
+    let _ = node.run(&["stream", "resume", "s"]);
+    stops("repeat the stream");
+    shop.sql(stream);
+    shop.expect("SELECT sum(idle) FROM s", &["112.5"]);
 }

@@ -135,7 +135,12 @@ fn put(column: &dyn Array, row: usize, out: &mut Vec<u8>) {
         DataType::Utf8 => put_bytes(column.as_string::<i32>().value(row).as_bytes(), out),
         DataType::Binary => put_bytes(column.as_binary::<i32>().value(row), out),
         DataType::Decimal128(..) => put_bytes(
-            &shortest(column.as_primitive::<Decimal128Type>().value(row)),
+            &shortest(
+                column
+                    .as_primitive::<Decimal128Type>()
+                    .value(row)
+                    .to_be_bytes(),
+            ),
             out,
         ),
         DataType::List(_) => {

@@ -1,11 +1,14 @@
 //! Decimal numbers in JSON, Avro and Protobuf.
 
+use arrow::datatypes::i256;
+use std::str::FromStr;
+
 /// Keyword of a JSON Schema with the precision and scale of a number, such as `[10, 2]`. Other
 /// tools ignore it.
 pub(crate) const KEYWORD: &str = "millstream.decimal";
 
 /// Returns the unscaled number of a decimal: `-12.5` with scale 2 is -1250.
-pub(crate) fn unscaled(digits: &str, scale: usize) -> Option<i128> {
+pub(crate) fn unscaled<T: FromStr>(digits: &str, scale: usize) -> Option<T> {
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let is_number = whole
         .strip_prefix('-')
@@ -19,26 +22,35 @@ pub(crate) fn unscaled(digits: &str, scale: usize) -> Option<i128> {
     format!("{whole}{fraction:0<scale$}").parse().ok()
 }
 
-/// Returns the shortest two's complement form of a number.
-pub(crate) fn shortest(value: i128) -> Vec<u8> {
-    let bytes = value.to_be_bytes();
-    let sign: u8 = if value < 0 { 0xff } else { 0 };
-    let spare = (0..15)
+/// Returns the shortest two's complement form of a number in big-endian bytes.
+pub(crate) fn shortest(bytes: &[u8]) -> Vec<u8> {
+    let sign: u8 = if bytes[0] & 0x80 == 0 { 0 } else { 0xff };
+    let spare = (0..bytes.len() - 1)
         .take_while(|at| bytes[*at] == sign && (bytes[*at + 1] ^ sign) & 0x80 == 0)
         .count();
     bytes[spare..].to_vec()
 }
 
-/// Returns the digits of a decimal, or `None` if it has more than 128 bits.
+/// Returns the digits of a decimal, or `None` if it has more than 256 bits.
 pub(crate) fn digits(bytes: &[u8], scale: usize) -> Option<String> {
     let first = *bytes.first()?;
-    let sign = if first & 0x80 == 0 { 0 } else { -1 };
-    let unscaled = bytes.iter().try_fold(sign, |value: i128, byte| {
-        Some(value.checked_mul(256)? | i128::from(*byte))
+    let sign = if first & 0x80 == 0 {
+        i256::ZERO
+    } else {
+        i256::MINUS_ONE
+    };
+    let unscaled = bytes.iter().try_fold(sign, |value, byte| {
+        let shifted = value.checked_mul(i256::from_i128(256))?;
+        shifted.checked_add(i256::from_i128(i128::from(*byte)))
     })?;
-    let digits = format!("{:0>width$}", unscaled.unsigned_abs(), width = scale + 1);
+    let digits = unscaled.to_string();
+    let digits = format!(
+        "{:0>width$}",
+        digits.trim_start_matches('-'),
+        width = scale + 1
+    );
     let (whole, fraction) = digits.split_at(digits.len() - scale);
-    let minus = if unscaled < 0 { "-" } else { "" };
+    let minus = if unscaled < i256::ZERO { "-" } else { "" };
     Some(if fraction.is_empty() {
         format!("{minus}{whole}")
     } else {

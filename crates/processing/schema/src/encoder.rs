@@ -19,10 +19,10 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Forms {
-    /// The forms of version 0.1.0: bytes are hexadecimal digits, and NaN is null.
+    /// The forms of version 0.1.0: bytes are hexadecimal digits.
     #[default]
     Original,
-    /// The forms of the capture format `row`: bytes are base64, NaN and decimals of more than 38
+    /// The forms of the capture format `row`: bytes are base64, decimals of more than 38
     /// digits are strings, instants are in UTC, and times have no zeros at the end.
     Row,
 }
@@ -30,16 +30,14 @@ pub enum Forms {
 impl Forms {
     #[must_use]
     pub fn encoder(self) -> Encoder {
-        Encoder::with(CustomEncoders {
-            non_finite_as_text: self == Self::Row,
-            forms: self,
-        })
+        let options = EncoderOptions::default().with_explicit_nulls(true);
+        Encoder(options.with_encoder_factory(Arc::new(self)))
     }
 }
 
 /// Encodes rows as JSON objects. Nulls are written too, so all rows have the same fields.
-/// Timestamps are RFC 3339 strings, and columns with JSON text are inserted unchanged. The default
-/// has [`Forms::Original`].
+/// Timestamps (RFC 3339), NaN and infinities are strings, and columns with JSON text are inserted
+/// unchanged. The default has [`Forms::Original`].
 pub struct Encoder(EncoderOptions);
 
 impl Default for Encoder {
@@ -52,24 +50,6 @@ impl Encoder {
     #[must_use]
     pub fn new() -> Self {
         Forms::Original.encoder()
-    }
-
-    /// Creates an encoder for rows without a schema to match. It writes NaN and infinities as
-    /// strings, like PostgreSQL, instead of null.
-    #[must_use]
-    pub fn for_results() -> Self {
-        Self::with(CustomEncoders {
-            non_finite_as_text: true,
-            forms: Forms::Original,
-        })
-    }
-
-    fn with(special: CustomEncoders) -> Self {
-        Self(
-            EncoderOptions::default()
-                .with_explicit_nulls(true)
-                .with_encoder_factory(Arc::new(special)),
-        )
     }
 
     /// Appends one JSON object per row.
@@ -151,13 +131,7 @@ fn nullable(encoder: &mut NullableEncoder<'_>, row: usize, out: &mut Vec<u8>) {
 }
 
 /// Encoders for columns where Arrow's own encoders use another format.
-#[derive(Debug)]
-struct CustomEncoders {
-    non_finite_as_text: bool,
-    forms: Forms,
-}
-
-impl EncoderFactory for CustomEncoders {
+impl EncoderFactory for Forms {
     fn make_default_encoder<'a>(
         &self,
         field: &'a FieldRef,
@@ -175,12 +149,12 @@ impl EncoderFactory for CustomEncoders {
             {
                 make_encoder(item, array, options).map(Some)
             }
-            DataType::Float32 | DataType::Float64 if self.non_finite_as_text => {
+            DataType::Float32 | DataType::Float64 => {
                 let has_names = (0..array.len()).any(|row| !Floats(array).get(row).is_finite());
                 Ok(has_names
                     .then(|| NullableEncoder::new(Box::new(Floats(array)), array.nulls().cloned())))
             }
-            _ if self.forms == Forms::Row => Ok(row_strings(array)?
+            _ if *self == Self::Row => Ok(row_strings(array)?
                 .map(|strings| NullableEncoder::new(Box::new(strings), array.logical_nulls()))),
             _ => Ok(None),
         }

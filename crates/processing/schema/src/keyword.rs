@@ -16,6 +16,8 @@ pub const ENCODING: &str = "millstream.encoding";
 pub const NATIVE: &str = "millstream.native";
 /// Keyword with the scale of an encoded decimal.
 pub const SCALE: &str = "millstream.scale";
+/// Keyword of a stream's or view's schema whose structs come from an inferred schema.
+pub const SAMPLED: &str = "millstream.sampled";
 /// Keyword of a view's schema with the Arrow types of columns or their items, which its readers
 /// restore. A logical type does not determine them: a time is text if a database has printed it.
 const LAYOUTS: &str = "millstream.types";
@@ -131,7 +133,7 @@ pub fn or_null(mut schema: Value) -> Value {
     schema
 }
 
-/// Returns a field without the keyword in its metadata, at any depth.
+/// Returns a field without its type and encoding in its metadata, at any depth.
 #[must_use]
 pub fn unmarked(field: &FieldRef) -> FieldRef {
     let mut plain = field
@@ -144,7 +146,14 @@ pub fn unmarked(field: &FieldRef) -> FieldRef {
             other => other.clone(),
         });
     plain.metadata_mut().remove(TYPE);
+    plain.metadata_mut().remove(ENCODING);
     Arc::new(plain)
+}
+
+/// Adds [`SAMPLED`] to the text of a schema.
+#[must_use]
+pub fn sampled(text: &str) -> String {
+    text.replacen('{', &format!("{{{SAMPLED:?}:true,"), 1)
 }
 
 /// Adds the Arrow types of a view's `columns` to the text of their JSON Schema or Avro schema.

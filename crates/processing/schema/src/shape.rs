@@ -1,6 +1,6 @@
 //! Layouts in Arrow that all types of schemas are converted to.
 
-use crate::{ColumnType, Comparison};
+use crate::{ColumnType, Comparison, keyword};
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, TimeUnit};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -50,6 +50,8 @@ pub struct FieldShape {
     /// The value can be null even if the field is required.
     pub nullable: bool,
     pub comparison: Option<Comparison>,
+    /// Set if Debezium's encoding hides the logical type: a decimal is base64, a date a number.
+    pub is_encoded: bool,
 }
 
 impl FieldShape {
@@ -63,6 +65,7 @@ impl FieldShape {
             required: false,
             nullable: true,
             comparison: None,
+            is_encoded: false,
         }
     }
 
@@ -81,6 +84,10 @@ impl FieldShape {
         if let Some(comparison) = self.comparison {
             let metadata = Arc::make_mut(&mut field).metadata_mut();
             metadata.insert(Comparison::KEYWORD.to_owned(), comparison.name().to_owned());
+        }
+        if self.is_encoded {
+            let metadata = Arc::make_mut(&mut field).metadata_mut();
+            metadata.insert(keyword::ENCODING.to_owned(), String::new());
         }
         Arc::new(self.kind.mark(Arc::unwrap_or_clone(field)))
     }

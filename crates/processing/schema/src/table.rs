@@ -112,6 +112,12 @@ impl TableSchema {
         matches!(&self.schema.body, Body::Json(parsed) if parsed.root.get(infer::KEYWORD).is_some())
     }
 
+    /// Returns whether structs have only the members that the sample of an inference had.
+    #[must_use]
+    pub fn is_sampled(&self) -> bool {
+        self.is_inferred() || self.schema.text().contains(crate::keyword::SAMPLED)
+    }
+
     /// Returns the JSON Schema if a source of files has registered it.
     #[must_use]
     pub fn of_files(&self) -> Option<serde_json::Value> {

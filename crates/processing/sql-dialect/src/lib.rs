@@ -55,7 +55,10 @@ pub use semantics::json::rewrite_json;
 pub use semantics::local_time::zoned_type;
 pub use set_returning::call_with;
 pub use sizes::{array_bytes, constant_bytes_max};
-pub use source_types::{interval_text, time_text, typed_column, typed_columns, uuid_key};
+pub use source_types::{
+    compares_numbers, encoded_column, interval_text, time_text, typed_column, typed_columns,
+    uuid_key,
+};
 pub use statement::{
     StatementKind, first_words, identifier, oltp_feature, parse_continuous_query, parse_query,
     statement_kind, unsupported,

@@ -9,7 +9,7 @@ mod times;
 
 pub(crate) use keys::function;
 pub use keys::uuid_key;
-pub use lineage::{typed_column, typed_columns};
+pub use lineage::{encoded_column, typed_column, typed_columns};
 pub use times::{interval_text, time_text};
 
 use crate::Error;
@@ -74,6 +74,18 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
         )?))
     })?;
     Ok(rewritten.data)
+}
+
+/// Returns whether an analyzed plan compares or groups texts as numbers.
+#[must_use]
+pub fn compares_numbers(plan: &LogicalPlan) -> bool {
+    use Function as F;
+    let find = |part: &Expr| match F::of(part) {
+        Some(F::NumberKey | F::Ranked | F::Trimmed) => Ok(TreeNodeRecursion::Stop),
+        _ => Ok(TreeNodeRecursion::Continue),
+    };
+    let found = plan.apply_with_subqueries(|node| node.apply_expressions(|expr| expr.apply(find)));
+    matches!(found, Ok(TreeNodeRecursion::Stop))
 }
 
 fn has_any(fields: &[FieldRef]) -> bool {

@@ -311,7 +311,7 @@ fn shape_type(
         (Shape::Text, _) if node["logicalType"] == "uuid" => {
             return (ColumnType::Uuid, Encoding::Plain);
         }
-        (Shape::Binary, _) if node["logicalType"] == "decimal" => {
+        (Shape::Text, _) if node["logicalType"] == "decimal" => {
             return (ColumnType::Numeric, Encoding::Plain);
         }
         (Shape::Binary, _) if is_avro => Encoding::Latin1,

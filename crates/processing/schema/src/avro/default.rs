@@ -1,9 +1,26 @@
 //! Defaults of reader fields that the writer's schema does not have.
 
+use super::nodes::{Logical, Node, Nodes, RecordField};
 use super::plan::push_bytes;
+use super::shapes::nullable_branch;
 use crate::column::{Column, Store};
+use crate::decimal;
 use crate::shape::Shape;
 use serde_json::Value;
+
+/// Returns the default of a field, and for a decimal its digits.
+pub(super) fn of(field: &RecordField, nodes: &Nodes) -> Option<Value> {
+    let index = match nodes.get(field.node) {
+        Node::Union(branches) => nullable_branch(nodes, branches).unwrap_or(field.node),
+        _ => field.node,
+    };
+    match nodes.get(index) {
+        Node::Bytes(Logical::Decimal(_, scale)) | Node::Fixed(_, Logical::Decimal(_, scale)) => {
+            decimal::digits(&bytes(field.default.as_ref()?.as_str()?), *scale).map(Value::String)
+        }
+        _ => field.default.clone(),
+    }
+}
 
 /// Adds a row with the field's default, or null if there is none or it has another type.
 pub(super) fn push(value: Option<&Value>, shape: &Shape, column: &mut Column) {
@@ -35,13 +52,12 @@ pub(super) fn push(value: Option<&Value>, shape: &Shape, column: &mut Column) {
             values.push(number.as_f64().unwrap_or_default())
         }
         (_, Shape::Text, Value::String(text)) => push_bytes(text.as_bytes(), column),
-        (_, Shape::Binary, Value::String(text)) => {
-            // Avro represents bytes in defaults as characters with those code points.
-            let bytes: Vec<u8> = text
-                .chars()
-                .filter_map(|character| u8::try_from(u32::from(character)).ok())
-                .collect();
-            push_bytes(&bytes, column);
+        (_, Shape::Binary, Value::String(text)) => push_bytes(&bytes(text), column),
+        (Store::I128(values), Shape::Decimal(_, scale), Value::String(digits)) => {
+            match decimal::unscaled::<i128>(digits, scale.unsigned_abs().into()) {
+                Some(value) => values.push(value),
+                None => return column.push_null(),
+            }
         }
         (Store::Struct(children), Shape::Struct(fields), Value::Object(members)) => {
             for (child, field) in children.iter_mut().zip(fields) {
@@ -65,4 +81,9 @@ pub(super) fn push(value: Option<&Value>, shape: &Shape, column: &mut Column) {
         _ => return column.push_null(),
     }
     column.pushed();
+}
+
+/// Avro represents bytes in defaults as characters with those code points.
+fn bytes(text: &str) -> Vec<u8> {
+    Vec::from_iter(text.chars().filter_map(|it| u8::try_from(it).ok()))
 }

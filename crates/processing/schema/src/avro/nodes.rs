@@ -1,5 +1,6 @@
 //! Avro schema as a table of nodes. Names, including recursive ones, are indexes into the table.
 
+use super::shapes::DECIMAL_DIGITS_MAX;
 use crate::{ColumnType, Comparison, keyword};
 use apache_avro::schema::{Alias, InnerDecimalSchema, Name, RecordSchema, Schema, UuidSchema};
 use std::collections::HashMap;
@@ -119,12 +120,13 @@ pub(crate) struct RecordField {
     pub(crate) kind: Option<ColumnType>,
 }
 
-/// Returns the type of a UUID, or of an array of them.
-fn uuid_type(schema: &Schema) -> Option<ColumnType> {
+/// Returns the type of a UUID or a wide decimal, or of an array of them.
+fn text_type(schema: &Schema) -> Option<ColumnType> {
     match schema {
         Schema::Uuid(_) => Some(ColumnType::Uuid),
-        Schema::Union(union) => union.variants().iter().find_map(uuid_type),
-        Schema::Array(array) => Some(ColumnType::Array(Box::new(uuid_type(&array.items)?))),
+        Schema::Decimal(it) if it.precision > DECIMAL_DIGITS_MAX => Some(ColumnType::Numeric),
+        Schema::Union(union) => union.variants().iter().find_map(text_type),
+        Schema::Array(array) => Some(ColumnType::Array(Box::new(text_type(&array.items)?))),
         _ => None,
     }
 }
@@ -296,7 +298,7 @@ impl Builder {
             let kind = field.custom_attributes.get(keyword::TYPE);
             let kind = kind.and_then(|name| ColumnType::parse(name.as_str()?));
             fields.push(RecordField {
-                kind: kind.or_else(|| uuid_type(&field.schema)),
+                kind: kind.or_else(|| text_type(&field.schema)),
                 comparison: comparison.and_then(|name| Comparison::parse(name.as_str()?)),
                 name: field.name.clone(),
                 aliases: field.aliases.clone(),

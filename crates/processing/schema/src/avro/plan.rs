@@ -3,7 +3,7 @@
 
 use super::datum::Datum;
 use super::nodes::{Logical, Node, Nodes, Record};
-use super::shapes::nullable_branch;
+use super::shapes::{DECIMAL_DIGITS_MAX, nullable_branch};
 use super::{default, text};
 use crate::column::{Column, Store, end};
 use crate::mismatch::{DecodeResult, Mismatch};
@@ -252,7 +252,9 @@ impl Resolver<'_> {
             .enumerate()
             .filter(|(index, _)| !found[*index]);
         let absent = absent
-            .map(|(index, (field, shape))| (index, field.default.clone(), shape.shape.clone()))
+            .map(|(index, (field, shape))| {
+                (index, default::of(field, self.reader), shape.shape.clone())
+            })
             .collect();
         Step::Struct(Fields {
             written: fields,
@@ -297,8 +299,10 @@ fn scalar(node: &Node, datum: &mut Datum<'_>, column: &mut Column) -> DecodeResu
             let index = datum.index(one.symbols.len(), "symbol")?;
             push_bytes(one.symbols[index].as_bytes(), column);
         }
-        Node::Bytes(Logical::Decimal(..)) => decimal(datum.bytes()?, column)?,
-        Node::Fixed(size, Logical::Decimal(..)) => decimal(datum.take(*size)?, column)?,
+        Node::Bytes(kind @ Logical::Decimal(..)) => decimal(datum.bytes()?, *kind, column)?,
+        Node::Fixed(size, kind @ Logical::Decimal(..)) => {
+            decimal(datum.take(*size)?, *kind, column)?
+        }
         Node::Fixed(size, Logical::Uuid) => {
             push_bytes(text::uuid(datum.take(*size)?).as_bytes(), column)
         }
@@ -329,10 +333,17 @@ fn float(value: f64, column: &mut Column) {
     }
 }
 
-fn decimal(bytes: &[u8], column: &mut Column) -> DecodeResult {
-    if let Store::Bytes { .. } = &column.store {
-        // A decimal with more digits than a column can hold is stored as bytes.
-        push_bytes(bytes, column);
+fn decimal(bytes: &[u8], kind: Logical, column: &mut Column) -> DecodeResult {
+    if let Logical::Decimal(precision, scale) = kind
+        && precision > DECIMAL_DIGITS_MAX
+    {
+        let digits = crate::decimal::digits(bytes, scale).ok_or_else(|| {
+            Mismatch::new(format!(
+                "a decimal has {} bytes, expected 1 to 32",
+                bytes.len()
+            ))
+        })?;
+        push_bytes(digits.as_bytes(), column);
         return Ok(());
     }
     let negative = bytes.first().is_some_and(|byte| byte & 0x80 != 0);

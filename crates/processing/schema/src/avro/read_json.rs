@@ -7,6 +7,7 @@ use crate::avro_encoder::put_long;
 use crate::decimal::{shortest, unscaled};
 use crate::json::date;
 use crate::mismatch::{DecodeResult, Mismatch};
+use arrow::datatypes::i256;
 use serde_json::{Map, Number, Value};
 use std::cell::OnceCell;
 
@@ -194,7 +195,7 @@ impl Writer<'_> {
             Value::Number(number) => self.digits(number)?,
             other => other.as_str()?.to_owned(),
         };
-        // Only defaults, and decimals of more than 128 bits, are written as characters that stand
+        // Only defaults, and decimals of more than 256 bits, are written as characters that stand
         // for bytes. Any other text would become an unrelated number.
         let is_wide = text.chars().count() > 16 && text.chars().any(char::is_control);
         decimal(&text, precision, scale)
@@ -424,7 +425,7 @@ fn decimal(text: &str, precision: usize, scale: usize) -> Option<Vec<u8>> {
     if !text.bytes().any(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let number = unscaled(
+    let number: i256 = unscaled(
         if text.contains('.') {
             text.trim_end_matches('0')
         } else {
@@ -432,7 +433,8 @@ fn decimal(text: &str, precision: usize, scale: usize) -> Option<Vec<u8>> {
         },
         scale,
     )?;
-    (number.unsigned_abs().to_string().len() <= precision).then(|| shortest(number))
+    (number.to_string().trim_start_matches('-').len() <= precision)
+        .then(|| shortest(&number.to_be_bytes()))
 }
 
 fn bytes(text: &str, logical: Logical) -> Option<Vec<u8>> {

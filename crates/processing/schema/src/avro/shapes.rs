@@ -2,6 +2,7 @@
 //! type. Other unions and recursive types become JSON text.
 
 use super::nodes::{Logical, Node, Nodes};
+use crate::Comparison;
 use crate::shape::{FieldShape, Shape};
 use arrow::datatypes::TimeUnit;
 
@@ -9,8 +10,8 @@ use arrow::datatypes::TimeUnit;
 const DEPTH_MAX: usize = 24;
 /// Maximum number of columns per schema, including nested ones.
 const FIELDS_MAX: usize = 10_000;
-/// Maximum number of digits in a decimal column.
-const DECIMAL_DIGITS_MAX: usize = 38;
+/// Maximum number of digits in a decimal column. A wider decimal is text.
+pub(super) const DECIMAL_DIGITS_MAX: usize = 38;
 
 pub(super) fn fields(nodes: &Nodes) -> (Vec<FieldShape>, bool) {
     shape(nodes, nodes.root, &mut Vec::new(), &mut 0).into_fields()
@@ -50,10 +51,16 @@ fn shape(nodes: &Nodes, index: usize, path: &mut Vec<usize>, count: &mut usize) 
         Node::Record(record) if record.fields.is_empty() => Shape::Json,
         Node::Record(record) => {
             *count += record.fields.len();
-            let field = |field: &super::nodes::RecordField| FieldShape {
-                comparison: field.comparison,
-                ..FieldShape::new(&field.name, self::shape(nodes, field.node, path, count))
-                    .with_kind(field.kind.clone())
+            let field = |field: &super::nodes::RecordField| {
+                let shape = self::shape(nodes, field.node, path, count);
+                let mut column = FieldShape::new(&field.name, shape).with_kind(field.kind.clone());
+                // A producer's UUIDs can be in upper case, so they compare as text.
+                let of_number = column
+                    .kind
+                    .comparison()
+                    .filter(|it| *it == Comparison::Number);
+                column.comparison = field.comparison.or(of_number);
+                column
             };
             Shape::Struct(record.fields.iter().map(field).collect())
         }
@@ -82,7 +89,7 @@ fn binary(logical: Logical) -> Shape {
                 _ => Shape::Binary,
             }
         }
-        Logical::Uuid => Shape::Text,
+        Logical::Uuid | Logical::Decimal(..) => Shape::Text,
         _ => Shape::Binary,
     }
 }

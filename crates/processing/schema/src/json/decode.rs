@@ -492,7 +492,7 @@ fn binary(cursor: &mut Cursor<'_>, column: &mut Column) -> DecodeResult {
 
 fn decimal(precision: u8, scale: i8, cursor: &mut Cursor<'_>, column: &mut Column) -> DecodeResult {
     let start = cursor.at;
-    let value = crate::decimal::unscaled(
+    let value = crate::decimal::unscaled::<i128>(
         &String::from_utf8_lossy(cursor.number()?.text),
         scale.unsigned_abs().into(),
     );

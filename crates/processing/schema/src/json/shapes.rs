@@ -165,6 +165,7 @@ impl<'a> Walk<'a> {
             let comparison = property.get(Comparison::KEYWORD).and_then(Json::as_str);
             let field = FieldShape {
                 nullable,
+                is_encoded: is_encoded(property),
                 comparison: comparison.and_then(Comparison::parse),
                 ..FieldShape::new(name, shape).with_kind(declared(property))
             };
@@ -256,7 +257,11 @@ fn source_type(schema: &Json) -> &str {
 /// Returns the type that a property names, unless Debezium's encoding hides its values.
 fn declared(property: &Json) -> Option<ColumnType> {
     let item = property.get("items").unwrap_or(property);
-    let name = item.get(keyword::TYPE)?.as_str()?;
-    let is_plain = item.get(keyword::ENCODING).is_none() || matches!(name, "json" | "uuid");
-    keyword::read(&property.to_value()).filter(|_| is_plain)
+    item.get(keyword::TYPE).filter(|_| !is_encoded(property))?;
+    keyword::read(&property.to_value())
+}
+
+fn is_encoded(property: &Json) -> bool {
+    let item = property.get("items").unwrap_or(property);
+    item.get(keyword::ENCODING).is_some() && !matches!(source_type(item), "json" | "uuid")
 }

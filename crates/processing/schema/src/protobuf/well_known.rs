@@ -5,6 +5,7 @@ use super::Type;
 use super::encoding::{WireType, fields_of, put_bytes, put_tag, put_varint};
 use crate::decimal;
 use crate::json::date;
+use arrow::datatypes::i256;
 use prost_reflect::prost_types::Timestamp;
 use std::ops::Range;
 
@@ -50,16 +51,20 @@ pub(super) fn decimal_text(bytes: &[u8]) -> Option<String> {
     } else {
         format!("{digits}{zeros}")
     };
-    (scale >= 0 || text.parse::<i128>().is_ok()).then_some(text)
+    (scale >= 0 || text.parse::<i256>().is_ok()).then_some(text)
 }
 
 pub(super) fn put_decimal(text: &str, out: &mut Vec<u8>) -> Option<()> {
     let scale = text.split_once('.').map_or(0, |(_, digits)| digits.len());
     let scale = Some(scale).filter(|scale| *scale <= SCALE_MAX as usize)?;
-    let unscaled = decimal::unscaled(text, scale)?;
+    let unscaled: i256 = decimal::unscaled(text, scale)?;
     put_tag(1, WireType::Delimited, out);
-    put_bytes(&decimal::shortest(unscaled), out);
-    put_number(2, unscaled.unsigned_abs().to_string().len() as u64, out);
+    put_bytes(&decimal::shortest(&unscaled.to_be_bytes()), out);
+    put_number(
+        2,
+        unscaled.to_string().trim_start_matches('-').len() as u64,
+        out,
+    );
     put_number(3, scale as u64, out);
     Some(())
 }

@@ -7,7 +7,7 @@ use arrow::datatypes::{DataType, Field, Schema};
 use datafusion::common::{Column, DFSchema};
 use datafusion::logical_expr::utils::{grouping_set_to_exprlist, merge_schema};
 use datafusion::logical_expr::{Distinct, Expr, ExprSchemable, LogicalPlan};
-use millstream_schema::{ColumnType, Comparison};
+use millstream_schema::{ColumnType, Comparison, keyword};
 
 /// Scalar functions whose result is one of their arguments, or an array of them.
 const PASSING: [&str; 7] = [
@@ -33,15 +33,21 @@ const PICKING: [&str; 10] = [
     "lead",
 ];
 
-/// A property of the texts of a column, or of its array items, that their copies keep.
+/// A property of the values of a column, or of its array items, that their copies keep.
 pub(super) trait Carried: Sized {
     /// Set if [`Function::ComparedAs`] leaves the property as it is.
     const PASSES_MARKS: bool;
 
+    fn applies_to(data_type: &DataType) -> bool {
+        Comparison::applies_to(data_type)
+    }
+
     fn of_field(field: &Field) -> Option<Self>;
 
     /// Returns the property of a value that is one of several.
-    fn merged(all: impl Iterator<Item = Option<Self>>) -> Option<Self>;
+    fn merged(all: impl Iterator<Item = Option<Self>>) -> Option<Self> {
+        all.flatten().next()
+    }
 }
 
 impl Carried for Comparison {
@@ -50,9 +56,23 @@ impl Carried for Comparison {
     fn of_field(field: &Field) -> Option<Self> {
         Self::of(field)
     }
+}
 
-    fn merged(all: impl Iterator<Item = Option<Self>>) -> Option<Self> {
-        all.flatten().next()
+/// Marks values in Debezium's encoding, and structs with such members.
+struct Encoded;
+
+impl Carried for Encoded {
+    const PASSES_MARKS: bool = true;
+
+    fn applies_to(_: &DataType) -> bool {
+        true
+    }
+
+    fn of_field(field: &Field) -> Option<Self> {
+        match field.data_type() {
+            DataType::Struct(members) => members.iter().find_map(|it| Self::of_field(it)),
+            _ => field.metadata().get(keyword::ENCODING).map(|_| Self),
+        }
     }
 }
 
@@ -75,6 +95,13 @@ impl Carried for ColumnType {
     fn merged(all: impl Iterator<Item = Option<Self>>) -> Option<Self> {
         all.reduce(|one, other| one.filter(|one| Some(one) == other.as_ref()))?
     }
+}
+
+/// Returns the name of a result column that copies values in Debezium's encoding.
+#[must_use]
+pub fn encoded_column(plan: &LogicalPlan) -> Option<&String> {
+    let mut fields = plan.schema().fields().iter().enumerate();
+    fields.find_map(|(at, field)| of_output::<Encoded>(plan, at).map(|_| field.name()))
 }
 
 /// Returns the result columns of a plan with the types that the schema of their topic declares.
@@ -130,11 +157,11 @@ impl<'a> Inputs<'a> {
     }
 
     fn one_of<'e, T: Carried>(&self, exprs: impl IntoIterator<Item = &'e Expr>) -> Option<T> {
-        let is_text = |expr: &&Expr| Comparison::applies_to(&self.type_of(expr)) && !is_null(expr);
+        let can_carry = |expr: &&Expr| T::applies_to(&self.type_of(expr)) && !is_null(expr);
         T::merged(
             exprs
                 .into_iter()
-                .filter(is_text)
+                .filter(can_carry)
                 .map(|expr| self.carried(expr)),
         )
     }
@@ -170,7 +197,7 @@ impl<'a> Inputs<'a> {
             }
             _ => None,
         };
-        passed.filter(|_| Comparison::applies_to(&self.type_of(expr)))
+        passed.filter(|_| T::applies_to(&self.type_of(expr)))
     }
 
     fn of_column<T: Carried>(&self, column: &Column) -> Option<T> {
@@ -197,7 +224,7 @@ pub(super) fn passes_values(function: &str) -> bool {
 pub(super) fn of_output<T: Carried>(plan: &LogicalPlan, index: usize) -> Option<T> {
     let fields = plan.schema().fields();
     let field = fields.get(index)?;
-    if !Comparison::applies_to(field.data_type()) {
+    if !T::applies_to(field.data_type()) {
         return None;
     }
     let of_expr = |expr: &Expr| Inputs::new(plan.inputs()).carried::<T>(expr);

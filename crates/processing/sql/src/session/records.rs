@@ -666,7 +666,7 @@ fn checked_json(texts: StringArray) -> Result<StringArray, String> {
 }
 
 fn json(field: &FieldRef, column: &ArrayRef) -> Result<StringArray, String> {
-    let texts = Encoder::for_results().texts(field, column.as_ref());
+    let texts = Encoder::new().texts(field, column.as_ref());
     texts.map_err(|error| error.to_string())
 }
 

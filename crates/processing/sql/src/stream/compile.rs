@@ -24,10 +24,10 @@ use datafusion::logical_expr::{Expr, LogicalPlan, TableScan, Volatility};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
-use millstream_schema::Encoder;
+use millstream_schema::{Encoder, keyword};
 use millstream_sql_dialect::{
-    guard_condition, guard_expression, parse_continuous_query, resolve_names, typed_columns,
-    unsupported,
+    encoded_column, guard_condition, guard_expression, parse_continuous_query, resolve_names,
+    typed_columns, unsupported,
 };
 use std::any::Any;
 use std::sync::Arc;
@@ -64,7 +64,14 @@ pub(crate) async fn spec(
 ) -> Result<StreamSpec, Error> {
     let header = Header::parse(sql)?;
     let plan = logical(state, &header.query, context, header.is_view).await?;
-    let spec = if header.is_view || PlanCounts::of(&plan)?.needs_state() {
+    if let Some(name) = encoded_column(&plan) {
+        return Err(unsupported(
+            &format!("copying values in Debezium's encoding to the column {name:?}"),
+            "sinks would store decimals as base64 and times as integers. Capture the table with format = \"row\", \
+             or select single members and convert them; a cast to text or bigint keeps the encoded value",
+        ));
+    }
+    let mut spec = if header.is_view || PlanCounts::of(&plan)?.needs_state() {
         view::compile::spec(state, &plan, &header, context)?
     } else {
         let program = chain(state, &plan, context)?;
@@ -95,6 +102,9 @@ pub(crate) async fn spec(
             "the {noun} {name:?} would write into {output:?}, the topic it reads, and never end; choose another topic"
         );
         return Err(Error::Invalid { reason });
+    }
+    if context.bindings.sampled_types.lock().are_in(plan.schema()) {
+        spec.schema = keyword::sampled(&spec.schema);
     }
     let functions = context.functions.bound.lock().values().cloned().collect();
     Ok(StreamSpec {
@@ -203,7 +213,7 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
         steps: chain.steps,
         schema,
         partition_by: Vec::new(),
-        encoder: Encoder::for_results(),
+        encoder: Encoder::new(),
     })
 }
 

@@ -2,6 +2,7 @@
 
 use super::compile::Program;
 use super::operator::StreamOperator;
+use super::ownership::check_inferred;
 use super::spec::StreamSpec;
 use crate::topic::source_columns::SourceColumns;
 use crate::worker::continuous;
@@ -104,6 +105,9 @@ impl Kind for StreamKind {
             ..self.0.compile(&spec).await?
         });
         let schemas = self.0.schemas();
+        if program.layout.is_inferred() {
+            check_inferred(&spec, &program.schema, schemas.as_ref())?;
+        }
         let compute = self.0.runtime().compute.clone();
         Ok(Plan {
             inputs: vec![program.input.clone()],

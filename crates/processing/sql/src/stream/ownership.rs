@@ -8,8 +8,10 @@ use super::header::{Existing, Header};
 use crate::{Error, StreamSpec};
 use arrow::datatypes::{FieldRef, Schema};
 use millstream_schema::{
-    FieldShape, Forms, Registered, SchemaLookup, SchemaType, Shape, TableSchema, value_subject,
+    FieldShape, Forms, Registered, SchemaLookup, SchemaType, Shape, TableSchema, keyword,
+    value_subject,
 };
+use millstream_sql_dialect::typed_column;
 
 /// Existing stream and topic with the names that a `CREATE STREAM` statement uses.
 #[derive(Debug, Clone, Default)]
@@ -106,6 +108,33 @@ pub fn decide(
     Ok(Creation::Deploy {
         spec: Box::new(spec),
     })
+}
+
+/// Checks that a stream's schema can read the `rows` of its query, whose input has an inferred
+/// schema. A later inference can have widened a field.
+pub(super) fn check_inferred(
+    spec: &StreamSpec,
+    rows: &Schema,
+    schemas: &dyn SchemaLookup,
+) -> Result<(), Error> {
+    let mut schema = output_schema(spec);
+    let declared = columns(&schema, &spec.output, schemas)?;
+    // The schema of a stream has `bigint` for DataFusion's unsigned integers.
+    let typed = Vec::from_iter(rows.fields().iter().map(|field| typed_column(field)));
+    schema.text = spec.forms.json_schema(&spec.output, &Schema::new(typed));
+    for now in columns(&schema, &spec.output, schemas)? {
+        let old = declared.iter().find(|old| old.name == now.name);
+        if let Some(old) = old.filter(|old| !can_read(&old.shape, &now.shape)) {
+            let reason = format!(
+                "the inferred schema of {:?} no longer fits the topic {:?}: {}; repeat the stream's statement with OR REPLACE",
+                spec.input,
+                spec.output,
+                describe_change(old, &old.shape, &now.shape)
+            );
+            return Err(Error::Invalid { reason });
+        }
+    }
+    Ok(())
 }
 
 fn exists_error(name: &str) -> Error {
@@ -216,7 +245,11 @@ fn with_earlier_columns(
 
 fn schema_of(spec: &StreamSpec, columns: &[FieldShape]) -> String {
     let fields: Vec<FieldRef> = columns.iter().map(FieldShape::arrow).collect();
-    spec.forms.json_schema(&spec.output, &Schema::new(fields))
+    let text = spec.forms.json_schema(&spec.output, &Schema::new(fields));
+    match spec.schema.contains(keyword::SAMPLED) {
+        true => keyword::sampled(&text),
+        false => text,
+    }
 }
 
 /// Keeps a float column that now gets decimals or `real`, because it can read these types. Older

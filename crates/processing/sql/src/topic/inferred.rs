@@ -13,7 +13,7 @@ use std::collections::HashSet;
 
 /// Functions that would take the quotes of a JSON string for a part of its text, besides `regexp_*`.
 const TAKING_TEXT: &str = "lower upper initcap starts_with ends_with left right substr strpos \
-                           split_part character_length btrim ltrim rtrim";
+                           split_part character_length btrim ltrim rtrim replace";
 
 /// Types of the inferred structs that a statement reads, and of the arrays of them.
 #[derive(Default)]
@@ -21,11 +21,18 @@ pub(crate) struct SampledTypes(HashSet<DataType>);
 
 impl SampledTypes {
     pub(crate) fn add(&mut self, layout: &Layout) {
+        let is_sampled = layout.values.as_ref().is_some_and(|it| it.is_sampled());
         for (field, part) in layout.schema.fields().iter().zip(&layout.parts) {
-            if matches!(part, Part::Field(_)) && layout.is_inferred() {
+            if matches!(part, Part::Field(_)) && is_sampled {
                 self.add_type(field.data_type());
             }
         }
+    }
+
+    /// Returns whether a column or member has one of these types.
+    pub(crate) fn are_in(&self, columns: &DFSchema) -> bool {
+        let fields = columns.as_arrow().flattened_fields();
+        fields.iter().any(|it| self.0.contains(it.data_type()))
     }
 
     /// Refuses JSON's operators where they would miss members, and those of text on a JSON column.
@@ -52,8 +59,9 @@ impl SampledTypes {
     }
 
     fn check_part(&self, expr: &Expr, schema: &DFSchema) -> Result<TreeNodeRecursion> {
-        if let Some(value) = text_operand(expr)
-            && let Some(path) = path_of(value)
+        let is_pattern = !matches!(expr, Expr::ScalarFunction(_));
+        if let Some(value) = text_operand(expr).filter(|it| !matches!(it, Expr::Cast(_)))
+            && let Some(path) = path_of(value).or_else(|| is_pattern.then(|| "(...)".to_owned()))
             && let Ok((_, field)) = value.to_field(schema)
             && field.metadata().contains_key(JSON_TEXT)
         {
@@ -80,7 +88,7 @@ impl SampledTypes {
         };
         let path = path_of(value).unwrap_or_else(|| "FIELD".to_owned());
         let instead = format!(
-            "it has only the members of the inferred schema; the record's JSON is _value->'{}'",
+            "it has only the members of the inferred schema; the record's JSON is _value->'{}' in the topic with that schema",
             path.replace('.', "'->'")
         );
         Err(unsupported(&format!("reading {path} as JSON"), &instead).into())

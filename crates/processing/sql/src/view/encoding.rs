@@ -54,18 +54,11 @@ impl RowEncoder {
     /// Encodes keys. It refuses a float that has the JSON of another value, because their rows
     /// would overwrite each other.
     pub(super) fn encode_keys(self, keys: &RecordBatch) -> Result<BinaryColumn, Error> {
-        let is_ambiguous = |value: f64| match self.forms {
-            Forms::Original => !value.is_finite(),
-            Forms::Row => value.is_nan() && value.is_sign_negative(),
-        };
         if self.avro_id.is_none()
-            && let Some(at) = keys
-                .columns()
-                .iter()
-                .position(|it| has_float(it, is_ambiguous))
+            && let Some(at) = keys.columns().iter().position(has_negative_nan)
         {
             return Err(encoding_error(format!(
-                "the key column {:?} has NaN or an infinity, which JSON lacks; exclude it with WHERE, or use WITH (format = 'avro')",
+                "the key column {:?} has a NaN with a sign, which JSON lacks; exclude it with WHERE, or use WITH (format = 'avro')",
                 keys.schema_ref().field(at).name()
             )));
         }
@@ -82,18 +75,18 @@ impl RowEncoder {
     }
 }
 
-fn has_float(column: &ArrayRef, is_wanted: impl Fn(f64) -> bool) -> bool {
+fn has_negative_nan(column: &ArrayRef) -> bool {
     match column.data_type() {
         DataType::Float32 => column
             .as_primitive::<Float32Type>()
             .iter()
             .flatten()
-            .any(|value| is_wanted(value.into())),
+            .any(|value| value.is_nan() && value.is_sign_negative()),
         DataType::Float64 => column
             .as_primitive::<Float64Type>()
             .iter()
             .flatten()
-            .any(is_wanted),
+            .any(|value| value.is_nan() && value.is_sign_negative()),
         _ => false,
     }
 }
