@@ -8,8 +8,6 @@
 use serde_json::{Value, json};
 
 pub(super) const PREFIX: &str = "+";
-/// Waste of a patch that repeats nothing, so that a base that the log has lost is replaced.
-const WASTE_BYTES_MIN: usize = 4;
 
 /// A base that this run of a task has committed.
 pub(super) struct Base {
@@ -35,7 +33,7 @@ impl Base {
     pub fn patch(&mut self, next: &Value) -> Option<Value> {
         let change = difference(&self.value, next);
         let repeated = size(&change).saturating_sub(size(&difference(&self.last, next)));
-        self.spare_bytes = self.spare_bytes.checked_sub(repeated + WASTE_BYTES_MIN)?;
+        self.spare_bytes = self.spare_bytes.checked_sub(repeated)?;
         self.last.clone_from(next);
         Some(json!([self.offset, change])).filter(|patch| size(patch) < size(next))
     }

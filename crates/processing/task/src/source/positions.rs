@@ -8,7 +8,7 @@ use crate::source::patch::{self, Base};
 use crate::{DeploymentKey, Error, Topics};
 use millstream_record::{Columns, Limits, split};
 use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
-use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap};
@@ -38,14 +38,16 @@ pub(crate) struct Positions {
 #[derive(Default)]
 struct PositionCache {
     partition: Option<TopicPartition>,
+    leader_epoch: Option<LeaderEpoch>,
     read_to: Offset,
     positions: HashMap<String, Value>,
     /// Offset and value of the last whole record of each key that was read.
     bases: HashMap<String, (i64, Value)>,
 }
 
-/// Bases by partition and key, which are valid until the transactional id is given up.
-pub(super) type Bases = HashMap<(TopicPartition, String), Base>;
+/// Bases by log and key. They are valid until the transactional id is given up or the leader
+/// changes, because the next leader can lack them after an accepted loss.
+pub(super) type Bases = HashMap<((TopicPartition, LeaderEpoch), String), Base>;
 
 impl Positions {
     pub fn new(topics: Arc<dyn Topics>) -> Self {
@@ -153,11 +155,13 @@ impl Positions {
         now: TimestampMs,
     ) -> Result<(), Error> {
         let partition = self.partition(&mut *self.cache.lock().await).await?;
+        let log = (partition, self.topics.bounds(partition).await?.leader_epoch);
+        bases.retain(|(of, _), _| *of == log);
         let mut values = vec![(name(key, task), position.clone())];
         values.extend(cut.map(|cut| (cut_name(key, task), json!(cut))));
         let mut entries = Vec::new();
         for (name, value) in &values {
-            let base = bases.get_mut(&(partition, name.clone()));
+            let base = bases.get_mut(&(log, name.clone()));
             // Readers of cuts wait for the position's record, so only a cut can be left out.
             if !entries.is_empty() && base.as_ref().is_some_and(|base| base.last == *value) {
                 continue;
@@ -183,7 +187,7 @@ impl Positions {
         transaction.commit_durably().await?;
         for (((name, value), (written, _)), offset) in values.iter().zip(&entries).zip(first.0..) {
             if name == written && self.topics.has_small_commits() {
-                bases.insert((partition, name.clone()), Base::new(offset, value));
+                bases.insert((log, name.clone()), Base::new(offset, value));
             }
         }
         self.cache.lock().await.positions.extend(values);
@@ -311,8 +315,12 @@ impl Positions {
             cache.bases.clear();
             cache.read_to = Offset(0);
         }
-        let start = self.topics.bounds(partition).await?.log_start;
-        cache.read_to = cache.read_to.max(start);
+        let bounds = self.topics.bounds(partition).await?;
+        // After an accepted loss, a new base can be at an offset that was already read.
+        if cache.leader_epoch.replace(bounds.leader_epoch) != Some(bounds.leader_epoch) {
+            cache.read_to = Offset(0);
+        }
+        cache.read_to = cache.read_to.max(bounds.log_start);
         loop {
             let fetched = self
                 .topics

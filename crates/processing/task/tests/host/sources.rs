@@ -8,8 +8,8 @@ use millstream_task::{
     Plan, ResetTo, SourceBatch, SourceFailure, SourceOutput, SourcePlan, SourceReader, State, Work,
 };
 use millstream_task_memory::Operation;
-use millstream_types::ErrorKind;
 use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
+use millstream_types::{ErrorKind, Offset};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -23,6 +23,8 @@ struct Numbers {
 
 struct Counting {
     next: u64,
+    /// Set for a slow source whose position is large enough for patches.
+    is_patched: bool,
     end: u64,
     broken: Option<u64>,
     policy: ErrorPolicy,
@@ -60,7 +62,11 @@ impl Kind for Numbers {
             reader: Box::new(move |_, position, _| {
                 readers.fetch_add(1, Ordering::SeqCst);
                 Ok(Box::new(Counting {
-                    next: position.as_ref().and_then(Value::as_u64).unwrap_or(0),
+                    next: position
+                        .as_ref()
+                        .and_then(|at| at.get("next").unwrap_or(at).as_u64())
+                        .unwrap_or(0),
+                    is_patched: spec["patched"] == true,
                     end: spec["end"].as_u64().unwrap(),
                     broken: spec.get("broken").and_then(Value::as_u64),
                     policy,
@@ -89,6 +95,9 @@ impl SourceReader for Counting {
         if self.next >= self.end {
             std::future::pending::<()>().await;
         }
+        if self.is_patched {
+            tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        }
         let mut batch = SourceBatch::default();
         let mut output = SourceOutput::default();
         for number in self.next..self.end.min(self.next + 2) {
@@ -110,7 +119,10 @@ impl SourceReader for Counting {
             self.next = number + 1;
         }
         batch.outputs.push(output);
-        batch.position = Some(json!(self.next));
+        batch.position = Some(match self.is_patched {
+            true => json!({"next": self.next, "fixed": "x".repeat(1000)}),
+            false => json!(self.next),
+        });
         batch.lag = Some(Lag {
             amount: self.end - self.next,
             unit: "numbers".into(),
@@ -192,6 +204,35 @@ async fn positions_survive_the_loss_of_their_topic() {
     .await;
     until("the topic", || stored() > 0).await;
     assert_eq!(node.values("numbers", 0).len(), 3, "nothing is repeated");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_position_is_stored_again_when_the_log_has_lost_its_base() {
+    for changes_node in [false, true] {
+        let node = Node::new();
+        let numbers = Arc::new(Numbers::default());
+        let mut host = start(&node, &numbers);
+        let spec = |end: u64| json!({"end": end, "patched": true});
+        host.deploy(connector(), spec(4)).await.unwrap();
+        state(&host, &connector(), State::Finished).await;
+        // The second run makes the node read the offsets that the log then loses.
+        host.deploy(connector(), spec(20)).await.unwrap();
+        let has = |count: usize| node.values("numbers", 0).len() >= count;
+        until("a new base", || {
+            has(6) && node.topics.open_transactions() == 0
+        })
+        .await;
+        node.topics.elect(SOURCE_POSITIONS_TOPIC, 0, Offset(1));
+        state(&host, &connector(), State::Finished).await;
+        if changes_node {
+            assert!(host.stop().await);
+            host = start(&node, &numbers);
+        }
+        host.deploy(connector(), spec(22)).await.unwrap();
+        until("two more", || has(22)).await;
+        let expected = Vec::from_iter((0..22).map(|number| number.to_string()));
+        assert_eq!(node.values("numbers", 0), expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]
