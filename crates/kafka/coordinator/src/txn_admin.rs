@@ -107,8 +107,11 @@ impl Handle {
         .await?;
         if reserved::is_durable(id) {
             // Records that outlive the list of partitions would never get their marker.
-            let (_, log) = self.inner.transactions.slot_and_log_of(id)?;
-            log.sync().await.map_err(|error| not_synced(id, &error))?;
+            // The list of a chain was synced before the markers of its commit.
+            let (slot, log) = self.inner.transactions.slot_and_log_of(id)?;
+            if !slot.query(id, |shard, _| shard.is_in_chain(id, partitions))? {
+                log.sync().await.map_err(|error| not_synced(id, &error))?;
+            }
         }
         Ok(())
     }

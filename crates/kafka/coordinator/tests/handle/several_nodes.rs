@@ -37,6 +37,7 @@ enum Fault {
 
 #[derive(Default)]
 struct World {
+    transactions: MemoryLog,
     nodes: Mutex<BTreeMap<BrokerId, (Handle, MemoryParticipants)>>,
     leaders: Mutex<BTreeMap<&'static str, Leader>>,
     /// Topic that the nodes know only after they catch up.
@@ -117,7 +118,9 @@ impl World {
         let index = PartitionIndex(0);
         let log = || Arc::new(MemoryLog::new());
         world.node(GROUPS).elected(index, log());
-        world.node(TRANSACTIONS).txn_elected(index, log());
+        world
+            .node(TRANSACTIONS)
+            .txn_elected(index, Arc::new(world.transactions.clone()));
         world.node(SHARES).share_elected(index, log());
         world
     }
@@ -296,6 +299,26 @@ async fn only_the_node_of_a_task_fences_its_producer() {
         joined,
         Err(Error::Transaction(TxnError::ProducerFenced { .. }))
     ));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_source_syncs_each_decision_and_only_new_lists_of_partitions() {
+    let world = World::start().await;
+    let task = world.node(DATA);
+    let id = "millstream-connector-shop/0";
+    let mut producer = TransactionalProducer {
+        id: id.to_owned(),
+        identity: task.init_as_admin(id, 60_000).await.unwrap(),
+        version: Version::EpochBump,
+    };
+    for (count, list_syncs) in [(1, 1), (1, 0), (2, 1), (1, 0), (2, 1)] {
+        let expected = world.transactions.sync_count() + list_syncs;
+        let joined = BTreeSet::from_iter(partitions().into_iter().take(count));
+        task.join_as_admin(&producer, &joined).await.unwrap();
+        assert_eq!(world.transactions.sync_count(), expected);
+        producer.identity = task.commit_durably_as_admin(&producer).await.unwrap();
+        assert_eq!(world.transactions.sync_count(), expected + 1);
+    }
 }
 
 #[tokio::test(start_paused = true)]

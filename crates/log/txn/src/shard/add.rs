@@ -33,14 +33,20 @@ impl Shard {
                 ),
             },
         };
-        if let Some(entry) = self.entries.get_mut(&id)
-            && !entry.chained.is_empty()
-            && request.partitions.is_subset(&entry.chained)
+        if self.is_in_chain(&id, &request.partitions)
+            && let Some(entry) = self.entries.get_mut(&id)
         {
             entry.transaction = next;
             return Effects::answer(waiter, Ok(request.identity));
         }
         self.write(&id, Some(next), Some((waiter, Ok(request.identity))))
+    }
+
+    /// Returns whether the record of the id's last commit lets `partitions` join without another.
+    #[must_use]
+    pub fn is_in_chain(&self, id: &str, partitions: &BTreeSet<Partition>) -> bool {
+        let entry = self.entries.get(id);
+        !partitions.is_empty() && entry.is_some_and(|entry| partitions.is_subset(&entry.chained))
     }
 
     /// Returns those of `partitions` that are part of the id's open transaction.
