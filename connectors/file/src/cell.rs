@@ -94,8 +94,9 @@ pub(crate) fn type_of(text: &str) -> T {
     }
 }
 
-/// Returns a type for the values of both, in which the JSON of both stays valid.
-pub(crate) fn widened(known: &T, new: &T) -> Option<T> {
+/// Returns a type for the values of both, in which the JSON of both stays valid. If a value
+/// may be [long](is_long), an exact type does not become a float.
+pub(crate) fn widened(known: &T, new: &T, has_long: bool) -> Option<T> {
     let is_number = |kind: &T| match *kind {
         T::Decimal { precision, .. } => precision <= PRECISION_MAX,
         _ => kind.is_number() && *kind != T::Numeric,
@@ -108,17 +109,25 @@ pub(crate) fn widened(known: &T, new: &T) -> Option<T> {
         | (T::Time(_), T::Time(_)) => Some(widened),
         _ if !is_number(known) || !is_number(new) => None,
         (T::Float32 | T::Float64, other) | (other, T::Float32 | T::Float64) => {
-            (!matches!(*other, T::Decimal { scale, .. } if scale > SCALE_MAX)).then_some(T::Float64)
+            (!has_long || T::Float64.holds(other)).then_some(T::Float64)
         }
         _ => Some(widened).filter(is_number),
     }
+}
+
+/// Returns whether an exact number is *long*: it has digits that a float may round.
+pub(crate) fn is_long(kind: &T, number: &[u8]) -> bool {
+    matches!(kind, T::Integer(_) | T::Decimal { .. })
+        && number.len() > f64::DIGITS as usize
+        && !is_float(&String::from_utf8_lossy(number))
 }
 
 fn push_number(out: &mut Vec<u8>, mut text: &str, kind: &T, is_declared: bool) -> Option<()> {
     let fits = match *kind {
         T::Integer(bits) => matches!(text.parse::<i128>().ok()? >> bits.saturating_sub(1), 0 | -1),
         T::Decimal { precision, scale } if !text.contains(['e', 'E']) => {
-            if digits(text).1 > scale {
+            // An inferred type widens instead, so that a row has the same JSON at each reading.
+            if is_declared && digits(text).1 > scale {
                 text = text.trim_end_matches('0').trim_end_matches('.');
             }
             let (whole, fraction) = digits(text);
@@ -146,7 +155,10 @@ fn is_float(text: &str) -> bool {
         return text.contains(['.', '+', '-']);
     }
     let significant = text.trim_matches(['-', '0', '.']).bytes();
-    significant.filter(u8::is_ascii_digit).count() <= if text.contains('.') { 17 } else { 15 }
+    let scale = digits(text).1 as usize;
+    let prints = |it: f64| it.to_string() == text || format!("{it:.scale$}") == text;
+    significant.filter(u8::is_ascii_digit).count() <= f64::DIGITS as usize
+        || (1..=PRECISION_MAX as usize).contains(&scale) && text.parse().is_ok_and(prints)
 }
 
 /// Counts the digits before and after the point.

@@ -45,8 +45,9 @@ impl Header {
             }
         }
         let names = Vec::from_iter(fields.iter().map(|field| field.name().clone()));
+        // Another object of a bucket can have the column.
         let mut named = (settings.types.keys().map(|name| ("types", name)))
-            .filter(|_| !target.is_untyped)
+            .filter(|_| !target.is_untyped && !path.contains("://"))
             .chain(settings.record_columns());
         if let Some((setting, name)) = named.find(|(_, name)| !names.contains(name)) {
             let names = names.join(", ");
@@ -66,6 +67,13 @@ impl Header {
             let declared = settings.types.get(field.name());
             header.bind(field, declared.and_then(|name| parse_type(name)))?;
         }
+        let mut table = target.table.lock();
+        for (name, kind) in &settings.types {
+            let place = table.place(name);
+            if let Some(kind) = parse_type(kind).filter(|_| table.columns[place].kind.is_none()) {
+                table.set(kind.field(name));
+            }
+        }
         Ok(header)
     }
 
@@ -79,6 +87,7 @@ impl Header {
             if self.is_ready[at] || json == b"null" {
                 out.extend_from_slice(&self.prefixes[at]);
                 out.extend_from_slice(json);
+                table.columns[self.places[at]].note(json);
             } else {
                 let text = serde_json::from_slice::<String>(json);
                 let text = text.unwrap_or_else(|_| String::from_utf8_lossy(json).into_owned());
@@ -97,29 +106,33 @@ impl Header {
         let mut table = self.target.table.lock();
         let count = self.names.len() - self.constants.len();
         let open = (0..count).filter(|at| table.columns[self.places[*at]].kind.is_none());
-        let mut open = Vec::from_iter(open.map(|at| (at, None::<ColumnType>)));
+        let mut open = Vec::from_iter(open.map(|at| (at, None::<ColumnType>, false)));
         if open.is_empty() || self.target.is_untyped {
             return;
         }
         let mut json = Vec::new();
         for row in rows.filter(|row| row.len() == count) {
             json.clear();
-            for (at, kind) in &mut open {
+            for (at, kind, has_long) in &mut open {
                 let text = &row[*at];
                 let mut fits =
                     |kind: &ColumnType| cell::push(&mut json, text, kind, false).is_some();
-                if nulls.iter().any(|null| null == text) || kind.as_ref().is_some_and(&mut fits) {
+                if nulls.iter().any(|null| null == text) {
                     continue;
                 }
-                *kind = Some(match (kind.take(), cell::type_of(text)) {
-                    (None, new) | (Some(ColumnType::Date), new @ ColumnType::Timestamp(_)) => new,
-                    (Some(known), new) => cell::widened(&known, &new)
-                        .filter(fits)
-                        .unwrap_or(ColumnType::Text),
-                });
+                let known = kind.get_or_insert_with(|| cell::type_of(text));
+                if !fits(known) {
+                    *known = match cell::type_of(text) {
+                        new @ ColumnType::Timestamp(_) if *known == ColumnType::Date => new,
+                        new => cell::widened(known, &new, *has_long)
+                            .filter(fits)
+                            .unwrap_or(ColumnType::Text),
+                    };
+                }
+                *has_long |= cell::is_long(known, text.as_bytes());
             }
         }
-        for (at, kind) in open.into_iter().filter_map(|(at, kind)| Some((at, kind?))) {
+        for (at, kind) in open.into_iter().filter_map(|it| Some((it.0, it.1?))) {
             table.set(kind.field(&self.names[at]));
         }
     }
@@ -149,7 +162,7 @@ impl Header {
             (Some(text), known) => {
                 let new = cell::type_of(text);
                 let known = known.as_ref().unwrap_or(&new);
-                let wider = cell::widened(known, &new)
+                let wider = cell::widened(known, &new, column.has_long)
                     .filter(|_| !column.is_declared && !column.is_foreign);
                 let Some(wider) = wider.filter(|kind| cell::push(out, text, kind, false).is_some())
                 else {
@@ -161,6 +174,7 @@ impl Header {
                 table.set(wider.field(name));
             }
         }
+        table.columns[self.places[at]].note(text.unwrap_or_default().as_bytes());
         Ok(())
     }
 
@@ -180,7 +194,7 @@ impl Header {
             _ if column.is_foreign => {}
             Some(kind) => {
                 let is_wider =
-                    |known: &ColumnType| cell::widened(known, &kind).as_ref() == Some(&kind);
+                    |known: &ColumnType| cell::widened(known, &kind, false).as_ref() == Some(&kind);
                 if !table.is_private
                     && table.schema.is_some()
                     && !column.kind.as_ref().is_none_or(is_wider)
@@ -190,7 +204,7 @@ impl Header {
                 table.set(kind.field(name)).is_declared = true;
             }
             None if self.target.is_untyped => _ = table.set(field.clone()),
-            None => match merged(&column.field, field) {
+            None => match merged(&column.field, field, column.has_long) {
                 Some(merged) => _ = table.set(merged),
                 None if is_embedded(field) || is_embedded(&column.field) => {
                     return misfit(field.data_type().to_string());
@@ -220,7 +234,10 @@ impl Header {
                 "the topic's schema says so, and wins over `types`".to_owned()
             }
             true => set,
-            false => format!("{set}; then {}", self.target.remedy),
+            false => format!(
+                "{set}; for more than a wider number, also {}",
+                self.target.remedy
+            ),
         }
     }
 }
@@ -242,30 +259,32 @@ fn is_embedded(field: &Field) -> bool {
     field.data_type().is_nested() || field.metadata().contains_key(JSON_TEXT)
 }
 
-/// Returns a column for the values of both, in which the JSON of both stays valid.
-fn merged(known: &Field, new: &Field) -> Option<Field> {
+/// Returns a column for the values of both, in which the JSON of both stays valid. Nested numbers
+/// count as long.
+fn merged(known: &Field, new: &Field, has_long: bool) -> Option<Field> {
     use DataType as D;
     let layout = match (known.data_type(), new.data_type()) {
         (D::Null, _) => return Some(new.clone()),
         (layout, other) if other.is_null() || known.metadata().contains_key(JSON_TEXT) => {
             layout.clone()
         }
-        (D::List(item), D::List(other)) => D::List(merged(item, other)?.into()),
-        (D::Map(pair, _), D::Map(other, _)) => D::Map(merged(pair, other)?.into(), false),
+        (D::List(item), D::List(other)) => D::List(merged(item, other, true)?.into()),
+        (D::Map(pair, _), D::Map(other, _)) => D::Map(merged(pair, other, true)?.into(), false),
         (D::Struct(members), D::Struct(others)) => {
             let mut all = members.to_vec();
             for other in others {
                 match members.find(other.name()) {
                     // Only the keys of a map are not nullable, and JSON has them as text.
                     Some((_, member)) if !member.is_nullable() => {}
-                    Some((at, member)) => all[at] = merged(member, other)?.into(),
+                    Some((at, member)) => all[at] = merged(member, other, true)?.into(),
                     None => all.push(other.clone()),
                 }
             }
             D::Struct(all.into())
         }
         _ if is_embedded(known) || is_embedded(new) => return None,
-        (layout, _) => match cell::widened(&ColumnType::of(known), &ColumnType::of(new))? {
+        (layout, _) => match cell::widened(&ColumnType::of(known), &ColumnType::of(new), has_long)?
+        {
             same if same == ColumnType::of(known) => layout.clone(),
             wider => return Some(wider.field(known.name())),
         },

@@ -318,7 +318,7 @@ pub(crate) fn explain(settings: &Settings, path: &Path, error: &io::Error) -> Op
     match error.kind() {
         io::ErrorKind::NotFound => {
             let pattern = if path.to_string_lossy().contains(['*', '?']) {
-                " (`path` names one file; patterns are not expanded)"
+                " (`path` names one file; the type object-store-source with url=file://FOLDER reads many)"
             } else {
                 ""
             };

@@ -3,7 +3,7 @@
 use crate::header::{Header, path_columns};
 use crate::settings::{Format, RowSettings};
 use crate::splitter::{LineEnd, Splitter};
-use crate::target::Target;
+use crate::target::{JsonCheck, Target};
 use crate::timestamp;
 use arrow::datatypes::{DataType, Field};
 use bytes::Bytes;
@@ -285,18 +285,19 @@ impl Rows {
         let mut parsed = Parsed::default();
         let mut begin = 0;
         let mut end = 0;
+        let mut check = self.target.json_check();
         while begin < rows.len() {
             if begin == end {
                 end += line_end.first(&rows[begin..]).unwrap_or(rows.len() - begin);
             }
             let mut whole = &rows[begin..end];
-            let mut outcome = self.push_line(whole, &mut parsed.records);
+            let mut outcome = self.push_line(whole, &mut check, &mut parsed.records);
             if outcome.is_err()
                 && self.format == Format::JsonLines
                 && let Some(len) = first_object(whole)
             {
                 whole = &whole[..len];
-                outcome = self.push_line(whole, &mut parsed.records);
+                outcome = self.push_line(whole, &mut check, &mut parsed.records);
             }
             if let Err(message) = outcome {
                 parsed
@@ -313,7 +314,12 @@ impl Rows {
         parsed
     }
 
-    fn push_line(&self, whole: &[u8], records: &mut Columns) -> Row {
+    fn push_line(
+        &self,
+        whole: &[u8],
+        check: &mut Option<JsonCheck<'_>>,
+        records: &mut Columns,
+    ) -> Row {
         let text = without_line_end(whole);
         if whole.len() > self.settings.row_bytes_max {
             return Err(self.too_long());
@@ -322,9 +328,18 @@ impl Rows {
             records.push(-1, None, Some(text), []);
             return Ok(());
         }
+        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+        if text.trim_ascii().is_empty() {
+            return Ok(());
+        }
+        serde_json::from_slice::<IgnoredAny>(text).map_err(|error| not_json(&error))?;
+        if !self.target.is_untyped && std::str::from_utf8(text).is_err() {
+            return Err(format!("it {NOT_UTF8}"));
+        }
         let extended = self.with_path_columns(text);
-        self.settings
-            .push_json(extended.as_deref().unwrap_or(text), &self.target, records)
+        let text = extended.as_deref().unwrap_or(text);
+        check.as_mut().map_or(Ok(()), |check| check(text))?;
+        self.settings.push_json(text, &self.target, records)
     }
 
     /// Returns a JSON object with those columns of the path that it lacks.
@@ -364,7 +379,7 @@ impl Rows {
 }
 
 impl RowSettings {
-    /// Adds a JSON value as a record, with its key and timestamp. An empty line adds nothing.
+    /// Adds valid JSON as a record, with its key and timestamp.
     ///
     /// # Errors
     /// The reason why the row is invalid.
@@ -374,20 +389,11 @@ impl RowSettings {
         target: &Target,
         records: &mut Columns,
     ) -> Result<(), String> {
-        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
-        if text.trim_ascii().is_empty() {
-            return Ok(());
-        }
-        let malformed = |error| format!("it is not JSON: {error}");
-        serde_json::from_slice::<IgnoredAny>(text).map_err(malformed)?;
-        if !target.is_untyped && std::str::from_utf8(text).is_err() {
-            return Err(format!("it {NOT_UTF8}"));
-        }
         if self.key.is_none() && self.timestamp.is_none() {
             records.push(-1, None, Some(text), []);
             return Ok(());
         }
-        let value: Value = serde_json::from_slice(text).map_err(malformed)?;
+        let value: Value = serde_json::from_slice(text).map_err(|error| not_json(&error))?;
         let missing = self.record_columns().find(|it| value.get(it.1).is_none());
         if let Some((setting, name)) = missing.filter(|_| !target.is_untyped) {
             return Err(format!("it has no field {name:?}, which `{setting}` names"));
@@ -419,6 +425,10 @@ pub(crate) fn first_object(text: &[u8]) -> Option<usize> {
     values.next()?.ok()?;
     let (first, rest) = text.split_at(values.byte_offset());
     (first.ends_with(b"}") && rest.trim_ascii_start().starts_with(b"{")).then_some(first.len())
+}
+
+fn not_json(error: &serde_json::Error) -> String {
+    format!("it is not JSON: {error}")
 }
 
 fn without_line_end(line: &[u8]) -> &[u8] {

@@ -3,6 +3,7 @@
 //! The readers of files add and widen columns. [`Registering`] registers them before their records
 //! are written. Columns that it may not register stay in the position, for the next reader.
 
+use crate::cell;
 use arrow::datatypes::{DataType, Field, Schema};
 use async_trait::async_trait;
 use millstream_connect::{
@@ -10,7 +11,8 @@ use millstream_connect::{
     SourceReader,
 };
 use millstream_schema::{
-    ColumnType, Inference, Registered, SchemaType, TableSchema, growing_json_schema, value_subject,
+    ColumnType, Decoder, Inference, Registered, SchemaType, TableSchema, Validator,
+    growing_json_schema, value_subject,
 };
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
@@ -20,6 +22,11 @@ use std::sync::Arc;
 
 /// Member of a position with the columns that are not registered. Version 0.1.0 did not write it.
 const STORED: &str = "columns";
+/// Member of a position with the names of the columns that have a [long](cell::is_long) number.
+const LONG: &str = "long";
+
+/// Gives the reason why a JSON value is invalid.
+pub(crate) type JsonCheck<'a> = Box<dyn FnMut(&[u8]) -> Result<(), String> + 'a>;
 
 /// The part of a source that all its files share.
 #[derive(Default)]
@@ -31,6 +38,8 @@ pub struct Target {
     /// The steps that give a registered column another type.
     pub(crate) remedy: String,
     pub(crate) table: Mutex<Table>,
+    /// `None` behind a function, whose results the topic's schema describes.
+    pub(crate) subject: Option<(String, Arc<dyn SchemaRegistry>)>,
 }
 
 #[derive(Default)]
@@ -54,15 +63,14 @@ pub(crate) struct Column {
     pub is_foreign: bool,
     /// Set if a user has chosen the type.
     pub is_declared: bool,
+    /// Set if a record may have a [long](cell::is_long) number.
+    pub has_long: bool,
 }
 
 /// A source that registers the columns of its target.
 struct Registering {
     inner: Box<dyn SourceReader>,
     target: Arc<Target>,
-    /// `None` behind a function, whose results the topic's schema describes.
-    subject: Option<String>,
-    schemas: Arc<dyn SchemaRegistry>,
     handle: SourceHandle,
 }
 
@@ -81,7 +89,7 @@ impl Target {
             remedy: format!(
                 "pause the connector, delete the topic {topic} and the schema {subject}, and reset and resume the connector"
             ),
-            table: Mutex::default(),
+            ..Self::default()
         };
         if target.is_untyped {
             return new(context, Arc::new(target));
@@ -97,14 +105,49 @@ impl Target {
         if let Some(latest) = subject.as_ref().and_then(|it| context.schemas.latest(it)) {
             table.adopt(&latest, context.schemas.as_ref());
         }
+        let long = context.position.as_ref().and_then(|it| it[LONG].as_array());
+        for column in table.columns.iter_mut().filter(|it| it.kind.is_some()) {
+            column.has_long = long.is_none_or(|all| all.iter().any(|it| it == column.field.name()));
+        }
+        target.subject = subject.map(|name| (name, context.schemas.clone()));
         let target = Arc::new(target);
         Box::new(Registering {
-            subject,
-            schemas: context.schemas.clone(),
             handle: context.handle.clone(),
             inner: new(context, target.clone()),
             target,
         })
+    }
+
+    /// Returns the check of JSON lines against the topic's latest JSON Schema.
+    pub(crate) fn json_check(&self) -> Option<JsonCheck<'_>> {
+        let (subject, schemas) = self.subject.as_ref()?;
+        let latest = schemas.latest(subject);
+        let latest = latest.filter(|it| it.schema_type == SchemaType::Json)?;
+        let table = TableSchema::of(&latest, schemas.as_ref()).ok()?;
+        // Readers would ignore a field that the other files lack.
+        let closed = table.of_files().and_then(|_| {
+            Validator::new(&millstream_schema::Schema::of(&latest, schemas.as_ref()).ok()?).ok()
+        });
+        let all = Vec::from_iter(0..table.fields().len());
+        let mut decoder = Decoder::new(Arc::new(table), &all, schemas.clone());
+        Some(Box::new(move |json: &[u8]| {
+            let invalid = || Some(closed.as_ref()?.check(json).err()?.to_string());
+            let Some(why) = decoder.check(json).err().or_else(invalid) else {
+                return Ok(());
+            };
+            // The advice to infer again does not apply to a record that is not in the topic.
+            let why = why.split("; `millstream").next().unwrap_or_default();
+            Err(format!(
+                "{why} (to accept it, register a wider schema for {subject}, or delete that schema and infer it later)"
+            ))
+        }))
+    }
+}
+
+impl Column {
+    /// Takes note of a value that is written.
+    pub fn note(&mut self, value: &[u8]) {
+        self.has_long = self.has_long || self.kind.iter().any(|it| cell::is_long(it, value));
     }
 }
 
@@ -118,6 +161,7 @@ impl Table {
                 kind: None,
                 is_foreign: false,
                 is_declared: false,
+                has_long: false,
             });
             self.columns.len() - 1
         })
@@ -179,8 +223,8 @@ impl SourceReader for Registering {
         let table = &self.target.table;
         let has_rows =
             table.lock().is_used && batch.outputs.iter().any(|it| !it.records.is_empty());
-        if let Some(subject) = self.subject.as_ref().filter(|_| has_rows) {
-            let latest = || self.schemas.latest(subject).map(|latest| latest.id);
+        if let Some((subject, schemas)) = self.target.subject.as_ref().filter(|_| has_rows) {
+            let latest = || schemas.latest(subject).map(|latest| latest.id);
             let known = table.lock().schema;
             let check = || {
                 let message = format!(
@@ -195,10 +239,7 @@ impl SourceReader for Registering {
                 if known.is_none() && self.handle.read(0).await?.next().await?.is_some() {
                     table.lock().is_private = true;
                 } else {
-                    let registered = self
-                        .schemas
-                        .register(subject, SchemaType::Json, &text)
-                        .await;
+                    let registered = schemas.register(subject, SchemaType::Json, &text).await;
                     // Another source of the topic may have been faster.
                     let id = registered.or_else(|error| check().and(Err(error)))?;
                     table.lock().schema = Some(id);
@@ -206,7 +247,10 @@ impl SourceReader for Registering {
             }
         }
         if let Some(position) = &mut batch.position {
-            position[STORED] = table.lock().stored().into();
+            let table = table.lock();
+            position[STORED] = table.stored().into();
+            let long = table.columns.iter().filter(|it| it.has_long);
+            position[LONG] = long.map(|it| it.field.name().as_str()).collect();
         }
         Ok(batch)
     }

@@ -62,6 +62,10 @@ fn signed(text: &str, format: TimestampFormat) -> Result<i64, &'static str> {
 }
 
 fn rfc3339(text: &str) -> Option<DateTime<Utc>> {
+    // Spreadsheets leave out the seconds.
+    if text.len() == "2026-01-31 10:00".len() {
+        return rfc3339(&format!("{text}:00"));
+    }
     text.is_ascii()
         .then(|| string_to_datetime(&Utc, text).ok())?
 }

@@ -36,6 +36,18 @@ async fn all_values_of_a_column_decide_its_type() {
         ("1|1e5", "text", r#""1" "1e5""#),
         ("+1|.5", "text", r#""+1" ".5""#),
         ("1|true", "text", r#""1" "true""#),
+        (
+            "9007199254740993|NaN",
+            "text",
+            r#""9007199254740993" "NaN""#,
+        ),
+        (
+            "NaN|9007199254740993.5",
+            "text",
+            r#""NaN" "9007199254740993.5""#,
+        ),
+        ("2026-01-31 10:30", "timestamp", r#""2026-01-31T10:30:00""#),
+        ("1.25|1.500", "decimal(22,3)", "1.25 1.500"),
         ("TRUE|false", "boolean", "true false"),
         ("1|-9223372036854775808", "int64", "1 -9223372036854775808"),
         (
@@ -107,6 +119,54 @@ async fn late_rows_widen_decide_or_fail() {
         error.contains("is text in `types`, but the topic has int64"),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn only_a_setting_rounds_earlier_values_to_floats() {
+    let node = Node::new();
+    let first = "short,long\n1,9007199254740993\n";
+    assert_eq!(load(&node, "a", first, json!({})).await, "");
+    let second = "short,long\n1e-7,1\n1,1e-7\n";
+    let error = load(&node, "b", second, json!({})).await;
+    assert!(
+        error.contains(r#""long" is "1e-7", expected int64"#),
+        "{error}"
+    );
+    assert_eq!(types(&node), "float64 int64");
+    let settings = json!({"types": {"long": "float64"}});
+    assert_eq!(load(&node, "b", second, settings).await, "");
+    assert_eq!(types(&node), "float64 float64");
+}
+
+#[tokio::test]
+async fn json_lines_must_fit_the_schema() {
+    for (mark, misfit, reason) in [
+        (r#""title":"mine""#, r#"{"n":"x"}"#, r#"found "x""#),
+        (
+            r#""millstream.inferred":true"#,
+            r#"{"n":12.5}"#,
+            "found 12.5 (to",
+        ),
+        (
+            r#""title":"Rows of files","additionalProperties":false"#,
+            r#"{"other":1}"#,
+            "other",
+        ),
+    ] {
+        let node = Node::new();
+        let schema =
+            format!(r#"{{{mark},"type":"object","properties":{{"n":{{"type":"integer"}}}}}}"#);
+        node.schemas
+            .register("t-value", SchemaType::Json, &schema, &[])
+            .unwrap();
+        let content = ["{\"n\":1}{}\n\n", misfit].concat();
+        let error = load(&node, "f", &content, json!({"format": "json-lines"})).await;
+        assert!(
+            error.contains("line 3 of") && error.contains(reason),
+            "{error}"
+        );
+        assert_eq!(node.values(), [r#"{"n":1}"#, "{}"]);
+    }
 }
 
 #[tokio::test]

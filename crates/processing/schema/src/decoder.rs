@@ -218,6 +218,16 @@ impl Decoder {
         })
     }
 
+    /// Decodes one value without keeping it.
+    ///
+    /// # Errors
+    /// The reason why it would be a bad row.
+    pub fn check(&mut self, value: &[u8]) -> Result<(), String> {
+        let outcome = self.row(Some(value), 0);
+        self.columns.iter_mut().for_each(|it| it.truncate(0));
+        outcome.map_err(|mismatch| mismatch.message())
+    }
+
     fn row(&mut self, value: Option<&[u8]>, row: usize) -> DecodeResult {
         let Some(value) = value else {
             self.columns.iter_mut().for_each(Column::push_null);
