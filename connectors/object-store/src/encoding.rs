@@ -131,7 +131,11 @@ fn decoder(
             format!("the registered schema of topic {topic:?} can't be used: {error}"),
         )
     })?;
-    let all: Vec<usize> = (0..table.fields().len()).collect();
+    // A column without values has no type yet. As text, it would make readers of several objects
+    // convert its later numbers to text.
+    let root = table.of_files().unwrap_or_default();
+    let has_type = |at: &usize| root["properties"][&table.fields()[*at].name]["type"] != "null";
+    let all: Vec<usize> = (0..table.fields().len()).filter(has_type).collect();
     Ok(Decoder::new(Arc::new(table), &all, lookup.clone()))
 }
 

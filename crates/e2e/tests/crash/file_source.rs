@@ -143,3 +143,39 @@ fn types_of_a_file_outlast_a_kill_and_a_late_one_stops_its_readers() {
     node.ok(&["wait", "v"]);
     assert_eq!(sql(&node, "SELECT m FROM v"), "m\n10\n");
 }
+
+#[test]
+fn a_later_file_does_not_disturb_readers_of_unchanged_columns() {
+    let node = Node::start(&[]);
+    let [input, output] = ["in", "out"].map(|name| node.folder().join(name));
+    std::fs::create_dir(&input).unwrap();
+    std::fs::create_dir(&output).unwrap();
+    let run = |line: &str| node.ok(&Vec::from_iter(line.split(' ')));
+    let sql = |query: &str| node.ok(&["sql", "-o", "csv", "-c", query]);
+    let load = |name: &str, kind: &str, folder: &std::path::Path, rest: &str| {
+        let url = format!("--set=url=file://{}", folder.display());
+        run(&format!(
+            "connector create {name} --type={kind} {url} {rest}"
+        ));
+        run(&format!("wait connector/{name}"));
+    };
+    std::fs::write(input.join("a.csv"), "price,note,late,n\n9.5,,,1\n").unwrap();
+    load(
+        "f",
+        "object-store-source",
+        &input,
+        "--topic=f --set=types.tax=int64",
+    );
+    load("o", "object-store", &output, "--topic=f --set=roll_ms=100");
+    sql("CREATE STREAM s AS SELECT price, note, tax FROM f");
+    sql("CREATE MATERIALIZED VIEW v AS SELECT sum(price) AS total FROM f");
+    run("wait s v");
+    let later = "price,note,late,n,tax\n12345.25,x,9,1.5,7\n1,,10,1,\n";
+    std::fs::write(input.join("b.tmp"), later).unwrap();
+    std::fs::rename(input.join("b.tmp"), input.join("b.csv")).unwrap();
+    run("wait s v o");
+    assert_eq!(sql("SELECT total FROM v"), "total\n12355.75\n");
+    assert_eq!(sql("SELECT note FROM s WHERE tax = 7"), "note\nx\n");
+    load("back", "object-store-source", &output, "--topic=back");
+    assert_eq!(sql("SELECT max(late) AS m FROM back"), "m\n10\n");
+}

@@ -205,9 +205,14 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
                 .collect::<Vec<_>>(),
         ))
     });
+    let mut layout = Layout::clone(&topic.layout);
+    if layout.values.iter().any(|it| it.of_files().is_some()) {
+        // A later file can change the type of a column that the query does not read.
+        layout.former_values = Some(millstream_schema::FormerValues::RefuseSelected);
+    }
     Ok(Program {
         input: topic.topic.name.clone(),
-        layout: topic.layout.clone(),
+        layout: Arc::new(layout),
         projection,
         used_fields,
         steps: chain.steps,

@@ -104,8 +104,9 @@ fn file_kind(column: &Value) -> String {
     let name = column["format"].as_str().or(column["type"][0].as_str());
     match column.get("millstream.decimal") {
         Some(digits) => format!("decimal({},{})", digits[0], digits[1]),
-        None if name == Some("number") => kind(column, ""),
-        None => name.unwrap_or("string").to_owned(),
+        None if column["millstream.type"].is_string() => kind(column, ""),
+        None if column["type"] == "null" => "string".to_owned(),
+        None => name.unwrap_or("json").to_owned(),
     }
 }
 
