@@ -136,7 +136,7 @@ fn put(column: &dyn Array, row: usize, out: &mut Vec<u8>) {
         DataType::Binary => put_bytes(column.as_binary::<i32>().value(row), out),
         DataType::Decimal128(..) => put_bytes(
             &shortest(
-                column
+                &column
                     .as_primitive::<Decimal128Type>()
                     .value(row)
                     .to_be_bytes(),

@@ -1,5 +1,5 @@
 //! Timestamps and decimals, whose JSON form is a string. A value that has no such string, like a
-//! decimal of more than 128 bits, is an object as every other message.
+//! decimal of more than 256 bits, is an object as every other message.
 
 use super::Type;
 use super::encoding::{WireType, fields_of, put_bytes, put_tag, put_varint};
