@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures what a small pipeline costs at 10 changes a second, and when it is idle.
 
-    trickle.py [--seconds 300] [--before BINARY] [--only pipeline,tables]      about 17 minutes
+    trickle.py [--seconds 300] [--before BINARY] [--only pipeline,tables]      about 20 minutes
 
 pipeline   Two captured PostgreSQL tables, a function with state, two views, a rule for a tenth of the changes, a PostgreSQL sink,
            and a lake table and the backup on S3. Those two write every 300 s, so --seconds should be a multiple of that.
@@ -34,6 +34,8 @@ from functions import say
 RATE, CUSTOMERS, ORDERS, UPDATES, DAY_S = 10, 50, 1000, 100, 86_400
 # The time after the last change in which deployments finish their commits.
 SETTLE_S = 15
+# The interval of the checkpoint files of partitions.
+CHECKPOINT_S = 60
 PARTS = {"__transaction_state": "transactions", "__consumer_offsets": "offsets", "__millstream_state": "state",
          "__millstream_source": "positions", "__": "other internal topics", "shop": "captured tables", "": "results"}
 VIEWS = {"revenue": """SELECT c.region, count(*) AS orders, sum(o.amount) AS amount FROM latest("{0}.public.orders") o
@@ -203,12 +205,15 @@ def tables(database, binaries, table, seconds):
                     database.source.execute(f"UPDATE {names[0]} SET version = {version}")
                     databases.until(lambda: all(database.target_has(f"{node.name}.{names[0]}", 1, version) for node in nodes), "the copy")
 
-            # The first updates still store what the snapshot has changed in the position.
+            # The first updates still store what the snapshot has changed in the position, and the first checkpoint writes
+            # files for every table.
+            checkpointed = time.monotonic() + CHECKPOINT_S
             update(1)
+            time.sleep(max(0, checkpointed - time.monotonic()))
             grown = during(nodes, lambda: update(1 + UPDATES))
             for name in ("logs", "disk writes"):
                 add(table, f"1 of {count} tables changes: {name}", "bytes per update", [one[name] / UPDATES for one in grown])
-            add_days(table, f"0 of {count} tables change", during(nodes, lambda: time.sleep(min(seconds, 20))), ())
+            add_days(table, f"0 of {count} tables change", during(nodes, lambda: time.sleep(min(seconds, CHECKPOINT_S))), ())
 
 
 def main():
