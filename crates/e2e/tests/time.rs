@@ -250,3 +250,32 @@ fn a_gap_is_accepted_with_the_state_and_no_state_is_deleted_unasked() {
         assert_eq!(count(node, "matched"), 2);
     }
 }
+
+#[test]
+fn a_position_that_cannot_be_read_keeps_records_and_is_a_problem() {
+    let mut cluster = Cluster::start(3, &[FREQUENT_RETENTION]);
+    let node = &cluster.nodes[0];
+    ok(node, "topic create old -p 1 --replicas 3");
+    sql(
+        node,
+        "CREATE MATERIALIZED VIEW total AS SELECT count(*) AS n FROM old",
+    );
+    ok(node, "wait");
+    pause(node, ("stream", "total"));
+    let state = "__millstream_state_stream_total";
+    ok(node, &format!("topic alter {state} --replicas 1"));
+    let [owner]: [usize; 1] = eventually("the state has one replica", PATIENCE, || {
+        let topic = ok(node, &format!("topic describe {state} -o json"));
+        let mut topic: Value = serde_json::from_str(&topic).unwrap();
+        serde_json::from_value(topic["partition_details"][0]["replicas"].take()).ok()
+    });
+    assert!(cluster.nodes[owner - 1].stop());
+    let node = &cluster.nodes[owner % 3];
+    produce(node, "old --json", "{\"value\":\"x\",\"timestamp\":1}\n");
+    let unknown = "SELECT count(*) FROM system.problems WHERE kind = 'position_unknown'";
+    until_rows(node, unknown, "1");
+    assert_eq!(count(node, "old"), 1);
+    cluster.nodes[owner - 1].restart();
+    until_problems(&cluster.nodes[0], "records_held", "stream total");
+    until_rows(&cluster.nodes[0], unknown, "0");
+}

@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// Time that one request may spend on scans to count records, on each node.
 const REQUEST_COUNT_TIME: Duration = Duration::from_secs(1);
+/// It names no reader, because the caller may have rights only on the topic.
+const HELD: &str = "expired records stay until a deployment has read them (retention.hold.ms); `millstream cluster status` names it";
 
 /// Figures of one partition.
 #[derive(Debug, Serialize, Deserialize)]
@@ -30,7 +32,7 @@ pub struct Figures {
     pub local_bytes: u64,
     /// Size in the object store.
     pub remote_bytes: u64,
-    /// Damage of the leader's log, with the next step for the operator.
+    /// Damage of the leader's log or a hold, with the next step for the operator.
     pub problem: Option<String>,
 }
 
@@ -137,6 +139,7 @@ impl Probe for Measure {
         let offsets = self.offsets.start..self.offsets.end.min(bounds.last_stable);
         let count = handle.count_records(offsets, begun + self.count_time).await;
         let manifest = node.tier.manifest(self.partition);
+        let held = handle.is_held().then(|| HELD.to_owned());
         Ok(Figures {
             log_start: bounds.log_start,
             last_stable: bounds.last_stable,
@@ -145,7 +148,7 @@ impl Probe for Measure {
             records_estimated: count.is_estimate,
             local_bytes: handle.size(),
             remote_bytes: manifest.map_or(0, |manifest| manifest.bytes()),
-            problem: node.partitions.problem(self.partition),
+            problem: node.partitions.problem(self.partition).or(held),
         })
     }
 }

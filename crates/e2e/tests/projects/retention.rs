@@ -82,6 +82,7 @@ fn unread_records_stay_until_a_limit() {
     ];
     until_rows(&folder, HOLDS, &problems);
     until_counts(&folder, &free, "0");
+    folder.expect("topic describe orders", 0, &["expired records stay"]);
     node.kill();
     node.set_clock_ahead(38 * DAY);
     node.restart();
@@ -228,6 +229,11 @@ fn a_deleted_row_waits_for_its_reader_and_then_leaves_topic_and_backup() {
     let folder = empty(&node);
     folder.rows("CREATE TABLE people (id text PRIMARY KEY, name text)");
     folder.rows("INSERT INTO people VALUES ('her-key', 'her-name'), ('b', repeat('b', 9000))");
+    let options = [
+        "delete.retention.ms = 604800000",
+        "min.compaction.lag.ms = 60000",
+    ];
+    folder.expect("topic describe people", 0, &options);
     folder.rows("CREATE STREAM ones AS SELECT 1 AS one FROM people WHERE id = 'b'");
     run(
         &folder,

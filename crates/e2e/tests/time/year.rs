@@ -167,13 +167,27 @@ impl Year {
         }
         let days = JUMP_DAYS_MIN + self.random.below(8);
         self.jump(days, is_killed);
-        if is_down {
-            self.target.restart();
+        let held =
+            "SELECT count(*) FROM system.problems WHERE id = 'stream balances: records_held'";
+        if self.jumps == 1 {
+            until_rows(&self.node, held, "1");
         }
         for (kind, name) in paused {
             ok(&self.node, &format!("{kind} resume {name}"));
         }
+        if is_down {
+            // From here on, only the sink keeps compaction from the captured table.
+            ok(&self.node, "wait stream/balances");
+            until_retention_has_run(&self.node);
+            self.target.restart();
+        }
         self.check();
+        // No reader stays before the last marker, and the captured table has one record for each key.
+        until_problems(&self.node, "records_held", "");
+        if self.jumps == 1 {
+            let repeats = r#"SELECT count(*) - count(DISTINCT _key) FROM "shop.public.accounts""#;
+            until_rows(&self.node, repeats, "0");
+        }
     }
 
     fn write(&mut self) {
@@ -200,12 +214,7 @@ impl Year {
             self.node.kill_and_restart();
         }
         until_empty(&self.node, "unread");
-        produce(
-            &self.node,
-            "unread --json",
-            "{\"value\":\"x\",\"timestamp\":1}\n",
-        );
-        until_empty(&self.node, "unread");
+        until_retention_has_run(&self.node);
     }
 
     fn totals(&self) -> String {
@@ -266,4 +275,9 @@ impl Year {
         assert_eq!(sql(&self.node, "SELECT * FROM total"), before);
         assert_eq!(sql(&self.node, TABLE_TOTALS), self.totals());
     }
+}
+
+fn until_retention_has_run(node: &Node) {
+    produce(node, "unread --json", "{\"value\":\"x\",\"timestamp\":1}\n");
+    until_empty(node, "unread");
 }

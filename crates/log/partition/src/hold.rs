@@ -43,6 +43,7 @@ impl PartitionHandle {
         let Partition { log, runtime, .. } = self.0.as_ref();
         let holds = log.holds(removal.cleanup);
         if self.0.readers.is_none() || (holds.is_empty() && removal.due <= removal.forced) {
+            self.0.failed_checks.lock().remove(&removal.cleanup);
             return removal.due;
         }
         if (removal.cleanup == Cleanup::Compaction || !log.is_tiered())
@@ -52,15 +53,33 @@ impl PartitionHandle {
             removal.forced = removal.due;
         }
         let limit_ms = log.config().retention_hold_ms;
-        let positions = match self.0.readers() {
+        let readers = self
+            .0
+            .readers
+            .as_ref()
+            .and_then(|port| port.borrow().clone());
+        let positions = match readers {
             _ if limit_ms == 0 => Some(Positions::new()),
-            None => None,
+            None => return removal.forced.min(removal.due),
             Some(readers) => tokio::select! {
                 biased;
                 positions = readers.positions(self.0.id) => positions,
                 () = runtime.clock.sleep(ANSWER_TIME_MAX) => None,
             },
         };
+        if positions
+            .as_ref()
+            .is_some_and(|all| all.values().all(Option::is_some))
+        {
+            self.0.failed_checks.lock().remove(&removal.cleanup);
+        } else {
+            *self
+                .0
+                .failed_checks
+                .lock()
+                .entry(removal.cleanup)
+                .or_default() += 1;
+        }
         let Some(positions) = positions else {
             return removal.forced.min(removal.due);
         };
@@ -72,10 +91,21 @@ impl PartitionHandle {
         }
         allowed
     }
-}
 
-impl Partition {
-    pub(crate) fn readers(&self) -> Option<Arc<dyn Readers>> {
-        self.readers.as_ref()?.borrow().clone()
+    /// Returns whether a cleanup waits because a position can't be read. A failover explains one
+    /// failed check.
+    #[must_use]
+    pub fn lacks_positions(&self) -> bool {
+        let fails = |cleanup: Cleanup| self.0.failed_checks.lock().get(&cleanup) > Some(&1);
+        fails(Cleanup::Retention) || (self.config().compact && fails(Cleanup::Compaction))
+    }
+
+    /// Returns whether the log keeps expired records for a reader.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        let now = self.0.runtime.clock.now();
+        let limit_ms = self.config().retention_hold_ms;
+        let holds = self.0.log.holds(Cleanup::Retention);
+        holds.iter().any(|hold| hold.left_ms(limit_ms, now) > 0)
     }
 }

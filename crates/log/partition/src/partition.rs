@@ -9,7 +9,7 @@ use crate::leader::waiting_appends::WaitingAppends;
 use crate::{Bounds, ColdReader, Error, Meter, producers};
 use millstream_replica::{Assignment, Change, Replica};
 use millstream_runtime::Runtime;
-use millstream_storage::Log;
+use millstream_storage::{Cleanup, Log};
 use millstream_txn::Producers;
 use millstream_types::{BrokerId, Offset, TopicConfig, TopicPartition};
 use parking_lot::Mutex;
@@ -43,6 +43,8 @@ pub(crate) struct Partition {
     pub(crate) check_queue: Mutex<CheckQueue>,
     pub(crate) record_check: CheckPort,
     pub(crate) readers: ReaderPort,
+    /// Number of consecutive checks of each cleanup that lacked the position of a reader.
+    pub(crate) failed_checks: Mutex<BTreeMap<Cleanup, u64>>,
     pub(crate) waiting_appends: WaitingAppends,
     /// Fetch sessions of followers.
     pub(crate) observers: Observers,
@@ -156,6 +158,7 @@ impl Partition {
             check_queue: Mutex::default(),
             record_check,
             readers,
+            failed_checks: Mutex::default(),
             waiting_appends: WaitingAppends::default(),
             observers: Observers::default(),
             isr_changes,

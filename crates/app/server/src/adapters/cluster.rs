@@ -94,7 +94,8 @@ impl QuorumCluster {
         let figures = self.log.figures(std::slice::from_ref(topic)).await.pop();
         let partitions = self.partition_details(topic, figures.unwrap_or_default());
         let image = self.log.quorum.image();
-        let options = topic_options(&image, &topic.overrides, topic.replication_factor());
+        let overrides = self.log.partitions.overrides_in_effect(topic);
+        let options = topic_options(&image, &overrides, topic.replication_factor());
         TopicDetail {
             row: Self::row(topic, &partitions),
             configs: topic.overrides.clone(),

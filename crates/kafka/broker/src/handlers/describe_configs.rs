@@ -77,7 +77,7 @@ impl Broker {
                 let topic = topics::named(&image, name)?;
                 Ok(config_views::of_topic(
                     &image,
-                    &topic.overrides,
+                    &self.partitions.overrides_in_effect(topic),
                     topic.replication_factor(),
                 ))
             }

@@ -5,14 +5,18 @@
 //! a compaction of all their records, which removes deleted rows and expired tombstones.
 
 use super::roll;
-use crate::PartitionHandle;
 use crate::partition::Partition;
 use crate::service::Shared;
+use crate::{PartitionHandle, Partitions};
+use millstream_metadata::Topic;
 use millstream_storage::{Cleanup, Dirty, Error as LogError, Removal};
-use millstream_types::internal_topics::is_internal;
+use millstream_types::internal_topics::{is_coordinator_topic, is_internal};
 use millstream_types::{Offset, TopicConfig};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+const LAG: &str = "min.compaction.lag.ms";
+const TOMBSTONE_RETENTION: &str = "delete.retention.ms";
 const WEEK_MS: i64 = 7 * 86_400_000;
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 /// The active segment is closed at this part of the log, so a held log gets few files.
@@ -23,6 +27,24 @@ const LAG_MS: i64 = 60_000;
 /// coordinators need it, and at a low rate a week of markers is far larger than the rows.
 const COMMIT_MARKER_MS: i64 = 600_000;
 
+impl Partitions {
+    /// Returns the options that a topic sets, and those that apply because it is an own topic.
+    #[must_use]
+    pub fn overrides_in_effect(&self, topic: &Topic) -> BTreeMap<String, String> {
+        let mut all = topic.overrides.clone();
+        // Kafka's internal topics look as they do in Kafka.
+        if let Some(own) = own_config(&self.0, topic).filter(|_| !is_coordinator_topic(&topic.name))
+        {
+            all.insert(LAG.to_owned(), own.min_compaction_lag_ms.to_string());
+            all.insert(
+                TOMBSTONE_RETENTION.to_owned(),
+                own.delete_retention_ms.to_string(),
+            );
+        }
+        all
+    }
+}
+
 /// Returns the dirty part of a compacted log, and whether to compact it now.
 pub(super) async fn assess(
     shared: &Shared,
@@ -30,7 +52,8 @@ pub(super) async fn assess(
 ) -> Result<(Dirty, bool), LogError> {
     let partition = &handle.0;
     let log = &partition.log;
-    let own = own_config(shared, partition);
+    let topic = shared.image.borrow().topic(partition.id.topic).cloned();
+    let own = topic.and_then(|topic| own_config(shared, &topic));
     let is_own = own.is_some();
     let config = own.map_or_else(|| log.config(), Arc::new);
     let sweep_to = match is_own && log.size() > 0 {
@@ -61,20 +84,18 @@ pub(super) async fn assess(
 }
 
 /// Returns the options for the compaction of an own topic. Those that a user has set stay.
-fn own_config(shared: &Shared, partition: &Partition) -> Option<TopicConfig> {
-    partition
-        .readers()
-        .filter(|port| port.is_own(&partition.topic))?;
-    let image = shared.image.borrow().clone();
-    let overrides = &image.topic(partition.id.topic)?.overrides;
-    let mut config = partition.log.config().as_ref().clone();
-    if !overrides.contains_key("min.compaction.lag.ms") {
+fn own_config(shared: &Shared, topic: &Topic) -> Option<TopicConfig> {
+    let readers = shared.readers.as_ref()?.borrow().clone();
+    readers.filter(|port| topic.config.compact && port.is_own(&topic.name))?;
+    let overrides = &topic.overrides;
+    let mut config = topic.config.as_ref().clone();
+    if !overrides.contains_key(LAG) {
         let lag_ms = LAG_MS
             .min(config.segment_ms)
             .min(config.max_compaction_lag_ms);
         config.min_compaction_lag_ms = config.min_compaction_lag_ms.max(lag_ms);
     }
-    if !overrides.contains_key("delete.retention.ms") && !is_internal(&partition.topic) {
+    if !overrides.contains_key(TOMBSTONE_RETENTION) && !is_internal(&topic.name) {
         config.delete_retention_ms = config.delete_retention_ms.max(WEEK_MS);
     }
     Some(config)

@@ -9,7 +9,7 @@ use millstream_partition::{Cleanup, Hold, PartitionHandle, Positions, Readers};
 use millstream_task::matches_pattern;
 use millstream_task::object::Object;
 use millstream_types::internal_topics::is_internal;
-use millstream_types::{SQL_TABLE, TopicPartition};
+use millstream_types::{SQL_TABLE, TimestampMs, TopicPartition};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -72,12 +72,21 @@ impl NodeProblems {
     /// Describes the holds on the partitions that this node leads, the oldest first.
     pub(super) fn of_holds(&self) -> Vec<Problem> {
         let mut found = Vec::new();
-        for handle in self.cluster.log.partitions.all() {
+        let handles = self.cluster.log.partitions.all().into_iter();
+        for handle in handles.filter(|one| one.bounds().is_leader) {
+            if handle.lacks_positions() {
+                let partition = self.cluster.log.name_of(handle.id());
+                let message = format!(
+                    "{partition} is neither compacted nor deleted by age, because the position of one of its readers can't be read"
+                );
+                let problem = Problem::new(Kind::PositionUnknown, self.node(), message);
+                found.push((TimestampMs(0), problem));
+            }
             let mut holds = handle.log().holds(Cleanup::Retention);
             if handle.config().compact {
                 holds.extend(handle.log().holds(Cleanup::Compaction));
             }
-            for hold in holds.iter().filter(|_| handle.bounds().is_leader) {
+            for hold in &holds {
                 found.extend(self.of_hold(&handle, hold).map(|one| (hold.since, one)));
             }
         }
@@ -98,15 +107,22 @@ impl NodeProblems {
             Cleanup::Compaction if is_brief && !object.is_paused => return None,
             Cleanup::Compaction => "compaction",
         };
-        let (kind, effect) = match left_ms {
-            ..=0 => (Kind::HoldEnded, "no longer waits for it".to_owned()),
+        let partition = self.cluster.log.name_of(handle.id());
+        let (kind, message) = match left_ms {
+            ..=0 => (
+                Kind::HoldEnded,
+                format!(
+                    "{reader} has not read {partition} within retention.hold.ms, so {work} removes its unread records"
+                ),
+            ),
             _ => (
                 Kind::RecordsHeld,
-                format!("waits for it for {}", at_most(left_ms)),
+                format!(
+                    "{reader} has unread records in {partition}, whose {work} waits for it for {}",
+                    at_most(left_ms)
+                ),
             ),
         };
-        let partition = self.cluster.log.name_of(handle.id());
-        let message = format!("{reader} has unread records in {partition}, whose {work} {effect}");
         Some(Problem::new(kind, reader.clone(), message))
     }
 }
