@@ -115,11 +115,15 @@ pub(crate) fn widened(known: &T, new: &T, has_long: bool) -> Option<T> {
     }
 }
 
-/// Returns whether an exact number is *long*: it has digits that a float may round.
-pub(crate) fn is_long(kind: &T, number: &[u8]) -> bool {
-    matches!(kind, T::Integer(_) | T::Decimal { .. })
-        && number.len() > f64::DIGITS as usize
-        && !is_float(&String::from_utf8_lossy(number))
+/// Returns whether a value is *long*: it has an exact number with digits that a float may round.
+pub(crate) fn is_long(kind: &T, json: &[u8]) -> bool {
+    matches!(
+        kind,
+        T::Integer(_) | T::Decimal { .. } | T::Array(_) | T::Json
+    ) && json.len() > f64::DIGITS as usize
+        && String::from_utf8_lossy(json)
+            .split(['[', ']', ':', ',', '}'])
+            .any(|it| is_json_number(it) && !is_float(it))
 }
 
 fn push_number(out: &mut Vec<u8>, mut text: &str, kind: &T, is_declared: bool) -> Option<()> {

@@ -19,6 +19,8 @@ pub struct Header {
     places: Vec<usize>,
     /// Set for each column whose JSON needs no conversion.
     is_ready: Vec<bool>,
+    /// Set for each nested column with exact numbers where the topic has floats.
+    may_round: Vec<bool>,
 }
 
 impl Header {
@@ -62,6 +64,7 @@ impl Header {
             prefixes: Vec::new(),
             places: Vec::new(),
             is_ready: Vec::new(),
+            may_round: Vec::new(),
         };
         for field in &fields {
             let declared = settings.types.get(field.name());
@@ -84,6 +87,14 @@ impl Header {
     pub fn push_json(&self, values: &[Vec<u8>], out: &mut Vec<u8>) -> Result<(), String> {
         let mut table = self.target.table.lock();
         for (at, json) in values.iter().enumerate() {
+            if self.may_round[at] && cell::is_long(&ColumnType::Json, json) {
+                return Err(format!(
+                    "column {:?} is {}, which the topic's floats would round ({})",
+                    self.names[at],
+                    String::from_utf8_lossy(json),
+                    self.remedy(&table, self.places[at])
+                ));
+            }
             if self.is_ready[at] || json == b"null" {
                 out.extend_from_slice(&self.prefixes[at]);
                 out.extend_from_slice(json);
@@ -214,6 +225,12 @@ impl Header {
             },
         }
         let column = &table.columns[place];
+        self.may_round.push(
+            field.data_type().is_nested()
+                && column.field.data_type().is_nested()
+                && !column.is_foreign
+                && merged(&column.field, field, true).is_none(),
+        );
         let is_same = column.kind == Some(ColumnType::of(field)) && !is_embedded(field);
         self.is_ready
             .push(is_same || is_embedded(&column.field) || self.target.is_untyped);
@@ -259,8 +276,7 @@ fn is_embedded(field: &Field) -> bool {
     field.data_type().is_nested() || field.metadata().contains_key(JSON_TEXT)
 }
 
-/// Returns a column for the values of both, in which the JSON of both stays valid. Nested numbers
-/// count as long.
+/// Returns a column for the values of both, in which the JSON of both stays valid.
 fn merged(known: &Field, new: &Field, has_long: bool) -> Option<Field> {
     use DataType as D;
     let layout = match (known.data_type(), new.data_type()) {
@@ -268,15 +284,15 @@ fn merged(known: &Field, new: &Field, has_long: bool) -> Option<Field> {
         (layout, other) if other.is_null() || known.metadata().contains_key(JSON_TEXT) => {
             layout.clone()
         }
-        (D::List(item), D::List(other)) => D::List(merged(item, other, true)?.into()),
-        (D::Map(pair, _), D::Map(other, _)) => D::Map(merged(pair, other, true)?.into(), false),
+        (D::List(item), D::List(other)) => D::List(merged(item, other, has_long)?.into()),
+        (D::Map(pair, _), D::Map(other, _)) => D::Map(merged(pair, other, has_long)?.into(), false),
         (D::Struct(members), D::Struct(others)) => {
             let mut all = members.to_vec();
             for other in others {
                 match members.find(other.name()) {
                     // Only the keys of a map are not nullable, and JSON has them as text.
                     Some((_, member)) if !member.is_nullable() => {}
-                    Some((at, member)) => all[at] = merged(member, other, true)?.into(),
+                    Some((at, member)) => all[at] = merged(member, other, has_long)?.into(),
                     None => all.push(other.clone()),
                 }
             }

@@ -280,7 +280,12 @@ fn parquet_files_share_one_schema(setup: &Setup) {
     assert_has(&setup.node.ok(&["sql", "-o", "csv", "-c", query]), &rows);
     assert_has(
         &setup.dead_letters("hive"),
-        &["expected int64", "`types.n`", r#"{"n":"many","zip":1}"#],
+        &[
+            "9007199254740993}, which the topic's floats would round",
+            "expected int64",
+            "`types.n`",
+            r#"{"n":"many","zip":1}"#,
+        ],
     );
 }
 

@@ -78,6 +78,7 @@ def formats():
     put("hive/country=DE/_SUCCESS", b"{}")
     put("hive/country=DE/a.parquet", parquet({"n": pa.array([1], pa.int16()), "s": [{"a": 1}], "late": [None], "zip": [35004]}))
     put("hive/country=FR/a.parquet", parquet({"n": [2**40], "s": [{"a": 1.5, "b": "x"}], "late": [True], "zip": ["01001"]}))
+    put("hive/country=IT/a.parquet", parquet({"n": [2], "s": [{"a": 2**53 + 1}]}))
     put("hive/country=US/a.parquet", parquet({"n": ["many"], "zip": [1]}))
 
 
