@@ -76,7 +76,9 @@ impl SchemaProvider for PublicSchema {
             return Ok(None);
         };
         if let Some(spec) = self.0.materialized.spec(name) {
-            return Ok(Some(Arc::new(ViewTable::new(self.0.clone(), view, spec)?)));
+            let view = ViewTable::new(self.0.clone(), view, spec)?;
+            self.0.bindings.sampled_types.lock().add(&view.table.layout);
+            return Ok(Some(Arc::new(view)));
         }
         let mut layout =
             Layout::of(topic, rows, self.0.schemas.as_ref()).map_err(crate::Error::from)?;
