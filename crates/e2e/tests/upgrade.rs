@@ -143,10 +143,16 @@ fn existing_topics_keep_their_forms_and_keys() {
         &["2"],
     );
     shop.expect("SELECT ratio::int, raw FROM s", &["1,ff00", "2,ff00"]);
-    shop.sql(&statements[1].replace(", 1,", ", 'NaN',"));
+    for statement in &statements[2..] {
+        let nan = statement
+            .replace("max(ratio)", "max(ratio * 'NaN'::float8)")
+            .replace(", ratio FROM", ", ratio * 'NaN'::float8 AS ratio FROM");
+        shop.sql(&nan.replace("CREATE", "CREATE OR REPLACE"));
+    }
+    shop.sql(statements[1]);
     shop.expect("SELECT ratio::text FROM v", &["NaN"]);
     shop.expect("SELECT ratio::text FROM s", &["1", "2", "NaN"]);
-    assert_eq!(shop.rows("SELECT to_json(ratio) #>> '{}' FROM t"), ["NaN"]);
+    assert_eq!(shop.rows("SELECT to_json(ratio) #>> '{}' FROM v"), ["NaN"]);
     // The archive's `decimals.sql` has two views over the Protobuf decimals 9.5 and 100.
     shop.produce("p", "1|{\"price\": \"20\"}\n");
     shop.expect("SELECT n FROM counted", &["3"]);

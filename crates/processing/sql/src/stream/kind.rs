@@ -2,7 +2,7 @@
 
 use super::compile::Program;
 use super::operator::StreamOperator;
-use super::ownership::check_inferred;
+use super::ownership::check_output;
 use super::spec::StreamSpec;
 use crate::topic::source_columns::SourceColumns;
 use crate::worker::continuous;
@@ -105,9 +105,7 @@ impl Kind for StreamKind {
             ..self.0.compile(&spec).await?
         });
         let schemas = self.0.schemas();
-        if program.layout.is_inferred() {
-            check_inferred(&spec, &program.schema, schemas.as_ref())?;
-        }
+        check_output(&spec, &program, schemas.as_ref())?;
         let compute = self.0.runtime().compute.clone();
         Ok(Plan {
             inputs: vec![program.input.clone()],

@@ -4,12 +4,13 @@
 //! only for a topic that it owns. That schema keeps the columns of earlier generations, so that
 //! their records can still be read.
 
+use super::compile::Program;
 use super::header::{Existing, Header};
 use crate::{Error, StreamSpec};
 use arrow::datatypes::{FieldRef, Schema};
 use millstream_schema::{
-    FieldShape, Forms, Registered, SchemaLookup, SchemaType, Shape, TableSchema, keyword,
-    value_subject,
+    Comparison, FieldShape, Forms, Registered, SchemaLookup, SchemaType, Shape, TableSchema,
+    keyword, value_subject,
 };
 use millstream_sql_dialect::typed_column;
 
@@ -110,21 +111,32 @@ pub fn decide(
     })
 }
 
-/// Checks that a stream's schema can read the `rows` of its query, whose input has an inferred
-/// schema. A later inference can have widened a field.
-pub(super) fn check_inferred(
+/// Checks that a stream's schema can still read the rows of its query. A later inference can have
+/// widened a field of its input.
+pub(super) fn check_output(
     spec: &StreamSpec,
-    rows: &Schema,
+    program: &Program,
     schemas: &dyn SchemaLookup,
 ) -> Result<(), Error> {
+    let is_inferred = program.layout.is_inferred();
+    if !is_inferred && !spec.schema.contains(Comparison::Canonical.name()) {
+        return Ok(());
+    }
     let mut schema = output_schema(spec);
     let declared = columns(&schema, &spec.output, schemas)?;
     // The schema of a stream has `bigint` for DataFusion's unsigned integers.
-    let typed = Vec::from_iter(rows.fields().iter().map(|field| typed_column(field)));
+    let typed = Vec::from_iter(
+        program
+            .schema
+            .fields()
+            .iter()
+            .map(|field| typed_column(field)),
+    );
     schema.text = spec.forms.json_schema(&spec.output, &Schema::new(typed));
     for now in columns(&schema, &spec.output, schemas)? {
         let old = declared.iter().find(|old| old.name == now.name);
-        if let Some(old) = old.filter(|old| !can_read(&old.shape, &now.shape)) {
+        old.map_or(Ok(()), |old| check_digits(spec, old, &now))?;
+        if let Some(old) = old.filter(|old| is_inferred && !can_read(&old.shape, &now.shape)) {
             let reason = format!(
                 "the inferred schema of {:?} no longer fits the topic {:?}: {}; repeat the stream's statement with OR REPLACE",
                 spec.input,
@@ -135,6 +147,18 @@ pub(super) fn check_inferred(
         }
     }
     Ok(())
+}
+
+/// Refuses numbers in a column where version 0.1.0 wrote the bytes of Avro's wide decimals.
+fn check_digits(spec: &StreamSpec, old: &FieldShape, now: &FieldShape) -> Result<(), Error> {
+    if old.comparison != Some(Comparison::Canonical) || now.comparison != Some(Comparison::Number) {
+        return Ok(());
+    }
+    let reason = format!(
+        "the column {:?} of {:?} has hexadecimal bytes and would get numbers; DROP STREAM, delete the topic and create the stream again",
+        old.name, spec.output
+    );
+    Err(Error::Invalid { reason })
 }
 
 fn exists_error(name: &str) -> Error {
@@ -220,6 +244,7 @@ fn with_earlier_columns(
     let mut all = columns(&output_schema(spec), &spec.output, schemas)?;
     for column in earlier {
         if let Some(now) = all.iter_mut().find(|one| one.name == column.name) {
+            check_digits(spec, &column, now)?;
             keep_floats(&mut now.shape, &column.shape);
             if now.kind != column.kind {
                 now.kind = FieldShape::new(&now.name, now.shape.clone()).kind;
