@@ -72,7 +72,7 @@ impl Writer {
             OperatorError::new(ErrorKind::Internal, error.to_string())
         };
         for name in Decimals::kept_as_text(&rows.batch.schema(), &stored) {
-            self.notes.warn(&format!("has the numbers of column {name} as text; cast it in queries that compare it, or write the topic to a new table")).await?;
+            self.notes.warn(&format!("has the numbers of column {name} as text; cast it in queries that compare it, or write them to a new table as columns of their own")).await?;
         }
         let mut decimals = Decimals::default();
         let batch = decimals.convert(&rows.batch, &stored).map_err(internal)?;

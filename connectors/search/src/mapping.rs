@@ -25,6 +25,22 @@ pub(crate) fn initial(metadata: &[MetadataColumn]) -> Value {
     }
 }
 
+/// Adds a field for each of [`RowField::nested`], unless its struct is not mapped as an object.
+pub(crate) fn with_nested(mapping: &Value, fields: &[RowField]) -> Vec<RowField> {
+    let mut all = fields.to_vec();
+    for field in fields {
+        if !field.is_free_form && property(mapping, &field.name)["type"].is_null() {
+            all.extend(field.nested.iter().cloned().map(|(name, kind)| RowField {
+                name,
+                kind,
+                nested: Vec::new(),
+                ..*field
+            }));
+        }
+    }
+    all
+}
+
 /// Returns the updates that a mapping needs. `flat` is the server's type for JSON of any shape.
 pub(crate) fn updates(mapping: &Value, fields: &[RowField], flat: &str) -> Vec<Value> {
     // The user has decided about all other fields.
@@ -52,7 +68,7 @@ pub(crate) fn updates(mapping: &Value, fields: &[RowField], flat: &str) -> Vec<V
         let property = of_field(field, flat)?;
         Some(json!({"properties": {name: property}}))
     };
-    let mut updates = Vec::from_iter(fields.iter().filter_map(update));
+    let mut updates = Vec::from_iter(with_nested(mapping, fields).iter().filter_map(update));
     if templates.iter().all(|it| it.get("whole_numbers").is_none()) {
         let exact = json!({"type": "long", "coerce": false, "ignore_malformed": true});
         let whole = json!({"type": "double", "fields": {"long": exact}});

@@ -18,11 +18,9 @@ pub(crate) async fn empty(mut server: Server, refill: &Refill) -> Result<(), Ope
             refill.check_unshared(&target)?;
         }
         let known = &index.description["mappings"];
-        let misfits = Vec::from_iter(
-            topic
-                .fields()
-                .filter_map(|it| mapping::misfit(known, &RowField::declared(it, false))),
-        );
+        let fields = Vec::from_iter(topic.fields().map(|it| RowField::declared(it, false)));
+        let fields = mapping::with_nested(known, &fields);
+        let misfits = Vec::from_iter(fields.iter().filter_map(|it| mapping::misfit(known, it)));
         let lost = "the aliases, mappings and settings that were added to it";
         let is_own = mapping::is_own(known) && !index.is_alias;
         let drops = is_own && refill.drops(&format!("index {name}"), &misfits, lost)?;

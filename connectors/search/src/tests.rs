@@ -122,6 +122,7 @@ fn a_wrong_password_or_server_is_named() {
 #[ignore = "starts OpenSearch"]
 fn indexes_follow_their_topics_with_opensearch() {
     let mut server = OpenSearch::start();
+    members_of_structs_get_their_types(&server);
     bad_records_do_not_hold_up_others(&server);
     fields_are_mapped_without_loss(&server);
     a_mapping_of_the_user_stays(&server);
@@ -368,6 +369,37 @@ fn unmapped_fields_get_their_types(server: &OpenSearch) {
         assert_eq!(
             crate::mapping::is_own(&index[topic]["mappings"]),
             topic == "fresh"
+        );
+    }
+}
+
+fn members_of_structs_get_their_types(server: &OpenSearch) {
+    let process = node("structs");
+    let inner = json!({"type": "object", "properties": {
+        "p": {"type": "string", "millstream.type": "numeric"},
+        "at": {"type": "string", "format": "date-time"},
+    }});
+    let schema = json!({"type": "object", "properties": {"s": inner}}).to_string();
+    let schemas = &process.node.schemas;
+    schemas
+        .register(&value_subject("structs"), SchemaType::Json, &schema, &[])
+        .unwrap();
+    process.produce(
+        "structs",
+        &[
+            ("a", r#"{"s":{"p":"9.5","at":"2024-01-31T12:00:00+05:00"}}"#),
+            ("b", r#"{"s":{"p":"100","at":"2024-01-31T10:00:00Z"}}"#),
+        ],
+    );
+    deploy(&process, server, "structs");
+    for range in [
+        json!({"s.p": {"gt": 50}}),
+        json!({"s.at": {"gt": "2024-01-31T09:00:00Z"}}),
+    ] {
+        let found = server.search("structs", &json!({"range": range}));
+        assert!(
+            matches!(&found[..], [row] if row["s"]["p"] == "100"),
+            "{range}"
         );
     }
 }

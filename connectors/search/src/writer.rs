@@ -201,6 +201,7 @@ impl RowTarget for Writer {
         self.is_table |= rows.rows.iter().any(|row| row.key != "{}");
         let fields = rows.fields();
         let index = self.prepare(&fields).await?;
+        let fields = mapping::with_nested(&index.description["mappings"], &fields);
         self.check_types(&index.description["mappings"], &fields)
             .await?;
         self.check_values(&index.description["mappings"], rows)

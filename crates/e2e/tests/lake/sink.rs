@@ -122,14 +122,18 @@ fn the_sink_conforms() {
 }
 
 #[test]
-fn a_topic_with_the_options_of_debezium_is_appended() {
+fn changes_of_a_week_are_appended_and_nested_numbers_warn() {
     let lake = Lake::on_s3(&[]);
     let server = Interactive::script("rest_catalog.py", &[&lake.s3().unwrap()]);
     let mut catalog = started(&lake, &server);
     catalog["token"] = json!("fixed-token");
-    create_topic(&lake, "changes");
-    let alter = "topic alter changes --config cleanup.policy=compact --config min.compaction.lag.ms=604800000";
-    lake.node.ok(&words(alter));
+    let schema = SCHEMA.replace(
+        r#""a": {"#,
+        r#""p": {"type": "string", "millstream.type": "numeric"}, "a": {"#,
+    );
+    lake.register("changes", "json", &schema);
+    let create = "topic create changes --config cleanup.policy=compact --config min.compaction.lag.ms=604800000";
+    lake.node.ok(&words(create));
     produce(&lake, "changes", 0..2);
     produce(&lake, "changes", 0..2);
     let settings = "--set bearer_token=fixed-token --set commit_ms=20";
@@ -138,6 +142,8 @@ fn a_topic_with_the_options_of_debezium_is_appended() {
     lake.node.ok(&["wait", "connector/changes"]);
     let rows = lake.read_from(Reader::PyIceberg, &catalog, ["streams", "changes"]);
     assert_eq!(rows.unwrap().len(), 4);
+    let described = lake.node.run(&words("connector describe changes -o json"));
+    assert!(String::from_utf8_lossy(&described.stdout).contains("column inner as text"));
 }
 
 #[test]

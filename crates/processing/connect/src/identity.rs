@@ -32,6 +32,7 @@ pub struct TargetIdentity {
     topic: String,
     topic_id: TopicId,
     has_checked_start: bool,
+    started: Arc<Started>,
     has_rows: bool,
     has_envelopes: bool,
     known_target: Option<String>,
@@ -39,6 +40,10 @@ pub struct TargetIdentity {
     known_origin: Option<(Origin, bool, i32)>,
     known_columns: BTreeSet<String>,
 }
+
+/// The targets that the tasks of a connector have begun to write. Several topics can share one.
+#[derive(Default)]
+struct Started(tokio::sync::Mutex<BTreeSet<String>>);
 
 /// The topic that the target has rows of. Its field names are stored: never rename.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,6 +82,7 @@ impl TargetIdentity {
             topic: context.topic.clone(),
             topic_id: context.topic_id,
             has_checked_start: false,
+            started: context.shared.get_or_init(Started::default),
             has_rows: false,
             has_envelopes: false,
             known_target: None,
@@ -137,11 +143,13 @@ impl TargetIdentity {
             && self.is_at_start().await?
             && has_rows.await
             // Another task may have written those rows meanwhile.
+            && !self.started.0.lock().await.contains(target)
             && !report.remembers(&fact).await?
         {
             self.warn(format!("{target} had rows before this sink started, which stay even if the topic does not have them")).await?;
         }
         report.remember(&fact).await?;
+        self.started.0.lock().await.insert(target.to_owned());
         self.has_checked_start = true;
         Ok(())
     }

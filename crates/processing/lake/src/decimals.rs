@@ -40,11 +40,13 @@ impl Decimals {
         Arc::new(Schema::new(Vec::from_iter(fields)))
     }
 
-    /// Returns the columns whose numbers a table with the schema `stored` has as text.
+    /// Returns the columns whose numbers a table with the schema `stored` has as text. Those in
+    /// structs and maps are never converted.
     #[must_use]
     pub fn kept_as_text(topic: &Schema, stored: &Schema) -> Vec<String> {
-        let is_kept = |it: &&FieldRef| {
-            has_numbers(it) && stored.field_with_name(it.name()).is_ok_and(is_text)
+        let is_kept = |it: &&FieldRef| match has_numbers(it) {
+            true => stored.field_with_name(it.name()).is_ok_and(is_text),
+            false => has_nested_numbers(it),
         };
         topic
             .fields()
@@ -133,6 +135,16 @@ fn has_numbers(field: &Field) -> bool {
     match ColumnType::of(field) {
         ColumnType::Array(item) => item.is_number() && is_text(field),
         kind => kind.is_number() && is_text(field),
+    }
+}
+
+fn has_nested_numbers(field: &Field) -> bool {
+    match field.data_type() {
+        DataType::Struct(members) => members.iter().any(|it| has_nested_numbers(it)),
+        DataType::List(item) | DataType::Map(item, _) => {
+            has_numbers(field) || has_nested_numbers(item)
+        }
+        _ => has_numbers(field),
     }
 }
 

@@ -50,6 +50,8 @@ pub struct Field {
     /// Set if a document gets decimals and times in the forms of `row`. The field of a key keeps its
     /// text, which is in the ids of stored rows.
     pub(super) has_row_form: bool,
+    /// See [`super::RowField::nested`].
+    pub(super) nested: Vec<(String, ColumnType)>,
 }
 
 /// An SQL type of one kind of database.
@@ -73,6 +75,7 @@ impl Field {
             is_excluded: false,
             has_any_shape: false,
             has_row_form: false,
+            nested: Vec::new(),
         }
     }
 }
@@ -266,8 +269,30 @@ fn declared(shape: &FieldShape, node: &Value, is_avro: bool) -> Field {
             && ["type", "anyOf", "oneOf", "allOf", "$ref", "enum", "const"]
                 .iter()
                 .all(|word| node[*word].is_null()),
+        nested: nested(&shape.name, &shape.shape, is_avro),
         is_excluded: node["millstream.excluded"] == true,
         ..Field::new(&shape.name, kind, encoding)
+    }
+}
+
+/// Returns the decimals and times in structs, with their paths. Avro's times are integers there.
+fn nested(path: &str, shape: &Shape, is_avro: bool) -> Vec<(String, ColumnType)> {
+    let of_member = |member: &FieldShape| {
+        let path = format!("{path}.{}", member.name);
+        let kind = match &member.kind {
+            ColumnType::Array(item) => item.as_ref(),
+            kind => kind,
+        };
+        let is_decimal = matches!(kind, ColumnType::Numeric | ColumnType::Decimal { .. });
+        if !member.is_encoded && (is_decimal || (super::is_time(kind) && !is_avro)) {
+            return vec![(path, kind.clone())];
+        }
+        nested(&path, &member.shape, is_avro)
+    };
+    match shape {
+        Shape::Struct(members) => members.iter().flat_map(of_member).collect(),
+        Shape::List(item) => nested(path, item, is_avro),
+        _ => Vec::new(),
     }
 }
 

@@ -39,6 +39,8 @@ pub struct RowField {
     pub is_declared: bool,
     /// Set for a JSON column, whose values have any shape. A struct has one shape.
     pub is_free_form: bool,
+    /// Paths and types of the decimals and times in a struct, which JSON can have as strings.
+    pub nested: Vec<(String, ColumnType)>,
 }
 
 impl RowField {
@@ -49,6 +51,7 @@ impl RowField {
             kind: field.kind.clone(),
             is_key,
             is_declared: true,
+            nested: field.nested.clone(),
             is_free_form: field.has_any_shape
                 || (field.kind == ColumnType::Json && field.encoding == Encoding::Plain),
         }
@@ -139,6 +142,7 @@ impl Seen<'_> {
             is_key: self.is_key,
             is_declared: false,
             is_free_form: false,
+            nested: Vec::new(),
         })
     }
 }
