@@ -1,7 +1,9 @@
-//! The MQTT source loses no message that the broker has acknowledged while its node is killed.
+//! The MQTT source keeps the origin of a message, and loses none that the broker has acknowledged
+//! while its node is killed.
 //!
 //! `MILLSTREAM_SCALE` multiplies the kills.
 
+use millstream_connector_database::testing::{Database, Engine};
 use millstream_connector_mqtt::testing::Mosquitto;
 use millstream_e2e::{Node, eventually};
 use millstream_testing::scale;
@@ -10,6 +12,30 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const MESSAGES_PER_KILL: u64 = 5_000;
+
+#[test]
+fn a_reading_reaches_a_table_with_its_sensor_and_time() {
+    let broker = Mosquitto::start("");
+    let database = Database::start(Engine::Postgres);
+    database.create_database("home");
+    let node = Node::start(&[]);
+    let ok = |command: &str| node.ok(&Vec::from_iter(command.split(' ')));
+    let url = broker.url();
+    ok(&format!(
+        "connector create in --type mqtt --topic t --set url={url} --set filters=sensors/#"
+    ));
+    broker.publish("-q 1 -t sensors/hall -l", "{\"celsius\":21}\n");
+    eventually("the reading arrives", TIMEOUT, || {
+        ok("topic consume t").find("celsius")
+    });
+    let url = database.url("home");
+    ok(&format!(
+        "connector create out --type postgres --topic t --set url={url}"
+    ));
+    ok("wait out");
+    let query = "SELECT _key FROM t WHERE celsius = 21 AND _timestamp > now() - interval '1 hour'";
+    assert_eq!(database.sql("home", query).trim(), "sensors/hall");
+}
 
 #[test]
 #[ignore = "kills a node; `cargo xtask test --all` runs it"]

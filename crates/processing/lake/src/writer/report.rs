@@ -112,7 +112,7 @@ impl Report<'_> {
                 "the table has the numbers of column {name} as text, so other engines need a cast to compare them"
             );
             match self.notes.form.as_ref().is_some_and(|form| form.is_upsert) {
-                true => warnings.push(format!("{text}; {rebuild} makes them decimals")),
+                true => warnings.push(format!("{text}; {rebuild} makes them decimals, except in structs and maps, whose members a view must select as columns")),
                 false => notices.push(text),
             }
         }
