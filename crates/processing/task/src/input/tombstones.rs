@@ -106,7 +106,7 @@ pub(crate) fn missed(
         }
     };
     let message = format!(
-        "records of {} after offset {from} were compacted while they stayed unread for longer than the topic's delete.retention.ms ({}), so deleted rows can have been missed. {remedy}. Or run `millstream {kind} accept-loss {name}`, which goes on with these rows and keeps the state",
+        "records of {} after offset {from} were compacted while they stayed unread for over {} ms. Tombstones expire (delete.retention.ms), so deleted rows can have been missed. {remedy}. Or run `millstream {kind} accept-loss {name}`, which goes on with these rows and keeps the state",
         input.name(),
         retention.as_millis(),
     );
