@@ -154,7 +154,7 @@ fn existing_topics_keep_their_forms_and_keys() {
     shop.expect("SELECT ratio::text FROM s", &["1", "2", "NaN"]);
     assert_eq!(shop.rows("SELECT to_json(ratio) #>> '{}' FROM v"), ["NaN"]);
     // The archive's `decimals.sql` has two views over the Protobuf decimals 9.5 and 100.
-    shop.produce("p", "1|{\"price\": \"20\"}\n");
+    shop.sql("INSERT INTO p (price) VALUES ('20')");
     shop.expect("SELECT n FROM counted", &["3"]);
     shop.expect_failure("highest", "reset it to earliest");
     node.ok(&["stream", "reset", "highest", "--yes", "--to", "earliest"]);
