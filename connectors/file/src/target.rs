@@ -24,6 +24,8 @@ use std::sync::Arc;
 const STORED: &str = "columns";
 /// Member of a position with the names of the columns that have a [long](cell::is_long) number.
 const LONG: &str = "long";
+/// Keyword with the same names in the schema, where the other sources of the topic see them.
+const LONG_KEYWORD: &str = "millstream.long";
 
 /// Gives the reason why a JSON value is invalid.
 pub(crate) type JsonCheck<'a> = Box<dyn FnMut(&[u8]) -> Result<(), String> + 'a>;
@@ -53,6 +55,8 @@ pub(crate) struct Table {
     /// Set once a file has columns.
     pub is_used: bool,
     is_changed: bool,
+    /// Number of names in the schema's [`LONG_KEYWORD`].
+    long_count: usize,
 }
 
 pub(crate) struct Column {
@@ -106,9 +110,7 @@ impl Target {
             table.adopt(&latest, context.schemas.as_ref());
         }
         let long = context.position.as_ref().and_then(|it| it[LONG].as_array());
-        for column in table.columns.iter_mut().filter(|it| it.kind.is_some()) {
-            column.has_long = long.is_none_or(|all| all.iter().any(|it| it == column.field.name()));
-        }
+        table.mark_long(long.map_or(&[], Vec::as_slice));
         target.subject = subject.map(|name| (name, context.schemas.clone()));
         let target = Arc::new(target);
         Box::new(Registering {
@@ -190,6 +192,9 @@ impl Table {
                 column.is_declared = is_promised;
             }
         }
+        let long = root[LONG_KEYWORD].as_array().map_or(&[][..], Vec::as_slice);
+        self.mark_long(long);
+        self.long_count = long.len();
         self.schema = Some(latest.id);
         self.is_private = !is_own;
         self.is_changed = false;
@@ -197,10 +202,27 @@ impl Table {
 
     /// Returns the schema to register, if the columns have changed.
     fn take_change(&mut self) -> Option<String> {
+        let long = self.long_names();
+        self.is_changed |= std::mem::replace(&mut self.long_count, long.len()) < long.len();
         (std::mem::take(&mut self.is_changed) && !self.is_private).then(|| {
             let fields = Vec::from_iter(self.columns.iter().map(|it| it.field.clone()));
-            growing_json_schema(TableSchema::FILES_TITLE, &Schema::new(fields))
+            let mut text = growing_json_schema(TableSchema::FILES_TITLE, &Schema::new(fields));
+            if !long.is_empty() {
+                text.insert_str(1, &format!("\"{LONG_KEYWORD}\":{},", Value::from(long)));
+            }
+            text
         })
+    }
+
+    fn mark_long(&mut self, names: &[Value]) {
+        for column in &mut self.columns {
+            column.has_long |= names.iter().any(|it| it == column.field.name());
+        }
+    }
+
+    fn long_names(&self) -> Vec<String> {
+        let long = self.columns.iter().filter(|it| it.has_long);
+        long.map(|it| it.field.name().clone()).collect()
     }
 
     fn stored(&self) -> Map<String, Value> {
@@ -249,8 +271,7 @@ impl SourceReader for Registering {
         if let Some(position) = &mut batch.position {
             let table = table.lock();
             position[STORED] = table.stored().into();
-            let long = table.columns.iter().filter(|it| it.has_long);
-            position[LONG] = long.map(|it| it.field.name().as_str()).collect();
+            position[LONG] = table.long_names().into();
         }
         Ok(batch)
     }

@@ -126,6 +126,9 @@ async fn only_a_setting_rounds_earlier_values_to_floats() {
     let node = Node::new();
     let first = "short,long\n1,9007199254740993\n";
     assert_eq!(load(&node, "a", first, json!({})).await, "");
+    // Other sources of the topic learn it from the schema.
+    let schema = node.schemas.latest("t-value").unwrap();
+    assert!(schema.text.contains(r#""millstream.long":["long"]"#));
     let second = "short,long\n1e-7,1\n1,1e-7\n";
     let error = load(&node, "b", second, json!({})).await;
     assert!(
