@@ -2,7 +2,7 @@
 
 use crate::values::{ALL_YEARS, CENTURIES, Type, type_for};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use millstream_connect::changes::{ColumnType, Field, misreads};
+use millstream_connect::changes::{ColumnType, Field, is_time, misreads};
 use millstream_connect::{OperatorError, Refill, Row, RowField, SinkTopic, target_name};
 use millstream_types::TimestampMs;
 use serde::Deserialize;
@@ -172,6 +172,11 @@ impl Table {
         self.positions.contains_key(column)
     }
 
+    pub fn has_times(&self, column: &str) -> bool {
+        let at = self.positions.get(column);
+        at.is_some_and(|&at| is_time(&self.columns[at].kind.logical()))
+    }
+
     /// Returns the statement that adds the missing columns, if any are missing.
     pub fn alter_statement(&self, fields: &[RowField]) -> Option<String> {
         let missing = definitions(fields.iter().filter(|field| !self.has(&field.name)));
@@ -205,8 +210,14 @@ impl Table {
             name,
             sql_type,
             kind,
+            has_bytes,
             ..
         } = &self.columns[*self.positions.get(&field.name)?];
+        if field.kind == ColumnType::Bytes && kind.logical().is_text() && !*has_bytes {
+            return Some(format!(
+                "column {name} gets base64, but the topic has bytes"
+            ));
+        }
         misreads(&kind.logical(), &logical_for(field)).then(|| {
             format!(
                 "column {name} is {sql_type}, but the topic has {}",

@@ -364,6 +364,14 @@ fn columns_follow_new_types_or_warn_with_clickhouse() {
     );
     assert_has(&process.warnings(), "rounds values of column p,");
     assert_has(&process.node.dead_letters()[0].1, r#"field "p" is "NaN""#);
+    for (kind, zone) in [("text", ""), ("bytes", "+02:00")] {
+        register(&process, "t", &[("b", kind)]);
+        let row = format!(r#"{{"b":"AP8=","at":"2024-01-31T10:00:00{zone}"}}"#);
+        write(&process, &[("d", row.as_str())]);
+        for part in ["column b gets base64", "without a zone in column at,"] {
+            assert_eq!(process.warnings().contains(part), kind == "bytes", "{part}");
+        }
+    }
 }
 
 #[test]

@@ -100,6 +100,17 @@ impl RowTarget for Writer {
         for column in &batch.rounded {
             self.notes.warn_of_rounding(column).await?;
         }
+        let mut members = None;
+        for field in &fields {
+            if field.may_be_local() && table.has_times(&field.name) {
+                let all = members.get_or_insert_with(|| {
+                    Vec::from_iter(lines.iter().flat_map(|it| it.0.members()))
+                });
+                let times =
+                    Vec::from_iter(all.iter().filter(|it| it.0 == field.name).map(|it| it.1));
+                self.notes.check_zones(&field.name, &times).await?;
+            }
+        }
         self.pace(&lines).await;
         failures.extend(self.insert(&lines).await?);
         Ok(failures)

@@ -5,7 +5,7 @@
 
 use crate::bulk::field_name;
 use millstream_connect::RowField;
-use millstream_connect::changes::{ColumnType, KEY, MetadataColumn, is_time, misreads};
+use millstream_connect::changes::{ColumnType, KEY, Leaves, MetadataColumn, is_time, misreads};
 use millstream_task::matches_pattern;
 use serde_json::{Map, Value, json};
 
@@ -25,17 +25,52 @@ pub(crate) fn initial(metadata: &[MetadataColumn]) -> Value {
     }
 }
 
-/// Adds a field for each of [`RowField::nested`], unless its struct is not mapped as an object.
-pub(crate) fn with_nested(mapping: &Value, fields: &[RowField]) -> Vec<RowField> {
+/// Returns the name that the index has for a path of [`Leaves`].
+pub(crate) fn path_name(path: &[String]) -> String {
+    let root = field_name(&path[0]).into_owned();
+    path[1..]
+        .iter()
+        .fold(root, |name, part| name + "." + part.as_str())
+}
+
+/// Returns the mapped paths below `path`, without values.
+pub(crate) fn leaves(mapping: &Value, path: &[String]) -> Leaves<'static> {
+    let mut all = Leaves::new();
+    for (name, inner) in mapping["properties"].as_object().into_iter().flatten() {
+        let path = [path, std::slice::from_ref(name)].concat();
+        all.extend(leaves(inner, &path));
+        all.insert(path, Vec::new());
+    }
+    all
+}
+
+/// Adds a field for each nested decimal and time, unless the user has decided about its object.
+pub(crate) fn with_nested(
+    mapping: &Value,
+    fields: &[RowField],
+    leaves: &Leaves<'_>,
+) -> Vec<RowField> {
     let mut all = fields.to_vec();
-    for field in fields {
-        if !field.is_free_form && property(mapping, &field.name)["type"].is_null() {
-            all.extend(field.nested.iter().cloned().map(|(name, kind)| RowField {
+    for (path, values) in leaves {
+        let name = path_name(path);
+        let is_open = name.match_indices('.').all(|(end, _)| {
+            let parent = property(mapping, &name[..end]);
+            [("type", "object"), ("dynamic", "true"), ("enabled", "true")]
+                .iter()
+                .all(|(key, default)| parent.get(*key).is_none_or(|it| it == *default))
+        });
+        if let Some(field) = fields.iter().find(|it| it.name == path[0])
+            && is_open
+            && !field.is_free_form
+            && matches!(field.kind, ColumnType::Json | ColumnType::Array(_))
+            && let Some(kind) = field.type_at(&path[1..], values)
+        {
+            all.push(RowField {
                 name,
                 kind,
                 nested: Vec::new(),
                 ..*field
-            }));
+            });
         }
     }
     all
@@ -68,7 +103,7 @@ pub(crate) fn updates(mapping: &Value, fields: &[RowField], flat: &str) -> Vec<V
         let property = of_field(field, flat)?;
         Some(json!({"properties": {name: property}}))
     };
-    let mut updates = Vec::from_iter(with_nested(mapping, fields).iter().filter_map(update));
+    let mut updates = Vec::from_iter(fields.iter().filter_map(update));
     if templates.iter().all(|it| it.get("whole_numbers").is_none()) {
         let exact = json!({"type": "long", "coerce": false, "ignore_malformed": true});
         let whole = json!({"type": "double", "fields": {"long": exact}});

@@ -19,7 +19,7 @@ pub(crate) async fn empty(mut server: Server, refill: &Refill) -> Result<(), Ope
         }
         let known = &index.description["mappings"];
         let fields = Vec::from_iter(topic.fields().map(|it| RowField::declared(it, false)));
-        let fields = mapping::with_nested(known, &fields);
+        let fields = mapping::with_nested(known, &fields, &mapping::leaves(known, &[]));
         let misfits = Vec::from_iter(fields.iter().filter_map(|it| mapping::misfit(known, it)));
         let lost = "the aliases, mappings and settings that were added to it";
         let is_own = mapping::is_own(known) && !index.is_alias;

@@ -378,6 +378,8 @@ fn members_of_structs_get_their_types(server: &OpenSearch) {
     let inner = json!({"type": "object", "properties": {
         "p": {"type": "string", "millstream.type": "numeric"},
         "at": {"type": "string", "format": "date-time"},
+        "m": {"type": "object", "additionalProperties": {"type": "string", "millstream.type": "numeric"}},
+        "t": {"type": "object", "additionalProperties": {"type": "string", "format": "date-time"}},
     }});
     let schema = json!({"type": "object", "properties": {"s": inner}}).to_string();
     let schemas = &process.node.schemas;
@@ -389,9 +391,25 @@ fn members_of_structs_get_their_types(server: &OpenSearch) {
         &[
             ("a", r#"{"s":{"p":"9.5","at":"2024-01-31T12:00:00+05:00"}}"#),
             ("b", r#"{"s":{"p":"100","at":"2024-01-31T10:00:00Z"}}"#),
+            (
+                "c",
+                r#"{"s":{"m":{"k":"0.12345678901234567891"},"t":{"k":"2024-01-31T10:00:00Z"}}}"#,
+            ),
+            ("d", r#"{"u":[{"at":"2024-01-31T10:00:00"}]}"#),
         ],
     );
     deploy(&process, server, "structs");
+    let known = &server.call("GET", "/structs", "")["structs"]["mappings"];
+    let types =
+        ["s.m.k", "s.t.k", "u.at"].map(|it| crate::mapping::property(known, it)["type"].clone());
+    assert_eq!(types, ["double", "date", "date"]);
+    assert_has(&process.warnings(), "rounds values of column s.m.k,");
+    process.produce(
+        "structs",
+        &[("e", r#"{"u":{"at":"2024-01-31T10:00:00Z"}}"#)],
+    );
+    process.until_committed("structs");
+    assert_has(&process.warnings(), "without a zone in column u.at,");
     for range in [
         json!({"s.p": {"gt": 50}}),
         json!({"s.at": {"gt": "2024-01-31T09:00:00Z"}}),

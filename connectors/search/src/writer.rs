@@ -2,7 +2,9 @@
 
 use crate::{Settings, bulk, mapping};
 use async_trait::async_trait;
-use millstream_connect::changes::{ColumnNotes, ColumnType, MetadataColumn, rounds};
+use millstream_connect::changes::{
+    ColumnNotes, ColumnType, Leaves, MetadataColumn, is_time, rounds,
+};
 use millstream_connect::http::{Client, Method, Reply, Request, StatusClass};
 use millstream_connect::{
     Failure, OperatorError, Report, Row, RowField, RowTarget, Rows, SinkContext, TargetIdentity,
@@ -200,12 +202,13 @@ impl RowTarget for Writer {
     async fn write(&mut self, rows: &Rows<'_>) -> Result<Vec<Failure>, OperatorError> {
         self.is_table |= rows.rows.iter().any(|row| row.key != "{}");
         let fields = rows.fields();
-        let index = self.prepare(&fields).await?;
-        let fields = mapping::with_nested(&index.description["mappings"], &fields);
-        self.check_types(&index.description["mappings"], &fields)
-            .await?;
-        self.check_values(&index.description["mappings"], rows)
-            .await?;
+        let leaves = rows.leaves();
+        let index = self.prepare(&fields, &leaves).await?;
+        let known = &index.description["mappings"];
+        let fields = mapping::with_nested(known, &fields, &leaves);
+        self.check_types(known, &fields).await?;
+        self.check_values(known, &fields, &leaves).await?;
+        self.find_wrapped(known, rows).await?;
         let mut open = Vec::new();
         for &row in &rows.rows {
             if let Some(reason) = bulk::unfit(row) {
@@ -249,7 +252,11 @@ impl Writer {
     }
 
     /// Creates the index, and maps the fields that no user or template has mapped.
-    async fn prepare(&mut self, fields: &[RowField]) -> Result<Index, OperatorError> {
+    async fn prepare(
+        &mut self,
+        fields: &[RowField],
+        leaves: &Leaves<'_>,
+    ) -> Result<Index, OperatorError> {
         let index = match self.server.index(&self.index).await? {
             Some(index) => index,
             None => self.create().await?,
@@ -270,7 +277,8 @@ impl Writer {
             let created: Option<String> = report.load_fact(CREATED).await?;
             updates.push(mapping::mark(created.as_ref() == Some(&self.index)));
         }
-        updates.extend(mapping::updates(known, fields, index.flat_type()));
+        let fields = mapping::with_nested(known, fields, leaves);
+        updates.extend(mapping::updates(known, &fields, index.flat_type()));
         updates.retain(|update| !self.refused.contains(update));
         if updates.is_empty() {
             return Ok(index);
@@ -325,35 +333,44 @@ impl Writer {
     }
 
     /// Warns of values that the index takes, but that its queries see differently.
-    async fn check_values(&mut self, known: &Value, rows: &Rows<'_>) -> Result<(), OperatorError> {
-        let mut rounded = BTreeSet::new();
-        let mut ignored = BTreeSet::new();
+    async fn check_values(
+        &mut self,
+        known: &Value,
+        fields: &[RowField],
+        leaves: &Leaves<'_>,
+    ) -> Result<(), OperatorError> {
+        for (path, values) in leaves {
+            let name = mapping::path_name(path);
+            let property = mapping::property(known, &name);
+            let kind = mapping::logical(property);
+            let has_long = property["fields"].get("long").is_some();
+            let is_rounded = values.iter().any(|json| {
+                !(has_long && json.parse::<i64>().is_ok()) && rounds(&kind, json.trim_matches('"'))
+            });
+            if is_rounded && property["coerce"] != false {
+                self.notes.warn_of_rounding(&name).await?;
+            }
+            if property["ignore_malformed"] == true
+                && values.iter().any(|it| {
+                    ["NaN", "Infinity", "infinity"].contains(&it.trim_matches(['"', '-']))
+                })
+            {
+                self.notes.warn(&format!("has NaN or infinity in column {name}, which only a query of `_ignored` finds")).await?;
+            }
+            if is_time(&kind) && fields.iter().all(|it| it.name != name || it.may_be_local()) {
+                self.notes.check_zones(&name, values.as_slice()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn find_wrapped(&mut self, known: &Value, rows: &Rows<'_>) -> Result<(), OperatorError> {
         self.wrapped.clear();
         for (name, json) in rows.rows.iter().flat_map(|row| row.members()) {
-            let property = mapping::property(known, &name);
-            let is_word = matches!(
-                json.trim_matches(['"', '-']),
-                "NaN" | "Infinity" | "infinity"
-            );
-            let is_exact = property["fields"].get("long").is_some() && json.parse::<i64>().is_ok();
-            match mapping::logical(property) {
-                ColumnType::Json if bulk::needs_object(json) => self.wrapped.insert(name),
-                _ if is_word && property["ignore_malformed"] == true => ignored.insert(name),
-                ColumnType::Text | ColumnType::Json | ColumnType::Other => continue,
-                _ if is_exact || property["coerce"] == false => continue,
-                // Every field also takes an array.
-                kind => rounds(&ColumnType::Array(Box::new(kind)), json) && rounded.insert(name),
-            };
-        }
-        for name in rounded {
-            self.notes.warn_of_rounding(&name).await?;
-        }
-        for name in ignored {
-            self.notes
-                .warn(&format!(
-                    "has NaN or infinity in column {name}, which only a query of `_ignored` finds"
-                ))
-                .await?;
+            let kind = mapping::logical(mapping::property(known, &name));
+            if kind == ColumnType::Json && bulk::needs_object(json) {
+                self.wrapped.insert(name);
+            }
         }
         for name in &self.wrapped {
             self.notes.warn(&format!(r#"has {{"value": …}} for each value of column {name} that is no object; query {name}.value for those"#)).await?;

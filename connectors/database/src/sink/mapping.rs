@@ -1,7 +1,9 @@
 //! Decides which field goes into which column, and which columns are the key, without I/O.
 
 use super::{Column, Mode, Session, Settings, Table, definition};
-use millstream_connect::changes::{Changes, ColumnType, Field, KEY, MetadataColumn, misreads};
+use millstream_connect::changes::{
+    Changes, ColumnType, Field, KEY, MetadataColumn, is_time, misreads,
+};
 
 /// Facts about a task that decide between upserts and appends.
 pub(super) struct Intent<'a> {
@@ -33,6 +35,18 @@ pub(super) struct Source<'a> {
 }
 
 impl Source<'_> {
+    /// Returns the values for a column of times, unless a schema says that they have a zone.
+    pub fn times<'c>(&self, changes: &'c Changes<'_>, table: &Table) -> Vec<&'c [u8]> {
+        let may_be_local =
+            self.field.is_untyped() || matches!(self.field.kind, ColumnType::Timestamp(_));
+        match self.in_value.zip(self.column) {
+            Some((at, column)) if may_be_local && is_time(&table.columns[column].kind) => {
+                changes.iter().filter_map(|it| it.value[at]).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// Returns whether a table without a column for this field should get one.
     pub const fn needs_column(&self) -> bool {
         self.is_key

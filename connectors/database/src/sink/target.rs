@@ -561,6 +561,10 @@ impl<S: Session> Target<S> {
             ))
             .await?;
         }
+        for source in &layout.sources {
+            let times = source.times(changes, table);
+            self.notes.check_zones(source.name, &times).await?;
+        }
         let differences = layout.misread::<S>(table, |name| {
             let new = self.new_types.get(name);
             new.is_some_and(|had_type| *had_type || table.is_own)

@@ -159,4 +159,13 @@ async fn metadata_columns_can_be_chosen_and_times_are_inferred() {
     rig.settle("t").await;
     assert_eq!(rig.columns("t"), "day date, _offset bigint");
     assert_eq!(rig.sql("SELECT _offset FROM t ORDER BY day"), "0;1");
+    for zone in ["", "+02:00"] {
+        let row = format!(r#"{{"at":"2024-01-31T10:00:00{zone}"}}"#);
+        rig.append(&[row.as_str()]).await;
+        rig.settle("t").await;
+        assert_eq!(
+            warnings(&rig).contains("without a zone in column at,"),
+            !zone.is_empty()
+        );
+    }
 }

@@ -28,7 +28,7 @@ pub use metadata::MetadataColumn;
 pub use millstream_schema::{ColumnType, type_arguments};
 pub use reader::{Reader, Record};
 pub use record_schema::{Field, Native, RecordSchema};
-pub use rows::{Row, RowField, Rows};
+pub use rows::{Leaves, Row, RowField, Rows};
 pub use writer::{RowTarget, row_writer, target_name};
 
 use crate::Failure;

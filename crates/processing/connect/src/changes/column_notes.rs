@@ -20,6 +20,8 @@ pub struct ColumnNotes {
     stored: Types,
     pending: Types,
     warned: HashSet<String>,
+    /// Columns with times, and whether those have a zone, as far as this task has stored them.
+    zones: HashSet<(String, bool)>,
 }
 
 impl ColumnNotes {
@@ -31,6 +33,7 @@ impl ColumnNotes {
             stored: Types::new(),
             pending: Types::new(),
             warned: HashSet::new(),
+            zones: HashSet::new(),
         }
     }
 
@@ -94,6 +97,35 @@ impl ColumnNotes {
         )).await
     }
 
+    /// Warns once a column of times has got JSON values with a zone and without one. Most servers
+    /// have one type for both, so only a stored fact tells which ones a column has.
+    pub async fn check_zones<T: AsRef<[u8]> + Sync>(
+        &mut self,
+        column: &str,
+        times: &[T],
+    ) -> Result<(), OperatorError> {
+        for is_zoned in [false, true] {
+            let seen = (column.to_owned(), is_zoned);
+            if !self.zones.contains(&seen)
+                && times
+                    .iter()
+                    .any(|it| has_zone(it.as_ref()) == Some(is_zoned))
+                && let Some(report) = &self.report
+            {
+                let [own, other] = [is_zoned, !is_zoned]
+                    .map(|it| format!("{column} of {} has zone {it}", self.target));
+                report.remember(&own).await?;
+                if report.remembers(&other).await? {
+                    self.warn(&format!(
+                        "has times with and without a zone in column {column}, and compares them as if the local ones were in UTC; give all of them a zone in a view"
+                    )).await?;
+                }
+                self.zones.insert(seen);
+            }
+        }
+        Ok(())
+    }
+
     /// Gives a lasting warning whose subject is the target. An accepted one does not come back.
     pub async fn warn(&mut self, predicate: &str) -> Result<(), OperatorError> {
         let message = format!("{} {predicate}", self.target);
@@ -127,4 +159,10 @@ pub fn misreads(column: &ColumnType, wanted: &ColumnType) -> bool {
         _ if column.is_text() => !wanted.is_text(),
         _ => std::mem::discriminant(column) != std::mem::discriminant(wanted),
     }
+}
+
+/// Returns whether an offset or a name such as UTC follows the time of day, if a text has one.
+fn has_zone(json: &[u8]) -> Option<bool> {
+    let time = json.splitn(2, |byte| *byte == b':').nth(1)?;
+    Some(time.iter().any(|byte| b"ZzTt+-".contains(byte)))
 }

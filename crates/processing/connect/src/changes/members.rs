@@ -39,9 +39,9 @@ pub(super) fn members<'a, const N: usize>(
 }
 
 /// Calls `each` with the JSON text of every item of an array.
-pub(super) fn for_each_item(
-    json: &[u8],
-    mut each: impl FnMut(&[u8]) -> Result<(), String>,
+pub(super) fn for_each_item<'a>(
+    json: &'a [u8],
+    mut each: impl FnMut(&'a [u8]) -> Result<(), String>,
 ) -> Result<(), String> {
     let mut parser = Jiter::new(json);
     let mut next = parser.next_array().map_err(malformed)?;

@@ -51,7 +51,7 @@ pub struct Field {
     /// text, which is in the ids of stored rows.
     pub(super) has_row_form: bool,
     /// See [`super::RowField::nested`].
-    pub(super) nested: Vec<(String, ColumnType)>,
+    pub(super) nested: Vec<(Vec<String>, ColumnType)>,
 }
 
 /// An SQL type of one kind of database.
@@ -269,29 +269,42 @@ fn declared(shape: &FieldShape, node: &Value, is_avro: bool) -> Field {
             && ["type", "anyOf", "oneOf", "allOf", "$ref", "enum", "const"]
                 .iter()
                 .all(|word| node[*word].is_null()),
-        nested: nested(&shape.name, &shape.shape, is_avro),
+        nested: nested(&shape.shape, node, is_avro),
         is_excluded: node["millstream.excluded"] == true,
         ..Field::new(&shape.name, kind, encoding)
     }
 }
 
-/// Returns the decimals and times in structs, with their paths. Avro's times are integers there.
-fn nested(path: &str, shape: &Shape, is_avro: bool) -> Vec<(String, ColumnType)> {
-    let of_member = |member: &FieldShape| {
-        let path = format!("{path}.{}", member.name);
+/// Returns the decimals and times in structs and maps. Avro's times are integers there.
+fn nested(shape: &Shape, node: &Value, is_avro: bool) -> Vec<(Vec<String>, ColumnType)> {
+    let of_member = |member: &FieldShape, node: &Value| {
         let kind = match &member.kind {
             ColumnType::Array(item) => item.as_ref(),
             kind => kind,
         };
         let is_decimal = matches!(kind, ColumnType::Numeric | ColumnType::Decimal { .. });
         if !member.is_encoded && (is_decimal || (super::is_time(kind) && !is_avro)) {
-            return vec![(path, kind.clone())];
+            return vec![(vec![member.name.clone()], kind.clone())];
         }
-        nested(&path, &member.shape, is_avro)
+        let mut all = nested(&member.shape, node, is_avro);
+        for (path, _) in &mut all {
+            path.insert(0, member.name.clone());
+        }
+        all
     };
     match shape {
-        Shape::Struct(members) => members.iter().flat_map(of_member).collect(),
-        Shape::List(item) => nested(path, item, is_avro),
+        Shape::Struct(members) => members
+            .iter()
+            .flat_map(|it| of_member(it, &node["properties"][&it.name]))
+            .collect(),
+        Shape::List(item) => nested(item, &node["items"], is_avro),
+        Shape::Map(item) => {
+            // The shape of a map has only the layout of its values.
+            let node = &node["additionalProperties"];
+            let mut member = FieldShape::new("*", Shape::clone(item));
+            member.kind = keyword::read(node).unwrap_or(member.kind);
+            of_member(&member, node)
+        }
         _ => Vec::new(),
     }
 }

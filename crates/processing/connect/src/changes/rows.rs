@@ -2,12 +2,15 @@
 
 use super::encoding::Encoding;
 use super::inference::observe;
-use super::members::for_each_member;
+use super::members::{for_each_item, for_each_member};
 use super::{ColumnType, Field, KEY, RecordSchema};
 use crate::Failure;
 use millstream_schema::InferredType;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+
+/// JSON texts of the scalars in objects and arrays, by the names that lead to them.
+pub type Leaves<'a> = BTreeMap<Vec<String>, Vec<&'a str>>;
 
 /// A row to store or to delete.
 pub struct Row {
@@ -39,11 +42,31 @@ pub struct RowField {
     pub is_declared: bool,
     /// Set for a JSON column, whose values have any shape. A struct has one shape.
     pub is_free_form: bool,
-    /// Paths and types of the decimals and times in a struct, which JSON can have as strings.
-    pub nested: Vec<(String, ColumnType)>,
+    /// Paths and types of the decimals and times inside, which JSON can have as strings. `*` stands
+    /// for the keys of a map.
+    pub nested: Vec<(Vec<String>, ColumnType)>,
 }
 
 impl RowField {
+    /// Returns the type of the decimals or times at a path below this field.
+    pub fn type_at(&self, path: &[String], values: &[&str]) -> Option<ColumnType> {
+        if self.is_declared {
+            let mut known = self.nested.iter().filter(|it| it.0.len() == path.len());
+            let found = known.find(|it| it.0.iter().zip(path).all(|(a, b)| a == "*" || a == b));
+            return found.map(|it| it.1.clone());
+        }
+        let mut seen = InferredType::default();
+        for json in values {
+            observe(&mut seen, json.as_bytes());
+        }
+        seen.kind().filter(super::is_time)
+    }
+
+    /// Returns whether no schema says that the times of this field have a zone.
+    pub const fn may_be_local(&self) -> bool {
+        !self.is_declared || matches!(self.kind, ColumnType::Timestamp(_))
+    }
+
     /// Returns the field of a schema.
     pub fn declared(field: &Field, is_key: bool) -> Self {
         Self {
@@ -79,6 +102,15 @@ impl Row {
 }
 
 impl Rows<'_> {
+    pub fn leaves(&self) -> Leaves<'_> {
+        let mut all = Leaves::new();
+        for document in self.rows.iter().filter_map(|row| row.document.as_deref()) {
+            // The document was validated when the row was made, which also limits its depth.
+            let _ = add_leaves(&mut Vec::new(), document.trim_start().as_bytes(), &mut all);
+        }
+        all
+    }
+
     /// Returns the fields of the keys, and then those of the documents. The last schema that has a
     /// field decides its type. Otherwise its values do, and a field of nulls is left out.
     pub fn fields(&self) -> Vec<RowField> {
@@ -144,6 +176,28 @@ impl Seen<'_> {
             is_free_form: false,
             nested: Vec::new(),
         })
+    }
+}
+
+fn add_leaves<'a>(
+    path: &mut Vec<String>,
+    json: &'a [u8],
+    all: &mut Leaves<'a>,
+) -> Result<(), String> {
+    match json.first() {
+        Some(b'[') => for_each_item(json, |item| add_leaves(path, item, all)),
+        Some(b'{') => for_each_member(json, str::to_owned, |name, member| {
+            path.push(name);
+            add_leaves(path, member, all)?;
+            path.pop();
+            Ok(())
+        }),
+        _ => {
+            all.entry(path.clone())
+                .or_default()
+                .extend(std::str::from_utf8(json).ok());
+            Ok(())
+        }
     }
 }
 
