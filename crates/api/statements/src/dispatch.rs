@@ -290,6 +290,7 @@ impl Statements {
                 .add(&client.caller, &request.sql, self.streams.clock.now());
         let planned = running_query.until_cancelled(client.session.query(Request {
             sql: query.to_owned(),
+            is_stored: destination == Destination::Topic,
             ..request.clone()
         }));
         let query = planned.await.map_err(|error| measurement.fail(error))?;

@@ -128,3 +128,12 @@ run("lake commit hosts")
 equal(lake.with_duckdb(**TABLE), [{"hosts": 4, "idle": 162.75}])
 equal(json.loads(run("lake status hosts -o json"))["warnings"], [])
 gives("SELECT sum(idle) FROM hosts", [(162.75,)])
+
+# A value that its column would shift or round is a misfit too.
+run("topic create readings")
+run("topic produce readings --raw", stdin='{"seen": "2026-01-31T10:00:00", "size": 0.5}\n')
+run("schema infer readings --register")
+run("topic produce readings --raw", stdin='{"seen": "2026-01-31T10:00:00+02:00", "size": 9007199254740993}\n')
+equal(connection.execute("SELECT count(*) AS a, count(seen) AS b, count(size) AS c FROM readings").fetchall(), [(2, 1, 1)])
+run("schema infer readings --register")
+gives("SELECT seen, size::text FROM readings WHERE _offset = 1", [("2026-01-31T10:00:00+02:00", "9007199254740993")])

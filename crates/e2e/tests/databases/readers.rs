@@ -43,8 +43,11 @@ fn a_step_does_not_copy_values_in_debeziums_encoding() {
     shop.change("ALTER TABLE items ADD fee numeric(5, 2), ADD due date");
     shop.change("UPDATE items SET fee = 9.5, due = '1970-01-03'");
     shop.until("SELECT max(after.due) FROM latest(TOPIC)", "2");
+    shop.sql("CREATE TABLE days (n bigint)");
     for statement in [
         "CREATE STREAM s AS SELECT * FROM TOPIC",
+        "CREATE TABLE s AS SELECT after.fee AS n FROM TOPIC",
+        "INSERT INTO days (n) SELECT after.due FROM TOPIC",
         "CREATE STREAM s AS SELECT coalesce(after.fee, before.fee) AS n FROM TOPIC",
         "CREATE MATERIALIZED VIEW s AS SELECT max(after.due) AS n FROM latest(TOPIC)",
     ] {

@@ -304,6 +304,12 @@ fn problems_last_as_long_as_their_cause() {
     until_rows(&folder, query, &[]);
     old_dead_letters_are_one_problem(&folder, query);
     only_the_steps_of_a_cycle_get_a_warning(&folder);
+    let tables = "[topic.typed]\n[rule.untyped]\ninput.topic = 'typed'\n\
+        pattern.amount = [1]\ntarget.topic = 'untyped'";
+    Folder::new(folder.node, "untyped")
+        .declare(tables)
+        .write("schemas/typed-value.json", super::ORDER)
+        .expect("apply", 0, &["warning: rule/untyped", "same_schema"]);
     changes_of_queues_are_checked_first(&Folder::new(&node, "queues"));
     folder.expect("destination create chat http://127.0.0.1:1/", 0, &[]);
     folder.expect("alert create health --destination chat", 0, &[]);

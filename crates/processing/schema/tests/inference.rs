@@ -46,6 +46,8 @@ fn a_column_has_the_narrowest_type_of_its_values() {
         ("1 2.5", "Float64"),
         ("10.0", "Float64"),
         ("1 18446744073709551615", "Json"),
+        ("9007199254740993 0.5", "Json"),
+        ("9007199254740992 0.5", "Float64"),
         ("true", "Boolean"),
         (r#"1 "1""#, "Json"),
         ("null", "Json"),
@@ -76,6 +78,16 @@ fn a_column_has_the_narrowest_type_of_its_values() {
         );
         assert_eq!(inferred.notes.len(), usize::from(expected == "Json"));
     }
+}
+
+#[test]
+fn debeziums_times_in_avro_are_marked_as_encoded() {
+    let text = r#"{"type":"record","name":"R","fields":[{"name":"id","type":"int"},
+        {"name":"due","type":["null",{"type":"int","connect.name":"io.debezium.time.Date"}]}]}"#;
+    let schemas = MemorySchemas::new();
+    let registered = schemas.register("t-value", SchemaType::Avro, text, &[]);
+    let table = TableSchema::of(&registered.unwrap(), &schemas).unwrap();
+    assert!(!table.fields()[0].is_encoded && table.fields()[1].is_encoded);
 }
 
 #[test]

@@ -56,6 +56,8 @@ pub struct Request {
     /// Name in the IANA database; `None` for UTC.
     pub time_zone: Option<String>,
     pub purpose: crate::Purpose,
+    /// Set if the rows are written to a topic.
+    pub is_stored: bool,
     /// Partitions for which [`Session::uncommitted`] has changes.
     pub tails: Vec<Tail>,
     /// Queries that take the place of views in `CREATE MATERIALIZED VIEW`, by name.

@@ -126,6 +126,7 @@ pub async fn apply(client: &Client, project: &Project, options: &Options) -> Res
         return Ok(());
     };
     wait::warn_of_failures(client, &plan).await?;
+    wait::print_warnings(client, &changed).await;
     let summary = match changed.len() {
         0 => format!("{}: no changes", project.name),
         count => format!("{}: {} applied", project.name, counted(count, "change")),

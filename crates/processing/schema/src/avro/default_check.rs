@@ -10,7 +10,8 @@ pub(super) const HIDDEN: &str = "millstream.default";
 /// Maximum number of comparisons of values with types. Each union multiplies them.
 const STEPS_MAX: usize = 1 << 21;
 
-/// Moves the default of every field to [`HIDDEN`].
+/// Moves the default of every field to [`HIDDEN`]. Also marks the fields with Debezium's times,
+/// because the library drops the attributes of primitive types.
 pub(super) fn hide(schema: &mut Value) {
     match schema {
         Value::Array(items) => items.iter_mut().for_each(hide),
@@ -21,6 +22,9 @@ pub(super) fn hide(schema: &mut Value) {
                 .into_iter()
                 .flatten();
             for field in fields.filter_map(Value::as_object_mut) {
+                if field.get("type").is_some_and(is_encoded_time) {
+                    field.insert(crate::keyword::ENCODING.to_owned(), Value::Bool(true));
+                }
                 field.remove(HIDDEN);
                 if let Some(default) = field.remove("default") {
                     field.insert(HIDDEN.to_owned(), default);
@@ -32,6 +36,14 @@ pub(super) fn hide(schema: &mut Value) {
                 .for_each(|(_, member)| hide(member));
         }
         _ => {}
+    }
+}
+
+fn is_encoded_time(node: &Value) -> bool {
+    match (node, node["connect.name"].as_str()) {
+        (Value::Array(branches), _) => branches.iter().any(is_encoded_time),
+        (_, Some(name)) => name.starts_with("io.debezium.time.") && node["type"] != "string",
+        _ => node.get("items").is_some_and(is_encoded_time),
     }
 }
 

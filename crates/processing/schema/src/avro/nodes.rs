@@ -118,6 +118,7 @@ pub(crate) struct RecordField {
     pub(crate) comparison: Option<Comparison>,
     /// Logical type that the node does not show.
     pub(crate) kind: Option<ColumnType>,
+    pub(crate) is_encoded: bool,
 }
 
 /// Returns the type of a UUID or a wide decimal, or of an array of them.
@@ -298,6 +299,7 @@ impl Builder {
             let kind = field.custom_attributes.get(keyword::TYPE);
             let kind = kind.and_then(|name| ColumnType::parse(name.as_str()?));
             fields.push(RecordField {
+                is_encoded: field.custom_attributes.contains_key(keyword::ENCODING),
                 kind: kind.or_else(|| text_type(&field.schema)),
                 comparison: comparison.and_then(|name| Comparison::parse(name.as_str()?)),
                 name: field.name.clone(),

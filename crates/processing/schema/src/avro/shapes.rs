@@ -60,6 +60,7 @@ fn shape(nodes: &Nodes, index: usize, path: &mut Vec<usize>, count: &mut usize) 
                     .comparison()
                     .filter(|it| *it == Comparison::Number);
                 column.comparison = field.comparison.or(of_number);
+                column.is_encoded = field.is_encoded;
                 column
             };
             Shape::Struct(record.fields.iter().map(field).collect())

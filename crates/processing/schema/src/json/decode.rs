@@ -2,6 +2,7 @@
 //! not selected are validated but not stored.
 
 use super::date;
+use super::infer::{has_zone, is_long_integer};
 use super::scan::{Cursor, DEPTH_MAX, Quoted};
 use crate::FormerValues;
 use crate::column::{Column, Store, end};
@@ -38,6 +39,8 @@ struct RowPosition {
 /// Reader for values of one shape.
 pub(crate) enum Value {
     Scalar(Shape),
+    /// An inferred float or local timestamp, which refuses the values that it would change.
+    Exact(Shape),
     Struct(Plan),
     List(Box<Self>),
     Map(Box<Self>),
@@ -237,6 +240,18 @@ impl Value {
     ) -> DecodeResult {
         match self {
             Self::Scalar(shape) => return scalar(shape, cursor, column, depth),
+            Self::Exact(shape) => {
+                let start = cursor.at;
+                scalar(shape, cursor, column, depth)?;
+                let json = &cursor.text[start..cursor.at];
+                let expected = match shape {
+                    Shape::Float64 if is_long_integer(json) => "a number that a float can hold",
+                    Shape::Timestamp(..) if has_zone(json) => "a timestamp without a zone",
+                    _ => return Ok(()),
+                };
+                cursor.at = start;
+                return Err(type_mismatch(expected, cursor));
+            }
             Self::Struct(plan) => {
                 let row = column.len();
                 let Store::Struct(children) = &mut column.store else {
@@ -271,7 +286,10 @@ impl Value {
         match self {
             Self::Struct(plan) => plan.collect_misfits(prefix),
             Self::List(item) => item.collect_misfits(prefix),
-            Self::Scalar(_) | Self::Map(_) => {}
+            Self::Scalar(shape @ (Shape::Float64 | Shape::Timestamp(_, false))) => {
+                *self = Self::Exact(shape.clone());
+            }
+            Self::Scalar(_) | Self::Exact(_) | Self::Map(_) => {}
         }
     }
 

@@ -93,7 +93,7 @@ enum Kind {
 }
 
 /// Kind of numbers that a float would round.
-const LARGE: Kind = Kind::Json("it has an integer of more than 64 bits");
+const LARGE: Kind = Kind::Json("it has an integer that a float would round");
 
 /// JSON Schema's `type` and `format` of each kind that has them.
 const TYPES: [(Kind, &str, Option<&str>); 9] = [
@@ -112,6 +112,8 @@ const TYPES: [(Kind, &str, Option<&str>); 9] = [
 struct Column {
     /// `None` while all values were null.
     kind: Option<Kind>,
+    /// Set if a float would round one of the values.
+    has_long_integer: bool,
     /// Members of an object in the order of their first occurrence, or the item of an array.
     children: Vec<(String, Self)>,
     places: HashMap<Vec<u8>, usize>,
@@ -211,14 +213,28 @@ impl Kind {
         if date::micros(text).is_none() {
             return Self::Text;
         }
-        let has_zone = text[19..].iter().any(|byte| b"Zz+-".contains(byte));
-        match (has_zone, text[10]) {
+        match (has_zone(text), text[10]) {
             (false, _) => Self::LocalTimestamp,
             // Validators refuse a space in the format `date-time`.
             (true, b' ') => Self::Text,
             (true, _) => Self::Timestamp,
         }
     }
+}
+
+/// Returns whether the text of a valid timestamp has a zone.
+pub(super) fn has_zone(text: &[u8]) -> bool {
+    text.iter().skip(19).any(|byte| b"Zz+-".contains(byte))
+}
+
+/// Returns whether a JSON value is an integer that a float would round.
+pub(super) fn is_long_integer(json: &[u8]) -> bool {
+    let is_rounded = |float: f64| format!("{float:.0}").as_bytes() != json;
+    json.len() > 15
+        && json[1..].iter().all(u8::is_ascii_digit)
+        && String::from_utf8_lossy(json)
+            .parse::<f64>()
+            .is_ok_and(is_rounded)
 }
 
 impl Column {
@@ -251,7 +267,12 @@ impl Column {
             b'{' => (Kind::Object, b'}'),
             b'[' => (Kind::Array, b']'),
             _ => {
-                self.widen(Kind::of_scalar(cursor.skip(depth)?), columns);
+                let json = cursor.skip(depth)?;
+                self.widen(Kind::of_scalar(json), columns);
+                self.has_long_integer = self.has_long_integer || is_long_integer(json);
+                if self.has_long_integer && self.kind == Some(Kind::Number) {
+                    self.kind = Some(LARGE);
+                }
                 return Ok(());
             }
         };

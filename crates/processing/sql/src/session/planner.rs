@@ -6,6 +6,7 @@ use super::{Relations, Request, Right, Session, parameters, show};
 use crate::catalog::CATALOG;
 use crate::engine::execute_plan;
 use crate::query::Context;
+use crate::stream::compile::refuse_encoded;
 use crate::view::bindings::VIEW_DEPTH_MAX;
 use crate::{Error, Purpose};
 use arrow::datatypes::SchemaRef;
@@ -178,6 +179,9 @@ impl Planner {
         }
         let plan = self.context.plan(state, statement, request.purpose).await?;
         self.context.log.require_on_referenced(right)?;
+        if request.is_stored {
+            refuse_encoded(&plan)?;
+        }
         Ok(plan)
     }
 

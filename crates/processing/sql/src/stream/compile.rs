@@ -56,6 +56,18 @@ pub(crate) enum Step {
     Unnest(Unnest, SchemaRef),
 }
 
+/// Checks the result of a query that is written to a topic.
+pub(crate) fn refuse_encoded(plan: &LogicalPlan) -> Result<(), Error> {
+    if let Some(name) = encoded_column(plan) {
+        return Err(unsupported(
+            &format!("copying values in Debezium's encoding to the column {name:?}"),
+            "sinks would store decimals as base64 and times as integers. Capture the table with format = \"row\", \
+             or select single members and convert them; a cast to text or bigint keeps the encoded value",
+        ));
+    }
+    Ok(())
+}
+
 /// Parses and plans a `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement.
 pub(crate) async fn spec(
     state: &SessionState,
@@ -64,13 +76,7 @@ pub(crate) async fn spec(
 ) -> Result<StreamSpec, Error> {
     let header = Header::parse(sql)?;
     let plan = logical(state, &header.query, context, header.is_view).await?;
-    if let Some(name) = encoded_column(&plan) {
-        return Err(unsupported(
-            &format!("copying values in Debezium's encoding to the column {name:?}"),
-            "sinks would store decimals as base64 and times as integers. Capture the table with format = \"row\", \
-             or select single members and convert them; a cast to text or bigint keeps the encoded value",
-        ));
-    }
+    refuse_encoded(&plan)?;
     let mut spec = if header.is_view || PlanCounts::of(&plan)?.needs_state() {
         view::compile::spec(state, &plan, &header, context)?
     } else {

@@ -2,9 +2,9 @@
 
 use super::{DEFAULT_TIMEOUT, Options};
 use crate::error::Error;
-use crate::http::{Client, rows};
-use crate::project::Id;
+use crate::http::{Client, rows, segment};
 use crate::project::plan::{Plan, meet};
+use crate::project::{Id, Kind};
 use millstream_task::object::texts;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -45,6 +45,20 @@ pub async fn warn_of_failures(client: &Client, plan: &Plan) -> Result<(), Error>
         }
     }
     Ok(())
+}
+
+/// Prints the warnings that a deploy of these functions and rules would print.
+pub async fn print_warnings(client: &Client, changed: &[Id]) {
+    for id in changed {
+        let path = format!("/v1/{}s/{}", id.kind.as_str(), segment(&id.name));
+        // The request fails for an object that the apply has deleted.
+        if matches!(id.kind, Kind::Function | Kind::Rule)
+            && let Ok(described) = client.get(&path).await
+            && let Some(warning) = described["warning"].as_str()
+        {
+            eprintln!("warning: {id}: {warning}");
+        }
+    }
 }
 
 fn find<'a>(objects: &'a [Value], id: &Id) -> Option<&'a Value> {
