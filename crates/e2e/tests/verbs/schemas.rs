@@ -45,6 +45,13 @@ pub fn all(shell: &Shell<'_>) {
     assert!(run("schema show same-value", &[]).contains("message Trip"));
     assert!(run("schema show cities-value", &[]).contains("message City"));
     run("function delete trips --yes", &[]);
+    run(
+        "rule create oslo --topic trips --from earliest --to-topic oslo --same-schema --pattern",
+        &[r#"{"to":{"name":["Oslo"]}}"#],
+    );
+    assert_eq!(shell.lines_of("oslo", 1), [value]);
+    assert!(run("schema show oslo-value", &[]).contains("message Trip"));
+    run("rule delete oslo --yes", &[]);
 }
 
 /// Takes a topic of plain JSON to a table with columns.
