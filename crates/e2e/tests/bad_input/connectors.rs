@@ -366,6 +366,6 @@ fn already_expired_records_cause_a_warning() {
     // A new output gets the retention of its input.
     node.ok(&["topic", "create", "existing"]);
     assert_eq!((copy("new"), copy("existing")), (0, 1));
-    let produce = |age: &str| warned(&["topic", "produce", "lost", &csv, "--timestamp", age]);
+    let produce = |age: &str| warned(&["topic", "produce", "existing", &csv, "--timestamp", age]);
     assert_eq!((produce("6d"), produce("8d")), (0, 1));
 }
