@@ -165,6 +165,62 @@ fn existing_topics_keep_their_forms_and_keys() {
     shop.expect("SELECT price FROM highest", &["100"]);
 }
 
+/// The steps get their queries before the input's schema gets its keywords. They are then stored as
+/// version 0.1.0 stored them, which ignored these keywords.
+#[test]
+fn earlier_steps_give_no_wrong_answers_on_inferred_or_encoded_values() {
+    use crate::views::shop::Shop;
+    const PAYS: &str = r#"WHERE pod @> '{"team": "pay"}'"#;
+    let mut node = start_on_copy(&Path::new(ARCHIVES).with_file_name("original_forms.tar.zst"));
+    let mut schema = serde_json::json!({"type": "object", "properties": {
+        "due": {"type": "integer"},
+        "pod": {"type": "object", "properties": {"app": {"type": "string"}}},
+    }});
+    let register = |schema: &serde_json::Value| {
+        let file = node.folder().join("hosts.json");
+        fs::write(&file, schema.to_string()).unwrap();
+        node.ok(&[
+            "schema",
+            "register",
+            "hosts-value",
+            file.to_str().unwrap(),
+            "--type",
+            "json",
+        ]);
+    };
+    node.ok(&["topic", "create", "hosts"]);
+    register(&schema);
+    let shop = Shop(&node);
+    shop.sql("INSERT INTO hosts (due) VALUES (1)");
+    shop.sql("CREATE OR REPLACE STREAM s AS SELECT pod FROM hosts");
+    shop.sql("CREATE OR REPLACE MATERIALIZED VIEW v AS SELECT pod FROM s");
+    shop.sql(&format!(
+        "CREATE MATERIALIZED VIEW paying AS SELECT count(*) AS n FROM s {PAYS}"
+    ));
+    shop.sql("CREATE STREAM days AS SELECT due FROM hosts");
+    shop.expect("SELECT due FROM days", &["1"]);
+    schema["millstream.inferred"] = true.into();
+    schema["properties"]["due"]["millstream.encoding"] = "io.debezium.time.Date".into();
+    register(&schema);
+    node.kill_and_restart();
+
+    let shop = Shop(&node);
+    for copy in ["s", "v"] {
+        let refusal = node.fails(&["sql", "-c", &format!("SELECT 1 FROM {copy} {PAYS}")]);
+        assert!(refusal.contains("_value->'pod'"), "{refusal}");
+    }
+    shop.expect_failure("paying", "_value->'pod'");
+    eventually("the stream stops", Duration::from_mins(1), || {
+        let described = node.run(&["stream", "describe", "days", "-o", "json"]);
+        String::from_utf8_lossy(&described.stdout)
+            .contains("Debezium's encoding")
+            .then_some(())
+    });
+    shop.sql("INSERT INTO hosts (due) VALUES (2)");
+    shop.sql("CREATE OR REPLACE STREAM days AS SELECT due::bigint AS due FROM hosts");
+    shop.expect("SELECT due FROM days", &["1", "2"]);
+}
+
 #[test]
 fn the_bucket_of_every_release_restores_a_cluster() {
     for archive in archives() {

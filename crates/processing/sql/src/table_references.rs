@@ -61,7 +61,7 @@ impl Context {
         let planned = Box::pin(planning).await;
         adds_value.store(outer, Ordering::Relaxed);
         let plan = planned?;
-        if !self.bindings.is_stored {
+        if !self.bindings.is_replaced {
             self.bindings.sampled_types.lock().check(&plan)?;
         }
         Ok(plan)

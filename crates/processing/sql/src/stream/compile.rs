@@ -172,7 +172,11 @@ pub(crate) async fn logical(
     };
     let planned = planning.await;
     context.bindings.tables.lock().clear();
-    planned.map_err(|error| context.explain(error))
+    let plan = planned.map_err(|error| context.explain(error))?;
+    if context.bindings.is_stored && !context.bindings.is_replaced {
+        refuse_encoded(&plan)?;
+    }
+    Ok(plan)
 }
 
 fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<Program, Error> {

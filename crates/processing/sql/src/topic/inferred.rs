@@ -2,12 +2,15 @@
 //! fields of several types are JSON, so some operators would give wrong answers on them.
 
 use super::layout::{Layout, METADATA, Part, TYPED_KEY};
+use crate::query::Context;
+use crate::{Error, StreamSpec};
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
-use millstream_schema::JSON_TEXT;
+use millstream_schema::layout::Rows;
+use millstream_schema::{Forms, JSON_TEXT};
 use millstream_sql_dialect::unsupported;
 use std::collections::HashSet;
 
@@ -19,16 +22,48 @@ const TAKING_TEXT: &str = "lower upper initcap starts_with ends_with left right 
 #[derive(Default)]
 pub(crate) struct SampledTypes(HashSet<DataType>);
 
-impl SampledTypes {
-    pub(crate) fn add(&mut self, layout: &Layout) {
-        let is_sampled = layout.values.as_ref().is_some_and(|it| it.is_sampled());
+impl Context {
+    /// Notes the inferred structs among the columns of a topic.
+    pub(crate) fn note_sampled(&self, layout: &Layout) -> Result<(), Error> {
+        let mut structs = SampledTypes::default();
         for (field, part) in layout.schema.fields().iter().zip(&layout.parts) {
-            if matches!(part, Part::Field(_)) && is_sampled {
-                self.add_type(field.data_type());
+            if matches!(part, Part::Field(_)) {
+                structs.add_type(field.data_type());
             }
         }
+        if !structs.0.is_empty() && (is_sampled(layout) || self.is_unmarked_copy(&layout.topic)?) {
+            self.bindings.sampled_types.lock().0.extend(structs.0);
+        }
+        Ok(())
     }
 
+    /// Returns whether streams or views of version 0.1.0, whose schemas do not say so, fill a topic
+    /// from one with an inferred schema.
+    pub(crate) fn is_unmarked_copy(&self, topic: &str) -> Result<bool, Error> {
+        if let Some(node) = self.materialized.node.get() {
+            return node.is_unmarked_copy(topic);
+        }
+        let Some(deployments) = self.materialized.deployments.get() else {
+            return Ok(false);
+        };
+        let mut steps = Vec::from_iter(deployments.borrow().iter().filter_map(StreamSpec::of));
+        steps.retain(|step| step.forms == Forms::Original);
+        let mut open = vec![topic.to_owned()];
+        while let Some(topic) = open.pop() {
+            if Layout::of(&topic, Rows::Valid, self.schemas.as_ref())
+                .is_ok_and(|it| is_sampled(&it))
+            {
+                return Ok(true);
+            }
+            for step in steps.extract_if(.., |step| step.output == topic) {
+                open.extend_from_slice(step.inputs());
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl SampledTypes {
     /// Returns whether a column or member has one of these types.
     pub(crate) fn are_in(&self, columns: &DFSchema) -> bool {
         let fields = columns.as_arrow().flattened_fields();
@@ -108,6 +143,10 @@ pub(crate) fn used_fields(plan: &LogicalPlan) -> Result<Vec<String>> {
     };
     plan.apply_with_subqueries(|node| node.apply_expressions(|expr| expr.apply(&mut visit)))?;
     Ok(paths)
+}
+
+fn is_sampled(layout: &Layout) -> bool {
+    layout.values.as_ref().is_some_and(|it| it.is_sampled())
 }
 
 /// Returns the path of a column, or of a member of one.

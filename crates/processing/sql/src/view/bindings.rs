@@ -24,7 +24,10 @@ pub(crate) const VIEW_DEPTH_MAX: usize = 8;
 pub(crate) struct Bindings {
     /// Set once the context plans a continuous query.
     pub(crate) is_continuous: AtomicBool,
-    /// Set for the query of a deployed stream or view, which newer checks must not stop.
+    /// Set for the query of a view that is only compared with its replacement. The checks that have
+    /// stopped that view must not cost it its state.
+    pub(crate) is_replaced: bool,
+    /// Set for the query of a deployed stream or view.
     pub(crate) is_stored: bool,
     pub(crate) sampled_types: Mutex<SampledTypes>,
     /// Set while topics with a schema have the column `_value`.

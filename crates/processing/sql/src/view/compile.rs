@@ -257,9 +257,11 @@ impl Engine {
         &self,
         spec: &StreamSpec,
         stored: &StateSpec,
+        is_replaced: bool,
     ) -> Result<Program, Error> {
         let mut context = self.stored_context(spec);
         if let Some(context) = Arc::get_mut(&mut context) {
+            context.bindings.is_replaced = is_replaced;
             context.schemas = Arc::new(PinnedSchemas {
                 registry: self.schemas(),
                 ids: stored.schema_ids.clone(),
@@ -289,7 +291,7 @@ impl Engine {
         spec: &StreamSpec,
         stored: &StateSpec,
     ) -> Result<StatefulPlan, Error> {
-        let program = Arc::new(self.stored_program(spec, stored).await?);
+        let program = Arc::new(self.stored_program(spec, stored, false).await?);
         let is_view = spec.view.is_some();
         let input = |source: &dataflow::Source| StatefulInput {
             topic: source.topic.clone(),

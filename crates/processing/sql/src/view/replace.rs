@@ -30,8 +30,8 @@ impl Engine {
     async fn shared_definition(&self, spec: &StreamSpec, old: &StreamSpec) -> Option<Value> {
         let state = spec.state.as_ref()?;
         let old_state = old.state.as_ref()?;
-        let program = self.stored_program(spec, state).await.ok()?;
-        let old_program = self.stored_program(old, old_state).await.ok()?;
+        let program = self.stored_program(spec, state, false).await.ok()?;
+        let old_program = self.stored_program(old, old_state, true).await.ok()?;
         // With a newer schema the same text has another plan, because columns have moved.
         let has_same_text = spec.query == old.query
             && spec.semantics == old.semantics
