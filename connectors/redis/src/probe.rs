@@ -2,11 +2,15 @@
 
 use crate::connection::{Connection, NO_CLUSTERS, text};
 use crate::settings::{Format, Settings};
-use crate::target::{OFFSET_PREFIX, scan};
+use crate::target::{OFFSET_PREFIX, first_rows};
 use millstream_connect::{Finding, OperatorError, SetupContext};
 use millstream_task::is_pattern;
 use millstream_types::ErrorKind;
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Time for which a probe looks for rows. The sink of a table looks at all keys when it starts.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) async fn findings(settings: &Settings, context: &SetupContext) -> Vec<Finding> {
     let address = match settings.address() {
@@ -59,7 +63,9 @@ async fn find_other_keys(
     format: Format,
     context: &SetupContext,
 ) -> Result<Option<Finding>, OperatorError> {
-    let (keys, _) = scan(connection, "0", prefixes).await?;
+    let clock = &context.runtime.clock;
+    let deadline = clock.elapsed() + SEARCH_TIME_MAX;
+    let keys = first_rows(connection, prefixes, || clock.elapsed() >= deadline).await?;
     if keys.is_empty() {
         return Ok(None);
     }

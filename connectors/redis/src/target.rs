@@ -91,17 +91,19 @@ impl RowTarget for Keys {
         }
         self.store_offset(start).await?;
         report.remember(&fact).await?;
+        let mut failure = None;
         let has_rows = async {
-            let page = scan(
-                &mut self.connection,
-                "0",
-                std::slice::from_ref(&self.prefix),
-            )
-            .await;
-            page.is_ok_and(|(keys, _)| !keys.is_empty())
+            let prefixes = std::slice::from_ref(&self.prefix);
+            let found = first_rows(&mut self.connection, prefixes, || false).await;
+            found
+                .map_err(|error| failure = Some(error))
+                .is_ok_and(|keys| !keys.is_empty())
         };
         let target = format!("the prefix {:?}", self.prefix);
         self.identity.check_start(&target, has_rows).await?;
+        if let Some(error) = failure {
+            self.identity.warn(format!("{target} may have had rows before this sink started, whose search for them failed: {error}")).await?;
+        }
         Ok(Some(start))
     }
 
@@ -208,14 +210,34 @@ pub(crate) async fn empty(
     }
 }
 
+/// Returns the first page of [`scan`] that has keys, unless the search `is_late` before that.
+pub(crate) async fn first_rows(
+    connection: &mut Connection,
+    prefixes: &[String],
+    is_late: impl Fn() -> bool,
+) -> Result<Vec<String>, OperatorError> {
+    let mut cursor = "0".to_owned();
+    loop {
+        let (keys, next) = scan(connection, &cursor, prefixes).await?;
+        if !keys.is_empty() || next == "0" || is_late() {
+            return Ok(keys);
+        }
+        cursor = next;
+    }
+}
+
 /// Returns the keys of one page that can be rows below these prefixes, and the next cursor.
-pub(crate) async fn scan(
+async fn scan(
     connection: &mut Connection,
     cursor: &str,
     prefixes: &[String],
 ) -> Result<(Vec<String>, String), OperatorError> {
     let mut commands = redis::pipe();
     commands.cmd("SCAN").arg(cursor).arg("COUNT").arg(SCAN_KEYS);
+    if let [prefix] = prefixes {
+        let pattern = prefix.replace(['*', '[', '\\'], "?") + "*";
+        commands.arg("MATCH").arg(pattern);
+    }
     let replies = connection.send(&commands).await?;
     let Some([next, Value::Array(keys)]) = replies.first().and_then(Value::as_sequence) else {
         let message = "the server does not answer SCAN like Redis; check `url`";

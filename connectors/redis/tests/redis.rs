@@ -393,3 +393,16 @@ fn an_appended_row_has_its_origin() {
         ],
     );
 }
+
+#[test]
+fn one_old_row_among_many_other_keys_is_found() {
+    let rig = Rig::new(&[]);
+    let fill = "for n = 1, 200000 do redis.call('SET', n, n) end redis.call('SET', '[t]old', 1)";
+    rig.redis.cli(&["EVAL", fill, "0"]);
+    assert_eq!(rig.probe(json!({})), "");
+    assert_has(&rig.probe(json!({"prefix": "[t]"})), &["[t]old"]);
+    rig.produce(&[("x", "{}")]);
+    rig.deploy(json!({"prefix": "[t]"}));
+    rig.until_committed(1);
+    assert_has(&rig.process.warnings(), &["\" had rows before"]);
+}

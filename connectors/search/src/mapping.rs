@@ -76,6 +76,19 @@ pub(crate) fn with_nested(
     all
 }
 
+/// Returns the type of the values at a path of [`Leaves`], if they are times.
+pub(crate) fn time_at(fields: &[RowField], path: &[String], values: &[&str]) -> Option<ColumnType> {
+    let field = fields.iter().find(|it| it.name == path[0])?;
+    let kind = match &field.kind {
+        ColumnType::Json => field.type_at(&path[1..], values)?,
+        ColumnType::Array(item) => field
+            .type_at(&path[1..], values)
+            .unwrap_or_else(|| item.as_ref().clone()),
+        kind => kind.clone(),
+    };
+    Some(kind).filter(is_time)
+}
+
 /// Returns the updates that a mapping needs. `flat` is the server's type for JSON of any shape.
 pub(crate) fn updates(mapping: &Value, fields: &[RowField], flat: &str) -> Vec<Value> {
     // The user has decided about all other fields.

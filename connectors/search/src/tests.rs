@@ -122,6 +122,7 @@ fn a_wrong_password_or_server_is_named() {
 #[ignore = "starts OpenSearch"]
 fn indexes_follow_their_topics_with_opensearch() {
     let mut server = OpenSearch::start();
+    times_that_are_mapped_as_text_warn(&server);
     members_of_structs_get_their_types(&server);
     bad_records_do_not_hold_up_others(&server);
     fields_are_mapped_without_loss(&server);
@@ -371,6 +372,34 @@ fn unmapped_fields_get_their_types(server: &OpenSearch) {
             topic == "fresh"
         );
     }
+}
+
+fn times_that_are_mapped_as_text_warn(server: &OpenSearch) {
+    let at = "2024-01-31T10:00:00Z";
+    let row = json!({"at": at, "s": {"at": at, "label": at}, "u": [{"at": at}]}).to_string();
+    server.call("PUT", "/texts", r#"{"mappings":{"date_detection":false}}"#);
+    server.call("PUT", "/texts/_doc/a", &row);
+    let process = node("texts");
+    let schema = json!({"type": "object", "properties": {"s": {"type": "object", "properties": {
+        "at": {"type": "string", "format": "date-time"},
+        "label": {"type": "string"},
+    }}}});
+    let schemas = &process.node.schemas;
+    schemas
+        .register(
+            &value_subject("texts"),
+            SchemaType::Json,
+            &schema.to_string(),
+            &[],
+        )
+        .unwrap();
+    process.produce("texts", &[("a", row.as_str())]);
+    deploy(&process, server, "texts");
+    let warnings = process.warnings();
+    for name in ["at", "s.at", "u.at"] {
+        assert_has(&warnings, &format!("field {name} is text"));
+    }
+    assert_eq!(warnings.lines().count(), 3, "{warnings}");
 }
 
 fn members_of_structs_get_their_types(server: &OpenSearch) {

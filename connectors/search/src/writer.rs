@@ -357,6 +357,12 @@ impl Writer {
             {
                 self.notes.warn(&format!("has NaN or infinity in column {name}, which only a query of `_ignored` finds")).await?;
             }
+            if property["type"] == "text"
+                && let Some(time) = mapping::time_at(fields, path, values)
+            {
+                let difference = format!("field {name} is text, but the topic has {time}");
+                self.notes.warn_of_type(&difference).await?;
+            }
             if is_time(&kind) && fields.iter().all(|it| it.name != name || it.may_be_local()) {
                 self.notes.check_zones(&name, values.as_slice()).await?;
             }

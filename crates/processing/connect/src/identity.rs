@@ -3,6 +3,8 @@
 //! warning, and then stores the new fact. So a crash loses no warning, and an accepted one stays
 //! away.
 
+mod split_keys;
+
 use crate::changes::Reader;
 use crate::host::is_compacted;
 use crate::{OperatorError, Report, SinkContext};
@@ -10,6 +12,7 @@ use millstream_task::{DeploymentKey, DeploymentKind, TopicView, Topics};
 use millstream_types::{Offset, TopicId, TopicPartition};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use split_keys::SplitKeys;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -39,6 +42,8 @@ pub struct TargetIdentity {
     /// The last origin, with `has_rows` and the number of partitions.
     known_origin: Option<(Origin, bool, i32)>,
     known_columns: BTreeSet<String>,
+    /// The unfinished search of the first partition's task.
+    split_keys: Option<SplitKeys>,
 }
 
 /// The targets that the tasks of a connector have begun to write. Several topics can share one.
@@ -88,6 +93,7 @@ impl TargetIdentity {
             known_target: None,
             known_origin: None,
             known_columns: BTreeSet::new(),
+            split_keys: (context.partition == 0).then(SplitKeys::default),
         }
     }
 
@@ -161,11 +167,13 @@ impl TargetIdentity {
     }
 
     /// Compares the topic: its id, its cleanup policy, its partitions and its start. Call it before
-    /// each write and at each tick; it reads the store only after a change.
+    /// each write and at each tick; it reads the store only after a change, or while it compares
+    /// the keys.
     ///
     /// # Errors
     /// The log or the store of facts is unavailable.
     pub async fn check_topic(&mut self, reader: &mut Reader) -> Result<(), OperatorError> {
+        self.check_keys().await?;
         let topic = self.topics.topic(&self.topic);
         let (Some(report), Some(topic)) = (&self.report, topic.filter(|it| it.id == self.topic_id))
         else {
@@ -265,7 +273,6 @@ impl TargetIdentity {
         topic: &TopicView,
         is_new: bool,
     ) -> Result<(), OperatorError> {
-        let name = &topic.name;
         let accept = format!(
             "`millstream connector accept {}` ends this warning",
             self.connector
@@ -283,12 +290,45 @@ impl TargetIdentity {
         let count = topic.partitions;
         let growth = self.fact(&format!("growth to {count} partitions"));
         if self.topics.has_grown(topic.id) && !report.remembers(&growth).await? {
-            report.warn(format!(
-                "topic {name} has grown to {count} partitions, so the records of a key can arrive out of order, and deleted or older rows can come back; let the sink read a materialized view over latest(\"{name}\") instead. {accept}"
-            )).await?;
+            report
+                .warn(self.out_of_order(&format!("has grown to {count} partitions")))
+                .await?;
             report.remember(&growth).await?;
         }
         Ok(())
+    }
+
+    /// Continues the search for a key in two partitions, which runs once for a new or reset sink.
+    async fn check_keys(&mut self) -> Result<(), OperatorError> {
+        if self.split_keys.is_none() || !self.origin(self.was_compacted).is_table {
+            return Ok(());
+        }
+        let fact = self.fact("keys are compared");
+        let topic = self.topics.topic(&self.topic);
+        if let Some(topic) = topic.filter(|it| it.partitions > 1 && !self.topics.has_grown(it.id))
+            && let (Some(report), Some(search)) = (&self.report, &mut self.split_keys)
+            && !report.remembers(&fact).await?
+        {
+            let Some(is_found) = search.step(self.topics.as_ref(), &topic).await else {
+                return Ok(());
+            };
+            if is_found {
+                let cause = "has a key in two partitions, as after it has got more of them";
+                report.warn(self.out_of_order(cause)).await?;
+            }
+            report.remember(&fact).await?;
+        }
+        self.split_keys = None;
+        Ok(())
+    }
+
+    fn out_of_order(&self, cause: &str) -> String {
+        let Self {
+            topic, connector, ..
+        } = self;
+        format!(
+            "topic {topic} {cause}, so the records of a key can arrive out of order, and deleted or older rows can come back; let the sink read a materialized view over latest(\"{topic}\") instead. `millstream connector accept {connector}` ends this warning"
+        )
     }
 
     /// Returns whether the sink has committed none of the records that its topic has.

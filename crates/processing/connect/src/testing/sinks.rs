@@ -158,6 +158,7 @@ fn check_drift(types: &impl Fn() -> ConnectorTypes, target: &mut dyn Target) {
     another_policy(&mut Case::new(types(), target, "policy", false));
     another_type(&mut Case::new(types(), target, "retyped", true));
     more_partitions(&mut Case::new(types(), target, "grown", true));
+    split_key(&mut Case::new(types(), target, "split", true));
     truncated_topic(&mut Case::new(types(), target, "truncated", true));
     another_sink(&mut Case::new(types(), target, "shared", true));
 }
@@ -197,6 +198,16 @@ fn more_partitions(case: &mut Case<'_>) {
     case.process.node.topics.grow(&case.topic, PARTITIONS + 1);
     case.deploy("fail");
     case.until_warning("a materialized view over latest");
+    case.settle();
+    case.accept();
+}
+
+/// Version 0.1.0 did not record that a topic has grown.
+fn split_key(case: &mut Case<'_>) {
+    case.change_rows();
+    case.append(1, &[(0, None)]);
+    case.deploy("fail");
+    case.until_warning("has a key in two partitions");
     case.settle();
     case.accept();
 }
