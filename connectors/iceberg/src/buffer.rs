@@ -5,7 +5,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::{Schema, SchemaRef};
 use millstream_connect::OperatorError;
 use millstream_lake::{
-    Advance, Claim, Columns, Decimals, Encoded, Encoder, Position, Table, TableId,
+    Advance, Claim, Columns, Decimals, Encoded, Encoder, OwnColumns, Position, Table, TableId,
 };
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
@@ -22,11 +22,12 @@ pub(crate) struct Buffer {
     schemas: Arc<dyn SchemaLookup>,
     /// The columns of all collected rows, with the id of their schemas.
     layout: Option<(String, Arc<Layout>)>,
-    /// Set once the table has a value that was outside the range of its type.
-    pub has_clamped: bool,
+    /// The layout for which the table was last opened.
+    opened: Option<Arc<Layout>>,
     /// The table's columns when it was last opened.
     pub columns: SchemaRef,
-    /// Those of them with the values of a former type.
+    pub own: OwnColumns,
+    /// Columns that version 0.1.0 has renamed, with the values of a former type.
     pub retired: Vec<String>,
     /// A task whose entry is removed must read again from the table's offset.
     pub partitions: BTreeMap<PartitionIndex, Pending>,
@@ -78,7 +79,8 @@ impl Buffer {
             table,
             schemas,
             layout: None,
-            has_clamped: false,
+            opened: None,
+            own: OwnColumns::default(),
             columns: Arc::new(Schema::empty()),
             retired: Vec::new(),
             partitions: BTreeMap::new(),
@@ -105,7 +107,7 @@ impl Buffer {
     }
 
     /// Returns the columns of the latest schemas. Rows of earlier ones are dropped and read again,
-    /// because their commit would undo the new columns that another node has added to the table.
+    /// so that all rows of a commit have the same columns.
     pub fn layout(&mut self) -> Result<Arc<Layout>, OperatorError> {
         let topic = &self.table.topic;
         let id = decoder_id(topic, self.schemas.as_ref());
@@ -116,6 +118,21 @@ impl Buffer {
             .map_err(|error| OperatorError::new(ErrorKind::Invalid, error.to_string()))?;
         self.partitions.retain(|_, pending| pending.since.is_none());
         Ok(self.layout.insert((id, Arc::new(layout))).1.clone())
+    }
+
+    /// Like [`Self::layout`], and adds its columns to the table and to [`Self::columns`].
+    pub async fn prepared_layout(&mut self) -> Result<Arc<Layout>, OperatorError> {
+        loop {
+            let layout = self.layout()?;
+            if self
+                .opened
+                .as_ref()
+                .is_some_and(|it| Arc::ptr_eq(it, &layout))
+            {
+                return Ok(layout);
+            }
+            self.open().await?;
+        }
     }
 
     /// Returns the table's position in a partition. A missing table is created.
@@ -163,7 +180,6 @@ impl Buffer {
             table.add(file.map_err(of_table)?).await.map_err(of_table)?;
         }
         table.commit(&advances).await.map_err(of_table)?;
-        self.has_clamped = table.progress().clamped_values > 0;
         for pending in self
             .partitions
             .values_mut()
@@ -191,7 +207,15 @@ impl Buffer {
         let opened = Table::open_outside(self.runtime.clone(), self.catalog.clone(), claim);
         let table = opened.await.map_err(of_table)?;
         let snapshot = table.snapshot().map_err(of_table)?;
-        self.columns = snapshot.stored_schema().map_err(of_table)?;
+        let columns = snapshot.stored_schema().map_err(of_table)?;
+        if columns != self.columns {
+            // The collected rows were cast to other columns.
+            self.layout = None;
+            self.layout()?;
+        }
+        self.columns = columns;
+        self.opened = Some(layout);
+        self.own = OwnColumns::of(&table.loaded().metadata);
         self.retired = snapshot.retired_columns();
         Ok(table)
     }

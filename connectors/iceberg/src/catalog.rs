@@ -9,7 +9,7 @@ use iceberg::{NamespaceIdent, TableIdent, TableRequirement, TableUpdate};
 use iceberg_catalog_rest::{
     CommitTableRequest, CommitTableResponse, CreateTableRequest, LoadTableResult,
 };
-use millstream_lake::{Catalog, Error, Loaded, require_plain};
+use millstream_lake::{Catalog, Error, Loaded, OwnColumns, require_plain};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -116,6 +116,7 @@ impl Catalog for RestTable {
 
     async fn create(&self, schema: Schema) -> Result<Loaded, Error> {
         let format = ("format-version".to_owned(), "2".to_owned());
+        let own = OwnColumns::default().property(0, &schema);
         let request = json!(CreateTableRequest {
             name: self.name.clone(),
             location: None,
@@ -123,7 +124,7 @@ impl Catalog for RestTable {
             partition_spec: None,
             write_order: None,
             stage_create: Some(false),
-            properties: HashMap::from([format, self.topic_property()]),
+            properties: HashMap::from([format, own, self.topic_property()]),
         });
         let path = ["namespaces", &self.namespace, "tables"];
         let mut created = self.client.call(&path, Some(request.clone())).await;
@@ -144,6 +145,13 @@ impl Catalog for RestTable {
         requirements: Vec<TableRequirement>,
         mut updates: Vec<TableUpdate>,
     ) -> Result<Loaded, Error> {
+        if let Some(TableUpdate::AddSchema { schema }) = updates.first() {
+            let own =
+                OwnColumns::of(&base.metadata).property(base.metadata.last_column_id(), schema);
+            updates.push(TableUpdate::SetProperties {
+                updates: HashMap::from([own]),
+            });
+        }
         if !base.metadata.properties().contains_key(TOPIC_PROPERTY) {
             updates.push(TableUpdate::SetProperties {
                 updates: HashMap::from([self.topic_property()]),

@@ -9,7 +9,8 @@ use async_trait::async_trait;
 use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, Operator, SetupContext, Sink, SinkContext,
 };
-use millstream_lake::{Catalog, TableId};
+use millstream_lake::{Catalog, Decimals, TableId, outside_schema};
+use millstream_schema::layout::{Layout, Rows};
 use millstream_types::{ErrorKind, TopicId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -101,7 +102,7 @@ impl Connector for IcebergSink {
                     "the topics {other:?} and {topic:?} would both go to table {name}: use {{topic}} in `table`, or one connector for each"
                 )));
             } else if tables.len() <= PROBED_TABLES_MAX
-                && let Err(error) = table.load().await
+                && let Err(error) = check_table(&table, topic, context).await
             {
                 findings.push(Finding::error(error.to_string()));
             }
@@ -134,6 +135,25 @@ impl Sink for IcebergSink {
             buffer,
         )))
     }
+}
+
+/// Checks that an existing table can take the columns of its topic, if that has a schema yet.
+async fn check_table(
+    table: &RestTable,
+    topic: &str,
+    context: &SetupContext,
+) -> Result<(), millstream_lake::Error> {
+    if let Some(loaded) = table.load().await?
+        && let Ok(layout) = Layout::of(topic, Rows::Valid, context.schemas.as_ref())
+        && layout.values.is_some()
+    {
+        outside_schema(
+            &table.full_name(),
+            &loaded.metadata,
+            &Decimals::schema(&layout.schema),
+        )?;
+    }
+    Ok(())
 }
 
 /// Returns whether a compacted topic keeps every change for as long as the default retention would,

@@ -4,13 +4,13 @@ use crate::buffer::{Buffer, Pending};
 use crate::settings::Settings;
 use arrow::array::{AsArray, BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
-use arrow::datatypes::Int64Type;
+use arrow::datatypes::{Int64Type, SchemaRef};
 use async_trait::async_trait;
 use millstream_connect::changes::ColumnNotes;
 use millstream_connect::{
     ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext,
 };
-use millstream_lake::{Decimals, Position};
+use millstream_lake::{Cast, Position};
 use millstream_record::Columns;
 use millstream_schema::layout::{Layout, OFFSET};
 use millstream_schema::rows::{ConvertedRows, RowBuilder};
@@ -26,8 +26,8 @@ pub(crate) struct Writer {
     schemas: Arc<dyn SchemaLookup>,
     buffer: Arc<Mutex<Buffer>>,
     notes: ColumnNotes,
-    /// Rows that wait until the dead letters of their batch are written.
-    held: Vec<(Arc<Layout>, RecordBatch)>,
+    /// Rows, with their offsets, that wait until the dead letters of their batch are written.
+    held: Vec<(Arc<Layout>, RecordBatch, Vec<i64>)>,
     /// Offset and timestamp of the last processed record.
     last: Option<(i64, i64)>,
     /// Set if the task stops after the held rows.
@@ -65,32 +65,30 @@ impl Writer {
         PartitionIndex(self.context.partition)
     }
 
-    /// Converts the numbers that the topic has as text. A row with one that does not fit is bad.
-    async fn convert_numbers(&mut self, rows: &mut ConvertedRows) -> Result<(), OperatorError> {
-        let stored = self.buffer.lock().await.columns.clone();
-        let internal = |error: arrow::error::ArrowError| {
-            OperatorError::new(ErrorKind::Internal, error.to_string())
-        };
-        for name in Decimals::kept_as_text(&rows.batch.schema(), &stored) {
-            self.notes.warn(&format!("has the numbers of column {name} as text; cast it in queries that compare it, or write them to a new table as columns of their own")).await?;
-        }
-        let mut decimals = Decimals::default();
-        let batch = decimals.convert(&rows.batch, &stored).map_err(internal)?;
-        for name in &decimals.rounded {
-            self.notes.warn(&format!("rounds values of column {name} to decimal(38,9); for another type, cast it in a stream")).await?;
+    /// Casts rows to the table's columns, and returns their offsets. A row that would change is bad.
+    async fn cast(
+        &mut self,
+        rows: &mut ConvertedRows,
+        mut cast: Cast,
+        stored: &SchemaRef,
+    ) -> Result<Vec<i64>, OperatorError> {
+        let invalid = |problem: String| OperatorError::new(ErrorKind::Invalid, problem);
+        let batch = cast.rows(&rows.batch, stored).map_err(invalid)?;
+        for warning in &cast.warnings {
+            self.notes.warn(warning).await?;
         }
         let mut fits = vec![true; batch.num_rows()];
-        for ((row, name), value) in decimals.unfit {
-            if std::mem::take(&mut fits[row]) {
-                rows.bad.push(BadRow {
-                    index: rows.records.as_ref().map_or(row as u32, |all| all[row]),
-                    reason: format!("its field {name:?} is {value}, but a decimal(38,9) column expects a number with at most 29 digits before the point; correct the record, or cast the field to text or a float in a stream"),
-                });
-            }
+        for (row, reason) in cast.unfit {
+            fits[row] = false;
+            let index = rows.records.as_ref().map_or(row as u32, |all| all[row]);
+            rows.bad.push(BadRow { index, reason });
         }
         rows.bad.sort_by_key(|row| row.index);
-        rows.batch = filter_record_batch(&batch, &BooleanArray::from(fits)).map_err(internal)?;
-        Ok(())
+        let all = rows.batch[OFFSET].as_primitive::<Int64Type>().values();
+        let offsets = Vec::from_iter((0..all.len()).filter(|row| fits[*row]).map(|row| all[row]));
+        let fitting = filter_record_batch(&batch, &BooleanArray::from(fits));
+        rows.batch = fitting.map_err(|error| invalid(error.to_string()))?;
+        Ok(offsets)
     }
 
     /// Commits the buffer if `is_due` says so.
@@ -101,9 +99,6 @@ impl Writer {
         let mut buffer = self.buffer.lock().await;
         if is_due(&buffer) {
             buffer.flush().await?;
-            if buffer.has_clamped {
-                self.notes.warn("has the nearest time for timestamps, and null for decimals, outside the range of their type; correct the producer").await?;
-            }
             for name in &buffer.retired {
                 self.notes.warn(&format!("has the values of a former type in column {name}, and null in the new column of those rows; query both, or write the topic to a new table")).await?;
             }
@@ -152,7 +147,11 @@ impl Operator for Writer {
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         let bytes_max = self.settings.commit_bytes;
         self.flush_if(|buffer| buffer.bytes() >= bytes_max).await?;
-        let layout = self.buffer.lock().await.layout()?;
+        let mut buffer = self.buffer.lock().await;
+        let layout = buffer.prepared_layout().await?;
+        let stored = buffer.columns.clone();
+        let cast = Cast::new(buffer.own.clone());
+        drop(buffer);
         let all: Vec<usize> = (0..layout.parts.len()).collect();
         let mut builder = RowBuilder::new(&layout, &all, self.schemas.clone());
         let records = input.clone();
@@ -163,8 +162,8 @@ impl Operator for Writer {
             .await)
             .map_err(|lost| OperatorError::new(ErrorKind::Unavailable, lost.to_string()))?
             .map_err(|error| OperatorError::new(ErrorKind::Internal, error.to_string()))?;
-        self.convert_numbers(&mut rows).await?;
-        self.held.push((layout, rows.batch));
+        let offsets = self.cast(&mut rows, cast, &stored).await?;
+        self.held.push((layout, rows.batch, offsets));
         self.last = input
             .offsets
             .last()
@@ -186,12 +185,13 @@ impl Operator for Writer {
         let mut buffer = self.buffer.lock().await;
         let layout = buffer.layout()?;
         let error = outdated(&buffer);
-        let is_current = self.held.iter().all(|(of, _)| Arc::ptr_eq(of, &layout));
+        let is_current = self.held.iter().all(|(of, ..)| Arc::ptr_eq(of, &layout));
         let pending = buffer.partitions.get_mut(&partition).filter(|_| is_current);
         let pending = pending.ok_or(error)?;
-        for (_, batch) in self.held.drain(..) {
+        for (_, batch, offsets) in self.held.drain(..) {
             pending.bytes += batch.get_array_memory_size();
-            pending.batches.push(below(&batch, next));
+            let count = offsets.partition_point(|offset| *offset < next.0);
+            pending.batches.push(batch.slice(0, count));
         }
         if next > pending.advance.next {
             let last = self.last.filter(|(offset, _)| *offset < next.0);
@@ -249,16 +249,10 @@ async fn start(
     Ok((start, (next < committed).then_some(notice)))
 }
 
-/// Returns the rows whose offset is below `end`.
-fn below(batch: &RecordBatch, end: Offset) -> RecordBatch {
-    let offsets = batch[OFFSET].as_primitive::<Int64Type>().values();
-    batch.slice(0, offsets.partition_point(|offset| *offset < end.0))
-}
-
 /// Returns the error that sends a task back to the table's offset.
 fn outdated(buffer: &Buffer) -> OperatorError {
     let message = format!(
-        "the offsets of table {} or the topic's schema have changed; the sink reads the uncommitted records again",
+        "the offsets or columns of table {} or the topic's schema have changed; the sink reads the uncommitted records again",
         buffer.table_name()
     );
     OperatorError::new(ErrorKind::Fenced, message)

@@ -143,7 +143,19 @@ fn changes_of_a_week_are_appended_and_nested_numbers_warn() {
     let rows = lake.read_from(Reader::PyIceberg, &catalog, ["streams", "changes"]);
     assert_eq!(rows.unwrap().len(), 4);
     let described = lake.node.run(&words("connector describe changes -o json"));
-    assert!(String::from_utf8_lossy(&described.stdout).contains("column inner as text"));
+    assert!(String::from_utf8_lossy(&described.stdout).contains("column inner.p as text"));
+}
+
+#[test]
+fn a_foreign_table_keeps_its_columns_and_rows() {
+    let lake = Lake::on_s3(&["task.commit.interval.ms=20"]);
+    let store = lake.s3().unwrap();
+    let server = Interactive::script("rest_catalog.py", &[&store]);
+    let catalog = started(&lake, &server);
+    lake.node.check_with(
+        "foreign_table.py",
+        &[&store, catalog["uri"].as_str().unwrap()],
+    );
 }
 
 #[test]

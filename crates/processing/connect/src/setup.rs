@@ -2,10 +2,12 @@
 
 use crate::Outgoing;
 use millstream_runtime::Runtime;
+use millstream_schema::SchemaLookup;
 use millstream_task::TopicView;
 use millstream_types::{ClusterId, TopicId};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Parameters of the calls that reach an external system outside of a task.
 pub struct SetupContext {
@@ -23,6 +25,8 @@ pub struct SetupContext {
     pub topics: Vec<String>,
     /// Those of `topics` whose `cleanup.policy` includes `compact`.
     pub compacted_topics: BTreeMap<String, TopicView>,
+    /// The registered schemas.
+    pub schemas: Arc<dyn SchemaLookup>,
     /// The HTTP sender and the stored connections.
     pub outgoing: Outgoing,
 }

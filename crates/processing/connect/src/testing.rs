@@ -314,6 +314,7 @@ pub fn setup_context() -> SetupContext {
     SetupContext {
         cluster: ClusterId::ZERO,
         is_new: true,
+        schemas: Arc::new(MemorySchemas::default()),
         topic_ids: Vec::new(),
         connector: "c".into(),
         topics: Vec::new(),

@@ -2,6 +2,8 @@
 //! field id; so does a type change that Iceberg forbids, and the old column is renamed. A column
 //! whose name readers would confuse with that of another gets a suffix.
 
+pub(crate) mod outside;
+
 use crate::Error;
 use crate::comment::{Comment, JSON, NANOSECONDS, PRESENCE, TIME_OF_DAY};
 use crate::decimals::FROM_TEXT;
@@ -40,6 +42,11 @@ pub(crate) fn file_schema(schema: &Schema) -> Result<SchemaRef, Error> {
 pub(crate) fn stored_schema(schema: &Schema) -> Result<SchemaRef, Error> {
     let arrow = schema_to_arrow_schema(schema)?;
     Ok(unescaped(&arrow.fields().iter().map(as_in_topic).collect()))
+}
+
+fn escaped(topic: &ArrowSchema) -> Fields {
+    let named = |field: &FieldRef| field.as_ref().clone().with_name(table_name(field.name()));
+    topic.fields().iter().map(named).collect()
 }
 
 fn unescaped(fields: &Fields) -> SchemaRef {
@@ -87,19 +94,17 @@ pub(crate) struct Evolution {
     pub last_id: i32,
     /// Set if the table keeps the columns that the topic no longer has.
     pub keeps_old_columns: bool,
-    /// Set if a column of strings may get JSON text, because other programs may have created it.
-    pub is_outside: bool,
 }
 
 impl Evolution {
     /// Returns the schema after `old` that holds the columns of `topic`, or the reason why none does.
     pub fn schema(mut self, old: Option<&Schema>, topic: &ArrowSchema) -> Result<Schema, String> {
-        let named = topic.fields().iter().map(|field| {
-            let name = table_name(field.name());
-            field.as_ref().clone().with_name(name)
-        });
         let old_fields = old.map_or(&[][..], |old| old.as_struct().fields());
-        let fields = self.members(old_fields, &named.collect::<Fields>())?;
+        let fields = self.members(old_fields, &escaped(topic))?;
+        Self::with_fields(old, fields)
+    }
+
+    fn with_fields(old: Option<&Schema>, fields: Vec<NestedFieldRef>) -> Result<Schema, String> {
         let identifiers = old.into_iter().flat_map(|old| old.identifier_field_ids());
         let builder = Schema::builder().with_identifier_field_ids(identifiers);
         let schema = builder.with_fields(fields).build();
@@ -117,7 +122,7 @@ impl Evolution {
         for field in new {
             let unit = unit_of(field);
             let known = old.iter().find(|old| wanted_name(old) == field.name());
-            let evolved = match known.filter(|old| self.has_unit(old, unit)) {
+            let evolved = match known.filter(|old| Comment::of(old).unit == unit) {
                 Some(old) => self.evolved(old, field)?,
                 None => None,
             };
@@ -158,11 +163,6 @@ impl Evolution {
             Arc::make_mut(field).required = false;
         }
         Ok(fields)
-    }
-
-    fn has_unit(&self, old: &NestedField, unit: Option<&str>) -> bool {
-        let counts = |unit: &&str| !self.is_outside || *unit != JSON;
-        Comment::of(old).unit.filter(counts) == unit.filter(counts)
     }
 
     /// Returns `old` with a type that also holds `new`, or `None` if Iceberg forbids that.
@@ -292,7 +292,7 @@ impl Names {
     }
 }
 
-fn key_and_value(entry: &Field) -> Result<(&Field, &Field), String> {
+pub(crate) fn key_and_value(entry: &Field) -> Result<(&Field, &Field), String> {
     match entry.data_type() {
         DataType::Struct(pair) if pair.len() == 2 => Ok((pair[0].as_ref(), pair[1].as_ref())),
         other => Err(format!("a map has entries of the type {other}")),
@@ -383,7 +383,6 @@ mod tests {
             let evolution = Evolution {
                 last_id: schema.as_ref().map_or(0, Schema::highest_field_id),
                 keeps_old_columns: true,
-                is_outside: false,
             };
             let topic = ArrowSchema::new(version.clone());
             schema = Some(evolution.schema(schema.as_ref(), &topic).unwrap());

@@ -10,6 +10,7 @@
 //!
 //! [`Table`] changes a table through a [`Catalog`], and [`Lake`] reads the tables of the cluster.
 
+mod cast;
 mod catalog;
 mod checksums;
 mod comment;
@@ -35,11 +36,13 @@ mod snapshot;
 mod table;
 mod writer;
 
+pub use cast::Cast;
 pub use catalog::{Catalog, Loaded};
 pub use convert::{convert, convert_batch, field_id};
 pub use decimals::Decimals;
 pub use encode::{Encoded, Encoder};
 pub use error::Error;
+pub use evolve::outside::{OwnColumns, outside_schema};
 pub use foreign::foreign_fields;
 pub use former::{is_present, read_column, sources};
 pub use glue::{Glue, portable_name};

@@ -239,11 +239,13 @@ impl Table {
 
     /// Returns the schema for the topic's columns, unless the table has it.
     pub(crate) fn evolved_schema(&self, keeps_old_columns: bool) -> Result<Option<Schema>, Error> {
+        if self.folder.is_none() {
+            return crate::outside_schema(&self.id.topic, self.metadata(), &self.columns.schema);
+        }
         let current = self.metadata().current_schema();
         let evolution = Evolution {
             last_id: self.metadata().last_column_id(),
             keeps_old_columns,
-            is_outside: self.folder.is_none(),
         };
         let schema = evolution.schema(Some(current.as_ref()), &self.columns.schema);
         let schema = schema.map_err(|problem| unfit_columns(&self.id, &problem))?;
@@ -345,7 +347,6 @@ async fn create(catalog: &dyn Catalog, claim: &Claim) -> Result<Loaded, Error> {
     let evolution = Evolution {
         last_id: 0,
         keeps_old_columns: false,
-        is_outside: false,
     };
     let schema = evolution.schema(None, &claim.columns.schema);
     let schema = schema.map_err(|problem| unfit_columns(&claim.table, &problem))?;

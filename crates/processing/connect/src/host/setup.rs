@@ -109,6 +109,7 @@ impl ConnectorHost {
         let compacted = self.topics.topics().into_iter().filter(is_compacted);
         SetupContext {
             is_new: false,
+            schemas: self.schemas.clone(),
             cluster: self.cluster,
             topic_ids: self.topics.topics().iter().map(|topic| topic.id).collect(),
             compacted_topics: compacted
