@@ -3,6 +3,7 @@
 mod catalog;
 mod glue;
 mod harness;
+mod hold;
 mod queries;
 mod readers;
 mod sink;

@@ -319,6 +319,10 @@ const LONG: &[Check] = &[
          cargo test --workspace --tests -- --ignored with_clickhouse",
     ),
     Check(
+        "all-lake-hold",
+        "MILLSTREAM_SCALE=2 MILLSTREAM_SEEDS=6 cargo test --workspace --test e2e lake::hold::",
+    ),
+    Check(
         "all-lake-writer",
         "MILLSTREAM_SCALE=17 MILLSTREAM_SEEDS=50 \
          cargo test --workspace --test e2e --test table -- lake::writer:: follows_a_model",
