@@ -5,8 +5,6 @@ use super::{Database, Format, Operation, Row, json};
 use millstream_connect::changes::{OPERATION_HEADER, SNAPSHOT_HEADER};
 use millstream_record::Columns;
 
-/// Timestamp of a record that gets the time of its append.
-const APPEND_TIME: i64 = -1;
 /// Size above which a buffer is released after its record.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
@@ -19,6 +17,7 @@ pub(super) struct Target<'a, D> {
     pub snapshot_id: Option<&'a str>,
     /// Time of the commit or of the snapshot.
     pub time_ms: i64,
+    /// Timestamp of the records.
     pub now_ms: i64,
     /// Debezium's `source.snapshot`.
     pub snapshot: &'static str,
@@ -117,8 +116,8 @@ impl Encoder {
     }
 
     /// Adds a tombstone for a key that the table no longer has.
-    pub fn tombstone(&self, records: &mut Columns, key: &[u8]) {
-        records.push(APPEND_TIME, Some(key), None, self.operation_header("d"));
+    pub fn tombstone(&self, records: &mut Columns, key: &[u8], now_ms: i64) {
+        records.push(now_ms, Some(key), None, self.operation_header("d"));
     }
 
     /// Adds a delete of a table without a key. It has the old row, because nothing else identifies it.
@@ -187,7 +186,7 @@ impl Encoder {
         let key = (!target.layout.is_keyless).then_some(self.key.as_slice());
         target
             .records
-            .push(APPEND_TIME, key, Some(&self.value), headers);
+            .push(target.now_ms, key, Some(&self.value), headers);
     }
 
     fn push_delete<D>(&self, target: &mut Target<'_, D>, new_key: Option<&[u8]>) {
@@ -196,10 +195,10 @@ impl Encoder {
         if self.format == Format::Debezium {
             target
                 .records
-                .push(APPEND_TIME, key, Some(&self.old_value), header);
+                .push(target.now_ms, key, Some(&self.old_value), header);
         }
         target.records.push(
-            APPEND_TIME,
+            target.now_ms,
             key,
             None,
             header.or(self.operation_header("d")),

@@ -18,6 +18,9 @@ pub(super) struct Position<P> {
     pub log: P,
     /// Number of written changes of the next transaction.
     pub changes: u64,
+    /// Timestamp of the last records, in milliseconds.
+    #[serde(default)]
+    pub time: i64,
     pub tables: BTreeMap<String, TablePosition>,
 }
 
@@ -134,6 +137,11 @@ impl TablePosition {
 
     pub fn is_copying(&self) -> bool {
         self.hold.is_none() && self.stage != Stage::Done
+    }
+
+    /// Returns whether a snapshot runs, or will follow a hold.
+    pub fn lacks_rows(&self) -> bool {
+        self.is_copying() || matches!(self.hold, Some(Hold::Definition(_) | Hold::Row(_)))
     }
 
     pub fn warnings(&self, connector: &str, table: &TableName) -> Vec<String> {

@@ -5,13 +5,13 @@ mod tables;
 
 use super::capture::Capture;
 use super::encoder::{Encoder, Target};
-use super::position::{Hold, Position, Stage};
+use super::position::{Position, Stage};
 use super::{
     Change, Committed, Context, Database, Event, Operation, Row, Scope, Settings, Status, TableName,
 };
 use async_trait::async_trait;
 use millstream_connect::{
-    Barrier, Boundary, Error, ErrorPolicy, OperatorError, SourceBatch, SourceContext, SourceOutput,
+    Barrier, Boundary, Error, ErrorPolicy, OperatorError, Snapshot, SourceBatch, SourceContext, SourceOutput,
     SourceProgress, SourceReader,
 };
 use snapshot::Snapshots;
@@ -31,6 +31,8 @@ const CHECK_PAUSES: u32 = 20;
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Interval at which an idle reader looks for a barrier. A read of the log can't be cancelled.
 const BARRIER_INTERVAL: Duration = Duration::from_millis(50);
+/// Distance from the clock above which the last timestamp came from a wrong clock, and is dropped.
+const AHEAD_MS_MAX: i64 = 600_000;
 
 /// Creates the reader of a source. It connects at the first poll.
 ///
@@ -89,6 +91,8 @@ struct Session<D: Database> {
     log: D::Position,
     /// See [`Position::changes`].
     changes: u64,
+    /// See [`Position::time`].
+    time: i64,
     captures: Vec<Capture>,
     by_name: HashMap<TableName, usize>,
     /// Warnings about the selected tables that could never be captured.
@@ -118,6 +122,7 @@ impl<D: Database> Session<D> {
         stored: Option<Position<D::Position>>,
     ) -> Result<Self, OperatorError> {
         let is_first = stored.is_none();
+        let time = stored.as_ref().map_or(0, |stored| stored.time);
         let (log, changes, positions) = match stored {
             Some(stored) => (Some(stored.log), stored.changes, stored.tables),
             None => (None, 0, BTreeMap::new()),
@@ -142,6 +147,7 @@ impl<D: Database> Session<D> {
             encoder: Encoder::new::<D>(settings.format, prefix),
             log,
             changes,
+            time,
             captures: Vec::new(),
             by_name: HashMap::new(),
             refusals: Vec::new(),
@@ -178,11 +184,7 @@ impl<D: Database> Session<D> {
 
     /// Passes a barrier once the returned batches have all rows before it, and marks the next one.
     async fn advance_barrier(&mut self) -> Result<(), OperatorError> {
-        let lacks_rows = |capture: &Capture| {
-            let position = &capture.position;
-            position.is_copying()
-                || matches!(position.hold, Some(Hold::Definition(_) | Hold::Row(_)))
-        };
+        let lacks_rows = |capture: &Capture| capture.position.lacks_rows();
         let is_complete = self.changes == 0 && !self.captures.iter().any(lacks_rows);
         if let Some(marked) = self.barrier.take_if(|it| it.is_reached && is_complete) {
             self.context.handle.pass(marked.barrier).await?;
@@ -236,6 +238,9 @@ impl<D: Database> Session<D> {
 
     /// Applies one event. `Break` ends the batch.
     async fn apply(&mut self, event: Event<D::Position>) -> Result<ControlFlow<()>, OperatorError> {
+        if matches!(event, Event::Change(_) | Event::Truncate { .. } | Event::Marker) {
+            self.advance_time();
+        }
         match event {
             Event::Change(Change { ordinal, .. }) | Event::Truncate { ordinal, .. }
                 if ordinal < self.changes => {}
@@ -306,7 +311,7 @@ impl<D: Database> Session<D> {
                 records: &mut capture.records,
                 snapshot_id: capture.position.stage.id(),
                 time_ms: change.time_ms,
-                now_ms,
+                now_ms: self.time,
                 snapshot: "false",
             };
             let encoded = self.encoder.change(&mut target, operation);
@@ -379,8 +384,14 @@ impl<D: Database> Session<D> {
         let position = Position {
             log: &self.log,
             changes: self.changes,
+            time: self.time,
             tables: tables.collect(),
         };
+        let copied = self.captures.iter().filter(|it| it.position.lacks_rows());
+        self.batch.snapshots = Vec::from_iter(copied.map(|capture| Snapshot {
+            topic: capture.output,
+            is_repeat: false,
+        }));
         let written = self
             .captures
             .iter_mut()
@@ -400,6 +411,18 @@ impl<D: Database> Session<D> {
                 _ => Boundary::InsideTransaction,
             },
             ..std::mem::take(&mut self.batch)
+        }
+    }
+
+    /// Takes the timestamp of the next records. Joins order the topics by it, so it is the same for
+    /// a whole transaction, and does not decrease on a node whose clock is behind.
+    fn advance_time(&mut self) {
+        // A position of 0.1.0 has no time.
+        if self.changes == 0 || self.time == 0 {
+            let now = self.context.runtime.clock.now().0;
+            if !(now..now + AHEAD_MS_MAX).contains(&self.time) {
+                self.time = now;
+            }
         }
     }
 

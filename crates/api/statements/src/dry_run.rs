@@ -313,6 +313,8 @@ impl Statements {
         }
         if creation == ViewCreation::Continue {
             change.effects.push("keeps its state".to_owned());
+            let rewrite = "its rows are written again with the new column names";
+            change.effects.extend(spec.renames_columns_of(old).then(|| rewrite.to_owned()));
             return Ok(());
         }
         let topics = streams.topics.as_ref();

@@ -16,6 +16,7 @@ mod late;
 pub(crate) mod operator;
 pub(crate) mod options;
 mod ownership;
+mod rename;
 mod replace;
 mod spec;
 mod substitute;

@@ -62,11 +62,11 @@ pub use source::barriers::Barrier;
 pub use source::handle::{OutputReader, SourceHandle};
 pub use source::progress::{Phase, SourceProgress, TableProgress};
 pub use source::{
-    Boundary, Lag, RejectedRecord, SourceBatch, SourceFailure, SourceOutput, SourcePlan,
+    Boundary, Lag, RejectedRecord, Snapshot, SourceBatch, SourceFailure, SourceOutput, SourcePlan,
     SourceReader,
 };
 pub use stateful::{
-    DiskUsage, InputPartition, MergedBatch, MergedResult, MergedStop, MissingRows, QueryStatus,
+    ColumnNames, DiskUsage, InputPartition, MergedBatch, MergedResult, MergedStop, MissingRows, QueryStatus,
     Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput,
     StatefulPlan, Waiting, WithTimers, committed_state, committed_waiting,
 };

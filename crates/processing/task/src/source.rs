@@ -51,7 +51,7 @@ impl Lag {
 pub struct SourceOutput {
     /// Index in the plan's output topics, or the result of [`SourceHandle::declare`].
     pub topic: usize,
-    /// Records to write. A record without a timestamp (-1) gets the time of its append.
+    /// Records to write. A record without a timestamp (-1) gets the time of its batch.
     pub records: Columns,
 }
 
@@ -66,6 +66,15 @@ pub enum Boundary {
     /// The batch ends inside a transaction. It is committed together with the rest of that
     /// transaction, unless that needs more than 64 MiB or 20 seconds.
     InsideTransaction,
+}
+
+/// An unfinished copy of a table's rows. Joins with the table wait for its end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Snapshot {
+    /// See [`SourceOutput::topic`].
+    pub topic: usize,
+    /// Set if the topic has every change already, so that only new joins wait.
+    pub is_repeat: bool,
 }
 
 /// Result of one poll.
@@ -86,6 +95,8 @@ pub struct SourceBatch {
     pub state: Columns,
     /// Place of `position` among the input's transactions.
     pub boundary: Boundary,
+    /// Snapshots that have not ended at `position`.
+    pub snapshots: Vec<Snapshot>,
     /// Remaining work, if known.
     pub lag: Option<Lag>,
     /// Message for the user that does not concern a single record, such as "app.log was truncated

@@ -9,11 +9,13 @@
 
 mod bisect;
 pub(crate) mod changelog;
+mod column_names;
 mod cursors;
 mod function;
 mod merged;
 mod misses;
 mod on_disk;
+mod order;
 mod outputs;
 mod run;
 mod skip;
@@ -24,6 +26,7 @@ mod waiting;
 mod whole;
 
 pub use changelog::{MissingRows, committed_state};
+pub use column_names::ColumnNames;
 pub use merged::{MergedBatch, MergedResult, MergedStop, WithTimers};
 pub(crate) use skip::{accept_loss, skip_records};
 pub use waiting::{Waiting, committed_waiting};
@@ -321,6 +324,8 @@ pub struct StatefulPlan {
     /// definition has changed too. Otherwise the task fails, because the inputs may no longer have
     /// the records to compute the state again.
     pub definition: String,
+    /// Names of the columns, if the first output is the topic of a view.
+    pub names: ColumnNames,
     /// Creates an operator without state.
     #[serde(skip, default = "no_operator")]
     pub operator: Factory,

@@ -183,6 +183,9 @@ impl<D: Database> Session<D> {
         {
             self.advance_table(index).await?;
         }
+        if self.snapshots.sweep.is_some() {
+            self.advance_time();
+        }
         let Some(pending) = &mut self.snapshots.sweep else {
             return Ok(Continue(()));
         };
@@ -190,7 +193,7 @@ impl<D: Database> Session<D> {
         if let Some(keys) = pending.sweep.next(&self.context.handle).await? {
             capture.position.has_swept |= pending.truncate.is_none() && !keys.is_empty();
             for key in keys {
-                self.encoder.tombstone(&mut capture.records, &key);
+                self.encoder.tombstone(&mut capture.records, &key, self.time);
             }
             return Ok(Break(()));
         }
@@ -401,10 +404,10 @@ impl<D: Database> Session<D> {
             return Break(());
         }
         self.batch.failures.extend(failures);
-        // The chunk has none of the keys that the batch has changed, so it can come first.
-        let capture = &mut self.captures[index];
-        let changes = std::mem::replace(&mut capture.records, records);
-        append(&mut capture.records, &changes);
+        match &mut self.captures[index].records {
+            changes if changes.is_empty() => *changes = records,
+            changes => append(changes, &records),
+        }
         Continue(())
     }
 
@@ -421,7 +424,7 @@ impl<D: Database> Session<D> {
             return Default::default();
         };
         let mut failures = Vec::new();
-        let now_ms = self.context.runtime.clock.now().0;
+        let now_ms = self.time;
         let mut records = Columns::default();
         let mut target = Target {
             database: &self.database,

@@ -175,6 +175,7 @@ fn view_spec(
         key_schema,
         schema_ids: BTreeMap::new(),
         replaces_complete_rows: false,
+        is_renamed: false,
         outdated_topic: None,
     })
 }
@@ -322,6 +323,7 @@ impl Engine {
             idle_timeout: Duration::from_millis(options.idle_timeout_ms.unsigned_abs()),
             fingerprint: serde_json::json!([definition, layout]).to_string(),
             definition: serde_json::json!([definition, stored.schema_ids]).to_string(),
+            names: spec.column_names(&program),
             operator: Box::new(move || {
                 Ok(Box::new(DataflowOperator::new(
                     owned.clone(),

@@ -44,6 +44,8 @@ enum Failure {
     Task,
     /// The view has neither caught up nor rows of an earlier computation.
     Partial,
+    /// The rows do not have the new names of their columns yet.
+    OldNames,
     /// The task runs, but the query fails on this number of rows.
     Rows(u64),
     /// Neither the owner nor the last checkpoint is available.
@@ -80,6 +82,7 @@ impl Context {
             match found.failure {
                 Some((_, Failure::Partial)) if on_partial == OnPartial::Wait => {}
                 Some((_, Failure::Unknown(_))) => self.materialized.check_inputs_online(name)?,
+                Some((_, Failure::OldNames)) => {}
                 _ => break,
             }
             clock.sleep(FIRST_RESULT_CHECK_INTERVAL).await;
@@ -199,6 +202,8 @@ impl Context {
             return Err(Failure::Partial);
         }
         match status.state {
+            _ if is_old && spec.is_renamed() => return Err(Failure::OldNames),
+            State::Failed if spec.is_renamed() => return Err(Failure::Task),
             _ if is_old => return Ok(Some(Staleness::Recomputing)),
             State::Failed if spec.serves_old_rows(&status) => {
                 return Ok(Some(Staleness::FailedReplacement));
@@ -209,6 +214,9 @@ impl Context {
         let missing = host.missing_rows(&status).await.map_err(Failure::Unknown)?;
         match status.state {
             _ if missing.is_partial => Err(Failure::Partial),
+            _ if spec.is_renamed() && missing.names_id.is_some_and(|id| id != spec.names_id()) => {
+                Err(Failure::OldNames)
+            }
             _ if missing.failed > 0 => Err(Failure::Rows(missing.failed)),
             _ if status.recomputing => Ok(Some(Staleness::Recomputing)),
             State::Retrying => Ok(Some(Staleness::Retrying)),
@@ -244,7 +252,7 @@ impl Failure {
             message,
         };
         match self {
-            Self::Partial => unavailable(format!(
+            Self::Partial | Self::OldNames => unavailable(format!(
                 "the materialized view {name:?} has no result yet, because {cause} is still being computed; \
                  run the query again when `millstream stream describe {view}` shows no lag"
             )),

@@ -4,6 +4,7 @@
 use super::compile::definition;
 use super::encoding::COPY;
 use super::options::RecordFormat;
+use super::rename::is_equal_without_names;
 use super::{StateSpec, ViewCreation, ViewSpec};
 use crate::{Engine, Error, StreamSpec};
 use millstream_schema::keyword;
@@ -18,16 +19,21 @@ impl Engine {
         mut spec: StreamSpec,
         old: Option<StreamSpec>,
     ) -> StreamSpec {
-        if let Some(old) = old {
-            let shared = self.shared_definition(&spec, &old).await;
+        if let Some(old) = old
+            && let Some((shared, renames)) = self.shared_definition(&spec, &old).await
+        {
+            if let Some(view) = &mut spec.view {
+                view.is_renamed = renames || old.is_renamed();
+            }
             if let Some(state) = &mut spec.state {
-                state.continues = shared;
+                state.continues = Some(shared);
             }
         }
         spec
     }
 
-    async fn shared_definition(&self, spec: &StreamSpec, old: &StreamSpec) -> Option<Value> {
+    /// Also returns whether `spec` renames columns.
+    async fn shared_definition(&self, spec: &StreamSpec, old: &StreamSpec) -> Option<(Value, bool)> {
         let state = spec.state.as_ref()?;
         let old_state = old.state.as_ref()?;
         let program = self.stored_program(spec, state, false).await.ok()?;
@@ -36,10 +42,16 @@ impl Engine {
         let has_same_text = spec.query == old.query
             && spec.semantics == old.semantics
             && state.plain_views == old_state.plain_views;
-        let is_same = (has_same_text || program.plan == old_program.plan)
+        let has_same_plan = has_same_text || program.plan == old_program.plan;
+        let key = |spec: &StreamSpec| spec.view.as_ref()?.key_schema.clone();
+        let renames = !has_same_plan
+            && key(spec).is_some_and(|schema| Some(schema) == key(old))
+            && program.key == old_program.key
+            && is_equal_without_names(&old_program.plan, &program.plan);
+        let is_same = (has_same_plan || renames)
             && program.fingerprint() == old_program.fingerprint()
             && without_queries(spec, state) == without_queries(old, old_state);
-        is_same.then(|| definition(old, old_state))
+        is_same.then(|| (definition(old, old_state), renames))
     }
 }
 
@@ -243,7 +255,7 @@ impl StreamSpec {
     ) -> Result<(), Error> {
         let identity = |spec: &Self| {
             let state = spec.state.as_ref()?;
-            Some((definition(spec, state), state.schema_ids.clone()))
+            Some((definition(spec, state), state.schema_ids.clone(), spec.names_id()))
         };
         if identity(self) == identity(current) {
             return Ok(());

@@ -45,6 +45,9 @@ pub struct ViewSpec {
     /// Set if the statement replaced a view that had caught up and had no error.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) replaces_complete_rows: bool,
+    /// Set if columns were renamed since the state began.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_renamed: bool,
     /// Topic with the rows of the replaced view, if the task must create it again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outdated_topic: Option<TopicId>,

@@ -54,6 +54,7 @@ impl Host {
         }
         Ok(MissingRows {
             is_partial: status.partial,
+            names_id: None,
             failed: status.query.as_ref().map_or(0, |query| query.failed_rows),
         })
     }

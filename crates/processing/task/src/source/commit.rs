@@ -8,9 +8,10 @@ use crate::source::cuts::{Cut, WHOLE_BYTES_MAX, WHOLE_TIME_MAX};
 use crate::source::positions::{Bases, transactional_id};
 use crate::source::task::SourceJob;
 use crate::status::Progress;
-use crate::{Boundary, Error, SourceBatch};
+use crate::{Boundary, Error, Snapshot, SourceBatch};
 use millstream_types::ErrorKind;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -32,6 +33,8 @@ pub(crate) struct SourceCommit {
     committed_at: Option<Duration>,
     /// The last committed cut; `None` if the input has no transactions.
     cut: Option<Cut>,
+    /// The snapshots since the last commit, each with `true` if it has not ended.
+    snapshots: BTreeMap<Snapshot, bool>,
 }
 
 /// Batches since the last commit.
@@ -58,6 +61,7 @@ impl SourceCommit {
             uncommitted: None,
             committed_at: None,
             cut: None,
+            snapshots: BTreeMap::new(),
         }
     }
 
@@ -126,7 +130,12 @@ impl SourceCommit {
 
     /// Records that `batch`, which ends at `position`, is in the transaction.
     pub fn advance(&mut self, position: Value, batch: &SourceBatch, adds_records: bool) {
-        let has_records = adds_records || self.has_records();
+        let known = self.snapshots.len();
+        self.snapshots.values_mut().for_each(|runs| *runs = false);
+        self.snapshots.extend(batch.snapshots.iter().map(|one| (*one, true)));
+        // Joins depend on the start and the end of a snapshot, so both are as urgent as records.
+        let is_urgent = self.snapshots.len() > known.min(batch.snapshots.len());
+        let has_records = adds_records || is_urgent || self.has_records();
         let is_new = has_records || self.committed.borrow().as_ref() != Some(&position);
         let now = self.job.context.runtime.clock.elapsed();
         let before = self.uncommitted.as_ref();
@@ -189,7 +198,9 @@ impl SourceCommit {
         let job = &self.job;
         let clock = &job.context.runtime.clock;
         let ends = transaction.take_ends();
-        let cut = (self.cut.as_ref()).map(|cut| cut.advance(job.output_ids().into_iter(), &ends));
+        // A node of 0.1.0 would ignore a cut with snapshots.
+        let snapshots = job.context.topics.has_small_commits().then_some(&self.snapshots);
+        let cut = (self.cut.as_ref()).map(|cut| cut.advance(&job.output_ids(), &ends, snapshots));
         let stored = (&open.position, cut.as_ref());
         let committed = job
             .positions
@@ -206,6 +217,7 @@ impl SourceCommit {
         }
         self.committed_at = Some(clock.elapsed());
         self.cut = cut;
+        self.snapshots.retain(|_, runs| *runs);
         if open.has_records && open.inside_since.is_some() {
             self.progress.update(|task| task.counts.split_commits += 1);
         }

@@ -9,7 +9,7 @@
 //! moment without an open transaction, which a busy source never has.
 
 use crate::source::positions::Positions;
-use crate::{Bounds, Error, Topics};
+use crate::{Bounds, Error, Snapshot, Topics};
 use futures::future::try_join_all;
 use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -22,19 +22,50 @@ pub(crate) const WHOLE_BYTES_MAX: usize = 64 << 20;
 /// Time of work after which it does.
 pub(crate) const WHOLE_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// End of a source's records in each partition of its topics, by partition index.
+/// An offset for each partition of a topic, by partition index.
+type Ends = Vec<Offset>;
+
+/// The topics of a source after one commit. Its field names are stored: never rename.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Cut(BTreeMap<TopicId, Vec<Offset>>);
+pub(crate) struct Cut {
+    /// Ends of the source's records.
+    #[serde(flatten)]
+    ends: BTreeMap<TopicId, Ends>,
+    /// Ends of the latest snapshot that was no repeat, and of the latest of all. They are `None`
+    /// while it runs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    snapshots: BTreeMap<TopicId, [Option<Ends>; 2]>,
+}
+
+/// Offsets that a partition of a table must reach before records are joined with it.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct TableOffsets {
+    /// Rows before this offset come first, whatever their timestamps.
+    pub applied: Offset,
+    /// Changes before this offset may be older than the records.
+    pub readable: Offset,
+}
+
+impl TableOffsets {
+    /// Value of `applied` while the end of the snapshot is unknown.
+    const COPYING: Offset = Offset(i64::MAX);
+
+    pub fn is_copying(self) -> bool {
+        self.applied == Self::COPYING
+    }
+}
 
 impl Cut {
-    /// Returns the next cut of a source with these topics, after a commit that has written `ends`.
+    /// Returns the next cut of a source with these outputs, after a commit that has written `ends`.
+    /// `snapshots` has those of the commit, each with `true` if it has not ended.
     pub fn advance(
         &self,
-        topics: impl Iterator<Item = TopicId>,
+        outputs: &[(usize, TopicId)],
         ends: &BTreeMap<TopicPartition, Offset>,
+        snapshots: Option<&BTreeMap<Snapshot, bool>>,
     ) -> Self {
-        let known = |id| (id, self.0.get(&id).cloned().unwrap_or_default());
-        let mut next: BTreeMap<TopicId, Vec<Offset>> = topics.map(known).collect();
+        let known = |id| (id, self.ends.get(&id).cloned().unwrap_or_default());
+        let mut next: BTreeMap<_, _> = outputs.iter().map(|(_, id)| known(*id)).collect();
         for (partition, end) in ends {
             if let Some(offsets) = next.get_mut(&partition.topic) {
                 let at = index(*partition);
@@ -42,12 +73,25 @@ impl Cut {
                 offsets[at] = *end;
             }
         }
-        Self(next)
+        let snapshot_ends = |&(topic, id): &(usize, TopicId)| {
+            let snapshots = snapshots?;
+            let runs = |is_repeat| snapshots.get(&Snapshot { topic, is_repeat }).copied();
+            let end = |stored: Option<Ends>, runs: Option<bool>| match runs {
+                Some(true) => None,
+                None if stored.is_some() => stored,
+                _ => next.get(&id).cloned(),
+            };
+            let stored = self.snapshots.get(&id).cloned();
+            let [needed, latest] = stored.unwrap_or([Some(Vec::new()), None]);
+            let any = runs(false).max(runs(true));
+            Some((id, [end(needed, runs(false)), end(latest, any)]))
+        };
+        let snapshots = outputs.iter().filter_map(snapshot_ends).collect();
+        Self { ends: next, snapshots }
     }
 
     fn end(&self, partition: TopicPartition) -> Option<Offset> {
-        let offsets = self.0.get(&partition.topic)?;
-        Some(offsets.get(index(partition)).copied().unwrap_or_default())
+        Some(end_of(self.ends.get(&partition.topic)?, partition))
     }
 }
 
@@ -68,7 +112,7 @@ impl Cuts {
     pub async fn sources(&self) -> BTreeMap<TopicId, String> {
         let mut sources = BTreeMap::new();
         for (source, cut) in self.positions.known_cuts().await {
-            sources.extend(cut.0.into_keys().map(|topic| (topic, source.clone())));
+            sources.extend(cut.ends.into_keys().map(|topic| (topic, source.clone())));
         }
         sources
     }
@@ -89,7 +133,45 @@ impl Cuts {
     /// Raises last stable offsets, which were read before this call, to the newest cuts. It waits
     /// for the commits that have begun.
     pub async fn raise(&self, ends: &mut BTreeMap<TopicPartition, Offset>) -> Result<(), Error> {
+        self.raise_to(&self.positions.current_cuts().await?, ends).await
+    }
+
+    /// Returns the offsets of those tables that have a cut, for the records that were read before
+    /// this call. It waits for the commits that have begun if there is such a table, or if `waits`.
+    /// Only a task whose tables are new needs the end of a repeat.
+    pub async fn of_tables(
+        &self,
+        mut ends: BTreeMap<TopicPartition, Offset>,
+        waits: bool,
+        are_new: bool,
+    ) -> Result<BTreeMap<TopicPartition, TableOffsets>, Error> {
+        let sources = self.sources().await;
+        if !waits && !ends.keys().any(|it| sources.contains_key(&it.topic)) {
+            return Ok(BTreeMap::new());
+        }
         let cuts = self.positions.current_cuts().await?;
+        self.raise_to(&cuts, &mut ends).await?;
+        let offsets = |(partition, readable): (TopicPartition, Offset)| {
+            let covering = cuts.iter().filter(|(_, cut)| cut.end(partition).is_some());
+            let applied = covering.map(|(_, cut)| {
+                let both = cut.snapshots.get(&partition.topic);
+                match both.map(|both| &both[usize::from(are_new)]) {
+                    Some(Some(ends)) => end_of(ends, partition).min(readable),
+                    Some(None) => TableOffsets::COPYING,
+                    None => Offset::ZERO,
+                }
+            });
+            let applied = applied.max()?;
+            Some((partition, TableOffsets { applied, readable }))
+        };
+        Ok(ends.into_iter().filter_map(offsets).collect())
+    }
+
+    async fn raise_to(
+        &self,
+        cuts: &[(String, Cut)],
+        ends: &mut BTreeMap<TopicPartition, Offset>,
+    ) -> Result<(), Error> {
         for (partition, end) in ends {
             let highest = cuts.iter().filter_map(|(_, cut)| cut.end(*partition)).max();
             // After an accepted loss of records, a cut can be beyond the end of the log.
@@ -158,6 +240,10 @@ impl crate::Host {
     pub async fn database_sources(&self) -> BTreeMap<TopicId, String> {
         self.context().cuts.sources().await
     }
+}
+
+fn end_of(ends: &[Offset], partition: TopicPartition) -> Offset {
+    ends.get(index(partition)).copied().unwrap_or_default()
 }
 
 fn index(partition: TopicPartition) -> usize {

@@ -60,11 +60,11 @@ impl SourceJob {
         })
     }
 
-    /// Returns the ids of the output topics that exist.
-    pub fn output_ids(&self) -> Vec<TopicId> {
+    /// Returns the index and the id of each output topic that exists.
+    pub fn output_ids(&self) -> Vec<(usize, TopicId)> {
         let names = self.board.update(|head| head.outputs.clone());
-        let topics = names.iter().filter_map(|it| self.context.topics.topic(it));
-        topics.map(|topic| topic.id).collect()
+        let topics = names.iter().map(|it| self.context.topics.topic(it)).enumerate();
+        topics.filter_map(|(at, topic)| Some((at, topic?.id))).collect()
     }
 
     pub fn output_count(&self) -> usize {
@@ -397,9 +397,10 @@ impl SourceTask {
         for (output, written) in batch.outputs.iter().enumerate() {
             by_topic.entry(written.topic).or_default().push(output);
         }
+        let now = self.job.context.runtime.clock.now().0;
         let topics = by_topic
             .into_iter()
-            .map(|(topic, outputs)| self.write_topic(batch, topic, outputs));
+            .map(|(topic, outputs)| self.write_topic(batch, (topic, outputs), now));
         let mut refused = try_join_all(topics).await?.concat();
         refused.sort_by_key(|refused| (refused.output, refused.record));
         Ok(refused)
@@ -408,10 +409,9 @@ impl SourceTask {
     async fn write_topic(
         &self,
         batch: &SourceBatch,
-        topic: usize,
-        outputs: Vec<usize>,
+        (topic, outputs): (usize, Vec<usize>),
+        now: i64,
     ) -> Result<Vec<RejectedRecord>, Halt> {
-        let now = self.job.context.runtime.clock.now().0;
         let topic = self.job.output(topic)?;
         let mut all = Vec::new();
         let partition = self.batches;

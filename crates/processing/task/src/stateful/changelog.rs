@@ -83,6 +83,12 @@ pub(super) struct Checkpoint {
     /// Latest time of a commit, if the state has timers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_time: Option<TimestampMs>,
+    /// Set if no record was joined with one of the tables yet.
+    #[serde(default)]
+    pub has_new_tables: bool,
+    /// [`crate::ColumnNames::id`] of the results.
+    #[serde(default)]
+    pub names_id: i32,
 }
 
 /// Rows that the topic of a view lacks.
@@ -92,6 +98,8 @@ pub struct MissingRows {
     pub is_partial: bool,
     /// Number of rows on which its query fails.
     pub failed: u64,
+    /// [`crate::ColumnNames::id`] of the rows, if the present run has not committed yet.
+    pub names_id: Option<i32>,
 }
 
 impl Checkpoint {
@@ -112,6 +120,8 @@ impl Checkpoint {
             self.is_on_disk,
             self.waiting,
             self.stored_time,
+            self.has_new_tables,
+            self.names_id,
         )
     }
 }
@@ -150,6 +160,7 @@ pub(crate) async fn missing_rows(
         Some(last) if !last.is_staging => MissingRows {
             is_partial: last.is_partial,
             failed: last.failed_rows,
+            names_id: Some(last.names_id),
         },
         _ => MissingRows::default(),
     })

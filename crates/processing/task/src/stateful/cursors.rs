@@ -7,6 +7,7 @@ use crate::commit::pending::InputPosition;
 use crate::input::Batch;
 use crate::input::tombstones::TombstoneGuard;
 use crate::output::handle::TaskHandle;
+use crate::source::cuts::TableOffsets;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs};
 use std::ops::Range;
@@ -28,6 +29,9 @@ pub(super) struct Cursor {
     pub has_transactions: bool,
     /// Offset at which the cursor waits for the next commit.
     pub target: Option<Offset>,
+    /// Offset at which the cursor waits for tables; see [`super::order`].
+    pub limit: Option<Offset>,
+    pub required: TableOffsets,
     /// Size of the records that were taken.
     pub taken_bytes: usize,
     buffer: Option<Batch>,
@@ -69,6 +73,8 @@ impl Cursor {
             tombstones: TombstoneGuard::default(),
             has_transactions: false,
             target: None,
+            limit: None,
+            required: TableOffsets::default(),
             taken_bytes: 0,
             buffer: None,
             taken: 0,
@@ -135,8 +141,12 @@ impl Cursor {
     }
 
     pub fn is_at_target(&self) -> bool {
-        self.target
-            .is_some_and(|target| self.position.offset >= target)
+        self.position.offset.0 >= self.stop_offset()
+    }
+
+    fn stop_offset(&self) -> i64 {
+        let both = self.target.into_iter().chain(self.limit);
+        both.min().map_or(i64::MAX, |offset| offset.0)
     }
 
     pub fn is_behind(&self) -> bool {
@@ -224,7 +234,7 @@ impl Cursor {
     fn take(&mut self, time_max: i64, records_max: usize) -> Option<Batch> {
         let buffer = self.buffer.as_ref()?;
         let all = &buffer.records;
-        let target = self.target.map_or(i64::MAX, |target| target.0);
+        let target = self.stop_offset();
         let stop = (self.taken..all.len()).find(|at| {
             let is_later = all.timestamps[*at] > time_max || at - self.taken >= records_max;
             all.offsets[*at] >= target || (*at > self.taken && is_later)

@@ -202,6 +202,8 @@ impl Runner {
             horizon: None,
             group: Default::default(),
             is_dirty: false,
+            has_new_tables: false,
+            required_for: 0,
             results,
         }
         .run()

@@ -3,9 +3,12 @@
 //! results, so that readers never see a partial result.
 //!
 //! The difference is a merge of both sets in the order of their keys. A large set is a local copy.
+//!
+//! After columns were renamed, the new results are the old ones with other names.
 
 use super::changelog::{self, Changes, RangeReader, STAGED};
-use super::halt;
+use super::outputs::Results;
+use super::{ColumnNames, halt};
 use super::task::StatefulTask;
 use crate::context::Halt;
 use crate::{Copies, Error, TopicCopy, TopicSource, TopicView};
@@ -29,6 +32,9 @@ const SMALL_BYTES_MAX: usize = 32 << 20;
 const WRITE_BYTES_PER_SECOND: usize = 1 << 20;
 /// The ordinary timeout covers a difference that takes less time than this.
 const WRITE_TIME_MIN: Duration = Duration::from_secs(10);
+
+/// Timestamp of a record that gets the time of its write.
+const NO_TIMESTAMP: i64 = -1;
 
 type Row = Result<(Bytes, Bytes), Error>;
 type Sorted = Peekable<Box<dyn Iterator<Item = Row> + Send>>;
@@ -54,6 +60,25 @@ struct Step {
 }
 
 impl StatefulTask<'_> {
+    /// Writes the rows of the output topic again if they have other column names than the plan.
+    /// The transaction must be empty before.
+    pub(super) async fn rename_columns(&self) -> Result<(), Halt> {
+        let last = self.store.committed.as_ref();
+        if self.results == Results::Old || last.is_none_or(|it| it.names_id == self.plan.names.id) {
+            return Ok(());
+        }
+        self.write_difference().await
+    }
+
+    /// Returns the id of the names for the next checkpoint. Staged results can have the names of
+    /// several plans, so their id never returns to 0.
+    pub(super) fn names_id(&self) -> i32 {
+        match &self.store.committed {
+            Some(last) if self.results == Results::Old => last.names_id.max(self.plan.names.id),
+            _ => self.plan.names.id,
+        }
+    }
+
     /// Writes the difference between the committed staged results and the output topic, and deletes
     /// the staged results. The transaction must be empty before.
     pub(super) async fn write_difference(&self) -> Result<(), Halt> {
@@ -62,11 +87,11 @@ impl StatefulTask<'_> {
             () = self.runner.shutdown.requested() => return Err(Halt::Stopped),
             rows = self.old_and_new_rows() => rows.map_err(halt)?,
         };
-        let written = self.write_rows(&old, &new).await;
+        let written = self.write_rows(&old, new.as_ref().unwrap_or(&old)).await;
         // The next attempt continues with the copies.
         if !matches!(written, Err(Halt::Aborted(_))) {
-            for rows in [old, new] {
-                if let Rows::Disk(copy) = rows {
+            for rows in [Some(old), new] {
+                if let Some(Rows::Disk(copy)) = rows {
                     copy.remove().await;
                 }
             }
@@ -77,22 +102,24 @@ impl StatefulTask<'_> {
     async fn write_rows(&self, old: &Rows, new: &Rows) -> Result<(), Halt> {
         let mut bytes = 0;
         let mut has_deletions = false;
-        let mut merge = Merge::of(old, new).await?;
+        let is_staged = self.results == Results::Old;
+        let names = (!is_staged || self.names_id() != 0).then_some(&self.plan.names);
+        let mut merge = Merge::of(old, new, names).await?;
         while let Some(step) = self.step(&mut merge).await? {
             bytes += step.bytes();
             has_deletions |= !step.deleted.is_empty();
         }
         self.allow_time_for(bytes).await.map_err(halt)?;
         // Deletions come first, because a reader can have a unique index on other columns.
-        merge = Merge::of(old, new).await?;
+        merge = Merge::of(old, new, names).await?;
         while has_deletions && let Some(step) = self.step(&mut merge).await? {
             self.write(&step.deleted).await?;
         }
-        merge = Merge::of(old, new).await?;
+        merge = Merge::of(old, new, names).await?;
         while let Some(step) = self.step(&mut merge).await? {
             self.write(&step.changed).await?;
             let mut changes = Changes::new(self.job.context.runtime.clock.now());
-            for key in &step.new_keys {
+            for key in step.new_keys.iter().filter(|_| is_staged) {
                 changes.push(STAGED, key, None);
             }
             self.store.append(&self.transaction, changes).await?;
@@ -136,7 +163,8 @@ impl StatefulTask<'_> {
         Err(Error::new(ErrorKind::Unavailable, message))
     }
 
-    async fn old_and_new_rows(&self) -> Result<(Rows, Rows), Error> {
+    /// Returns the rows of the output topic, and the staged ones if the view was computed again.
+    async fn old_and_new_rows(&self) -> Result<(Rows, Option<Rows>), Error> {
         let context = &self.job.context;
         let RangeReader { input, range } = changelog::open(context, &self.job.key).await?;
         let topic = TopicView {
@@ -145,13 +173,16 @@ impl StatefulTask<'_> {
             partitions: 1,
             configs: BTreeMap::new(),
         };
-        let new = self.read_rows(topic, STAGED, &[range.end]).await?;
+        let new = match self.results {
+            Results::Old => Some(self.read_rows(topic, STAGED, &[range.end]).await?),
+            Results::Current | Results::Partial => None,
+        };
         let Some(topic) = context.topics.topic(&self.plan.outputs[0].topic) else {
             return Ok((Rows::Memory(Arc::default()), new));
         };
         let mut ends = Vec::new();
         for partition in topic.topic_partitions() {
-            ends.push(context.topics.bounds(partition).await?.high_watermark);
+            ends.push(context.topics.settled_offsets(partition).await?.end);
         }
         Ok((self.read_rows(topic, &[], &ends).await?, new))
     }
@@ -240,9 +271,17 @@ impl Rows {
 }
 
 impl Merge {
-    async fn of(old: &Rows, new: &Rows) -> Result<Option<Self>, Halt> {
+    async fn of(old: &Rows, new: &Rows, names: Option<&ColumnNames>) -> Result<Option<Self>, Halt> {
         let old = old.sorted().await?;
-        let new = new.sorted().await?;
+        let mut new = new.sorted().await?;
+        if let Some(names) = names.cloned() {
+            let rename = move |row: Row| -> Row {
+                let (key, value) = row?;
+                Ok((key, names.apply(&value)?.as_slice().into()))
+            };
+            let renamed: Box<dyn Iterator<Item = Row> + Send> = Box::new(new.map(rename));
+            new = renamed.peekable();
+        }
         Ok(Some(Self { old, new }))
     }
 
@@ -264,11 +303,11 @@ impl Merge {
             }
             if let Some((key, value)) = &new {
                 if old != new {
-                    step.changed.push(0, Some(&key[..]), Some(&value[..]), []);
+                    step.changed.push(NO_TIMESTAMP, Some(&key[..]), Some(&value[..]), []);
                 }
                 step.new_keys.push(key.to_vec());
             } else if let Some((key, _)) = &old {
-                step.deleted.push(0, Some(&key[..]), None, []);
+                step.deleted.push(NO_TIMESTAMP, Some(&key[..]), None, []);
             }
         }
         Ok(step)

@@ -62,6 +62,10 @@ pub(super) struct StatefulTask<'a> {
     pub horizon: Option<Horizon>,
     /// Set if records or timers were processed since the last commit.
     pub is_dirty: bool,
+    /// Set until the first record of a stream is joined with tables that the state did not have.
+    pub has_new_tables: bool,
+    /// Sum of the ends of the streams for which the tables have their required offsets.
+    pub required_for: i64,
     pub results: Results,
     pub group: GroupOffsets,
 }
@@ -95,6 +99,7 @@ impl StatefulTask<'_> {
         {
             self.timers = Some(self.handle(Input::timers()));
         }
+        self.rename_columns().await?;
         let mut committed_at = clock.elapsed();
         loop {
             let round = member.as_ref().and_then(Member::open_round);
@@ -160,6 +165,8 @@ impl StatefulTask<'_> {
                 continue;
             }
             let is_table = self.plan.inputs[input].is_table;
+            let is_new = self.stored_input(input).is_none_or(|(last, _)| last.has_new_tables);
+            self.has_new_tables |= is_table && is_new;
             let (start_at, read_bytes_max) = match self.plan.mode {
                 StatefulMode::View => (None, READ_BYTES_MAX),
                 StatefulMode::Stream(start_at) => (Some(start_at), READ_BYTES_MAX),
@@ -253,7 +260,11 @@ impl StatefulTask<'_> {
     /// Fills the empty buffers. Tables are read last, so that a record finds every change that was
     /// written before it.
     pub(super) async fn fill(&mut self) -> Result<(), Halt> {
+        self.cursors.iter_mut().for_each(|one| one.limit = None);
         for is_table in [false, true] {
+            if is_table {
+                self.require_tables().await.map_err(halt)?;
+            }
             let cursors = self
                 .cursors
                 .iter_mut()
@@ -261,6 +272,7 @@ impl StatefulTask<'_> {
             let reads: Vec<_> = cursors.map(Cursor::fill).collect();
             try_join_all(reads).await.map_err(halt)?;
         }
+        self.limit_cursors().await.map_err(halt)?;
         Ok(self.report_idleness().await?)
     }
 
@@ -304,7 +316,7 @@ impl StatefulTask<'_> {
                 let cursor = &self.cursors[at];
                 let may_lack_rows = cursor.is_table
                     && (is_exact || self.plan.is_function() && cursor.is_older_than(&self.cursors));
-                cursor.needs_read() || (may_lack_rows && cursor.head().is_none())
+                cursor.needs_read() || cursor.awaited().is_some() || (may_lack_rows && cursor.head().is_none())
             };
             if needs_read || clock.elapsed() >= deadline || self.store.is_full().await {
                 break;
@@ -572,6 +584,8 @@ impl StatefulTask<'_> {
             is_partial: self.results == Results::Partial,
             failed_rows,
             is_on_disk: self.store.is_on_disk(),
+            has_new_tables: self.has_new_tables,
+            names_id: self.names_id(),
             waiting,
         }
     }

@@ -1,0 +1,81 @@
+//! Holds the records of a join back while a table of a database source is older than their commit.
+//!
+//! The timestamps of a source order the changes that are readable. They do not cover a commit
+//! whose marker has not reached the table yet, nor a row that only has a later record, from a
+//! snapshot or after compaction. So the task takes [`TableOffsets`] from the source's cut, and
+//! limits all other cursors until the tables have reached them.
+
+use super::StatefulMode;
+use super::cursors::Cursor;
+use super::task::StatefulTask;
+use crate::Error;
+use crate::source::cuts::TableOffsets;
+use millstream_types::Offset;
+
+impl StatefulTask<'_> {
+    /// Finds the offsets that the tables need for the records that the streams have read.
+    pub(super) async fn require_tables(&mut self) -> Result<(), Error> {
+        // A view corrects its results, unless it has a lateness and so a second output.
+        let corrects = self.plan.mode == StatefulMode::View && self.plan.outputs.len() == 1;
+        let streams = self.cursors.iter().filter(|cursor| !cursor.is_table);
+        let read_to: i64 = streams.map(|cursor| cursor.end.0).sum();
+        let is_copying = self.cursors.iter().any(|one| one.required.is_copying());
+        let tables = self.cursors.iter_mut().filter(|cursor| cursor.is_table);
+        let tables = Vec::from_iter(tables);
+        if corrects || tables.is_empty() || (read_to == self.required_for && !is_copying) {
+            return Ok(());
+        }
+        let cuts = &self.job.context.cuts;
+        let ends = tables.iter().map(|it| (it.handle.input.partition, it.end));
+        let ends = ends.collect();
+        // Only the first call waits for a source whose first commit is still undecided.
+        let is_first = std::mem::replace(&mut self.required_for, read_to) == 0;
+        let offsets = cuts.of_tables(ends, is_first, self.has_new_tables).await?;
+        for table in tables {
+            let input = &table.handle.input;
+            table.required = offsets.get(&input.partition).copied().unwrap_or_default();
+            let warning = format!(
+                "its records wait until the source of the table {:?} has copied all rows; `millstream connector describe` shows the progress of that source, or why it is held back",
+                input.topic
+            );
+            table.handle.progress.update(|task| {
+                task.warnings.retain(|other| *other != warning);
+                task.warnings.extend(table.required.is_copying().then_some(warning));
+            });
+        }
+        Ok(())
+    }
+
+    /// Stops all cursors except those of tables that have not reached their required offsets.
+    pub(super) async fn limit_cursors(&mut self) -> Result<(), Error> {
+        for cursor in &mut self.cursors {
+            let TableOffsets { applied, readable } = &mut cursor.required;
+            if cursor.position.offset < *readable
+                && let Some(compaction) = cursor.tombstones.compaction(&cursor.handle).await?
+            {
+                *applied = compaction.cleaned_to.min(*readable).max(*applied);
+            }
+        }
+        if self.cursors.iter().all(|one| one.awaited().is_none()) {
+            self.has_new_tables &= !self.cursors.iter().any(Cursor::has_stream_records);
+            return Ok(());
+        }
+        for cursor in &mut self.cursors {
+            cursor.limit = Some(cursor.awaited().unwrap_or(Offset::ZERO));
+        }
+        Ok(())
+    }
+}
+
+impl Cursor {
+    /// Returns the offset of this table that the records of streams wait for. Buffered changes
+    /// need no wait, because their timestamps order them.
+    pub(super) fn awaited(&self) -> Option<Offset> {
+        let TableOffsets { applied, readable } = self.required;
+        let offset = self.position.offset;
+        if offset < applied {
+            return Some(applied);
+        }
+        (offset < readable && self.head().is_none() && !self.is_at_target()).then_some(readable)
+    }
+}
