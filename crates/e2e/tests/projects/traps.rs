@@ -41,14 +41,13 @@ pub fn known_sources_are_not_built_again(folder: &Folder<'_>) {
         "#!/bin/sh\necho >> ../runs; echo 1 > package-lock.json\n\
          {{ cat '{FILTER}'; printf '\\000\\002\\001%d' $(wc -l < ../runs); }} > f.wasm"
     );
-    for (program, script) in [("bin/node", "#!/bin/sh\n"), ("bin/npx", compiler.as_str())] {
+    for (program, script) in [("bin/node", "#!/bin/sh\n"), ("bin/npm", "#!/bin/sh\n"), ("bin/npx", compiler.as_str())] {
         let path = folder.write(program, script).path.join(program);
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
     }
     folder
         .declare("[function.built]\nsource = 'f'")
         .write("f/package.json", r#"{"name": "f"}"#)
-        .write("f/node_modules/componentize-qjs/installed", "")
         .write("f/src/index.js", "// 1");
     let runs = || std::fs::read(folder.path.join("runs")).unwrap().len();
     folder.expect("diff", 0, &["+ function/built"]);

@@ -15,6 +15,16 @@ use walkdir::{DirEntry, WalkDir};
 const BUILD_FOLDERS: [&str; 3] = ["target", "node_modules", "__pycache__"];
 /// Files that can name other folders with sources.
 const MANIFESTS: [&str; 4] = ["Cargo.toml", "package.json", "go.mod", "requirements.txt"];
+/// Manifests with their lock files.
+const LOCKS: [(&str, &str); 7] = [
+    ("Cargo.toml", "Cargo.lock"),
+    ("package.json", "package-lock.json"),
+    ("package.json", "pnpm-lock.yaml"),
+    ("package.json", "yarn.lock"),
+    ("package.json", "bun.lock"),
+    ("go.mod", "go.sum"),
+    ("requirements.txt", "requirements.lock"),
+];
 /// Ends of a file's path that an import need not have.
 const IMPORT_ENDINGS: [&str; 7] = ["", ".js", ".mjs", ".ts", ".json", "/index.js", "/index.ts"];
 /// Folder with the last component, which is named by the hash of its sources.
@@ -109,18 +119,23 @@ fn build(_folder: &Path) -> Result<PathBuf, Error> {
 
 /// Returns whether a file is neither a lock file nor a part of the SDK.
 fn is_written_by_hand(path: &Path) -> bool {
-    let generated = [
-        "sdk",
-        "millstream",
-        "Cargo.lock",
-        "package-lock.json",
-        "go.sum",
-    ];
-    !generated.iter().any(|name| path.starts_with(name))
+    let mut generated = LOCKS.iter().map(|(_, lock)| *lock).chain(["sdk", "millstream"]);
+    !generated.any(|name| path.starts_with(name))
 }
 
+/// Includes the lock file of a workspace above the folder, if the folder has none.
 fn hash_sources(folder: &Path) -> Result<String, Error> {
-    hash_files(folder, |_| true)
+    let mut hash = hash_files(folder, |_| true)?;
+    let real = folder.canonicalize().unwrap_or_default();
+    for (manifest, lock) in LOCKS {
+        if real.join(manifest).exists()
+            && !real.join(lock).exists()
+            && let Some(content) = real.ancestors().find_map(|it| std::fs::read(it.join(lock)).ok())
+        {
+            hash = format!("{:x}", Sha256::digest([hash.into_bytes(), content].concat()));
+        }
+    }
+    Ok(hash)
 }
 
 /// Returns the files that a source names by relative paths, from its own folder or from `root`. An
@@ -202,6 +217,9 @@ mod tests {
             ("other/a.js", "import './b.js'", true),
             ("other/b.js", "b", true),
             ("other/c.js", "c", false),
+            ("Cargo.lock", "workspace", true),
+            ("f/Cargo.lock", "own", true),
+            ("Cargo.lock", "other", false),
             ("f/f.wasm", "a", false),
             ("f/target/a", "a", false),
             ("f/src/__pycache__/a", "a", false),

@@ -34,14 +34,7 @@ pub(super) fn javascript(folder: &Path) -> Result<Built, Error> {
             reason: "it is missing; expected src/index.js or src/index.ts".into(),
         });
     };
-    if !is_installed(folder) {
-        run(Command::new("npm").current_dir(folder).args([
-            "install",
-            "--no-audit",
-            "--no-fund",
-            "--loglevel=error",
-        ]))?;
-    }
+    install(folder)?;
     run(Command::new("node")
         .current_dir(folder)
         .args(["node_modules/millstream/build.js", source]))
@@ -54,16 +47,18 @@ pub(super) fn javascript(folder: &Path) -> Result<Built, Error> {
     built(path, "componentize-qjs")
 }
 
-/// Returns whether every package in the manifest is installed.
-fn is_installed(folder: &Path) -> bool {
-    let manifest = std::fs::read_to_string(folder.join("package.json")).unwrap_or_default();
-    let manifest: serde_json::Value = serde_json::from_str(&manifest).unwrap_or_default();
-    let named = ["dependencies", "devDependencies"]
-        .into_iter()
-        .filter_map(|part| manifest[part].as_object());
-    let mut named = named.flat_map(|packages| packages.keys());
-    let is_there = |package: &String| folder.join("node_modules").join(package).is_dir();
-    folder.join("node_modules/componentize-qjs").is_dir() && named.all(is_there)
+/// Makes the installed packages equal to the lock file, with the tool that has written it. That
+/// needs no network if they are equal already.
+fn install(folder: &Path) -> Result<(), Error> {
+    let mut others = [("pnpm-lock.yaml", "pnpm"), ("yarn.lock", "yarn"), ("bun.lock", "bun")].into_iter();
+    let other = others.find(|(lock, _)| folder.join(lock).is_file());
+    let mut command = Command::new(other.map_or("npm", |(_, tool)| tool));
+    // The compiler is a development dependency, which NODE_ENV=production would remove.
+    command.current_dir(folder).env_remove("NODE_ENV").arg("install");
+    if other.is_none() {
+        command.args(["--no-audit", "--no-fund", "--loglevel=error"]);
+    }
+    run(&mut command).map(drop)
 }
 
 /// Adds advice to errors for which the bundler's own advice does not apply to functions.

@@ -6,10 +6,15 @@ use super::files::{absolute, component_path, invalid, write};
 use super::sdk::WIT;
 use super::toolchain::{PYTHON_HINT, run};
 use crate::Error;
+use millstream_wasm::ComponentHash;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const COMPONENTIZE_VERSION: &str = "0.25.1";
+const LOCK: &str = "requirements.lock";
+/// Maximum depth of requirements files that include others.
+const INCLUDES_MAX: usize = 8;
 
 /// Selects wheels without native code for the interpreter of componentize-py.
 const PURE_WHEELS: [&str; 3] = [
@@ -23,12 +28,14 @@ pub(super) fn python(folder: &Path, cache: &Path) -> Result<Built, Error> {
     let tool = install_tool(cache)?;
     install_packages(folder)?;
     write(&folder.join("target/wit/transform.wit"), WIT)?;
+    // Without an empty environment, the tool would add the packages of this machine.
+    let environment = absolute(&folder.join("target/environment"))?;
+    write(&environment.join("lib/site-packages/empty"), "")?;
     let path = component_path(folder)?;
     run(Command::new("python3")
         .current_dir(folder)
         .env("PYTHONPATH", &tool)
-        // The tool would add the packages of this environment, which may have native code.
-        .env_remove("VIRTUAL_ENV")
+        .env("VIRTUAL_ENV", environment)
         .arg(tool.join("bin/componentize-py"))
         .args([
             "-d",
@@ -64,28 +71,56 @@ fn install_tool(cache: &Path) -> Result<PathBuf, Error> {
     Ok(tool)
 }
 
-/// Installs the packages of `requirements.txt` if the file has changed.
+/// Installs the packages of `requirements.txt` in the versions of the lock file. The first line of
+/// that file has a hash of the requirements, and other requirements get a new one.
 fn install_packages(folder: &Path) -> Result<(), Error> {
-    let wanted = std::fs::read_to_string(folder.join("requirements.txt")).unwrap_or_default();
+    let wanted = requirements(&folder.join("requirements.txt"), INCLUDES_MAX);
+    let hash = ComponentHash::of(wanted.join("\n").as_bytes());
+    let head = format!("# Written by `millstream function build` for the requirements {hash}");
+    let read = |path: &Path| std::fs::read_to_string(path).ok();
+    let lock = read(&folder.join(LOCK)).filter(|lock| lock.starts_with(&head));
     let packages = absolute(&folder.join("target/packages"))?;
-    let installed = packages.join("requirements.txt");
-    if std::fs::read_to_string(&installed).is_ok_and(|installed| installed == wanted) {
+    // A package from a path can change without a new version.
+    let has_path = wanted.iter().any(|line| line.starts_with(['.', '/']) || line.contains("file:"));
+    if !has_path && lock.is_some() && lock == read(&packages.join(LOCK)) {
         return Ok(());
     }
     // The folder may be missing.
     let _ = std::fs::remove_dir_all(&packages);
-    if wanted
-        .lines()
-        .map(str::trim)
-        .any(|line| !line.is_empty() && !line.starts_with('#'))
-    {
-        run(pip(&packages)
-            .current_dir(folder)
-            .args(PURE_WHEELS)
-            .args(["-r", "requirements.txt"]))
-        .map_err(with_advice)?;
+    if wanted.is_empty() {
+        return write(&packages.join(LOCK), head);
     }
-    write(&installed, wanted)
+    run(pip(&packages)
+        .current_dir(folder)
+        .args(PURE_WHEELS)
+        .args(["-r", "requirements.txt"])
+        .args(lock.iter().flat_map(|_| ["-c", LOCK])))
+    .map_err(with_advice)?;
+    let entries = std::fs::read_dir(&packages).into_iter().flatten().flatten();
+    let pins = entries.filter_map(|entry| {
+        let name = entry.file_name().into_string().ok()?;
+        let pin = name.strip_suffix(".dist-info")?.replacen('-', "==", 1);
+        // The requirement of a path or a URL already names its version.
+        (!entry.path().join("direct_url.json").exists()).then_some(pin + "\n")
+    });
+    let lock = format!("{head}\n{}", String::from_iter(BTreeSet::from_iter(pins)));
+    write(&folder.join(LOCK), &lock)?;
+    write(&packages.join(LOCK), lock)
+}
+
+/// Returns the lines of a requirements file and of those that it includes, without comments.
+fn requirements(path: &Path, depth: usize) -> Vec<String> {
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    let mut lines = Vec::new();
+    for line in text.lines().filter_map(|line| line.split(" #").next()).map(str::trim) {
+        let mut options = ["--requirement", "--constraint", "-r", "-c"].into_iter();
+        if let Some(name) = options.find_map(|it| line.strip_prefix(it)).filter(|_| depth > 0) {
+            let included = path.with_file_name(name.trim_start_matches([' ', '=']));
+            lines.extend(requirements(&included, depth - 1));
+        }
+        lines.extend((!line.is_empty() && !line.starts_with('#')).then(|| line.to_owned()));
+    }
+    lines
 }
 
 fn pip(target: &Path) -> Command {
