@@ -11,8 +11,8 @@ use super::{
 };
 use async_trait::async_trait;
 use millstream_connect::{
-    Barrier, Boundary, Error, ErrorPolicy, OperatorError, Snapshot, SourceBatch, SourceContext, SourceOutput,
-    SourceProgress, SourceReader,
+    Barrier, Boundary, Error, ErrorPolicy, OperatorError, Snapshot, SourceBatch, SourceContext,
+    SourceOutput, SourceProgress, SourceReader,
 };
 use snapshot::Snapshots;
 use std::collections::{BTreeMap, HashMap};
@@ -238,7 +238,10 @@ impl<D: Database> Session<D> {
 
     /// Applies one event. `Break` ends the batch.
     async fn apply(&mut self, event: Event<D::Position>) -> Result<ControlFlow<()>, OperatorError> {
-        if matches!(event, Event::Change(_) | Event::Truncate { .. } | Event::Marker) {
+        if matches!(
+            event,
+            Event::Change(_) | Event::Truncate { .. } | Event::Marker
+        ) {
             self.advance_time();
         }
         match event {

@@ -314,7 +314,9 @@ impl Statements {
         if creation == ViewCreation::Continue {
             change.effects.push("keeps its state".to_owned());
             let rewrite = "its rows are written again with the new column names";
-            change.effects.extend(spec.renames_columns_of(old).then(|| rewrite.to_owned()));
+            change
+                .effects
+                .extend(spec.renames_columns_of(old).then(|| rewrite.to_owned()));
             return Ok(());
         }
         let topics = streams.topics.as_ref();

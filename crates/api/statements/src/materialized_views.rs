@@ -33,7 +33,9 @@ impl Streams {
         spec.partitions = spec.partitions.or(old.and_then(|old| old.partitions));
         let creation = decide_view(&spec, &existing_names, &self.specs(), self.lookup.as_ref())?;
         if creation != ViewCreation::Exists {
-            if old.is_some_and(|old| spec.renames_columns_of(old)) && !self.topics.has_small_commits() {
+            if old.is_some_and(|old| spec.renames_columns_of(old))
+                && !self.topics.has_small_commits()
+            {
                 let message = format!(
                     "the columns of {:?} can be renamed only at feature level 2: finish the upgrade of the cluster first",
                     spec.name

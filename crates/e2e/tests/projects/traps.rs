@@ -41,7 +41,11 @@ pub fn known_sources_are_not_built_again(folder: &Folder<'_>) {
         "#!/bin/sh\necho >> ../runs; echo 1 > package-lock.json\n\
          {{ cat '{FILTER}'; printf '\\000\\002\\001%d' $(wc -l < ../runs); }} > f.wasm"
     );
-    for (program, script) in [("bin/node", "#!/bin/sh\n"), ("bin/npm", "#!/bin/sh\n"), ("bin/npx", compiler.as_str())] {
+    for (program, script) in [
+        ("bin/node", "#!/bin/sh\n"),
+        ("bin/npm", "#!/bin/sh\n"),
+        ("bin/npx", compiler.as_str()),
+    ] {
         let path = folder.write(program, script).path.join(program);
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
     }

@@ -393,3 +393,71 @@ fn a_declared_key_is_the_record_key_and_must_be_unique() {
     shop.expect(error, &["0,"]);
     shop.expect("SELECT * FROM v", &["1,NO", "2,FR", "3,DE"]);
 }
+
+#[test]
+fn totals_survive_renamed_columns_an_emptied_input_and_a_kill() {
+    let mut node = Node::start(&[]);
+    let views = [
+        ("plain", "", ""),
+        ("avro", "WITH (format = 'avro')", ""),
+        ("largest", "", "ORDER BY 2 DESC LIMIT 5"),
+    ];
+    let replace = |node: &Node, sum: &str, count: &str| {
+        for (view, options, end) in views {
+            Shop(node).sql(&format!(
+                "{REPLACE} {view} {options} AS SELECT k, sum(n) AS {sum}, count(*) AS {count} FROM t GROUP BY k {end}"
+            ));
+        }
+    };
+    let check = |node: &Node, columns: &str, rows: [&str; 2]| {
+        for (view, ..) in views {
+            assert_eq!(
+                Shop(node).rows(&format!("SELECT k, {columns} FROM {view}")),
+                rows,
+                "{view}"
+            );
+        }
+    };
+    Shop(&node)
+        .sql("CREATE TABLE t (k int, n bigint); INSERT INTO t VALUES (1, 10), (1, 20), (2, NULL)");
+    replace(&node, "a", "b");
+    python(
+        &node,
+        "for done in admin.delete_records([TopicPartition('t', 0, 3)]).values(): done.result()",
+    );
+    replace(&node, "b", "a");
+    check(&node, "b, a", ["1,30,2", "2,,1"]);
+    node.ok(&["stream", "pause", "plain"]);
+    replace(&node, "c", "d");
+    replace(&node, "total", "orders");
+    node.ok(&["stream", "resume", "plain"]);
+    node.kill_and_restart();
+    Shop(&node).sql("INSERT INTO t VALUES (2, 5)");
+    node.ok(&["wait", "--timeout", "180"]);
+    check(&node, "total, orders", ["1,30,2", "2,5,2"]);
+    for columns in [
+        "k AS other, sum(n) AS total, count(*) AS orders",
+        "k, sum(n + 1) AS more, count(*) AS orders",
+    ] {
+        let statement = format!("{REPLACE} plain AS SELECT {columns} FROM t GROUP BY k");
+        Shop(&node).refuses(&statement, "allow_history_loss");
+    }
+}
+
+#[test]
+fn the_rows_of_a_replaced_view_have_the_time_of_the_replacement() {
+    let node = Node::start(&[]);
+    Shop(&node).sql(&format!(
+        "CREATE TABLE t (k int); INSERT INTO t VALUES (1), (2);
+         {REPLACE} v AS SELECT k, count(*) AS n FROM t GROUP BY k;
+         {REPLACE} v AS SELECT k, count(*) + 1 AS n FROM t WHERE k = 1 GROUP BY k"
+    ));
+    python(
+        &node,
+        "from confluent_kafka import Consumer
+consumer = Consumer(config | {'group.id': 'g'})
+consumer.assign([TopicPartition('v', 0, 0)])
+times = [record.timestamp()[1] for record in consumer.consume(4, 60)]
+assert len(times) == 4 and times == sorted(times), times",
+    );
+}

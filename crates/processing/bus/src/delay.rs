@@ -303,7 +303,7 @@ impl Kind for Delays {
             idle_timeout: Duration::ZERO,
             fingerprint: FINGERPRINT.to_owned(),
             // With a constant definition, the task never discards state by itself.
-names: millstream_task::ColumnNames::default(),
+            names: millstream_task::ColumnNames::default(),
             definition: String::new(),
             operator: Box::new(move || {
                 Ok(Box::new(Holder::new(delays.clone(), &name, spec.clone())))

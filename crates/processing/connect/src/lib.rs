@@ -52,6 +52,6 @@ pub use types::ConnectorTypes;
 pub use millstream_secret::{Environment, SECRET_PREFIX};
 pub use millstream_task::{
     Barrier, Boundary, ErrorPolicy, Failure, Lag, Operator, OperatorError, Outcome, OutputReader,
-    Phase, RejectedRecord, Report, Snapshot, SourceBatch, SourceFailure, SourceHandle, SourceOutput,
-    SourceProgress, SourceReader, TableProgress,
+    Phase, RejectedRecord, Report, Snapshot, SourceBatch, SourceFailure, SourceHandle,
+    SourceOutput, SourceProgress, SourceReader, TableProgress,
 };

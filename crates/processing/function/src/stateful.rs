@@ -140,7 +140,7 @@ pub(crate) fn plan(
         idle_timeout: IDLE_TIMEOUT,
         fingerprint: FINGERPRINT.to_owned(),
         // With a constant definition, the task never discards state by itself.
-names: millstream_task::ColumnNames::default(),
+        names: millstream_task::ColumnNames::default(),
         definition: String::new(),
         operator: Box::new(move || {
             Ok(Box::new(StatefulFunction::new(

@@ -66,9 +66,9 @@ pub use source::{
     SourceReader,
 };
 pub use stateful::{
-    ColumnNames, DiskUsage, InputPartition, MergedBatch, MergedResult, MergedStop, MissingRows, QueryStatus,
-    Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput,
-    StatefulPlan, Waiting, WithTimers, committed_state, committed_waiting,
+    ColumnNames, DiskUsage, InputPartition, MergedBatch, MergedResult, MergedStop, MissingRows,
+    QueryStatus, Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator,
+    StatefulOutput, StatefulPlan, Waiting, WithTimers, committed_state, committed_waiting,
 };
 pub use status::error_log::LoggedError;
 pub use status::report::Report;

@@ -193,7 +193,8 @@ impl<D: Database> Session<D> {
         if let Some(keys) = pending.sweep.next(&self.context.handle).await? {
             capture.position.has_swept |= pending.truncate.is_none() && !keys.is_empty();
             for key in keys {
-                self.encoder.tombstone(&mut capture.records, &key, self.time);
+                self.encoder
+                    .tombstone(&mut capture.records, &key, self.time);
             }
             return Ok(Break(()));
         }

@@ -119,7 +119,10 @@ fn build(_folder: &Path) -> Result<PathBuf, Error> {
 
 /// Returns whether a file is neither a lock file nor a part of the SDK.
 fn is_written_by_hand(path: &Path) -> bool {
-    let mut generated = LOCKS.iter().map(|(_, lock)| *lock).chain(["sdk", "millstream"]);
+    let mut generated = LOCKS
+        .iter()
+        .map(|(_, lock)| *lock)
+        .chain(["sdk", "millstream"]);
     !generated.any(|name| path.starts_with(name))
 }
 
@@ -130,9 +133,14 @@ fn hash_sources(folder: &Path) -> Result<String, Error> {
     for (manifest, lock) in LOCKS {
         if real.join(manifest).exists()
             && !real.join(lock).exists()
-            && let Some(content) = real.ancestors().find_map(|it| std::fs::read(it.join(lock)).ok())
+            && let Some(content) = real
+                .ancestors()
+                .find_map(|it| std::fs::read(it.join(lock)).ok())
         {
-            hash = format!("{:x}", Sha256::digest([hash.into_bytes(), content].concat()));
+            hash = format!(
+                "{:x}",
+                Sha256::digest([hash.into_bytes(), content].concat())
+            );
         }
     }
     Ok(hash)

@@ -50,11 +50,19 @@ pub(super) fn javascript(folder: &Path) -> Result<Built, Error> {
 /// Makes the installed packages equal to the lock file, with the tool that has written it. That
 /// needs no network if they are equal already.
 fn install(folder: &Path) -> Result<(), Error> {
-    let mut others = [("pnpm-lock.yaml", "pnpm"), ("yarn.lock", "yarn"), ("bun.lock", "bun")].into_iter();
+    let mut others = [
+        ("pnpm-lock.yaml", "pnpm"),
+        ("yarn.lock", "yarn"),
+        ("bun.lock", "bun"),
+    ]
+    .into_iter();
     let other = others.find(|(lock, _)| folder.join(lock).is_file());
     let mut command = Command::new(other.map_or("npm", |(_, tool)| tool));
     // The compiler is a development dependency, which NODE_ENV=production would remove.
-    command.current_dir(folder).env_remove("NODE_ENV").arg("install");
+    command
+        .current_dir(folder)
+        .env_remove("NODE_ENV")
+        .arg("install");
     if other.is_none() {
         command.args(["--no-audit", "--no-fund", "--loglevel=error"]);
     }

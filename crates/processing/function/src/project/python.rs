@@ -81,7 +81,9 @@ fn install_packages(folder: &Path) -> Result<(), Error> {
     let lock = read(&folder.join(LOCK)).filter(|lock| lock.starts_with(&head));
     let packages = absolute(&folder.join("target/packages"))?;
     // A package from a path can change without a new version.
-    let has_path = wanted.iter().any(|line| line.starts_with(['.', '/']) || line.contains("file:"));
+    let has_path = wanted
+        .iter()
+        .any(|line| line.starts_with(['.', '/']) || line.contains("file:"));
     if !has_path && lock.is_some() && lock == read(&packages.join(LOCK)) {
         return Ok(());
     }
@@ -112,9 +114,16 @@ fn install_packages(folder: &Path) -> Result<(), Error> {
 fn requirements(path: &Path, depth: usize) -> Vec<String> {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let mut lines = Vec::new();
-    for line in text.lines().filter_map(|line| line.split(" #").next()).map(str::trim) {
+    for line in text
+        .lines()
+        .filter_map(|line| line.split(" #").next())
+        .map(str::trim)
+    {
         let mut options = ["--requirement", "--constraint", "-r", "-c"].into_iter();
-        if let Some(name) = options.find_map(|it| line.strip_prefix(it)).filter(|_| depth > 0) {
+        if let Some(name) = options
+            .find_map(|it| line.strip_prefix(it))
+            .filter(|_| depth > 0)
+        {
             let included = path.with_file_name(name.trim_start_matches([' ', '=']));
             lines.extend(requirements(&included, depth - 1));
         }

@@ -21,7 +21,9 @@ impl StreamSpec {
 
     /// Returns [`ColumnNames::id`].
     pub(super) fn names_id(&self) -> i32 {
-        self.row_schema_id().filter(|_| self.is_renamed()).unwrap_or(0)
+        self.row_schema_id()
+            .filter(|_| self.is_renamed())
+            .unwrap_or(0)
     }
 
     pub(super) fn column_names(&self, program: &Program) -> ColumnNames {
@@ -42,10 +44,14 @@ impl StreamSpec {
 
 /// Returns whether two plans are equal apart from the names of their results.
 pub(super) fn is_equal_without_names(old: &LogicalPlan, new: &LogicalPlan) -> bool {
-    let values = |node: &Projection| Vec::from_iter(node.expr.iter().map(|it| it.clone().unalias()));
+    let values =
+        |node: &Projection| Vec::from_iter(node.expr.iter().map(|it| it.clone().unalias()));
     let order = |node: &Sort| -> Option<Vec<_>> {
         let keys = node.expr.iter().map(|key| {
-            let at = node.input.schema().maybe_index_of_column(key.expr.try_as_col()?)?;
+            let at = node
+                .input
+                .schema()
+                .maybe_index_of_column(key.expr.try_as_col()?)?;
             Some((at, key.asc, key.nulls_first, node.fetch))
         });
         keys.collect()

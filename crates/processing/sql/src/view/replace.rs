@@ -33,7 +33,11 @@ impl Engine {
     }
 
     /// Also returns whether `spec` renames columns.
-    async fn shared_definition(&self, spec: &StreamSpec, old: &StreamSpec) -> Option<(Value, bool)> {
+    async fn shared_definition(
+        &self,
+        spec: &StreamSpec,
+        old: &StreamSpec,
+    ) -> Option<(Value, bool)> {
         let state = spec.state.as_ref()?;
         let old_state = old.state.as_ref()?;
         let program = self.stored_program(spec, state, false).await.ok()?;
@@ -255,7 +259,11 @@ impl StreamSpec {
     ) -> Result<(), Error> {
         let identity = |spec: &Self| {
             let state = spec.state.as_ref()?;
-            Some((definition(spec, state), state.schema_ids.clone(), spec.names_id()))
+            Some((
+                definition(spec, state),
+                state.schema_ids.clone(),
+                spec.names_id(),
+            ))
         };
         if identity(self) == identity(current) {
             return Ok(());

@@ -132,7 +132,8 @@ impl SourceCommit {
     pub fn advance(&mut self, position: Value, batch: &SourceBatch, adds_records: bool) {
         let known = self.snapshots.len();
         self.snapshots.values_mut().for_each(|runs| *runs = false);
-        self.snapshots.extend(batch.snapshots.iter().map(|one| (*one, true)));
+        self.snapshots
+            .extend(batch.snapshots.iter().map(|one| (*one, true)));
         // Joins depend on the start and the end of a snapshot, so both are as urgent as records.
         let is_urgent = self.snapshots.len() > known.min(batch.snapshots.len());
         let has_records = adds_records || is_urgent || self.has_records();
@@ -199,7 +200,11 @@ impl SourceCommit {
         let clock = &job.context.runtime.clock;
         let ends = transaction.take_ends();
         // A node of 0.1.0 would ignore a cut with snapshots.
-        let snapshots = job.context.topics.has_small_commits().then_some(&self.snapshots);
+        let snapshots = job
+            .context
+            .topics
+            .has_small_commits()
+            .then_some(&self.snapshots);
         let cut = (self.cut.as_ref()).map(|cut| cut.advance(&job.output_ids(), &ends, snapshots));
         let stored = (&open.position, cut.as_ref());
         let committed = job

@@ -87,7 +87,10 @@ impl Cut {
             Some((id, [end(needed, runs(false)), end(latest, any)]))
         };
         let snapshots = outputs.iter().filter_map(snapshot_ends).collect();
-        Self { ends: next, snapshots }
+        Self {
+            ends: next,
+            snapshots,
+        }
     }
 
     fn end(&self, partition: TopicPartition) -> Option<Offset> {
@@ -133,7 +136,8 @@ impl Cuts {
     /// Raises last stable offsets, which were read before this call, to the newest cuts. It waits
     /// for the commits that have begun.
     pub async fn raise(&self, ends: &mut BTreeMap<TopicPartition, Offset>) -> Result<(), Error> {
-        self.raise_to(&self.positions.current_cuts().await?, ends).await
+        self.raise_to(&self.positions.current_cuts().await?, ends)
+            .await
     }
 
     /// Returns the offsets of those tables that have a cut, for the records that were read before

@@ -63,8 +63,13 @@ impl SourceJob {
     /// Returns the index and the id of each output topic that exists.
     pub fn output_ids(&self) -> Vec<(usize, TopicId)> {
         let names = self.board.update(|head| head.outputs.clone());
-        let topics = names.iter().map(|it| self.context.topics.topic(it)).enumerate();
-        topics.filter_map(|(at, topic)| Some((at, topic?.id))).collect()
+        let topics = names
+            .iter()
+            .map(|it| self.context.topics.topic(it))
+            .enumerate();
+        topics
+            .filter_map(|(at, topic)| Some((at, topic?.id)))
+            .collect()
     }
 
     pub fn output_count(&self) -> usize {

@@ -40,7 +40,8 @@ impl StatefulTask<'_> {
             );
             table.handle.progress.update(|task| {
                 task.warnings.retain(|other| *other != warning);
-                task.warnings.extend(table.required.is_copying().then_some(warning));
+                task.warnings
+                    .extend(table.required.is_copying().then_some(warning));
             });
         }
         Ok(())

@@ -8,8 +8,8 @@
 
 use super::changelog::{self, Changes, RangeReader, STAGED};
 use super::outputs::Results;
-use super::{ColumnNames, halt};
 use super::task::StatefulTask;
+use super::{ColumnNames, halt};
 use crate::context::Halt;
 use crate::{Copies, Error, TopicCopy, TopicSource, TopicView};
 use millstream_local_copy::Bytes;
@@ -303,7 +303,8 @@ impl Merge {
             }
             if let Some((key, value)) = &new {
                 if old != new {
-                    step.changed.push(NO_TIMESTAMP, Some(&key[..]), Some(&value[..]), []);
+                    step.changed
+                        .push(NO_TIMESTAMP, Some(&key[..]), Some(&value[..]), []);
                 }
                 step.new_keys.push(key.to_vec());
             } else if let Some((key, _)) = &old {

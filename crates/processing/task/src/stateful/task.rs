@@ -165,7 +165,9 @@ impl StatefulTask<'_> {
                 continue;
             }
             let is_table = self.plan.inputs[input].is_table;
-            let is_new = self.stored_input(input).is_none_or(|(last, _)| last.has_new_tables);
+            let is_new = self
+                .stored_input(input)
+                .is_none_or(|(last, _)| last.has_new_tables);
             self.has_new_tables |= is_table && is_new;
             let (start_at, read_bytes_max) = match self.plan.mode {
                 StatefulMode::View => (None, READ_BYTES_MAX),
@@ -316,7 +318,9 @@ impl StatefulTask<'_> {
                 let cursor = &self.cursors[at];
                 let may_lack_rows = cursor.is_table
                     && (is_exact || self.plan.is_function() && cursor.is_older_than(&self.cursors));
-                cursor.needs_read() || cursor.awaited().is_some() || (may_lack_rows && cursor.head().is_none())
+                cursor.needs_read()
+                    || cursor.awaited().is_some()
+                    || (may_lack_rows && cursor.head().is_none())
             };
             if needs_read || clock.elapsed() >= deadline || self.store.is_full().await {
                 break;

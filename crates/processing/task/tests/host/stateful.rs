@@ -192,7 +192,7 @@ impl Kind for Counters {
             commit_interval: None,
             idle_timeout: Duration::from_secs(5),
             fingerprint: format!("{step} {:?}", self.version),
-names: millstream_task::ColumnNames::default(),
+            names: millstream_task::ColumnNames::default(),
             definition: step.to_string(),
             operator: Box::new(move || {
                 operators.fetch_add(1, Ordering::SeqCst);

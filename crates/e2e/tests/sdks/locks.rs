@@ -1,0 +1,68 @@
+//! Builds use the versions of the lock file, whatever is installed.
+
+use millstream_e2e::{binary, run_program};
+use std::fs::{read_to_string, write};
+use std::path::Path;
+use std::process::Command;
+
+fn function(folder: &Path, line: &str) -> Command {
+    let mut command = Command::new(binary());
+    command
+        .current_dir(folder)
+        .arg("function")
+        .args(line.split(' '));
+    command
+}
+
+#[test]
+#[ignore = "installs packages; `cargo xtask test --all` runs it"]
+fn javascript_gets_the_version_of_a_pulled_lock_file() {
+    let folder = tempfile::tempdir().unwrap();
+    run_program(&mut function(folder.path(), "new f --language js"), "");
+    let project = folder.path().join("f");
+    for line in ["install ms@2.1.1", "install --package-lock-only ms@2.1.2"] {
+        run_program(
+            Command::new("npm")
+                .current_dir(&project)
+                .args(line.split(' ')),
+            "",
+        );
+    }
+    let source = project.join("src/index.js");
+    let import = "import ms from 'ms/package.json'; globalThis.used = ms.version;";
+    write(
+        &source,
+        import.to_owned() + &read_to_string(&source).unwrap(),
+    )
+    .unwrap();
+    run_program(&mut function(folder.path(), "build f"), "");
+    let component = std::fs::read(project.join("f.wasm")).unwrap();
+    assert!(String::from_utf8_lossy(&component).contains("2.1.2"));
+}
+
+#[test]
+#[ignore = "installs packages; `cargo xtask test --all` runs it"]
+fn python_gets_the_locked_version_and_no_package_of_the_machine() {
+    let folder = tempfile::tempdir().unwrap();
+    run_program(&mut function(folder.path(), "new f --language python"), "");
+    let path = |name: &str| folder.path().join("f").join(name);
+    // The top level runs during the build, which ends with this error.
+    let app = "import six, importlib.util as u\nraise Exception(f'six {six.__version__}, pip {u.find_spec(\"pip\")}')";
+    write(path("app.py"), app).unwrap();
+    let assert_version = |version: &str| {
+        let built = function(folder.path(), "build f").output().unwrap();
+        let error = String::from_utf8_lossy(&built.stderr);
+        assert!(
+            error.contains(&format!("six {version}, pip None")),
+            "{error}"
+        );
+    };
+    write(path("requirements.txt"), "-r base.txt").unwrap();
+    write(path("base.txt"), "six<1.17").unwrap();
+    assert_version("1.16.0");
+    let lock = read_to_string(path("requirements.lock")).unwrap();
+    write(path("requirements.lock"), lock.replace("1.16.0", "1.15.0")).unwrap();
+    assert_version("1.15.0");
+    write(path("base.txt"), "six==1.17.0").unwrap();
+    assert_version("1.17.0");
+}
