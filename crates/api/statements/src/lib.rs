@@ -11,6 +11,7 @@ mod diamonds;
 mod dispatch;
 mod drop_table;
 mod dry_run;
+mod erasure;
 mod export;
 mod functions;
 mod load;

@@ -11,6 +11,7 @@ use crate::lru::Lru;
 use bytes::Bytes;
 use millstream_runtime::{Disk, EntryKind, OpenMode};
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,6 +30,8 @@ pub struct Cache {
     limit: u64,
     /// Size of each file.
     files: Mutex<Lru<Key, u64>>,
+    /// Objects that were used since the last [`Self::forget_idle`].
+    active: Mutex<BTreeSet<Uuid>>,
     ready: tokio::sync::OnceCell<()>,
 }
 
@@ -39,6 +42,7 @@ impl Cache {
             dir,
             limit,
             files: Mutex::new(Lru::new(limit)),
+active: Mutex::default(),
             ready: tokio::sync::OnceCell::new(),
         }
     }
@@ -86,6 +90,7 @@ impl Cache {
         if !self.ready().await {
             return None;
         }
+self.active.lock().insert(key.object);
         let bytes = self.files.lock().get(&key)?;
         let path = self.path(key, bytes);
         let found = self.disk.read(&path).await;
@@ -142,6 +147,17 @@ impl Cache {
             .lock()
             .remove_where(|key| objects.contains(&key.object));
         self.remove(gone).await;
+    }
+
+    /// Removes the chunks of all objects that were not read since the last call. Another node may
+    /// have deleted them to erase their rows.
+    pub async fn forget_idle(&self) {
+        if self.ready().await {
+            let active = std::mem::take(&mut *self.active.lock());
+            let is_idle = |key: &Key| !active.contains(&key.object);
+            let gone = self.files.lock().remove_where(is_idle);
+            self.remove(gone).await;
+        }
     }
 
     async fn remove(&self, gone: Vec<(Key, u64)>) {

@@ -140,7 +140,7 @@ impl Lake {
                 return Err(Error::Loss {
                     table: table.topic.clone(),
                     loss: format!(
-                        "the rows of all versions that need {object}, which {problem}, unless the log still has them. Restore that object, or copy the table's folder"
+                        "the rows of all versions that need {object}, which {problem}, unless the log still has them, and their erasures. Restore that object, or copy the table's folder"
                     ),
                 });
             }

@@ -22,6 +22,8 @@ const DAMAGE_RECHECK: Duration = Duration::from_secs(300);
 const SEARCH_INTERVAL_MIN: Duration = Duration::from_secs(60);
 /// A file is rewritten when its oldest row has outlived the retention by one part in this many.
 const RETENTION_SLACK: u32 = 4;
+/// Longest time for which a deleted row stays in its data file.
+const DELETES_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 #[derive(Debug, Clone, Default)]
 pub struct Retention {
@@ -29,6 +31,8 @@ pub struct Retention {
     pub snapshots: Duration,
     /// Age at which rows are removed, or `None` to keep them.
     pub rows: Option<Duration>,
+    /// Time after which a deleted row leaves its data file, if that is less than a week.
+    pub deletes: Option<Duration>,
     /// Rows that the log still has stay at any age, because queries read them from the files.
     pub log_starts: BTreeMap<PartitionIndex, Offset>,
     /// URL of a metadata file that another catalog refers to. It and its successors stay readable.
@@ -98,7 +102,7 @@ impl Table {
         let damaged = &mut self.upkeep.damaged;
         damaged.retain(|_, (found, _)| now < *found + DAMAGE_RECHECK);
         let has_old_rows = self.remove_old_rows(&folder, retention).await?;
-        let has_small_files = self.merge(&folder).await?;
+        let has_small_files = self.merge(&folder, retention).await?;
         self.read_pin(&folder, retention).await?;
         self.expire(retention.snapshots, &retention.kept).await?;
         let orders: BTreeSet<u64> = self.files().iter().map(|one| one.data.name.order).collect();
@@ -116,11 +120,11 @@ impl Table {
     }
 
     /// Returns whether more merges are due.
-    async fn merge(&mut self, folder: &Folder) -> Result<bool, Error> {
+    async fn merge(&mut self, folder: &Folder, retention: &Retention) -> Result<bool, Error> {
         let mut merges = 0;
         loop {
             let files = self.files();
-            let sizes: Vec<FileSize> = files.iter().map(|file| self.size_of(file)).collect();
+            let sizes: Vec<FileSize> = files.iter().map(|file| self.size_of(file, retention)).collect();
             let Some(range) = plan::merge(&sizes) else {
                 return Ok(false);
             };
@@ -140,8 +144,12 @@ impl Table {
         }
     }
 
-    fn size_of(&self, file: &Live) -> FileSize {
-        FileSize {
+    fn size_of(&self, file: &Live, retention: &Retention) -> FileSize {
+let since = self.progress.deleted_since.get(&file.data.name.order);
+let age_ms = self.runtime.clock.now().0.abs_diff(since.map_or(0, |since| since.0));
+let age_max = DELETES_AGE_MAX.min(retention.deletes.unwrap_or(Duration::MAX));
+FileSize {
+is_overdue: file.deletes.is_some() && Duration::from_millis(age_ms) >= age_max,
             bytes: file.data.file.file_size_in_bytes(),
             rows: file.data.file.record_count(),
             deleted_rows: file.deleted_rows(),
@@ -193,7 +201,7 @@ impl Table {
             let (oldest, newest) = self.bounds(&file, TIMESTAMP);
             let is_due = (newest < cutoff || oldest < overdue)
                 && self.bounds(&file, OFFSET).0 < highest
-                && !self.size_of(&file).is_damaged;
+                && !self.size_of(&file, retention).is_damaged;
             if !is_due {
                 continue;
             }

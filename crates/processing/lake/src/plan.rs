@@ -21,6 +21,8 @@ pub(crate) struct FileSize {
     pub rows: u64,
     pub deleted_rows: u64,
     pub is_damaged: bool,
+    /// Set if a deleted row has been in the file for too long.
+    pub is_overdue: bool,
 }
 
 impl FileSize {
@@ -34,7 +36,7 @@ pub(crate) fn merge(files: &[FileSize]) -> Option<Range<usize>> {
     let merge_at = |start: usize| Some(start..start + merged_count(&files[start..])?);
     (0..files.len()).find_map(merge_at).or_else(|| {
         let is_sparse =
-            |file: &FileSize| !file.is_damaged && file.deleted_rows * ROWS_PER_DELETED >= file.rows;
+            |file: &FileSize| !file.is_damaged && (file.is_overdue || file.deleted_rows * ROWS_PER_DELETED >= file.rows);
         let index = files.iter().position(is_sparse)?;
         Some(index..index + 1)
     })
@@ -94,7 +96,7 @@ mod tests {
             bytes,
             rows: 90,
             deleted_rows: 0,
-            is_damaged: false,
+            is_damaged: false, is_overdue: false,
         }
     }
 

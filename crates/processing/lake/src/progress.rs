@@ -2,7 +2,7 @@
 
 use crate::{Error, TableId};
 use iceberg::spec::TableMetadata;
-use millstream_types::{LeaderEpoch, Offset, PartitionIndex};
+use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -19,6 +19,9 @@ pub struct Progress {
     /// Timestamps and decimals that were outside the range of their stored type.
     pub clamped_values: u64,
     pub partitions: BTreeMap<PartitionIndex, Position>,
+    /// Time of the oldest deleted row that a data file still has, by the order of the file.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub deleted_since: BTreeMap<u64, TimestampMs>,
     /// Random id of the last commit. It shows whether a commit without a response has happened.
     pub commit: u64,
 }
@@ -30,6 +33,9 @@ pub struct Position {
     pub leader_epoch: Option<LeaderEpoch>,
     /// Below this offset the rows can differ from those that the decoder gives for the log.
     pub exact_from: Offset,
+    /// The log can have the records of erased rows below this offset, so only the files count there.
+    #[serde(default)]
+    pub erased_to: Offset,
     /// Records that do not match the schema.
     pub bad_rows: u64,
     pub bad: BadRows,
@@ -151,6 +157,7 @@ impl Position {
         self.next = to;
         self.leader_epoch = None;
         self.exact_from = self.exact_from.min(to);
+self.erased_to = self.erased_to.min(to);
         self.bad.0.retain(|span| span.start < to.0);
         if let Some(last) = self.bad.0.last_mut() {
             last.end = last.end.min(to.0);

@@ -13,7 +13,7 @@ use arrow::datatypes::{Int32Type, Int64Type, SchemaRef, TimestampMicrosecondType
 use arrow::error::ArrowError;
 use millstream_schema::layout::{OFFSET, PARTITION, TIMESTAMP};
 use millstream_types::{Offset, PartitionIndex};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Returns true for each row of a batch that is to be deleted.
@@ -63,6 +63,31 @@ impl Table {
         }
         self.staged.files.added.push(entry);
         Ok(())
+    }
+
+    /// Writes the files that have these rows again without them, in one commit.
+    pub(crate) async fn erase(&mut self, rows: BTreeSet<(PartitionIndex, Offset)>) -> Result<(), Error> {
+        self.require_writable()?;
+        let folder = self.own_folder()?;
+        let mut change = self.change_with_notes();
+        for (partition, offset) in &rows {
+            let position = change.progress.partitions.get_mut(partition);
+            let position = position.filter(|one| *offset < one.next).ok_or_else(|| {
+                self.unsupported(format!("it lacks offset {offset} of partition {partition}"))
+            })?;
+            position.erased_to = position.erased_to.max(*offset + 1);
+            position.exact_from = position.exact_from.max(position.erased_to);
+        }
+        let offsets: BTreeSet<i64> = rows.iter().map(|(_, offset)| offset.0).collect();
+        let keep: Keep = Arc::new(move |row: &Row| !rows.contains(&(row.partition, row.offset)));
+        for file in self.files() {
+            let (first, last) = self.bounds(&file, OFFSET);
+            let may_have = offsets.range(first..=last).next().is_some();
+            if may_have && self.count_dropped(&folder, &file, &keep).await? > 0 {
+                self.rewrite(&folder, &[file], Some(&keep), &mut change.files).await?;
+            }
+        }
+        self.publish(change).await
     }
 
     /// Removes the rows from these offsets on, which the log has lost, and continues there. Rows

@@ -5,6 +5,7 @@
 
 mod cursor;
 mod decoding;
+mod erase;
 mod follower;
 mod notes;
 mod pass;
@@ -128,6 +129,9 @@ impl LakeWriter for Writer {
         // A node that was paused must not take the table from its successor.
         ports.cluster.catch_up().await?;
         task.check_owner()?;
+if let Some(request) = self.spec.erasure.as_ref().filter(|one| !one.rows.is_empty()) {
+return self.answer_erasure(task, request).await;
+}
         let Some(LakeRebuild::Requested { accepts_loss }) = self.spec.rebuild else {
             return Follower::open(self, task).await?.follow().await;
         };
@@ -137,8 +141,8 @@ impl LakeWriter for Writer {
             Err(error) => Some(LakeRebuild::Refused(error.message)),
         };
         let spec = LakeSpec {
-            topic_id: self.table.topic_id,
-            rebuild,
+rebuild,
+..self.spec.clone()
         };
         ports.deployments.put(spec.after(&self.deployment)).await?;
         std::future::pending().await

@@ -27,6 +27,22 @@ pub struct LakeSpec {
     pub topic_id: TopicId,
     /// The last `lake rebuild`, unless the writer has removed the old rows for it.
     pub rebuild: Option<LakeRebuild>,
+    /// The last request to erase rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erasure: Option<LakeErasure>,
+}
+
+/// A request to remove rows from the files of a table. It has no values, and can be repeated.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LakeErasure {
+    /// Random id.
+    pub id: u64,
+    /// Positions of the rows. The writer answers by removing them from the request.
+    pub rows: Vec<(PartitionIndex, Offset)>,
+    /// Kept snapshots before the rows were selected. Another one means that offsets were reused.
+    pub kept_snapshots: Vec<String>,
+    /// Reason for which the writer has given up.
+    pub refusal: Option<String>,
 }
 
 /// State of a request to copy the log to a table again.
@@ -47,7 +63,7 @@ impl LakeSpec {
     pub const fn new(topic_id: TopicId) -> Self {
         Self {
             topic_id,
-            rebuild: None,
+            rebuild: None, erasure: None,
         }
     }
 

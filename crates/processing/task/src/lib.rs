@@ -44,7 +44,7 @@ pub use input::start::{ResetTo, after_next_record};
 pub use input::tombstones::TombstoneWatch;
 pub use lake::object::LakeObjects;
 pub use lake::status::{LakeContent, LakeStatus, LakeTable};
-pub use lake::{LakeRead, LakeRebuild, LakeSpec, LakeTask, LakeWriter};
+pub use lake::{LakeErasure, LakeRead, LakeRebuild, LakeSpec, LakeTask, LakeWriter};
 pub use millstream_record::{Failure, Outcome, Output};
 pub use output::partitioner::partition_for_key as partition_of;
 pub use own_headers::keep_own_headers;

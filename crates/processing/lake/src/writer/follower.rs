@@ -39,7 +39,7 @@ enum Outcome {
 pub(super) struct Follower<'a> {
     writer: &'a Writer,
     task: &'a LakeTask<'a>,
-    table: Table,
+    pub(super) table: Table,
     config: Arc<TopicConfig>,
     decoding: Decoding,
     notes: Notes,
@@ -141,7 +141,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Reads the options and offsets of the topic.
-    async fn look(&mut self) -> Result<(), Error> {
+    pub(super) async fn look(&mut self) -> Result<(), Error> {
         let Writer { ports, table, .. } = self.writer;
         let topic = ports.topics.topic(&table.topic).ok_or_else(topic_deleted)?;
         self.policy_changes = ports.topics.policy_changes(table.topic_id);
@@ -276,13 +276,13 @@ impl<'a> Follower<'a> {
     fn has_history(&self) -> bool {
         self.logs.iter().any(|(index, log)| {
             let found = self.position(*index);
-            found.is_some_and(|(position, notes)| notes.start < log.log_start.min(position.next))
+            found.is_some_and(|(position, notes)| notes.start < log.log_start.max(position.erased_to).min(position.next))
         })
     }
 
     fn history_refusal(&self) -> Error {
         let message = format!(
-            "its topic is compacted now, and an upsert table would lack the rows that the log has deleted: set cleanup.policy back to delete, or give these rows up with `millstream lake rebuild {} --accept-loss`",
+            "its topic is compacted now, and an upsert table would lack the rows that the log has deleted, and have erased rows again: set cleanup.policy back to delete, or give these rows up with `millstream lake rebuild {} --accept-loss`",
             self.writer.table.topic
         );
         Error::new(ErrorKind::Invalid, message)
@@ -293,6 +293,7 @@ impl<'a> Follower<'a> {
     async fn keep_lost_rows(&mut self) -> Result<BTreeMap<PartitionIndex, Offset>, Error> {
         let mut ends = BTreeMap::new();
         let mut lost = None;
+let mut erased = "";
         for (index, position) in &self.table.progress().partitions {
             let log = self.logs.get(index);
             let is_known = log.is_some_and(|log| position.leader_epoch == Some(log.leader_epoch));
@@ -308,8 +309,11 @@ impl<'a> Follower<'a> {
             };
             if end < position.next {
                 ends.insert(*index, end);
+if end < position.erased_to {
+erased = " (erased rows can have returned: repeat the erasures)";
+}
                 lost = Some(format!(
-                    "offsets {end} to {} of partition {index}",
+                    "offsets {end} to {} of partition {index}{erased}",
                     position.next.0 - 1
                 ));
             }
@@ -522,6 +526,7 @@ impl<'a> Follower<'a> {
             snapshots: duration(self.config.lake_snapshot_retention_ms).unwrap_or_default(),
             rows: duration(self.config.lake_retention_ms).filter(|_| !self.decoding.is_upsert),
             log_starts: self.log_starts(),
+deletes: duration(self.config.max_compaction_lag_ms),
             pins_all: published == Some(None),
             pinned: published.flatten(),
             kept: self.notes.kept_snapshots.clone(),
@@ -531,7 +536,7 @@ impl<'a> Follower<'a> {
         Ok(maintained.has_more)
     }
 
-    fn report(&mut self) -> Result<(), Error> {
+    pub(super) fn report(&mut self) -> Result<(), Error> {
         let Writer { ports, table, .. } = self.writer;
         let progress = self.table.progress();
         if self.content.metadata_location != self.table.loaded().location {
@@ -547,6 +552,7 @@ impl<'a> Follower<'a> {
                 location: ports.lake.location(table),
                 metadata_location: snapshot.metadata_location.clone(),
                 is_upsert: form.is_upsert,
+kept_snapshots: self.notes.kept_snapshots.iter().map(i64::to_string).collect(),
                 has_schema: form.has_schema,
                 committed_at: Some(snapshot.updated),
                 files: snapshot.files.len() as u64,
@@ -561,7 +567,7 @@ impl<'a> Follower<'a> {
             let committed = position.map_or(log.log_start, |position| position.next);
             self.task
                 .show_position(*index, committed, log.high_watermark);
-            has_former_rows |= position.is_some_and(|one| one.exact_from > log.log_start);
+            has_former_rows |= position.is_some_and(|one| one.exact_from > log.log_start.max(one.erased_to));
         }
         let report = Report {
             topic: &table.topic,

@@ -99,6 +99,19 @@ impl Notes {
     }
 }
 
+impl Progress {
+    /// Returns whether the table has only the newest row of each key.
+    #[must_use]
+    pub fn is_upsert(&self) -> bool {
+        Notes::of(self).form.is_some_and(|form| form.is_upsert)
+    }
+
+    #[must_use]
+    pub fn has_schema(&self) -> bool {
+        Notes::of(self).form.is_some_and(|form| form.has_schema)
+    }
+}
+
 impl Form {
     pub fn change_to(&self, next: &Self, has_history: bool) -> Change {
         match (self.is_upsert, next.is_upsert) {

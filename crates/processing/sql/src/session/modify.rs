@@ -1,10 +1,11 @@
 //! `UPDATE` and `DELETE`. Both become an `INSERT` of a query over their table: of the changed rows,
-//! or of tombstones.
+//! or of tombstones. A `DELETE` from the history of a topic is an erasure, which selects positions.
 
 use super::words::{quoted, topic_of};
 use super::{Insert, Words, records};
 use crate::Error;
-use crate::topic::layout::KEY;
+use crate::files::lake_table::HISTORY_SUFFIX;
+use crate::topic::layout::{KEY, QUARANTINE_SUFFIX};
 use crate::topic::primary_key::primary_key;
 use arrow::datatypes::DataType;
 use millstream_schema::SchemaLookup;
@@ -100,6 +101,21 @@ impl Modify {
         }
     }
 
+    /// Returns the topic from whose Iceberg table this statement erases rows.
+    #[must_use]
+    pub fn erased_topic(&self) -> Option<&str> {
+        let topic = self.table.strip_suffix(HISTORY_SUFFIX);
+        let topic = topic.or_else(|| self.table.strip_suffix(QUARANTINE_SUFFIX));
+        topic.filter(|_| self.assignments.is_empty())
+    }
+
+    /// Returns the query for the partition and offset of each row.
+    #[must_use]
+    pub fn positions(&self) -> String {
+        let Self { source, condition, .. } = self;
+        format!("SELECT _partition, _offset FROM {source} WHERE ({condition}\n)")
+    }
+
     /// Returns the `INSERT` with the same effect.
     ///
     /// # Errors
@@ -113,7 +129,7 @@ impl Modify {
                     self.verb(),
                     self.table
                 ),
-                "a log is only appended to; use CREATE TABLE with PRIMARY KEY, or TRUNCATE to empty a table",
+                &format!("a log is only appended to; use CREATE TABLE with PRIMARY KEY, or TRUNCATE to empty a table. DELETE FROM \"{}$history\" erases rows from its Iceberg table", self.table),
             ));
         }
         let mut insert = Insert {

@@ -3,7 +3,7 @@
 use super::Host;
 use crate::lake::REQUESTS_MAX;
 use crate::{
-    Deployment, DeploymentKey, DeploymentStatus, Error, LakeRebuild, LakeSpec, LakeTable,
+    Deployment, DeploymentKey, DeploymentStatus, Error, LakeErasure, LakeRebuild, LakeSpec, LakeTable,
     OwnerRequest, State, TopicView,
 };
 use millstream_types::{BrokerId, ErrorKind, LAKE_ENABLE, TopicConfig};
@@ -75,6 +75,7 @@ impl Host {
                 let spec = LakeSpec {
                     topic_id: self.topic_with_table(topic)?.id,
                     rebuild: Some(LakeRebuild::Requested { accepts_loss }),
+erasure: LakeSpec::of(&stored).and_then(|spec| spec.erasure),
                 };
                 match self.inner.store.put(spec.after(&stored)).await {
                     // The writer has completed an earlier request meanwhile.
@@ -96,6 +97,46 @@ impl Host {
             }
         };
         self.in_time(topic, answered).await
+    }
+
+    /// Returns when the writer has removed these rows, which `table` has committed, in one commit.
+    ///
+    /// # Errors
+    /// `NotFound`, the refusal of the writer, or `Timeout` if it fails for long.
+    pub async fn erase_lake_rows(&self, table: &TopicView, mut request: LakeErasure) -> Result<(), Error> {
+        request.id = self.inner.context.runtime.random.next_u64();
+        let topic = &table.name;
+        loop {
+            let outcome = self.in_time(topic, self.await_erasure(table, &request)).await;
+            let is_slow = outcome.as_ref().is_err_and(|error| error.kind == ErrorKind::Timeout);
+            if !is_slow || self.lake_table(topic).await?.error.is_some() {
+                return outcome;
+            }
+        }
+    }
+
+    /// The spec has room for one request. If the next one replaces its answer, it is repeated.
+    async fn await_erasure(&self, table: &TopicView, request: &LakeErasure) -> Result<(), Error> {
+        loop {
+            let stored = self.writer_of(&table.name).await?;
+            let spec = LakeSpec::of(&stored).filter(|spec| spec.topic_id == table.id);
+            let mut spec = spec.ok_or_else(|| Error::new(ErrorKind::NotFound, "its topic was deleted"))?;
+            match spec.erasure.take() {
+                Some(last) if !last.rows.is_empty() => {}
+                Some(last) if last.id == request.id => {
+                    let refused = |reason| Err(Error::new(ErrorKind::Invalid, reason));
+                    return last.refusal.map_or(Ok(()), refused);
+                }
+                _ => {
+                    spec.erasure = Some(request.clone());
+                    match self.inner.store.put(spec.after(&stored)).await {
+                        Err(error) if error.kind == ErrorKind::Conflict => {}
+                        outcome => outcome?,
+                    }
+                }
+            }
+            self.inner.context.runtime.clock.sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Passes a request to the writer on this node, unless it has it, and returns its status.

@@ -47,6 +47,9 @@ pub struct LakeContent {
     pub rows: u64,
     /// Records that are left out because they do not fit the schema.
     pub bad_records: u64,
+    /// Ids of the snapshots that keep the rows of records which the log has lost.
+    #[serde(default)]
+    pub kept_snapshots: Vec<String>,
 }
 
 /// The part of a deployment's status that the writer of a table reports.
