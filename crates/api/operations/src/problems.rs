@@ -4,6 +4,7 @@
 use async_trait::async_trait;
 use millstream_task::State;
 use millstream_task::object::ObjectId;
+use millstream_types::TimestampMs;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +37,15 @@ impl Problem {
             remedy: remedy.to_owned(),
         }
     }
+}
+
+/// Formats a deadline for a message.
+#[must_use]
+pub fn utc_minute(time: TimestampMs) -> String {
+    let time = chrono::DateTime::from_timestamp_millis(time.0);
+    time.map_or("the far future".to_owned(), |time| {
+        time.format("%F %R UTC").to_string()
+    })
 }
 
 /// Urgency of a problem.

@@ -65,7 +65,8 @@ pub struct OldTopic {
 #[derive(Debug, Clone, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreRequest {
-    /// Only these topics, and the schemas. Empty restores everything.
+    /// Only these topics, and the schemas. Empty restores everything. `NAME/ID` chooses among
+    /// the tables of deleted topics with one name.
     #[serde(default)]
     pub topics: Vec<String>,
     /// Topics to leave out.
@@ -123,6 +124,8 @@ pub trait Tiering: Send + Sync + 'static {
     /// Gives up the records of a topic that are neither local nor in the object store. Returns the
     /// number of their offsets.
     async fn accept_loss(&self, topic: &str) -> Result<i64, Error>;
+    /// Deletes the table of a deleted topic now. `topic` is `NAME` or `NAME/ID`.
+    async fn purge_table(&self, topic: &str) -> Result<(), Error>;
     /// State of the backup of the cluster.
     async fn backup_status(&self) -> BackupStatus;
     /// Writes a checkpoint now, unless nothing has changed.

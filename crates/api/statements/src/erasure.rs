@@ -10,7 +10,9 @@ use futures::TryStreamExt;
 use millstream_access::{Caller, Right};
 use millstream_operations::utc_minute;
 use millstream_sql::{Error, Modify, Outcome, Request, Rows};
-use millstream_task::{DeploymentKind, Error as TaskError, LakeContent, LakeErasure, TopicView, matches_pattern};
+use millstream_task::{
+    DeploymentKind, Error as TaskError, LakeContent, LakeErasure, TopicView, matches_pattern,
+};
 use millstream_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,12 +23,20 @@ const ROWS_MAX: usize = 1_000_000;
 const LEVEL_ERASURE: i16 = 2;
 
 impl Statements {
-    pub(crate) async fn erase(&self, client: &Client, request: &Request, name: &str, delete: &Modify) -> Result<Outcome, Error> {
+    pub(crate) async fn erase(
+        &self,
+        client: &Client,
+        request: &Request,
+        name: &str,
+        delete: &Modify,
+    ) -> Result<Outcome, Error> {
         client.caller.require(Right::Admin)?;
         let host = self.streams.host.clone();
         let before = host.commit_lake_table(name).await?.content;
         let topic = self.erasable(name, &before)?;
-        let mut selected = self.rows(client, request, &delete.positions(), Destination::Topic).await?;
+        let mut selected = self
+            .rows(client, request, &delete.positions(), Destination::Topic)
+            .await?;
         let rows = positions(&mut selected).await?;
         let count = rows.len();
         let last: BTreeMap<PartitionIndex, Offset> = rows.iter().copied().collect();
@@ -39,17 +49,25 @@ impl Statements {
         copies.extend(derived_copies(&client.caller, name));
         let erased = client.caller.perform_steps(|steps| async move {
             // A stored request takes effect even if the wait for it fails.
-            steps.done(&format!("ERASE {count} rows"), &format!("topic:{}", topic.name));
+            steps.done(
+                &format!("ERASE {count} rows"),
+                &format!("topic:{}", topic.name),
+            );
             for part in rows.chunks(ROWS_PER_REQUEST) {
                 let request = LakeErasure {
                     rows: part.to_vec(),
                     kept_snapshots: before.kept_snapshots.clone(),
                     ..LakeErasure::default()
                 };
-                host.erase_lake_rows(&topic, request).await.map_err(|error| {
-                    let message = format!("the erasure in {:?} is incomplete, so repeat the statement: {error}", topic.name);
-                    TaskError::new(error.kind, message)
-                })?;
+                host.erase_lake_rows(&topic, request)
+                    .await
+                    .map_err(|error| {
+                        let message = format!(
+                            "the erasure in {:?} is incomplete, so repeat the statement: {error}",
+                            topic.name
+                        );
+                        TaskError::new(error.kind, message)
+                    })?;
             }
             Ok(())
         });
@@ -66,22 +84,35 @@ impl Statements {
 
     fn erasable(&self, name: &str, table: &LakeContent) -> Result<TopicView, Error> {
         let instead = match self.streams.topics.topic(name) {
-            _ if table.is_upsert => "its topic is compacted, so delete the key with DELETE or a tombstone; the row leaves the files within a week, or max.compaction.lag.ms",
-            _ if self.views.0.image().feature_level() < LEVEL_ERASURE => "older nodes would bring the rows back; upgrade all nodes first",
+            _ if table.is_upsert => {
+                "its topic is compacted, so delete the key with DELETE or a tombstone; the row leaves the files within a week, or max.compaction.lag.ms"
+            }
+            _ if self.views.0.image().feature_level() < LEVEL_ERASURE => {
+                "older nodes would bring the rows back; upgrade all nodes first"
+            }
             Some(topic) => return Ok(topic),
             None => "its topic was deleted; `millstream lake purge` deletes the whole table",
         };
-        Err(Error::Unsupported { what: format!("an erasure in the table of {name:?}"), instead: instead.to_owned() })
+        Err(Error::Unsupported {
+            what: format!("an erasure in the table of {name:?}"),
+            instead: instead.to_owned(),
+        })
     }
 
     /// Describes the copies in the topic's own storage. `last` has the highest erased offsets.
-    async fn copies(&self, topic: &TopicView, table: &LakeContent, last: BTreeMap<PartitionIndex, Offset>) -> Result<Vec<String>, Error> {
+    async fn copies(
+        &self,
+        topic: &TopicView,
+        table: &LakeContent,
+        last: BTreeMap<PartitionIndex, Offset>,
+    ) -> Result<Vec<String>, Error> {
         let name = &topic.name;
         let image = self.views.0.image();
         let Some(config) = image.topic(topic.id).map(|topic| topic.config.clone()) else {
             return Ok(Vec::new());
         };
-        let after = |ms: i64| utc_minute(TimestampMs(self.streams.clock.now().0.saturating_add(ms)));
+        let after =
+            |ms: i64| utc_minute(TimestampMs(self.streams.clock.now().0.saturating_add(ms)));
         let mut copies = vec![format!(
             "replaced files stay until about {} (lake.snapshot.retention.ms), and in the caches of nodes for two more hours; a bucket with versions keeps them by its own rules",
             after(config.lake_snapshot_retention_ms)
@@ -89,18 +120,27 @@ impl Statements {
         // The log can also have the records of an earlier erasure.
         let mut is_in_log = last.is_empty();
         for (index, offset) in last {
-            let bounds = self.streams.topics.bounds(TopicPartition::new(topic.id, index));
+            let bounds = self
+                .streams
+                .topics
+                .bounds(TopicPartition::new(topic.id, index));
             is_in_log |= bounds.await?.log_start <= offset;
         }
         let end = match config.retention_ms {
             ..0 => "with no time limit".to_owned(),
-            ms => format!("until about {}, or longer for a reader that holds them", after(ms.saturating_add(config.segment_ms))),
+            ms => format!(
+                "until about {}, or longer for a reader that holds them",
+                after(ms.saturating_add(config.segment_ms))
+            ),
         };
         copies.push(match is_in_log {
             true => format!("the log keeps its records in replicas and cold segments {end}; `millstream topic empty {name}` deletes them now, with all that consumers and the table have not read"),
             false => format!("the log has deleted these records, but a segment that also has later ones stays {end}"),
         });
-        if image.bucket().is_some_and(|bucket| bucket.has_backup.is_some()) {
+        if image
+            .bucket()
+            .is_some_and(|bucket| bucket.has_backup.is_some())
+        {
             copies.push("the backup keeps records for 12 to 24 of its intervals after the log has deleted them, and for as long as one of its last two checkpoints has them".to_owned());
         }
         if !table.kept_snapshots.is_empty() {
@@ -129,7 +169,9 @@ async fn positions(selected: &mut Rows) -> Result<Vec<(PartitionIndex, Offset)>,
         let pairs = partitions.values().iter().zip(offsets.values().iter());
         rows.extend(pairs.map(|(index, offset)| (PartitionIndex(*index), Offset(*offset))));
         if rows.len() > ROWS_MAX {
-            let reason = format!("nothing was erased, because more than {ROWS_MAX} rows match; split the statement by _timestamp, or set lake.retention.ms");
+            let reason = format!(
+                "nothing was erased, because more than {ROWS_MAX} rows match; split the statement by _timestamp, or set lake.retention.ms"
+            );
             return Err(Error::Invalid { reason });
         }
     }
@@ -145,7 +187,10 @@ fn derived_copies(caller: &Caller, name: &str) -> Option<String> {
     while let Some(topic) = topics.pop() {
         for object in graph.objects() {
             let footprint = &object.footprint;
-            let reads = footprint.inputs.iter().any(|input| matches_pattern(input, &topic));
+            let reads = footprint
+                .inputs
+                .iter()
+                .any(|input| matches_pattern(input, &topic));
             let is_table = object.kind.about.deployment == Some(DeploymentKind::Lake);
             if reads && !is_table && found.insert(caller.mention(object)) {
                 found.extend(footprint.writes().map(|topic| format!("topic {topic:?}")));
@@ -154,5 +199,7 @@ fn derived_copies(caller: &Caller, name: &str) -> Option<String> {
         }
     }
     let names = Vec::from_iter(found).join(", ");
-    (!names.is_empty()).then(|| format!("the erasure does not reach the records, tables, state and targets of {names}"))
+    (!names.is_empty()).then(|| {
+        format!("the erasure does not reach the records, tables, state and targets of {names}")
+    })
 }

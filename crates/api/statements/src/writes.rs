@@ -45,9 +45,11 @@ impl Statements {
         request: &Request,
         write: &Write,
     ) -> Result<Outcome, Error> {
-if let Write::Modify(modify) = write && let Some(topic) = modify.erased_topic() {
-return Box::pin(self.erase(client, request, topic, modify)).await;
-}
+        if let Write::Modify(modify) = write
+            && let Some(topic) = modify.erased_topic()
+        {
+            return Box::pin(self.erase(client, request, topic, modify)).await;
+        }
         let _turn = match write.table().filter(|table| self.has_key(table)) {
             Some(table) => Some(self.commits.take_turn(table).await),
             None => None,
@@ -317,12 +319,16 @@ impl Writing<'_> {
     }
 
     async fn modify(&mut self, modify: &Modify) -> Result<(), Error> {
-if modify.erased_topic().is_some() {
-return Err(Error::Unsupported {
-what: format!("DELETE FROM {:?} in a transaction or with RETURNING", modify.table),
-instead: "an erasure can't be rolled back; send it alone, with autocommit".to_owned(),
-});
-}
+        if modify.erased_topic().is_some() {
+            return Err(Error::Unsupported {
+                what: format!(
+                    "DELETE FROM {:?} in a transaction or with RETURNING",
+                    modify.table
+                ),
+                instead: "an erasure can't be rolled back; send it alone, with autocommit"
+                    .to_owned(),
+            });
+        }
         let target = self.target(&modify.table).await?;
         let insert = modify.to_insert(self.statements.streams.lookup.as_ref())?;
         self.insert(target, &insert).await

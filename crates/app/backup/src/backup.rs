@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Without a backup, a checkpoint has only the schemas and ids that topics with remote storage
-//! depend on.
+//! or a table depend on.
 
 mod copies;
 mod cut;
@@ -30,7 +30,7 @@ use millstream_types::{ErrorKind, TimestampMs};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::OwnedRwLockWriteGuard;
 
@@ -47,6 +47,8 @@ pub struct Backup {
     router: Router,
     config: Config,
     pub(crate) kinds: Registry,
+    /// Unset in a build without SQL.
+    pub(crate) tables: Arc<OnceLock<Arc<dyn crate::Tables>>>,
     state: Arc<State>,
 }
 
@@ -124,6 +126,7 @@ impl Backup {
             router,
             config,
             kinds,
+            tables: Arc::default(),
             state: Arc::default(),
         };
         let node = &Arc::new(backup.clone());

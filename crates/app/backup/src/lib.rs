@@ -6,7 +6,9 @@
 mod backup;
 mod bucket;
 mod restore;
+mod tables;
 mod tiering;
 
 pub use backup::Backup;
 pub use bucket::{Config, open_bucket};
+pub use tables::{TableEnd, Tables};

@@ -94,6 +94,12 @@ impl Backup {
         }
         let running = futures::stream::iter(running).buffer_unordered(PARALLEL);
         running.try_collect::<()>().await?;
+        let image = self.quorum.image();
+        if !image.is_rehearsal() && image.bucket_standing().problem().is_none() {
+            // After another loss, the mark would hide the topic and let its table expire.
+            let unmark = || self.tier.unmark_deleted(topic.create.id);
+            self.tier.patiently(unmark).await.map_err(tier_error)?;
+        }
         let finished = self.quorum.ask(Finish(topic.create.id)).await;
         finished.map_err(|error| Error::new(error.kind(), error.to_string()))?;
         for id in ids {

@@ -29,6 +29,10 @@ impl Tiering for Backup {
         self.accept_loss_of(topic).await
     }
 
+    async fn purge_table(&self, topic: &str) -> Result<(), Error> {
+        self.purge(topic).await
+    }
+
     async fn backup_status(&self) -> BackupStatus {
         let status = self.at_controller(&GetBackupStatus).await;
         status.unwrap_or_else(|_| self.known_backup_status())

@@ -113,6 +113,8 @@ pub struct Settings {
     pub tier_cache_bytes: u64,
     /// Interval of checks for closed segments to upload.
     pub tier_interval: Duration,
+    /// Time for which the table of a deleted topic stays.
+    pub lake_delete_delay: Duration,
     pub backup: millstream_backup::Config,
     /// Memory limit of one query.
     pub sql_memory_bytes: usize,
@@ -249,6 +251,7 @@ impl Settings {
             backup: values.backup()?,
             tier_cache_bytes: values.number("tier.cache.bytes")?,
             tier_interval: Duration::from_millis(values.number("tier.interval.ms")?),
+            lake_delete_delay: Duration::from_millis(values.number("lake.delete.delay.ms")?),
             sql_memory_bytes: values.number("sql.memory.bytes")?,
             sql_total_memory_bytes: values.number("sql.memory.total.bytes")?,
             sql_distributed_records: values.number("sql.distributed.min.records")?,

@@ -42,7 +42,7 @@ impl Cache {
             dir,
             limit,
             files: Mutex::new(Lru::new(limit)),
-active: Mutex::default(),
+            active: Mutex::default(),
             ready: tokio::sync::OnceCell::new(),
         }
     }
@@ -90,7 +90,7 @@ active: Mutex::default(),
         if !self.ready().await {
             return None;
         }
-self.active.lock().insert(key.object);
+        self.active.lock().insert(key.object);
         let bytes = self.files.lock().get(&key)?;
         let path = self.path(key, bytes);
         let found = self.disk.read(&path).await;

@@ -20,6 +20,10 @@ use std::time::Duration;
 /// Longest time that a start waits for the manifests in the object store. If the store is
 /// unavailable, loading is retried later.
 const LOAD_LIMIT: Duration = Duration::from_secs(5);
+/// Rounds between two checks of the tables of deleted topics.
+const ROUNDS_PER_EXPIRY: u32 = 12;
+/// A cached object goes after one to two of these intervals without a read.
+const CACHE_IDLE_MS: u64 = 3_600_000;
 
 /// Tiered storage of the node.
 #[derive(Clone)]
@@ -118,6 +122,8 @@ impl ColdStorage {
 
     async fn run_rounds(self, quorum: Quorum, partitions: Partitions, deletions: Deletions) {
         let mut cleanup = Cleanup::new(&self.tier, &quorum, &partitions);
+        let mut round = 0;
+        let mut swept = self.runtime.clock.now();
         while !quorum.image().is_rehearsal() {
             if let Err(error) = deletions.run(&partitions).await {
                 tracing::warn!(%error, "could not delete the objects of a deleted topic; retrying");
@@ -125,6 +131,19 @@ impl ColdStorage {
             self.upload_round(&quorum, &partitions).await;
             cleanup.run().await;
             self.follow_leaders(&quorum, &partitions).await;
+            let mut tables = deletions.describe_tables().await;
+            if round == 0 {
+                tables = tables.and(deletions.expire_tables().await);
+            }
+            if let Err(error) = tables {
+                tracing::warn!(%error, "could not store the options of a table, or check those of deleted topics; retrying");
+            }
+            round = (round + 1) % ROUNDS_PER_EXPIRY;
+            let now = self.runtime.clock.now();
+            if now.0.abs_diff(swept.0) >= CACHE_IDLE_MS {
+                self.tier.cache().forget_idle().await;
+                swept = now;
+            }
             self.runtime.clock.sleep(self.interval).await;
         }
     }

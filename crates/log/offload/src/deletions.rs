@@ -3,8 +3,10 @@
 //! Every node lists the topics that may have objects in a file, and removes an entry after the
 //! objects. Every node deletes them, because each may have a folder of its own as the store.
 //! The objects of a topic in the backup stay until its last checkpoint expires.
+//! Its Iceberg table stays for a delay. The marks in the store lead every node to such tables, also
+//! a node that is newer than the deletion.
 
-use crate::Error;
+use crate::{Error, description};
 use millstream_partition::Partitions;
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
@@ -38,6 +40,8 @@ struct State {
     is_changed: bool,
     /// Topics that this process has marked as deleted in the store.
     marked: BTreeSet<TopicId>,
+    /// Marked topics that have no table, once the marks were read.
+    without_table: Option<BTreeSet<TopicId>>,
 }
 
 impl Deletions {
@@ -64,13 +68,13 @@ impl Deletions {
         }
     }
 
-    /// Updates the file, and tries briefly to mark the deleted topics in the store.
+    /// Updates the file, and tries briefly to mark deleted topics and describe new ones in the store.
     pub async fn flush(&self) {
         let deleted = self.update().await;
         tokio::select! {
             biased;
             // The next round repeats a failed attempt, and reports its error.
-            _ = self.mark(deleted) => {}
+            _ = futures::future::join(self.mark(deleted), self.describe_tables()) => {}
             () = self.runtime.clock.sleep(MARK_TIMEOUT) => {}
         }
     }
@@ -92,14 +96,64 @@ impl Deletions {
             }
             let name = self.state.lock().await.topics.get(&id).cloned();
             if let Some(name) = name.filter(|_| self.quorum.image().topic(id).is_none()) {
-                match self.quorum.image().has_backup() {
-                    true => self.tier.delete_unless_saved(&name, id).await?,
-                    false => self.tier.delete_topic(&name, id).await?,
-                };
+                self.delete(&name, id).await?;
             }
             self.forget(id).await;
         }
         Ok(())
+    }
+
+    /// Stores the options of the topics with an append table, which a restore can adopt.
+    pub(crate) async fn describe_tables(&self) -> Result<(), Error> {
+        let image = self.quorum.image();
+        if self.quorum.controller() == Some(self.quorum.node_id()) && self.owns_bucket() {
+            let topics = Vec::from_iter(image.topics());
+            for topic in topics {
+                if topic.config.lake_enable && !topic.config.compact {
+                    self.tier.describe(&description(topic)).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the tables whose delay has ended. Without such tables only the first call sends
+    /// requests.
+    pub(crate) async fn expire_tables(&self) -> Result<(), Error> {
+        let known = self.state.lock().await.without_table.clone();
+        let is_deleted = |id| self.quorum.image().topic(id).is_none();
+        let waits = self.tier.kept_tables().iter().any(|one| is_deleted(one.id));
+        if !self.owns_bucket() || (known.is_some() && !waits) {
+            return Ok(());
+        }
+        let mut without_table = known.unwrap_or_default();
+        let is_kept = |id| self.tier.kept_tables().iter().any(|one| one.id == id);
+        for id in self.tier.deleted_topics().await?.into_keys() {
+            if !is_deleted(id) || (without_table.contains(&id) && !is_kept(id)) {
+                continue;
+            }
+            let name = self.tier.marked_name(id).await?;
+            let stays = self.tier.keeps_table(&name, id).await?;
+            if !is_kept(id) {
+                without_table.insert(id);
+            } else if !stays && self.quorum.catch_up().await.is_ok() && is_deleted(id) {
+                self.delete(&name, id).await?;
+            }
+        }
+        self.state.lock().await.without_table = Some(without_table);
+        Ok(())
+    }
+
+    fn owns_bucket(&self) -> bool {
+        let image = self.quorum.image();
+        !image.is_rehearsal() && image.bucket_standing().problem().is_none()
+    }
+
+    async fn delete(&self, name: &str, id: TopicId) -> Result<usize, Error> {
+        Ok(match self.quorum.image().has_backup() {
+            true => self.tier.delete_unless_saved(name, id).await?,
+            false => self.tier.delete_topic(name, id).await?,
+        })
     }
 
     /// Adds new topics to the file. Returns those that are neither in the image nor marked.

@@ -12,5 +12,5 @@ mod source;
 pub use cold_storage::ColdStorage;
 pub use deletions::Deletions;
 pub use error::Error;
-pub use restore::restore_replica;
+pub use restore::{description, restore_replica};
 pub use source::PartitionSource;

@@ -1,9 +1,21 @@
 //! Fills the replicas of a topic that is being restored.
 
 use crate::Error;
+use millstream_metadata::Topic;
 use millstream_partition::PartitionHandle;
 use millstream_storage::Log;
-use millstream_tier::{Manifest, OpenTransaction, Tier};
+use millstream_tier::{Manifest, OpenTransaction, Tier, TopicDescription};
+
+/// Returns all that a restore needs to create a topic again.
+#[must_use]
+pub fn description(topic: &Topic) -> TopicDescription {
+    TopicDescription {
+        name: topic.name.to_string(),
+        id: topic.id,
+        partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+        configs: topic.overrides.clone(),
+    }
+}
 
 /// Gives a replica the records of [`Tier::restorable`]. With remote storage they stay in the store.
 ///

@@ -135,7 +135,7 @@ impl Tier {
         Ok(self.0.store.delete(&object).await?)
     }
 
-    /// Marks a topic as deleted. Only a checkpoint that has the topic can then bring it back.
+    /// Marks a topic as deleted. Only a checkpoint or its table can then bring it back.
     ///
     /// # Errors
     /// Errors of the store.
@@ -145,15 +145,14 @@ impl Tier {
         Ok(self.0.store.put(&object, content).await?)
     }
 
-    /// Deletes the objects of a topic that is marked as deleted.
+    /// Returns the name of a topic that is marked as deleted.
     ///
     /// # Errors
     /// Errors of the store.
-    pub async fn delete_marked(&self, topic: TopicId) -> Result<(), Error> {
+    pub async fn marked_name(&self, topic: TopicId) -> Result<String, Error> {
         let mark = self.deletions().join(topic.to_string());
         let content = self.0.store.get(&mark).await?;
-        let name = String::from_utf8_lossy(&content);
-        self.delete_topic(&name, topic).await.map(drop)
+        Ok(String::from_utf8_lossy(&content).into_owned())
     }
 
     /// Returns the topics that are marked as deleted, with the times of their marks.
@@ -169,7 +168,7 @@ impl Tier {
         Ok(marks.collect())
     }
 
-    /// Removes the mark of a topic that no checkpoint has any more.
+    /// Removes the mark of a topic that is restored, or has no objects any more.
     ///
     /// # Errors
     /// Errors of the store.

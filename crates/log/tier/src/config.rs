@@ -41,6 +41,8 @@ pub struct Config {
     /// Minimum age of an unreferenced object before it is deleted. It must exceed the duration of
     /// any upload.
     pub garbage_age: Duration,
+    /// Time for which the Iceberg table of a deleted topic stays.
+    pub table_delay: Duration,
 }
 
 impl Config {
@@ -61,6 +63,7 @@ impl Config {
             backoff: Backoff::new(Duration::from_millis(200), Duration::from_secs(60)),
             sweep_interval: Duration::from_secs(3600),
             garbage_age: Duration::from_secs(24 * 3600),
+            table_delay: Duration::from_secs(7 * 24 * 3600),
         }
     }
 }

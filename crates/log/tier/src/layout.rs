@@ -42,8 +42,12 @@ pub fn cluster_prefix(prefix: &Path) -> Path {
 
 /// Folder of a topic's Iceberg table.
 pub fn table(prefix: &Path, name: &str, id: TopicId) -> Path {
-    let tables = prefix.clone().join(millstream_store::TABLES);
-    tables.join(name).join(id.to_string())
+    tables(prefix, name).join(id.to_string())
+}
+
+/// Prefix of the tables of all topics with that name.
+pub fn tables(prefix: &Path, name: &str) -> Path {
+    prefix.clone().join(millstream_store::TABLES).join(name)
 }
 
 /// Folder of the checkpoints.

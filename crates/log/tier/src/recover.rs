@@ -7,7 +7,7 @@ use crate::state::Partition;
 use crate::tier::Tier;
 use bytes::Bytes;
 use millstream_storage::Epochs;
-use millstream_types::{Offset, TopicPartition};
+use millstream_types::{Offset, TopicId, TopicPartition};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -64,6 +64,19 @@ impl Tier {
             store: shared.store.store.name().to_owned(),
         };
         Ok(newest.ok_or_else(unknown)?.topic)
+    }
+
+    /// Reads the newest manifest of the topic with this id.
+    ///
+    /// # Errors
+    /// Errors of the store; [`Error::Corrupt`] names the object.
+    pub async fn description(
+        &self,
+        name: &str,
+        id: TopicId,
+    ) -> Result<Option<TopicDescription>, Error> {
+        let folder = layout::topic_manifests(self.0.store.store.prefix(), name, id);
+        Ok(self.0.topic_manifest(&folder).await?.map(|one| one.topic))
     }
 
     /// Reads the state of one partition, to restore a lost log of a known topic.

@@ -109,21 +109,23 @@ impl Tier {
         self.0.sweep(&partition, source, age).await
     }
 
-    /// Deletes all objects of a deleted topic and its Iceberg table. Its own manifests go first, so
-    /// that an interrupted deletion leaves nothing that looks like a topic. Returns the number of
-    /// objects. Call it again after an error.
+    /// Deletes all objects of a deleted topic but those of a [`crate::KeptTable`]. Its own manifests
+    /// go first, so that an interrupted deletion leaves nothing that looks like a topic. Returns the
+    /// number of objects. Call it again after an error.
     ///
     /// # Errors
     /// Errors of the store.
     pub async fn delete_topic(&self, name: &str, id: TopicId) -> Result<usize, Error> {
         self.forget_topic(id);
         let prefix = self.0.store.store.prefix();
-        let folders = [
-            layout::topic_manifests(prefix, name, id),
-            layout::topic_prefix(prefix, name, id),
-            layout::table(prefix, name, id),
-        ];
-        self.delete_folders(&folders, &BTreeSet::new()).await
+        let purged = match self.keeps_table(name, id).await? {
+            true => 0,
+            false => self.purge_table(name, id).await?,
+        };
+        let topic = layout::topic_prefix(prefix, name, id);
+        let mut folders = self.0.store.folders(&topic).await?;
+        folders.retain(|folder| *folder != layout::topic_manifests(prefix, name, id));
+        Ok(purged + self.delete_folders(&folders, &BTreeSet::new()).await?)
     }
 
     /// Like [`Tier::delete_topic`], but keeps all objects if a checkpoint may have the topic.
@@ -135,7 +137,7 @@ impl Tier {
         let folder = layout::topic_prefix(self.0.store.store.prefix(), name, id);
         let listed = self.0.store.list(&folder).await?;
         if listed.iter().any(|object| is_copy(&object.location)) {
-            return Ok(0);
+            return self.keeps_table(name, id).await.map(|_| 0);
         }
         self.delete_topic(name, id).await
     }
@@ -164,7 +166,7 @@ impl Tier {
         self.forget(id);
         let prefix = self.0.store.store.prefix();
         let mut folders = Vec::new();
-        if id.partition.0 == 0 {
+        if id.partition.0 == 0 && !self.has_table(name, id.topic).await? {
             folders.push(layout::topic_manifests(prefix, name, id.topic));
         }
         folders.push(layout::manifests(prefix, name, id));
@@ -181,7 +183,7 @@ impl Tier {
         partitions.retain(|partition, _| partition.topic != id);
     }
 
-    async fn delete_folders(
+    pub(crate) async fn delete_folders(
         &self,
         folders: &[Path],
         except: &BTreeSet<Path>,

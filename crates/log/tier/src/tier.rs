@@ -7,6 +7,7 @@ use crate::layout::Kind;
 use crate::manifest::{Manifest, Segment, TopicDescription};
 use crate::ownership::Ownership;
 use crate::state::{Partition, PartitionStatus};
+use crate::tables::KeptTable;
 use millstream_runtime::Runtime;
 use millstream_store::{Cache, Counters, CountingStore, Guard, Lru, Stats, TierStore};
 use millstream_telemetry::catalogue::{
@@ -38,6 +39,7 @@ pub(crate) struct Shared {
     pub partitions: Mutex<BTreeMap<TopicPartition, Arc<Partition>>>,
     /// Topics as in their last written manifest.
     pub topics: Mutex<BTreeMap<TopicId, TopicDescription>>,
+    pub kept_tables: Mutex<BTreeMap<TopicId, KeptTable>>,
     pub uploads: Semaphore,
     reads: Semaphore,
     fetch_locks: Vec<tokio::sync::Mutex<()>>,
@@ -60,6 +62,7 @@ impl Tier {
             indexes: Mutex::new(Lru::new(config.index_bytes_max)),
             partitions: Mutex::default(),
             topics: Mutex::default(),
+            kept_tables: Mutex::default(),
             uploads: Semaphore::new(config.total_uploads_max.max(1)),
             reads: Semaphore::new(config.reads_max.max(1)),
             fetch_locks: (0..FETCH_LOCKS)

@@ -78,6 +78,12 @@ impl History {
         serde_json::json!(origin).to_string()
     }
 
+    /// Returns the time and offset of the last restore in a text of [`Self::origin`].
+    #[must_use]
+    pub fn fork_in(origin: &str) -> Option<(TimestampMs, Offset)> {
+        serde_json::from_str::<Origin>(origin).ok()?.fork
+    }
+
     /// Returns the offset at which a sink continues: `stored`, or an earlier one if the partition
     /// has lost records that the target has. `committed` is the offset of the sink's group.
     ///

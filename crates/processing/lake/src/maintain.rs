@@ -124,7 +124,10 @@ impl Table {
         let mut merges = 0;
         loop {
             let files = self.files();
-            let sizes: Vec<FileSize> = files.iter().map(|file| self.size_of(file, retention)).collect();
+            let sizes: Vec<FileSize> = files
+                .iter()
+                .map(|file| self.size_of(file, retention))
+                .collect();
             let Some(range) = plan::merge(&sizes) else {
                 return Ok(false);
             };
@@ -145,11 +148,16 @@ impl Table {
     }
 
     fn size_of(&self, file: &Live, retention: &Retention) -> FileSize {
-let since = self.progress.deleted_since.get(&file.data.name.order);
-let age_ms = self.runtime.clock.now().0.abs_diff(since.map_or(0, |since| since.0));
-let age_max = DELETES_AGE_MAX.min(retention.deletes.unwrap_or(Duration::MAX));
-FileSize {
-is_overdue: file.deletes.is_some() && Duration::from_millis(age_ms) >= age_max,
+        let since = self.progress.deleted_since.get(&file.data.name.order);
+        let age_ms = self
+            .runtime
+            .clock
+            .now()
+            .0
+            .abs_diff(since.map_or(0, |since| since.0));
+        let age_max = DELETES_AGE_MAX.min(retention.deletes.unwrap_or(Duration::MAX));
+        FileSize {
+            is_overdue: file.deletes.is_some() && Duration::from_millis(age_ms) >= age_max,
             bytes: file.data.file.file_size_in_bytes(),
             rows: file.data.file.record_count(),
             deleted_rows: file.deleted_rows(),

@@ -7,8 +7,8 @@ use crate::name::{Kind, Name};
 use bytes::Bytes;
 use iceberg::io::FileIO;
 use iceberg::spec::{
-    DataFile, DataFileBuilder, FormatVersion, Manifest, ManifestContentType, ManifestFile, ManifestList,
-    ManifestListWriter, ManifestWriterBuilder, PrimitiveLiteral, TableMetadata,
+    DataFile, DataFileBuilder, FormatVersion, Manifest, ManifestContentType, ManifestFile,
+    ManifestList, ManifestListWriter, ManifestWriterBuilder, PrimitiveLiteral, TableMetadata,
 };
 use millstream_runtime::Random;
 use std::collections::{BTreeMap, BTreeSet};
@@ -274,10 +274,16 @@ impl Draft {
             }
         }
         for (file, number) in removed.iter().map(spec) {
-// The bounds of a removed file can be the values of an erased row.
-let file = DataFileBuilder::default().content(file.content_type()).file_path(file.file_path().to_owned())
-.file_format(file.file_format()).record_count(file.record_count()).file_size_in_bytes(file.file_size_in_bytes())
-.referenced_data_file(file.referenced_data_file()).build().map_err(Error::iceberg)?;
+            // The bounds of a removed file can be the values of an erased row.
+            let file = DataFileBuilder::default()
+                .content(file.content_type())
+                .file_path(file.file_path().to_owned())
+                .file_format(file.file_format())
+                .record_count(file.record_count())
+                .file_size_in_bytes(file.file_size_in_bytes())
+                .referenced_data_file(file.referenced_data_file())
+                .build()
+                .map_err(Error::iceberg)?;
             // Despite its name, this marks a file of any kind as removed.
             writer.add_delete_file(file, number, Some(number))?;
         }

@@ -35,8 +35,10 @@ impl FileSize {
 pub(crate) fn merge(files: &[FileSize]) -> Option<Range<usize>> {
     let merge_at = |start: usize| Some(start..start + merged_count(&files[start..])?);
     (0..files.len()).find_map(merge_at).or_else(|| {
-        let is_sparse =
-            |file: &FileSize| !file.is_damaged && (file.is_overdue || file.deleted_rows * ROWS_PER_DELETED >= file.rows);
+        let is_sparse = |file: &FileSize| {
+            !file.is_damaged
+                && (file.is_overdue || file.deleted_rows * ROWS_PER_DELETED >= file.rows)
+        };
         let index = files.iter().position(is_sparse)?;
         Some(index..index + 1)
     })
@@ -96,7 +98,8 @@ mod tests {
             bytes,
             rows: 90,
             deleted_rows: 0,
-            is_damaged: false, is_overdue: false,
+            is_damaged: false,
+            is_overdue: false,
         }
     }
 

@@ -157,7 +157,7 @@ impl Position {
         self.next = to;
         self.leader_epoch = None;
         self.exact_from = self.exact_from.min(to);
-self.erased_to = self.erased_to.min(to);
+        self.erased_to = self.erased_to.min(to);
         self.bad.0.retain(|span| span.start < to.0);
         if let Some(last) = self.bad.0.last_mut() {
             last.end = last.end.min(to.0);

@@ -73,13 +73,15 @@ impl Table {
             return Err(self.conflict());
         }
         change.progress.commit = self.runtime.random.next_u64() | 1;
-let deleted = &mut change.progress.deleted_since;
-for entry in change.files.removed.values().filter(|one| is_data(one)) {
-deleted.remove(&entry.name.order);
-}
-for entry in change.files.added.iter().filter(|one| !is_data(one)) {
-deleted.entry(entry.name.order).or_insert(self.runtime.clock.now());
-}
+        let deleted = &mut change.progress.deleted_since;
+        for entry in change.files.removed.values().filter(|one| is_data(one)) {
+            deleted.remove(&entry.name.order);
+        }
+        for entry in change.files.added.iter().filter(|one| !is_data(one)) {
+            deleted
+                .entry(entry.name.order)
+                .or_insert(self.runtime.clock.now());
+        }
         for _ in 0..COMMIT_ATTEMPTS {
             let (updates, built) = self.updates(&change).await?;
             let requirements = self.requirements(&change);

@@ -66,7 +66,10 @@ impl Table {
     }
 
     /// Writes the files that have these rows again without them, in one commit.
-    pub(crate) async fn erase(&mut self, rows: BTreeSet<(PartitionIndex, Offset)>) -> Result<(), Error> {
+    pub(crate) async fn erase(
+        &mut self,
+        rows: BTreeSet<(PartitionIndex, Offset)>,
+    ) -> Result<(), Error> {
         self.require_writable()?;
         let folder = self.own_folder()?;
         let mut change = self.change_with_notes();
@@ -84,7 +87,8 @@ impl Table {
             let (first, last) = self.bounds(&file, OFFSET);
             let may_have = offsets.range(first..=last).next().is_some();
             if may_have && self.count_dropped(&folder, &file, &keep).await? > 0 {
-                self.rewrite(&folder, &[file], Some(&keep), &mut change.files).await?;
+                self.rewrite(&folder, &[file], Some(&keep), &mut change.files)
+                    .await?;
             }
         }
         self.publish(change).await

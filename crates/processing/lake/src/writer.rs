@@ -129,9 +129,14 @@ impl LakeWriter for Writer {
         // A node that was paused must not take the table from its successor.
         ports.cluster.catch_up().await?;
         task.check_owner()?;
-if let Some(request) = self.spec.erasure.as_ref().filter(|one| !one.rows.is_empty()) {
-return self.answer_erasure(task, request).await;
-}
+        if let Some(request) = self
+            .spec
+            .erasure
+            .as_ref()
+            .filter(|one| !one.rows.is_empty())
+        {
+            return self.answer_erasure(task, request).await;
+        }
         let Some(LakeRebuild::Requested { accepts_loss }) = self.spec.rebuild else {
             return Follower::open(self, task).await?.follow().await;
         };
@@ -141,8 +146,8 @@ return self.answer_erasure(task, request).await;
             Err(error) => Some(LakeRebuild::Refused(error.message)),
         };
         let spec = LakeSpec {
-rebuild,
-..self.spec.clone()
+            rebuild,
+            ..self.spec.clone()
         };
         ports.deployments.put(spec.after(&self.deployment)).await?;
         std::future::pending().await

@@ -134,10 +134,10 @@ impl Session {
                     .flatten();
                 Some(upsert.insert)
             }
-Command::Write(Write::Modify(erasure)) if erasure.erased_topic().is_some() => {
-request.sql = erasure.positions();
-None
-}
+            Command::Write(Write::Modify(erasure)) if erasure.erased_topic().is_some() => {
+                request.sql = erasure.positions();
+                None
+            }
             Command::Write(Write::Modify(modify))
                 if self.access.may(Right::Write, &modify.table) =>
             {

@@ -63,7 +63,8 @@ impl LakeSpec {
     pub const fn new(topic_id: TopicId) -> Self {
         Self {
             topic_id,
-            rebuild: None, erasure: None,
+            rebuild: None,
+            erasure: None,
         }
     }
 

@@ -18,7 +18,7 @@ pub fn routes() -> Api {
     let table = json!({"topic": "orders", "node": 1, "state": "running", "error": null, "lag": 12, "warnings": [],
         "notices": [], "location": "s3://cold/millstream=tables/orders", "is_upsert": false, "has_schema": true,
         "metadata_location": "s3://cold/millstream=tables/orders/metadata/v7.metadata.json",
-        "committed_at": 1_700_000_000_000_i64, "files": 3, "bytes": 81_200, "rows": 4000, "bad_records": 0});
+        "committed_at": 1_700_000_000_000_i64, "files": 3, "bytes": 81_200, "rows": 4000, "bad_records": 0, "kept_snapshots": []});
     let list_doc = RouteDoc::new(
         "List the Iceberg tables of topics. `lag` counts the records that are only in the log.",
     )
@@ -38,11 +38,15 @@ pub fn routes() -> Api {
     .needs(Permission::OnResource(|name| Right::Delete(name)))
     .query("accept_loss", "With `true`, give up the rows that can't stay, and the snapshots from before a rollback.")
     .response_like(json!({"topic": "orders"}));
+    let purge_doc =
+        RouteDoc::new("Delete the table of a deleted topic now. The name can be `NAME/ID`.")
+            .response_like(json!({"topic": "orders"}));
     Api::default()
         .get("/v1/lake", list, list_doc)
         .get("/v1/lake/{name}", describe, describe_doc)
         .post("/v1/lake/{name}/commit", commit, commit_doc)
         .post("/v1/lake/{name}/rebuild", rebuild, rebuild_doc)
+        .post("/v1/lake/{name}/purge", purge, purge_doc)
 }
 
 async fn list(
@@ -66,6 +70,11 @@ async fn commit(
     Path(name): Path<String>,
 ) -> ApiResult<Json<LakeTable>> {
     Ok(Json(node.host.commit_lake_table(&name).await?))
+}
+
+async fn purge(State(node): State<Arc<Node>>, Path(name): Path<String>) -> ApiResult<Json<Value>> {
+    node.tier.purge_table(&name).await?;
+    Ok(Json(json!({"topic": name})))
 }
 
 #[derive(Deserialize)]

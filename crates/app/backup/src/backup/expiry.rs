@@ -74,8 +74,12 @@ impl Expiry {
         for (topic, time) in marks {
             let is_restored = node.quorum.image().topic(topic).is_some();
             if !is_restored && !saved.contains(&topic) && !self.purged.contains(&topic) {
-                node.tier.delete_marked(topic).await.map_err(tier_error)?;
-                self.purged.insert(topic);
+                let tier = &node.tier;
+                let name = tier.marked_name(topic).await.map_err(tier_error)?;
+                tier.delete_topic(&name, topic).await.map_err(tier_error)?;
+                if tier.kept_tables().iter().all(|table| table.id != topic) {
+                    self.purged.insert(topic);
+                }
             }
             let now = node.runtime.clock.trusted_now();
             let is_old = now.is_some_and(|now| now.0 - time.0 > MARK_RETENTION_MS);

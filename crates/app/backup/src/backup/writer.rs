@@ -63,10 +63,10 @@ impl Writer {
         {
             return false;
         }
-        let has_remote_storage = image
+        let needs_schemas = image
             .topics()
-            .any(|topic| topic.config.remote_storage_enable);
-        let is_due = has_remote_storage
+            .any(|topic| topic.config.remote_storage_enable || topic.config.lake_enable);
+        let is_due = (needs_schemas || !node.tier.kept_tables().is_empty())
             && (self.failures > 0 || !self.has(&json!(saved_records(&image, false)), &[], &[]));
         self.compared = (!is_due).then_some(image);
         is_due

@@ -1,18 +1,22 @@
 //! Reads and checks what a restore needs, without changing anything.
 
 use super::holds;
-use crate::Backup;
+use crate::tables::revived_schema;
+use crate::{Backup, TableEnd};
 use futures::{StreamExt, TryStreamExt};
 use millstream_metadata::restore::{Begin, Fork, Restore};
 use millstream_metadata::topics::{Create, Layout, Recover};
-use millstream_metadata::{AUTOMATIC, Command, DeploymentRecord, Image, Record, Topic};
+use millstream_metadata::{AUTOMATIC, Command, DeploymentRecord, Image, Record};
+use millstream_offload::description;
 use millstream_operations::{RestorePlan, RestoreRequest, RestoredTopic};
 use millstream_router::tier_error;
 use millstream_task::Error;
 use millstream_task::object::Registry;
 use millstream_tier::{Checkpoint, Error as TierError, Manifest, TopicDescription, UnsavedTopic};
 use millstream_types::internal_topics::TRANSACTIONS_TOPIC;
-use millstream_types::{ErrorKind, LeaderEpoch, PartitionIndex, TimestampMs, TopicPartition};
+use millstream_types::{
+    ErrorKind, LAKE_ENABLE, LeaderEpoch, PartitionIndex, TimestampMs, TopicPartition,
+};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +40,8 @@ pub(super) struct PlannedTopic {
     pub create: Create,
     pub manifests: Vec<Manifest>,
     row: RestoredTopic,
+    /// Set if the topic has a table, and no checkpoint has the topic.
+    table: Option<TableEnd>,
     warnings: Vec<String>,
 }
 
@@ -83,7 +89,8 @@ impl Source {
         own: &Image,
         topics: &[PlannedTopic],
     ) -> Vec<DeploymentRecord> {
-        if !self.is_whole() || self.takeover.is_some() {
+        let adopts = topics.iter().any(|topic| topic.table.is_some());
+        if !(self.is_whole() || adopts) || self.takeover.is_some() {
             return Vec::new();
         }
         let names: Vec<&str> = topics.iter().map(|one| one.row.topic.as_str()).collect();
@@ -91,6 +98,26 @@ impl Source {
             holds::hold_users(kinds, own, &names).into_iter().unzip();
         self.warnings.extend(reasons);
         held
+    }
+
+    /// Adds the earlier restore and the schemas on which the table of a topic depends.
+    fn add_records_of_table(&mut self, own: &Image, planned: &PlannedTopic) {
+        let Some(table) = &planned.table else { return };
+        let topic = planned.create.id;
+        let fork = table.fork.clone();
+        self.records
+            .extend(fork.map(|fork| Record::Fork { topic, fork }));
+        for part in ["key", "value"].into_iter().filter(|_| table.has_schema) {
+            let subject = format!("{}-{part}", planned.create.name);
+            let mut images = [own, &self.image].into_iter();
+            match images.find(|image| image.subject(&subject).is_some()) {
+                Some(image) => self.records.extend(revived_schema(image, subject)),
+                None if part == "value" => self.warnings.push(format!(
+                    "the schema {subject} is lost; register it again to query the columns of its table"
+                )),
+                None => {}
+            }
+        }
     }
 
     /// Returns the kind and name of each deployment that has this state and is not held.
@@ -200,6 +227,7 @@ impl Backup {
             held = source.hold_users(&self.kinds, &image, &topics);
         }
         for topic in &topics {
+            source.add_records_of_table(&image, topic);
             let fork = fork(&source.image, topic, self.runtime.clock.now());
             source.records.push(fork);
         }
@@ -305,12 +333,20 @@ impl Backup {
         let mut found = Vec::new();
         for name in wanted {
             // A later deletion does not change a checkpoint.
-            if let Some(topic) = source.image.topic_named(&name) {
-                found.push(describe(topic));
+            let own = self.quorum.image();
+            let begun = own
+                .topic_named(&name)
+                .filter(|topic| topic.is_restoring)
+                .map(|topic| topic.id);
+            let saved = source.image.topic_named(&name);
+            if let Some(topic) = saved.filter(|topic| begun.is_none_or(|id| id == topic.id)) {
+                found.push(description(topic));
                 continue;
             }
             let error = match tier.patiently(|| tier.stored_topic(&name)).await {
-                Ok(topic) if !deleted.contains_key(&topic.id) => {
+                Ok(topic)
+                    if begun.map_or(!deleted.contains_key(&topic.id), |id| id == topic.id) =>
+                {
                     found.push(topic);
                     continue;
                 }
@@ -321,9 +357,18 @@ impl Backup {
                 Err(error @ TierError::UnknownTopic { .. }) => tier_error(error),
                 Err(error) => return Err(tier_error(error)),
             };
-            if !names.is_empty() {
-                return Err(self.find_elsewhere(&name).await.unwrap_or(error));
+            if names.is_empty() {
+                continue;
             }
+            // A checkpoint has the log too, so the table alone must be asked for by its id.
+            if begun.is_none()
+                && let Some(error) = self.find_elsewhere(&name).await
+            {
+                return Err(error);
+            }
+            let topic = self.orphan(&name).await?.ok_or(error)?;
+            let saved = source.image.topic(topic.id);
+            found.push(saved.map_or(topic, |saved| description(saved)));
         }
         Ok(found)
     }
@@ -342,11 +387,11 @@ impl Backup {
         None
     }
 
-    async fn plan_topic(
+    async fn manifests(
         &self,
         source: &Source,
-        topic: TopicDescription,
-    ) -> Result<PlannedTopic, Error> {
+        topic: &TopicDescription,
+    ) -> Result<Vec<Manifest>, Error> {
         let tier = &self.tier;
         let name = topic.name.as_str();
         let saved = source.image.topic(topic.id);
@@ -359,14 +404,44 @@ impl Backup {
         let reads = futures::stream::iter(reads).buffered(PARALLEL);
         let manifests: Result<Vec<Manifest>, TierError> = reads.try_collect().await;
         let mut manifests = manifests.map_err(|error| unusable(name, error))?;
-        let bytes: u64 = manifests.iter().map(Manifest::bytes).sum();
-        let (configs, stays_remote) = options(&source.image, &topic);
-        let mut warnings = Vec::new();
         for manifest in &mut manifests {
             if let Some(epoch) = source.epochs.get(&manifest.id()) {
                 manifest.leader_epoch = manifest.leader_epoch.max(*epoch);
             }
         }
+        Ok(manifests)
+    }
+
+    async fn plan_topic(
+        &self,
+        source: &Source,
+        mut topic: TopicDescription,
+    ) -> Result<PlannedTopic, Error> {
+        let tier = &self.tier;
+        let saved = source.image.topic(topic.id);
+        let table = match saved {
+            Some(_) => None,
+            None => self.table_end(&topic).await?,
+        };
+        let copied = table.as_ref().map_or(0, |table| table.offsets.len());
+        topic.partitions = topic.partitions.max(i32::try_from(copied).unwrap_or(0));
+        let mut manifests = self.manifests(source, &topic).await?;
+        let mut warnings = Vec::new();
+        if let Some(table) = &table {
+            let deleted = tier.patiently(|| tier.deleted_topics()).await;
+            if deleted.map_err(tier_error)?.contains_key(&topic.id) {
+                // The nodes may be deleting these segments now.
+                manifests.iter_mut().for_each(|one| one.segments.clear());
+            }
+            warnings.extend(table.adopt(&topic.name, &mut manifests)?);
+        }
+        let bytes: u64 = manifests.iter().map(Manifest::bytes).sum();
+        let (configs, stays_remote) = match saved {
+            None if bytes == 0 && topic.configs.contains_key(LAKE_ENABLE) => {
+                (topic.configs.clone(), false)
+            }
+            _ => options(&source.image, &topic),
+        };
         for manifest in &manifests {
             match tier.patiently(|| tier.check_objects(manifest)).await {
                 Err(error) if stays_remote && error.kind() == ErrorKind::Corrupt => {
@@ -403,6 +478,7 @@ impl Backup {
                     .collect(),
                 validate_only: false,
             },
+            table,
             manifests,
             warnings,
         })
@@ -496,6 +572,7 @@ fn options(image: &Image, topic: &TopicDescription) -> (BTreeMap<String, String>
 fn fork(image: &Image, topic: &PlannedTopic, now: TimestampMs) -> Record {
     let saved = image.topic(topic.create.id);
     let last = saved.and_then(|saved| saved.forks.last());
+    let last = last.or(topic.table.as_ref().and_then(|table| table.fork.as_ref()));
     let fork = Fork {
         time: last.map_or(now, |last| now.max(TimestampMs(last.time.0 + 1))),
         ends: topic.manifests.iter().map(|one| one.vacant_to).collect(),
@@ -515,15 +592,6 @@ fn old_warning(topic: &UnsavedTopic, checkpoint: TimestampMs) -> String {
         "partitions of {} are {age} the checkpoint ({}); they may lack parts of transactions, and groups that read them need `millstream group reset`",
         topic.name, topic.reason
     )
-}
-
-fn describe(topic: &Topic) -> TopicDescription {
-    TopicDescription {
-        name: topic.name.to_string(),
-        id: topic.id,
-        partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-        configs: topic.overrides.clone(),
-    }
 }
 
 fn recover(topic: &PlannedTopic) -> Recover {

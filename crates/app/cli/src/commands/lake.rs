@@ -26,7 +26,7 @@ const COLUMNS: [&str; 8] = [
 /// Pause between two requests for a commit.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Topics as Iceberg tables: status, commit, rebuild.
+/// Topics as Iceberg tables: status, commit, rebuild, purge.
 ///
 /// A topic with lake.enable=true has a copy as Parquet files in the object store. SQL reads its
 /// history from there, and other engines find the table in the REST catalog at /iceberg.
@@ -66,6 +66,14 @@ enum Verb {
         #[arg(long, short = 'y')]
         yes: bool,
     },
+    /// Delete the table of a deleted topic now, instead of after lake.delete.delay.ms.
+    Purge {
+        /// The deleted topic, as NAME or NAME/ID.
+        topic: String,
+        /// Do not ask.
+        #[arg(long, short = 'y')]
+        yes: bool,
+    },
 }
 
 /// Runs the command.
@@ -87,6 +95,17 @@ pub async fn run(command: Lake) -> Result<(), Error> {
             print(output, &COLUMNS, &tables)?;
             tables.iter().for_each(print_messages);
             Ok(())
+        }
+        Verb::Purge { topic, yes } => {
+            if !yes {
+                confirm(
+                    &format!("Delete the table of {topic} for good?"),
+                    "delete the table for good",
+                )?;
+            }
+            let path = format!("{}/purge", path(&topic));
+            let answer = client.call(Method::POST, &path, &json!({})).await?;
+            print_result(output, &format!("{topic}: table deleted"), &answer)
         }
         Verb::Commit { topic } => {
             let table = commit(&client, &topic).await?;

@@ -51,10 +51,14 @@ enum Verb {
     Alter(Alter),
     /// Delete all records of a topic. Its options and the offsets of its groups stay.
     Empty(Empty),
-    /// Delete a topic with all its records, its cold segments and its Iceberg table.
+    /// Delete a topic with all its records and cold segments. Its Iceberg table stays for
+    /// lake.delete.delay.ms, by default seven days.
     Delete {
         /// The topic.
         name: String,
+        /// Do not ask, although the topic's table has rows that its log has deleted.
+        #[arg(long, short)]
+        yes: bool,
     },
     Produce(produce::Produce),
     Consume(consume::Consume),
@@ -163,7 +167,17 @@ pub async fn run(command: Topic) -> Result<(), Error> {
             let answer = backend.alter_topic(&alter.name, &body).await?;
             print_result(node.output, &format!("{}: altered", alter.name), &answer)
         }
-        Verb::Delete { name } => {
+        Verb::Delete { name, yes } => {
+            if !yes
+                && backend
+                    .topic(&name)
+                    .await
+                    .is_ok_and(|topic| has_history(&topic))
+            {
+                let what =
+                    format!("{name}, whose Iceberg table is the only copy of its older rows");
+                confirm(&format!("Delete {what}?"), &format!("delete {what}"))?;
+            }
             backend.delete_topic(&name).await?;
             print_result(node.output, &format!("{name}: deleted"), &Value::Null)
         }
@@ -189,6 +203,17 @@ async fn empty(node: &Node, client: &Client, args: &Empty) -> Result<(), Error> 
         confirm(&format!("{question}?"), "delete the records")?;
     }
     print_result(node.output, &sentence, &client.delete(&path).await?)
+}
+
+/// Returns whether a topic has an append table, and its log has deleted records.
+fn has_history(topic: &Value) -> bool {
+    let list = |field: &str| topic[field].as_array().into_iter().flatten();
+    let is_set = |name: &str, value: &str| {
+        list("options").any(|one| one["name"] == name && one["value"] == value)
+    };
+    is_set("lake.enable", "true")
+        && is_set("cleanup.policy", "delete")
+        && list("partition_details").any(|one| one["log_start"].as_i64() != Some(0))
 }
 
 fn parse_replicas(text: &str) -> Result<i16, &'static str> {

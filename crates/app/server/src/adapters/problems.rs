@@ -19,12 +19,13 @@ use millstream_metadata::Image;
 use millstream_net::Tls;
 use millstream_operations::{
     BackupStatus, Cluster, ObjectHealth, Problem, ProblemKind as Kind, Problems, Records,
-    ResendHistory, Tiering,
+    ResendHistory, Tiering, utc_minute,
 };
 use millstream_peer::{Api, Call, Service};
 use millstream_router::{Failure, partitions_of};
 use millstream_task::Host;
 use millstream_task::object::{Finding, FindingKind, Object, ObjectId, STORED_TIME_AHEAD_MS_MAX};
+use millstream_tier::KeptTable;
 use millstream_types::{BrokerId, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -85,6 +86,9 @@ impl NodeProblems {
         if quorum.reaches_majority() {
             problems.extend(of_metadata(&image));
             problems.extend(self.of_holds());
+            let mut tables = self.cluster.log.tier.kept_tables();
+            tables.retain(|table| image.topic(table.id).is_none());
+            problems.extend(tables.iter().map(of_kept_table));
             problems.extend(self.of_cold_storage(&image));
             if quorum.controller() == Some(quorum.node_id())
                 && image.bucket_standing().problem().is_none()
@@ -309,6 +313,19 @@ fn of_backup(status: &BackupStatus, age_max: Duration) -> Option<Problem> {
         (None, Some(_)) => return None,
     };
     problem(Kind::BackupBehind, message)
+}
+
+fn of_kept_table(KeptTable { name, id, until }: &KeptTable) -> Problem {
+    let message = format!(
+        "topic {name:?} was deleted, and its Iceberg table stays until {}",
+        utc_minute(*until)
+    );
+    Problem {
+        remedy: format!(
+            "`millstream tier restore {name}/{id}` brings the topic back, and `millstream lake purge {name}/{id}` deletes the table now"
+        ),
+        ..Problem::new(Kind::LakeTable, format!("table {name}/{id}"), message)
+    }
 }
 
 fn of_stored_time(object: &Object, stored: TimestampMs, now: TimestampMs) -> Option<Problem> {

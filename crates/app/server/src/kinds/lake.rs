@@ -4,11 +4,14 @@ use crate::Settings;
 use crate::adapters::schemas::QuorumSchemas;
 use async_trait::async_trait;
 use millstream_admin::{Catalog, TableVersion};
+use millstream_backup::{TableEnd, Tables};
+use millstream_connect::History;
 use millstream_lake::{Cluster, Glue, Lake, TableId, WriterPorts, Writers};
+use millstream_metadata::restore::Fork;
 use millstream_quorum::Handle as Quorum;
 use millstream_router::Router;
 use millstream_task::{DeploymentStore, Error, Host};
-use millstream_types::{ErrorKind, TopicConfig, TopicId};
+use millstream_types::{ErrorKind, LeaderEpoch, TopicConfig, TopicId};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -37,7 +40,7 @@ pub fn start(
     lake
 }
 
-/// The tables of the topics with `lake.enable`, for the REST catalog.
+/// The tables of the topics with `lake.enable`, for the REST catalog and for restores.
 pub struct LakeCatalog {
     pub quorum: Quorum,
     pub lake: Lake,
@@ -64,6 +67,32 @@ impl Catalog for LakeCatalog {
         Ok(loaded.map(|loaded| TableVersion {
             metadata: serde_json::json!(*loaded.metadata),
             location: loaded.location,
+        }))
+    }
+}
+
+#[async_trait]
+impl Tables for LakeCatalog {
+    async fn end(&self, name: &str, topic_id: TopicId) -> Result<Option<TableEnd>, Error> {
+        let topic = name.to_owned();
+        let table = TableId { topic, topic_id };
+        let Some(snapshot) = self.lake.snapshot(&table).await? else {
+            return Ok(None);
+        };
+        // Every commit has all partitions.
+        let positions = || snapshot.progress.partitions.values();
+        let forks = || positions().map(|one| History::fork_in(&one.origin));
+        let epochs = positions().filter_map(|one| one.leader_epoch);
+        Ok(Some(TableEnd {
+            location: self.lake.location(&table),
+            is_upsert: snapshot.progress.is_upsert(),
+            has_schema: snapshot.progress.has_schema(),
+            offsets: positions().map(|one| one.next).collect(),
+            leader_epoch: epochs.max().unwrap_or(LeaderEpoch::NONE),
+            fork: forks().flatten().max().map(|(time, _)| Fork {
+                time,
+                ends: forks().map(|one| one.unwrap_or_default().1).collect(),
+            }),
         }))
     }
 }

@@ -340,6 +340,7 @@ fn open_tier(
     }
     let mut config = TierConfig::new(settings.data_dir.join("cold-cache"));
     config.cache_bytes_max = settings.tier_cache_bytes;
+    config.table_delay = settings.lake_delete_delay;
     let tier = Tier::new(runtime.clone(), metrics, store, config);
     if is_rehearsal {
         tier.begin_rehearsal();

@@ -153,6 +153,11 @@ impl Parts {
     ) -> Result<(Api, Arc<millstream_postgres::Server>), Error> {
         let deployments = other_nodes.deployments.clone();
         let lake = kinds::lake::start(&self.core.router, &self.settings, &api.host, deployments);
+        let catalog = Arc::new(kinds::lake::LakeCatalog {
+            quorum: self.core.quorum.clone(),
+            lake: lake.clone(),
+        });
+        self.core.backup.use_tables(catalog.clone());
         let ports = millstream_statements::Ports {
             runtime: api.runtime.clone(),
             query_tasks: queries.clone(),
@@ -183,7 +188,7 @@ impl Parts {
             sender: api.connectors.sender.clone(),
             environment: self.environment.clone(),
         }));
-        statements.engine().use_lake(lake.clone());
+        statements.engine().use_lake(lake);
         statements.engine().use_buckets(Arc::new(StoredBuckets {
             access: self.access.clone(),
             environment: self.environment.clone(),
@@ -199,10 +204,7 @@ impl Parts {
         );
         let api = Api {
             sql: Some(Arc::new(kinds::sql::HttpSql(statements))),
-            catalog: Some(Arc::new(kinds::lake::LakeCatalog {
-                quorum: self.core.quorum.clone(),
-                lake,
-            })),
+            catalog: Some(catalog),
             ..api
         };
         Ok((api, Arc::new(postgres)))

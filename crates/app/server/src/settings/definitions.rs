@@ -94,6 +94,13 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "HOST:PORT of the HTTP listener: console, API, schema registry, metrics and health. Beyond localhost it uses TLS if ssl.keystore.location is set. Options with the prefix `listener.name.http.ssl.` apply to it alone, also on localhost.",
     ),
     ConfigDef::new(
+        "lake.delete.delay.ms",
+        Long,
+        "604800000",
+        "Time in milliseconds for which the Iceberg table of a deleted topic stays, so that `millstream tier restore` can bring it back. The lowest value of all nodes counts.",
+    )
+    .min(0),
+    ConfigDef::new(
         "listener.security.protocol.map",
         Text,
         "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL",

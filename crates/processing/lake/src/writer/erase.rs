@@ -10,14 +10,25 @@ use std::convert::Infallible;
 
 impl Writer {
     /// Stores the answer in the deployment, which ends this call.
-    pub(super) async fn answer_erasure(&self, task: &LakeTask<'_>, request: &LakeErasure) -> Result<Infallible, Error> {
+    pub(super) async fn answer_erasure(
+        &self,
+        task: &LakeTask<'_>,
+        request: &LakeErasure,
+    ) -> Result<Infallible, Error> {
         let refusal = match self.erase(task, request).await {
             Err(error) if error.kind.is_retriable() => return Err(error),
             outcome => outcome.err().map(|error| error.message),
         };
         let mut spec = self.spec.clone();
-        spec.erasure = Some(LakeErasure { id: request.id, refusal, ..LakeErasure::default() });
-        self.ports.deployments.put(spec.after(&self.deployment)).await?;
+        spec.erasure = Some(LakeErasure {
+            id: request.id,
+            refusal,
+            ..LakeErasure::default()
+        });
+        self.ports
+            .deployments
+            .put(spec.after(&self.deployment))
+            .await?;
         std::future::pending().await
     }
 
@@ -33,8 +44,8 @@ impl Writer {
             return Err(Error::new(ErrorKind::Invalid, message));
         }
         // The names of unknown fields come from the records, and can be a person's values.
-notes.unknown_fields.clear();
-table.set_notes(serde_json::to_string(&notes).map_err(internal)?);
+        notes.unknown_fields.clear();
+        table.set_notes(serde_json::to_string(&notes).map_err(internal)?);
         table.erase(request.rows.iter().copied().collect()).await?;
         // Old metadata files, which have former notes, go only when newer ones replace them.
         for _ in 1..VERSIONS_KEPT {

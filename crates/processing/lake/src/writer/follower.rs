@@ -276,7 +276,9 @@ impl<'a> Follower<'a> {
     fn has_history(&self) -> bool {
         self.logs.iter().any(|(index, log)| {
             let found = self.position(*index);
-            found.is_some_and(|(position, notes)| notes.start < log.log_start.max(position.erased_to).min(position.next))
+            found.is_some_and(|(position, notes)| {
+                notes.start < log.log_start.max(position.erased_to).min(position.next)
+            })
         })
     }
 
@@ -293,7 +295,7 @@ impl<'a> Follower<'a> {
     async fn keep_lost_rows(&mut self) -> Result<BTreeMap<PartitionIndex, Offset>, Error> {
         let mut ends = BTreeMap::new();
         let mut lost = None;
-let mut erased = "";
+        let mut erased = "";
         for (index, position) in &self.table.progress().partitions {
             let log = self.logs.get(index);
             let is_known = log.is_some_and(|log| position.leader_epoch == Some(log.leader_epoch));
@@ -309,9 +311,9 @@ let mut erased = "";
             };
             if end < position.next {
                 ends.insert(*index, end);
-if end < position.erased_to {
-erased = " (erased rows can have returned: repeat the erasures)";
-}
+                if end < position.erased_to {
+                    erased = " (erased rows can have returned: repeat the erasures)";
+                }
                 lost = Some(format!(
                     "offsets {end} to {} of partition {index}{erased}",
                     position.next.0 - 1
@@ -526,7 +528,7 @@ erased = " (erased rows can have returned: repeat the erasures)";
             snapshots: duration(self.config.lake_snapshot_retention_ms).unwrap_or_default(),
             rows: duration(self.config.lake_retention_ms).filter(|_| !self.decoding.is_upsert),
             log_starts: self.log_starts(),
-deletes: duration(self.config.max_compaction_lag_ms),
+            deletes: duration(self.config.max_compaction_lag_ms),
             pins_all: published == Some(None),
             pinned: published.flatten(),
             kept: self.notes.kept_snapshots.clone(),
@@ -552,7 +554,12 @@ deletes: duration(self.config.max_compaction_lag_ms),
                 location: ports.lake.location(table),
                 metadata_location: snapshot.metadata_location.clone(),
                 is_upsert: form.is_upsert,
-kept_snapshots: self.notes.kept_snapshots.iter().map(i64::to_string).collect(),
+                kept_snapshots: self
+                    .notes
+                    .kept_snapshots
+                    .iter()
+                    .map(i64::to_string)
+                    .collect(),
                 has_schema: form.has_schema,
                 committed_at: Some(snapshot.updated),
                 files: snapshot.files.len() as u64,
@@ -567,7 +574,8 @@ kept_snapshots: self.notes.kept_snapshots.iter().map(i64::to_string).collect(),
             let committed = position.map_or(log.log_start, |position| position.next);
             self.task
                 .show_position(*index, committed, log.high_watermark);
-            has_former_rows |= position.is_some_and(|one| one.exact_from > log.log_start.max(one.erased_to));
+            has_former_rows |=
+                position.is_some_and(|one| one.exact_from > log.log_start.max(one.erased_to));
         }
         let report = Report {
             topic: &table.topic,

@@ -112,7 +112,9 @@ impl Modify {
     /// Returns the query for the partition and offset of each row.
     #[must_use]
     pub fn positions(&self) -> String {
-        let Self { source, condition, .. } = self;
+        let Self {
+            source, condition, ..
+        } = self;
         format!("SELECT _partition, _offset FROM {source} WHERE ({condition}\n)")
     }
 
@@ -129,7 +131,10 @@ impl Modify {
                     self.verb(),
                     self.table
                 ),
-                &format!("a log is only appended to; use CREATE TABLE with PRIMARY KEY, or TRUNCATE to empty a table. DELETE FROM \"{}$history\" erases rows from its Iceberg table", self.table),
+                &format!(
+                    "a log is only appended to; use CREATE TABLE with PRIMARY KEY, or TRUNCATE to empty a table. DELETE FROM \"{}$history\" erases rows from its Iceberg table",
+                    self.table
+                ),
             ));
         }
         let mut insert = Insert {

@@ -3,8 +3,8 @@
 use super::Host;
 use crate::lake::REQUESTS_MAX;
 use crate::{
-    Deployment, DeploymentKey, DeploymentStatus, Error, LakeErasure, LakeRebuild, LakeSpec, LakeTable,
-    OwnerRequest, State, TopicView,
+    Deployment, DeploymentKey, DeploymentStatus, Error, LakeErasure, LakeRebuild, LakeSpec,
+    LakeTable, OwnerRequest, State, TopicView,
 };
 use millstream_types::{BrokerId, ErrorKind, LAKE_ENABLE, TopicConfig};
 use std::collections::BTreeMap;
@@ -75,7 +75,7 @@ impl Host {
                 let spec = LakeSpec {
                     topic_id: self.topic_with_table(topic)?.id,
                     rebuild: Some(LakeRebuild::Requested { accepts_loss }),
-erasure: LakeSpec::of(&stored).and_then(|spec| spec.erasure),
+                    erasure: LakeSpec::of(&stored).and_then(|spec| spec.erasure),
                 };
                 match self.inner.store.put(spec.after(&stored)).await {
                     // The writer has completed an earlier request meanwhile.
@@ -103,12 +103,20 @@ erasure: LakeSpec::of(&stored).and_then(|spec| spec.erasure),
     ///
     /// # Errors
     /// `NotFound`, the refusal of the writer, or `Timeout` if it fails for long.
-    pub async fn erase_lake_rows(&self, table: &TopicView, mut request: LakeErasure) -> Result<(), Error> {
+    pub async fn erase_lake_rows(
+        &self,
+        table: &TopicView,
+        mut request: LakeErasure,
+    ) -> Result<(), Error> {
         request.id = self.inner.context.runtime.random.next_u64();
         let topic = &table.name;
         loop {
-            let outcome = self.in_time(topic, self.await_erasure(table, &request)).await;
-            let is_slow = outcome.as_ref().is_err_and(|error| error.kind == ErrorKind::Timeout);
+            let outcome = self
+                .in_time(topic, self.await_erasure(table, &request))
+                .await;
+            let is_slow = outcome
+                .as_ref()
+                .is_err_and(|error| error.kind == ErrorKind::Timeout);
             if !is_slow || self.lake_table(topic).await?.error.is_some() {
                 return outcome;
             }
@@ -120,7 +128,8 @@ erasure: LakeSpec::of(&stored).and_then(|spec| spec.erasure),
         loop {
             let stored = self.writer_of(&table.name).await?;
             let spec = LakeSpec::of(&stored).filter(|spec| spec.topic_id == table.id);
-            let mut spec = spec.ok_or_else(|| Error::new(ErrorKind::NotFound, "its topic was deleted"))?;
+            let mut spec =
+                spec.ok_or_else(|| Error::new(ErrorKind::NotFound, "its topic was deleted"))?;
             match spec.erasure.take() {
                 Some(last) if !last.rows.is_empty() => {}
                 Some(last) if last.id == request.id => {

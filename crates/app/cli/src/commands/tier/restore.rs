@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 #[derive(Args)]
 pub struct Restore {
     /// Only these topics, and the schemas. The default is everything in the bucket. This also
-    /// undoes a `topic delete`.
+    /// undoes a `topic delete`. NAME/ID chooses among the tables of deleted topics with one name.
     topics: Vec<String>,
     /// Never write to the bucket, so that its cluster can keep running. The nodes stay a rehearsal.
     #[arg(long)]
@@ -73,7 +73,7 @@ fn heading(plan: &Value) -> String {
     let subjects = counted(&plan["subjects"], "schema subject");
     let Some(age) = plan["age_seconds"].as_u64() else {
         return format!(
-            "no backup of a whole cluster; {subjects}, and the offloaded records of these topics:"
+            "no backup of a whole cluster; {subjects}, and the offloaded records or tables of these topics:"
         );
     };
     let checkpoint = format!(
