@@ -63,12 +63,14 @@ export function pageOf(one: Object_): string {
   }
 }
 
-/** Returns the project of the object or topic with this address in the API. */
+/** Returns the project of the object or topic with this address in the API, and its environment. */
 function useProject(path: string): string | undefined {
   const topic = /^\/v1\/topics\/(.*)/.exec(path)?.[1]
-  const projects = useApi<{ name: string; members: string[] }[]>(topic ? '/v1/projects' : null, 0).data
+  const projects = useApi<{ name: string; members: string[]; environment?: string }[]>('/v1/projects', 0).data
   const object = useObjects().find((one) => (topic ? one.owned.includes(topic) : one.path === decodeURIComponent(path)))
-  return object?.project ?? projects?.find(({ members }) => members.includes(`topic/${topic}`))?.name
+  const name = object?.project ?? projects?.find(({ members }) => topic && members.includes(`topic/${topic}`))?.name
+  const environment = projects?.find((one) => one.name === name)?.environment
+  return environment ? `${name} (${environment})` : name
 }
 
 export function ProjectBadge({ path }: { path: string }) {

@@ -108,6 +108,10 @@ pub struct Project {
     pub members: BTreeSet<String>,
     /// Hash of the component that was built from each hash of sources.
     pub components: BTreeMap<String, String>,
+    /// Stem of the `--vars` file of the last apply, which is empty if it had none. Version 0.1.0
+    /// did not store it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub environment: Option<String>,
     /// Holder of the lease, while it lasts.
     pub holder: Option<String>,
     /// Remaining time of the lease.
@@ -125,6 +129,9 @@ pub struct ProjectUpdate {
     pub members: BTreeSet<String>,
     #[serde(default)]
     pub components: BTreeMap<String, String>,
+    /// The project's new environment. Without it, the stored one stays.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub environment: Option<String>,
     /// Set to take members away from other projects.
     #[serde(default)]
     pub adopt: bool,

@@ -50,6 +50,7 @@ pub fn routes() -> Api {
 struct Stored {
     members: BTreeSet<String>,
     components: BTreeMap<String, String>,
+    environment: Option<String>,
     holder: Option<String>,
     expires_ms: i64,
 }
@@ -68,6 +69,7 @@ impl Stored {
             generation: if is_vacant { 0 } else { generation },
             members: self.members.clone(),
             components: self.components.clone(),
+            environment: self.environment.clone(),
             lease_ms: holder.as_ref().map_or(0, |_| lease_ms),
             holder,
         }
@@ -172,6 +174,7 @@ fn decide(current: &Project, update: &ProjectUpdate, now_ms: i64) -> Result<Stor
     Ok(Stored {
         members: update.members.clone(),
         components: update.components.clone(),
+        environment: (update.environment.clone()).or_else(|| current.environment.clone()),
         holder: update.holder.clone(),
         expires_ms: now_ms.saturating_add_unsigned(LEASE_MS),
     })

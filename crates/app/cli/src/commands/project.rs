@@ -29,7 +29,8 @@ pub struct Folder {
     /// The project's folder.
     #[arg(long, short = 'C', value_name = "FOLDER", default_value = ".")]
     pub project: PathBuf,
-    /// A TOML file with values for `${var:NAME}`, which override those of `[vars]`.
+    /// A TOML file with values for `${var:NAME}`, which override those of `[vars]`. A cluster
+    /// remembers its name as the project's environment.
     #[arg(long, value_name = "FILE")]
     vars: Option<PathBuf>,
 }
@@ -60,7 +61,8 @@ struct Scope {
     /// Delete the project's objects that its files no longer declare.
     #[arg(long)]
     prune: bool,
-    /// Take objects from other projects, and overwrite objects that belong to none.
+    /// Take objects from other projects, overwrite objects that belong to none, and accept another
+    /// `--vars` file than that of the last apply.
     #[arg(long)]
     adopt: bool,
     /// Accept the losses of these objects, such as deleted records or state.
@@ -69,8 +71,10 @@ struct Scope {
 }
 
 impl Scope {
-    fn options(self, node: &Node) -> Options {
+    fn options(self, node: &Node, folder: &Folder) -> Options {
+        let stem = folder.vars.as_deref().and_then(Path::file_stem);
         Options {
+            environment: stem.unwrap_or_default().to_string_lossy().into_owned(),
             prune: self.prune,
             adopt: self.adopt,
             allow_loss: self.allow_loss,
@@ -141,7 +145,8 @@ pub struct Export {
 pub async fn diff(command: Diff) -> Result<(), Error> {
     let client = Client::new(&command.node.http);
     let project = command.folder.load_for(&client).await?;
-    let differs = project::diff(&client, &project, &command.scope.options(&command.node)).await?;
+    let options = command.scope.options(&command.node, &command.folder);
+    let differs = project::diff(&client, &project, &options).await?;
     if differs && command.exit_code {
         return Err(Error::Differs);
     }
@@ -154,7 +159,7 @@ pub async fn apply(command: Apply) -> Result<(), Error> {
     let options = Options {
         no_wait: command.no_wait,
         timeout: Some(Duration::from_secs(command.timeout)),
-        ..command.scope.options(&command.node)
+        ..command.scope.options(&command.node, &command.folder)
     };
     if command.preview {
         let preview = Preview {

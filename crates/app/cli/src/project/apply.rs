@@ -24,7 +24,9 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Options {
     /// Delete the members that are no longer declared.
     pub prune: bool,
-    /// Take objects of other projects, and overwrite those of none.
+    /// Stem of the `--vars` file, or empty.
+    pub environment: String,
+    /// Take objects of other projects, overwrite those of none, and change the environment.
     pub adopt: bool,
     /// Objects whose losses are accepted, as `KIND/NAME`.
     pub allow_loss: Vec<String>,
@@ -84,7 +86,7 @@ pub async fn apply(client: &Client, project: &Project, options: &Options) -> Res
         )));
     }
     let stored = lease::document(&projects, &project.name);
-    let is_recorded = stored.members == update.members && stored.components == update.components;
+    let is_recorded = stored.members == update.members && stored.components == update.components && stored.environment == update.environment;
     let mut changed = Vec::new();
     if !is_recorded || plan.changes().next().is_some() {
         let mut interrupt = Box::pin(interruption(options)?);
@@ -152,6 +154,7 @@ async fn prepare(
     work: Components,
 ) -> Result<(Plan, ProjectUpdate), Error> {
     let stored = lease::document(projects, &project.name);
+    check_environment(&stored, options)?;
     let mut objects = project.objects.clone();
     let mut components = stored.components.clone();
     let (absent, problems) =
@@ -206,9 +209,33 @@ async fn prepare(
         holder: None,
         members,
         components,
+        environment: Some(options.environment.clone()),
         adopt: options.adopt,
     };
     Ok((plan, update))
+}
+
+/// Refuses the variables of another environment, before a probe reaches one of its addresses.
+fn check_environment(stored: &Stored, options: &Options) -> Result<(), Error> {
+    let given = &options.environment;
+    let Some(known) = stored.environment.as_ref().filter(|known| *known != given) else {
+        return Ok(());
+    };
+    let [known, given] = [known, given].map(|name| match name.as_str() {
+        "" => "without --vars".to_owned(),
+        name => format!("with --vars {name}.toml"),
+    });
+    let mismatch = format!(
+        "the project {:?} was applied to this cluster {known}, but this command runs {given}",
+        stored.name
+    );
+    if !options.adopt {
+        return Err(Error::Local(format!(
+            "{mismatch}: check the cluster's address and run it {known}, or change the environment with --adopt"
+        )));
+    }
+    eprintln!("warning: {mismatch}, so --adopt changes its environment");
+    Ok(())
 }
 
 /// Puts each function's component into its spec. Returns the functions whose component the node does

@@ -1,5 +1,5 @@
-//! `apply --preview`: runs the deployed and the declared pipeline on the same history, each on a
-//! temporary node, and compares their outputs. It only reads from the cluster.
+//! `apply --preview`: runs the changed steps and their readers on the same history, as deployed and
+//! as declared, each on a temporary node, and compares their outputs. It only reads from the cluster.
 
 mod difference;
 mod history;
@@ -144,7 +144,6 @@ async fn compare(setup: &Setup<'_>, trials: &mut Vec<Trial>) -> Result<Findings,
         }
     }
     let mut left_out = scope.left_out();
-    let affected = scope.affected();
     let mut outputs = Vec::new();
     for output in scope.outputs(&[Side::Before, Side::After]) {
         if let Some(reason) = unread.remove(&output.name) {
@@ -156,8 +155,7 @@ async fn compare(setup: &Setup<'_>, trials: &mut Vec<Trial>) -> Result<Findings,
             Trial::run(setup, Side::After, trials).await?;
         }
         let is_stable = difference.is_empty()
-            || affected.contains(&output.name)
-                && trials[1].difference(&trials[2], &output.name)?.is_empty();
+            || trials[1].difference(&trials[2], &output.name)?.is_empty();
         if is_stable {
             outputs.push((output, difference));
         } else {

@@ -51,6 +51,11 @@ impl Output {
         }
     }
 
+    /// Returns whether `id` names this output or one of its writers.
+    pub fn stands_for(&self, id: &str) -> bool {
+        self.label() == id || self.writers.contains(id)
+    }
+
     /// Names the writers of a topic too, because others may write to it in the cluster.
     pub fn title(&self) -> String {
         let writers = Vec::from_iter(self.writers.iter().map(String::as_str)).join(", ");
@@ -87,12 +92,9 @@ impl<'a> Scope<'a> {
             return;
         }
         self.skipped.insert(id.clone(), reason);
-        let written = self.all().filter(|step| step.id() == id);
-        let written = Vec::from_iter(written.flat_map(|step| &step.writes));
-        for reader in self.all() {
-            if reader.reads.iter().any(|name| written.contains(&name)) {
-                self.skip(reader.id(), format!("it depends on {id}"));
-            }
+        for reader in self.sides.downstream(|step| step.id() == id) {
+            let entry = self.skipped.entry(reader);
+            entry.or_insert_with(|| format!("it depends on {id}"));
         }
     }
 
@@ -132,6 +134,7 @@ impl<'a> Scope<'a> {
         inputs
     }
 
+    /// Returns the outputs that the plan can alter.
     pub fn outputs(&self, sides: &[Side]) -> Vec<Output> {
         let mut outputs = BTreeMap::new();
         for step in sides.iter().flat_map(|side| self.steps(*side)) {
@@ -144,38 +147,17 @@ impl<'a> Scope<'a> {
                 output.writers.insert(step.id().to_string());
             }
         }
-        outputs.into_values().collect()
-    }
-
-    /// Returns the outputs that the plan can alter.
-    pub fn affected(&self) -> BTreeSet<String> {
-        let is_changed = |part: &&Part| self.sides.changed.contains(part.id());
-        let storage = Vec::from_iter(self.sides.storage.iter().filter(is_changed));
-        let mut downstream = Self {
-            sides: self.sides,
-            skipped: BTreeMap::new(),
+        let is_affected = |output: &Output| {
+            let mut affected = self.sides.affected.iter();
+            affected.any(|id| output.stands_for(&id.to_string()))
         };
-        for step in self.all() {
-            let uses = |name: &String| step.reads.contains(name) || step.writes.contains(name);
-            if is_changed(&step) || storage.iter().any(|one| one.writes.iter().any(uses)) {
-                downstream.skip(step.id(), String::new());
-            }
-        }
-        let steps = self
-            .all()
-            .filter(|step| downstream.skipped.contains_key(step.id()));
-        steps.flat_map(outputs_of).map(|(name, _)| name).collect()
+        outputs.into_values().filter(is_affected).collect()
     }
 
     /// Returns a step of either side that writes a topic or is a view.
     pub fn writer(&self, topic: &str) -> Option<&'a Part> {
-        self.all()
+        self.sides.all()
             .find(|step| topics(&step.writes).any(|name| name == topic))
-    }
-
-    fn all(&self) -> impl Iterator<Item = &'a Part> + use<'a> {
-        let sides = self.sides;
-        sides.before.iter().chain(&sides.after)
     }
 
     /// Finds results that depend on the moment at which a record arrives. A view's result does not.
@@ -406,16 +388,20 @@ mod tests {
     #[test]
     fn tables_are_copied_whole_and_a_change_affects_its_readers() {
         let mut sides = sides(vec![
-            part("stream/s", "in table", ""),
-            part("view/v", "s names", "JOIN LATEST( \"names\" )"),
+            part("function/in", "table", json!({"state": {}})),
+            part("view/used", "table", ""),
+            part("stream/s", "in", ""),
+            part("view/v", "s used names", "JOIN LATEST( \"names\" )"),
             part("stream/apart", "in", ""),
         ]);
         sides.changed.extend(Id::parse("stream/s"));
+        sides.narrow();
         let scope = Scope::of(&sides);
         assert_eq!(
             json!(scope.inputs()),
             json!({"in": false, "names": true, "table": true})
         );
-        assert_eq!(json!(scope.affected()), json!(["s", "v"]));
+        let outputs = scope.outputs(&BOTH).into_iter().map(|one| one.name);
+        assert_eq!(Vec::from_iter(outputs), ["s", "v"]);
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::http::Client;
-use crate::project::plan::Plan;
+use crate::project::plan::{Plan, meet};
 use crate::project::survey::{Survey, in_parallel, typed};
 use crate::project::{Code, Id, Kind, Object, export, lease};
 use millstream_operations::Export;
@@ -50,9 +50,9 @@ impl Part {
 
 #[derive(Default)]
 pub struct Sides {
-    /// The project's steps as they are deployed.
+    /// The affected steps and those that they need, as they are deployed.
     pub before: Vec<Part>,
-    /// The project's steps after an apply.
+    /// The same after an apply.
     pub after: Vec<Part>,
     /// Sources, sinks and the steps of others.
     pub others: Vec<Part>,
@@ -62,6 +62,8 @@ pub struct Sides {
     pub topics: BTreeMap<String, Value>,
     /// Objects that the plan changes or may change.
     pub changed: BTreeSet<Id>,
+    /// Steps whose results the plan can alter.
+    pub affected: BTreeSet<Id>,
     /// Changes that no output shows, with the reason.
     pub unseen: BTreeMap<String, String>,
 }
@@ -93,7 +95,8 @@ impl Sides {
             sides.before.push(part);
         }
         sides.add_plan(plan);
-        let steps = sides.before.iter().chain(&sides.after);
+        sides.narrow();
+        let steps = sides.all();
         let used = steps.flat_map(|step| topics(&step.reads).chain(topics(&step.writes)));
         let used: BTreeSet<String> = used.map(str::to_owned).collect();
         let survey = Survey::new(cluster).await?;
@@ -110,6 +113,50 @@ impl Sides {
             Side::Before => &self.before,
             Side::After => &self.after,
         }
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Part> {
+        self.before.iter().chain(&self.after)
+    }
+
+    /// Returns the steps that `is_start` accepts, and all that depend on them.
+    pub fn downstream(&self, is_start: impl Fn(&Part) -> bool) -> BTreeSet<Id> {
+        self.closure(|step, found| {
+            is_start(step) || found.iter().any(|one| meet(&step.reads, &one.writes))
+        })
+    }
+
+    /// Removes the steps that need not run, so that their stored records become inputs. No copy of
+    /// a topic can stand for a view, for called code, or for one of several writers.
+    pub fn narrow(&mut self) {
+        let is_changed = |part: &&Part| self.changed.contains(part.id());
+        let affected = self.downstream(|step| {
+            let uses = |one: &Part| meet(&one.writes, &step.reads) || meet(&one.writes, &step.writes);
+            is_changed(&step) || self.storage.iter().filter(is_changed).any(uses)
+        });
+        let needed = self.closure(|step, found| {
+            let is_needed = |name: &String| {
+                let can_copy = name.starts_with("topic/")
+                    && step.id().kind != Kind::View
+                    && !found.iter().any(|one| one.writes.contains(name));
+                !can_copy && found.iter().any(|one| one.reads.contains(name))
+            };
+            affected.contains(step.id()) || step.writes.iter().any(is_needed)
+        });
+        self.before.retain(|step| needed.contains(step.id()));
+        self.after.retain(|step| needed.contains(step.id()));
+        self.affected = affected;
+    }
+
+    /// Collects steps, each with both its versions, until `joins` accepts no further one.
+    fn closure(&self, joins: impl Fn(&Part, &[&Part]) -> bool) -> BTreeSet<Id> {
+        let mut ids: BTreeSet<Id> = BTreeSet::new();
+        let mut found: Vec<&Part> = Vec::new();
+        while let Some(next) = self.all().find(|one| !ids.contains(one.id()) && joins(one, &found)) {
+            ids.insert(next.id().clone());
+            found.extend(self.all().filter(|one| one.id() == next.id()));
+        }
+        ids
     }
 
     /// Returns the declaration of a topic or of its bus.
