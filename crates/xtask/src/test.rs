@@ -309,6 +309,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SCALE=2 cargo test --workspace --test e2e types::targets_",
     ),
     Check(
+        "all-changes",
+        "MILLSTREAM_SEEDS=50 cargo test --workspace --test e2e projects::generated::",
+    ),
+    Check(
         "all-search-sink",
         "MILLSTREAM_SCALE=10 MILLSTREAM_TEST_OPENSEARCH={opensearch} \
          cargo test --workspace --tests -- --ignored with_opensearch",
