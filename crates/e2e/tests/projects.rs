@@ -1,5 +1,7 @@
 //! `millstream apply`, `diff` and `export` against real nodes.
 
+mod environments;
+mod generated;
 mod interruptions;
 mod kinds;
 mod preview;

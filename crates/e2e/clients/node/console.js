@@ -427,10 +427,10 @@ async function main() {
     await api('POST', 'schedules', { name: 'gate-clock', spec: { bus: 'gate', expression: 'rate(1 day)' } })
     await api('POST', 'rules', { name: 'gate-rule', spec: { input: { bus: 'gate' }, pattern: { id: ['1'] }, target: { queue: 'gate-jobs' } } })
     await api('POST', 'alerts', { name: 'gate-alert', spec: { sql: 'SELECT min(country) FROM revenue, (SELECT 1 FROM departures LIMIT 1)', for_seconds: 0 } })
-    await api('PUT', 'projects/airport', { generation: 0, members: ['alert/gate-alert', 'rule/gate-rule', 'topic/flights'] })
+    await api('PUT', 'projects/airport', { generation: 0, environment: 'prod', members: ['alert/gate-alert', 'rule/gate-rule', 'topic/flights'] })
     for (const path of ['topics/flights?tab=options', 'rules/gate-rule']) {
       await open(path)
-      await see('project airport')
+      await see('project airport (prod)')
     }
     await click('Edit')
     await see('will undo your change')

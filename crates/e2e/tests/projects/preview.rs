@@ -1,7 +1,8 @@
-//! `apply --preview` of the example with the flights, against DuckDB.
+//! `apply --preview`. DuckDB computes the differences of the example with the flights.
 
+use super::{Folder, start_node};
 use crate::tour::markdown::root;
-use millstream_e2e::{Node, run_script};
+use millstream_e2e::{Node, guest, run_script};
 use serde_json::{Value, json};
 
 #[test]
@@ -29,9 +30,9 @@ fn a_changed_filter_gives_the_difference_of_duckdb_and_no_change_gives_none() {
         let printed = node.ok(&["apply", "-C", path, "--preview", "-o", "json"]);
         serde_json::from_str(&printed).unwrap()
     };
-    let assert_differences = |found: &Value, expected: &Value| {
+    let assert_differences = |found: &Value, expected: &Value, count: usize| {
         let outputs = found["outputs"].as_array().unwrap();
-        assert_eq!(outputs.len(), 7, "{found:#}");
+        assert_eq!(outputs.len(), count, "{found:#}");
         for output in outputs {
             let none = json!({"removed": 0, "added": 0});
             let name = output["output"].as_str().unwrap();
@@ -40,7 +41,7 @@ fn a_changed_filter_gives_the_difference_of_duckdb_and_no_change_gives_none() {
             }
         }
     };
-    assert_differences(&preview(), &json!({}));
+    assert_differences(&preview(), &json!({}), 0);
 
     for (file, old, new) in [
         ("sql/delays.sql", "> 120", "> 150"),
@@ -56,6 +57,44 @@ fn a_changed_filter_gives_the_difference_of_duckdb_and_no_change_gives_none() {
     };
     let before = stored();
     assert_ne!(expected["view/late_airlines"]["added"], 0);
-    assert_differences(&preview(), &expected);
+    // The fourth output has the rule's dead letters.
+    assert_differences(&preview(), &expected, 4);
     assert_eq!(stored(), before);
+}
+
+const FUNCTIONS: &str = "[function.unique]
+source = 'guest.wasm'
+inputs = ['sales']
+outputs = ['unique_sales']
+settings.mode = 'dedup'
+state = {}
+[rule.copy]
+input.topic = 'unique_sales'
+pattern.amount = [{ exists = true }]
+target.topic = 'copies'
+[topic.sales]
+";
+const TOTAL: &str = "CREATE MATERIALIZED VIEW total AS
+    SELECT sum((_value->>'amount')::bigint) AS amount FROM copies";
+
+#[test]
+fn steps_behind_state_are_previewed_with_their_losses() {
+    let node = start_node();
+    let folder = Folder::new(&node, "shop");
+    let guest = std::fs::read(guest::conformance("rust")).unwrap();
+    folder.declare(FUNCTIONS).write("guest.wasm", guest);
+    folder.write("sql/total.sql", TOTAL).converge("apply");
+    let sales = "a|{\"amount\":100}\na|{\"amount\":100}\nb|{\"amount\":20}\n";
+    folder.produce("sales", sales);
+    folder.expect("wait", 0, &[]);
+
+    folder.write("sql/total.sql", TOTAL.replace("sum", "min"));
+    let rows = "- {\"amount\":120}\n    + {\"amount\":20}";
+    folder.expect("apply --preview", 0, &["topic/copies: 2 records", rows]);
+
+    folder.write("sql/total.sql", TOTAL);
+    folder.declare(&FUNCTIONS.replace("rule.copy", "rule.renamed"));
+    let harmed = "view/total: the copy cannot show its losses\n    ! loss: ";
+    let text = folder.expect("apply --preview --prune", 0, &[harmed]);
+    assert!(!text.contains("no difference in 2 records"), "{text}");
 }

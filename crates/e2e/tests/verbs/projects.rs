@@ -66,6 +66,7 @@ pub fn preview(shell: &Shell<'_>) {
     );
     let sql = VISITS_SQL
         .replace("'x'", "'2'")
+        .replace("1 second", "2 seconds")
         .replace("random()", "-random()");
     shell.file("visits/sql/all.sql", &sql);
     let args = ["apply", "-C", &folder, "--preview", "--since", "1h"];

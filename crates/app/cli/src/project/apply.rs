@@ -86,7 +86,9 @@ pub async fn apply(client: &Client, project: &Project, options: &Options) -> Res
         )));
     }
     let stored = lease::document(&projects, &project.name);
-    let is_recorded = stored.members == update.members && stored.components == update.components && stored.environment == update.environment;
+    let is_recorded = stored.members == update.members
+        && stored.components == update.components
+        && stored.environment == update.environment;
     let mut changed = Vec::new();
     if !is_recorded || plan.changes().next().is_some() {
         let mut interrupt = Box::pin(interruption(options)?);

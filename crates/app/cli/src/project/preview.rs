@@ -154,8 +154,8 @@ async fn compare(setup: &Setup<'_>, trials: &mut Vec<Trial>) -> Result<Findings,
         if !difference.is_empty() && trials.len() == 2 {
             Trial::run(setup, Side::After, trials).await?;
         }
-        let is_stable = difference.is_empty()
-            || trials[1].difference(&trials[2], &output.name)?.is_empty();
+        let is_stable =
+            difference.is_empty() || trials[1].difference(&trials[2], &output.name)?.is_empty();
         if is_stable {
             outputs.push((output, difference));
         } else {

@@ -156,7 +156,8 @@ impl<'a> Scope<'a> {
 
     /// Returns a step of either side that writes a topic or is a view.
     pub fn writer(&self, topic: &str) -> Option<&'a Part> {
-        self.sides.all()
+        self.sides
+            .all()
             .find(|step| topics(&step.writes).any(|name| name == topic))
     }
 

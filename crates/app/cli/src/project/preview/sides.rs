@@ -131,7 +131,8 @@ impl Sides {
     pub fn narrow(&mut self) {
         let is_changed = |part: &&Part| self.changed.contains(part.id());
         let affected = self.downstream(|step| {
-            let uses = |one: &Part| meet(&one.writes, &step.reads) || meet(&one.writes, &step.writes);
+            let uses =
+                |one: &Part| meet(&one.writes, &step.reads) || meet(&one.writes, &step.writes);
             is_changed(&step) || self.storage.iter().filter(is_changed).any(uses)
         });
         let needed = self.closure(|step, found| {
@@ -152,7 +153,10 @@ impl Sides {
     fn closure(&self, joins: impl Fn(&Part, &[&Part]) -> bool) -> BTreeSet<Id> {
         let mut ids: BTreeSet<Id> = BTreeSet::new();
         let mut found: Vec<&Part> = Vec::new();
-        while let Some(next) = self.all().find(|one| !ids.contains(one.id()) && joins(one, &found)) {
+        while let Some(next) = self
+            .all()
+            .find(|one| !ids.contains(one.id()) && joins(one, &found))
+        {
             ids.insert(next.id().clone());
             found.extend(self.all().filter(|one| one.id() == next.id()));
         }

@@ -1,0 +1,33 @@
+//! A cluster remembers the `--vars` file of a project.
+
+use super::{Folder, start_node};
+
+const TABLES: &str = "[vars]
+host = 'staging.invalid'
+[topic.orders]
+[rule.notify]
+input.topic = 'orders'
+pattern.id = [1]
+target.http.url = 'https://${var:host}'
+";
+
+#[test]
+fn another_environment_needs_adopt() {
+    let node = start_node();
+    let folder = Folder::new(&node, "shop");
+    folder
+        .declare(TABLES)
+        .write("prod.toml", "host = 'prod.invalid'")
+        .write("live.toml", "host = 'prod.invalid'");
+    folder.expect("apply --vars prod.toml", 0, &[]);
+    for line in ["apply", "diff", "apply --preview", "apply --vars live.toml"] {
+        folder.expect(line, 1, &["run it with --vars prod.toml", "--adopt"]);
+    }
+    folder.expect("diff --exit-code --vars ./prod.toml", 0, &["no changes"]);
+
+    let adopted = ["changes its environment", "no changes"];
+    folder.expect("apply --vars live.toml --adopt", 0, &adopted);
+    assert_eq!(folder.document()["environment"], "live");
+    folder.converge("apply --adopt");
+    folder.expect("apply --vars prod.toml", 1, &["run it without --vars"]);
+}
