@@ -70,6 +70,10 @@ impl Connector for MysqlSource {
         settings.check(Address::parse(&settings.url, &settings.tls).err())
     }
 
+    fn topic_options(&self, settings: &Settings) -> &'static [(&'static str, &'static str)] {
+        settings.format.topic_options()
+    }
+
     async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {
         let scope = settings.scope::<Session>();
         let probe = async {

@@ -58,6 +58,10 @@ impl Connector for PostgresSource {
         settings.check(Address::parse(&settings.url, &settings.tls).err())
     }
 
+    fn topic_options(&self, settings: &Settings) -> &'static [(&'static str, &'static str)] {
+        settings.format.topic_options()
+    }
+
     async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {
         let findings = async {
             let sql = Sql::connect(settings, &context.runtime).await?;

@@ -41,6 +41,9 @@ pub async fn empty<S: Session>(
             partition: 0,
             last_key: &[],
         };
+        if !table.is_own && settings.key().is_empty() {
+            check_key(&table, &refill.key)?;
+        }
         let misfits = misfits::<S>(topic, &table, &intent);
         let lost = "the columns, indexes, constraints, triggers and grants that were added to it";
         if table.is_own && refill.drops(&format!("table {name}"), &misfits, lost)? {
@@ -80,6 +83,22 @@ fn misfits<S: Session>(topic: &SinkTopic, table: &Table, intent: &Intent<'_>) ->
         _ if upserts && table.keys.is_empty() => vec!["it has no key".to_owned()],
         _ => Vec::new(),
     }
+}
+
+/// Refuses a table of the user that has no unique index for the planned key, if there is one.
+fn check_key(table: &Table, planned: &[String]) -> Result<(), OperatorError> {
+    let fits = |key: &Vec<String>| {
+        let has = |name: &String| key.iter().any(|it| it.eq_ignore_ascii_case(name));
+        key.len() == planned.len() && planned.iter().all(has)
+    };
+    if planned.is_empty() || table.keys.iter().any(fits) {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "the rows get the key ({}), for which table {} has no unique index: give the table that key, or name another table",
+        planned.join(", "),
+        table.name
+    )))
 }
 
 /// Refuses to change rows of tables that are not written again.

@@ -68,17 +68,10 @@ impl Capture {
         let existing = handle.topic_id(&opening.topic);
         let was_keyless = opening.stored.as_ref().map(|stored| stored.is_keyless);
         let is_keyless = opening.is_keyless.or(was_keyless).unwrap_or(false);
-        let configs: &[_] = match opening.format {
-            Format::Row if !is_keyless => &[
-                ("cleanup.policy", "compact"),
-                ("min.compaction.lag.ms", "300000"),
-            ],
-            // Consumers of the envelopes get every change for a week, as with Kafka's retention.
-            Format::Debezium if !is_keyless => &[
-                ("cleanup.policy", "compact"),
-                ("min.compaction.lag.ms", "604800000"),
-            ],
-            Format::Row | Format::Debezium => &[],
+        let configs = if is_keyless {
+            &[]
+        } else {
+            opening.format.topic_options()
         };
         let output = handle.declare(&opening.topic, configs).await?;
         let topic_id = handle.topic_id(&opening.topic).ok_or_else(|| {

@@ -89,6 +89,17 @@ pub enum Format {
 }
 
 impl Format {
+    /// Returns the options for the topic of a table with a key.
+    #[must_use]
+    pub const fn topic_options(self) -> &'static [(&'static str, &'static str)] {
+        const COMPACT: (&str, &str) = ("cleanup.policy", "compact");
+        match self {
+            Self::Row => &[COMPACT, ("min.compaction.lag.ms", "300000")],
+            // Consumers of the envelopes get every change for a week, as with Kafka's retention.
+            Self::Debezium => &[COMPACT, ("min.compaction.lag.ms", "604800000")],
+        }
+    }
+
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Row => "row",

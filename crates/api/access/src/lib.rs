@@ -10,6 +10,7 @@ mod authenticator;
 mod authors;
 mod caller;
 mod documents;
+mod harm;
 mod objects;
 mod passwords;
 mod perform;

@@ -3,6 +3,7 @@
 //! Objects have names such as `function/enrich`. In `reads` and `writes`, every topic, table and
 //! view is `topic/NAME`, because they share their names.
 
+use millstream_task::object::{Effect, Flow, TopicFacts};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,7 @@ pub const LEASE_MS: u64 = 30_000;
 #[serde(deny_unknown_fields)]
 pub struct Proposal {
     /// A kind of `GET /v1/objects` that `project.toml` has, or `sql`. A deletion has `stream`, `view`
-    /// or `sql-function` instead of `sql`.
+    /// or `sql-function` instead of `sql`. `refill` checks the `snapshot` of a sink for `tables` and `key`.
     pub kind: String,
     /// Name of the object. A statement has its own.
     #[serde(default)]
@@ -77,6 +78,18 @@ pub struct Change {
     pub inline_secrets: Vec<String>,
     /// Topic and schema of a `CREATE TABLE`, which the caller compares.
     pub table: Option<DeclaredTable>,
+    /// The way of records through the proposed object.
+    #[serde(default)]
+    #[schema(value_type = Value)]
+    pub flow: Flow,
+    /// Effects that can reach other objects.
+    #[serde(default)]
+    #[schema(value_type = Value)]
+    pub impact: Vec<Effect>,
+    /// Facts about the topics in `flow`.
+    #[serde(default)]
+    #[schema(value_type = Value)]
+    pub facts: TopicFacts,
 }
 
 /// A changed field. Secrets are `***` in both values, and null stands for an absent field.
@@ -162,4 +175,16 @@ pub struct ExportedObject {
     /// Topics among `writes` that it creates with its own options, and that are deleted with it.
     #[serde(default)]
     pub owns: Vec<String>,
+    /// The way of records through it.
+    #[serde(default)]
+    #[schema(value_type = Value)]
+    pub flow: Flow,
+}
+
+impl ExportedObject {
+    /// Returns `KIND/NAME`.
+    #[must_use]
+    pub fn id(&self) -> String {
+        format!("{}/{}", self.kind, self.name)
+    }
 }

@@ -16,6 +16,7 @@ use millstream_sql::{
     StreamOutline, StreamSpec, ViewCreation, Words, decide_stream, has_same_tokens, quoted,
     split_statements, table_schema, with_or_replace,
 };
+use millstream_task::object::{Effect, Flow};
 use millstream_task::{DeploymentKey, DeploymentKind, Error};
 use millstream_types::{ErrorKind, TopicConfig};
 
@@ -194,8 +195,21 @@ impl Statements {
         change.writes = outline.outputs.iter().map(topic_id).collect();
         change.action = Action::Create;
         change.reads = self.reads(&outline.query).await?;
+        let request = Request::new(sql);
+        let compiled = client.session.create_stream_spec(&request).await;
         if let Some(old) = self.stored_stream(name) {
             self.compare_continuous(&old, sql, change)?;
+            change.flow = old.flow();
+            if change.action == Action::None
+                && compiled
+                    .as_ref()
+                    .is_ok_and(|new| new.has_other_columns(&old))
+            {
+                change.action = Action::Update;
+                change
+                    .effects
+                    .push("takes over the columns of its input".to_owned());
+            }
         } else if let Some(old) = self.views.query(name).filter(|_| outline.is_view) {
             compare(change, &old, sql);
             change.recreate = true;
@@ -205,8 +219,24 @@ impl Statements {
             return Ok(());
         }
         change.may_resolve = true;
-        let request = Request::new(sql);
-        let spec = client.session.create_stream_spec(&request).await?;
+        // These assumptions remain if the query needs an earlier step of a plan.
+        let topics = change
+            .reads
+            .iter()
+            .filter_map(|id| id.strip_prefix("topic/"));
+        change.flow = Flow {
+            inputs: topics.map(str::to_owned).collect(),
+            by_key: std::mem::take(&mut change.flow.by_key),
+            outputs: outline.outputs.clone(),
+            reads_stored: true,
+            replaces: outline.is_view,
+            ..Flow::default()
+        };
+        change
+            .impact
+            .extend(outline.is_view.then_some(Effect::Recompute));
+        let spec = compiled?;
+        change.flow = spec.flow();
         if !change.recreate {
             let stored = self.streams.host.deployment(&stream_key(name));
             client.require_new_stream(&spec, stored.as_ref())?;
@@ -277,6 +307,7 @@ impl Statements {
         let existing = streams.existing_names(&client.caller, &key, &spec.output);
         let existing = existing.await?;
         let old = existing.stream.as_ref();
+        change.impact = streams.host.resumed_inputs(&key, spec.inputs()).await;
         if let Some(old) = old {
             let effect = "continues at its offsets; its earlier results stay";
             change.effects.push(effect.to_owned());
@@ -305,12 +336,16 @@ impl Statements {
             diamond,
         } = streams.plan_view(client, spec).await?;
         change.effects.extend(diamond);
+        change.flow = spec.flow();
         let Some(old) = &existing_names.stream else {
             return Ok(());
         };
         if let (Some(topic), None) = (&old.late_topic, &spec.late_topic) {
             change.losses.push(format!("the late rows in {topic}"));
         }
+        let broken = streams.broken_readers(client, (old, &spec)).await;
+        change.blockers = broken.iter().map(|(reader, _)| id_of(reader)).collect();
+        change.impact.retain(|_| creation != ViewCreation::Continue);
         if creation == ViewCreation::Continue {
             change.effects.push("keeps its state".to_owned());
             let rewrite = "its rows are written again with the new column names";
@@ -336,11 +371,13 @@ impl Statements {
         for (before, after) in Vec::from_iter([(old, &spec)].into_iter().chain(followers)) {
             let name = &before.name;
             if let Some(reason) = after.needs_new_topic(before) {
+                change.impact.push(Effect::NewTopic(name.clone()));
                 let parts = self.parts_of_topic(name);
                 change.losses.push(format!("{parts}, because {reason}"));
             }
             if let Some(gap) = spec.missing_history(before, topics).await? {
                 change.losses.push(format!("the history of {name}: {gap}"));
+                change.impact.push(Effect::LostHistory(gap));
             }
         }
         Ok(())
@@ -352,6 +389,7 @@ impl Statements {
         if let Some(old) = stream.filter(|old| kind_of(old) == change.kind) {
             change.action = Action::Delete;
             change.reads = stored_reads(&old);
+            change.flow = old.flow();
             let outputs = StreamOutline::parse(&old.sql)?.outputs;
             change.writes = outputs.iter().map(topic_id).collect();
             return self.try_drop_continuous(client, &old, change).await;
@@ -406,6 +444,7 @@ impl Statements {
         });
         if drops_topic {
             change.losses.push(self.parts_of_topic(&old.output));
+            change.impact.push(Effect::NewTopic(old.output.clone()));
             let readers = self.streams.readers(&client.caller, old, &[]).await;
             change.blockers = readers.iter().map(id_of).collect();
         }

@@ -4,7 +4,7 @@ use crate::Statements;
 use millstream_access::{Caller, Right};
 use millstream_operations::{Export, ExportedObject};
 use millstream_sql::{SavedViews, StreamOutline, StreamSpec, quoted};
-use millstream_task::object::{Graph, ObjectId};
+use millstream_task::object::{Flow, Graph, ObjectId};
 use millstream_task::{Deployment, Error};
 use millstream_types::ErrorKind;
 
@@ -28,6 +28,7 @@ impl Statements {
             }
             export.objects.push(ExportedObject {
                 owns: Vec::new(),
+                flow: Flow::default(),
                 kind: SQL_FUNCTION.to_owned(),
                 spec: row.sql.into(),
                 reads: vec![format!("function/{}", row.function)],
@@ -41,6 +42,7 @@ impl Statements {
             };
             export.objects.push(ExportedObject {
                 owns: Vec::new(),
+                flow: Flow::default(),
                 kind: VIEW.to_owned(),
                 spec: format!("CREATE VIEW {} AS {query}", quoted(&name)).into(),
                 reads: self.reads(&query).await?,
@@ -61,6 +63,7 @@ impl Statements {
             }
             let outputs = StreamOutline::parse(&spec.sql)?.outputs;
             export.objects.push(ExportedObject {
+                flow: spec.flow(),
                 kind: kind_of(&spec).to_owned(),
                 reads: stored_reads(&spec),
                 owns: spec.view.iter().map(|_| topic_id(&spec.output)).collect(),

@@ -6,6 +6,7 @@ use millstream_access::Caller;
 use millstream_schema::{key_subject, value_subject};
 use millstream_sql::system_rows::MaterializedViewRow;
 use millstream_sql::{ExistingNames, StreamSpec, ViewCreation, decide_view, refuse_if_read};
+use millstream_task::object::Effect;
 use millstream_task::{Deployment, DeploymentState, DeploymentStatus, Error};
 use millstream_types::TopicConfig;
 
@@ -63,10 +64,6 @@ impl Streams {
         warnings: &mut Vec<String>,
     ) -> Result<Vec<StreamSpec>, Error> {
         spec.check_history(old, self.topics.as_ref()).await?;
-        if let Some(action) = spec.breaking_change(old) {
-            self.check_no_readers(&client.caller, old, &action, &[])
-                .await?;
-        }
         let readers;
         if let Some(change) = spec.needs_new_topic(old) {
             readers = self
@@ -108,6 +105,9 @@ impl Streams {
         }
         let mut readers = Vec::new();
         let mut warnings = Vec::new();
+        if let Some(old) = &existing_names.stream {
+            warnings = self.check_readers(client, (old, &spec), creation).await?;
+        }
         match &existing_names.stream {
             None => self.adopt_topic(&mut spec).await?,
             Some(_) if creation == ViewCreation::Continue => {}
@@ -139,6 +139,36 @@ impl Streams {
             readers,
             ..created
         })
+    }
+
+    /// Refuses a replacement that breaks the query of a reader, and returns its harm to the others.
+    async fn check_readers(
+        &self,
+        client: &Client,
+        (old, spec): (&StreamSpec, &StreamSpec),
+        creation: ViewCreation,
+    ) -> Result<Vec<String>, Error> {
+        for (reader, change) in self.broken_readers(client, (old, spec)).await {
+            let noun = StreamSpec::of(&reader).map_or("stream", |one| one.noun());
+            refuse_if_read(
+                &old.name,
+                &change,
+                &[describe_for(&client.caller, noun, &reader)],
+            )?;
+        }
+        let mut effects = Vec::new();
+        if creation != ViewCreation::Continue {
+            effects.push(Effect::Recompute);
+            effects.extend(
+                spec.needs_new_topic(old)
+                    .map(|_| Effect::NewTopic(old.output.clone())),
+            );
+        }
+        let id = format!("view/{}", spec.name);
+        Ok(client
+            .caller
+            .harm_of(&self.host, id, spec.flow(), effects)
+            .await)
     }
 
     /// Deletes the parts of `old` that `spec` cannot take over.

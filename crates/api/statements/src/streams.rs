@@ -134,7 +134,18 @@ impl Streams {
             return Ok(self.unchanged(&spec));
         };
         self.check(&spec, existing_names.stream.as_ref()).await?;
-        self.deploy(&client.caller, *spec, checked).await
+        let effects = self
+            .host
+            .resumed_inputs(&stream_key(&spec.name), spec.inputs())
+            .await;
+        let id = format!("stream/{}", spec.name);
+        let harm = client
+            .caller
+            .harm_of(&self.host, id, spec.flow(), effects)
+            .await;
+        let mut created = self.deploy(&client.caller, *spec, checked).await?;
+        created.warning = (!harm.is_empty()).then(|| harm.join("; "));
+        Ok(created)
     }
 
     /// Runs one `DROP STREAM` or `DROP MATERIALIZED VIEW` statement, and returns its answer.

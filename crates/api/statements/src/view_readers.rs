@@ -37,16 +37,29 @@ impl Streams {
         Ok(readers)
     }
 
+    /// Returns the queries that read a column which `spec` removes or retypes, each with that change.
+    pub(crate) async fn broken_readers(
+        &self,
+        client: &Client,
+        (old, spec): (&StreamSpec, &StreamSpec),
+    ) -> Vec<(Deployment, String)> {
+        let with_change = |reader: Deployment| {
+            let query = StreamSpec::of(&reader)?;
+            let change = spec.changed_column(old, query.read_columns.get(&old.output))?;
+            Some((reader, change))
+        };
+        let readers = self.readers(&client.caller, old, &[]).await;
+        readers.into_iter().filter_map(with_change).collect()
+    }
+
     /// Returns the readers for which the change of `old` to `spec` would be refused.
     pub(crate) async fn blockers(
         &self,
         client: &Client,
         (old, spec): (&StreamSpec, &StreamSpec),
     ) -> Vec<Deployment> {
-        if spec.breaking_change(old).is_some() {
-            return self.readers(&client.caller, old, &[]).await;
-        }
-        let mut blockers = Vec::new();
+        let broken = self.broken_readers(client, (old, spec)).await;
+        let mut blockers = Vec::from_iter(broken.into_iter().map(|(reader, _)| reader));
         if spec.needs_new_topic(old).is_some() {
             let mut rebuilt = Vec::new();
             take_readers(

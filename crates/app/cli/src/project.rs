@@ -13,6 +13,7 @@ mod export;
 mod keys;
 mod lease;
 mod load;
+mod needs;
 mod plan;
 mod preview;
 mod report;

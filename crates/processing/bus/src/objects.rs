@@ -53,6 +53,13 @@ impl ObjectKind for RuleObjects {
         let starts = "--from earliest routes all events again, and --from latest only new ones";
         footprint.unstated_start = rule.from.is_none().then_some(starts);
         footprint.inputs.push(rule.input.topic());
+        let sends = rule
+            .all_targets()
+            .iter()
+            .any(|one| one.receivers().into_iter().any(|it| it.topic().is_none()));
+        footprint.behavior.is_pure = !sends;
+        footprint.behavior.reads_stored = spec["from"] != "latest";
+        footprint.behavior.sends_stored = sends && spec["from"] == "earliest";
         let short = rule.target.iter().map(|_| "/target".to_owned());
         let pointers = short.chain((0..rule.targets.len()).map(|at| format!("/targets/{at}")));
         for (target, pointer) in rule.all_targets().iter().zip(pointers) {

@@ -254,6 +254,7 @@ impl Kind for Rules {
     ) -> Result<Impact, TaskError> {
         let parse = |one: &Deployment| RuleSpec::deserialize(&one.spec).ok();
         let mut lost = Vec::new();
+        let mut typed = Vec::new();
         match (parse(current), next.map(parse)) {
             (_, None) => lost.push("its progress".to_owned()),
             (Some(old), Some(Some(new))) if old.input.topic() != new.input.topic() => {
@@ -263,6 +264,11 @@ impl Kind for Rules {
                 let kept = new.all_targets();
                 let mut removed = old.all_targets();
                 removed.retain(|target| kept.iter().all(|one| one.id != target.id));
+                // A renamed target gets the stored events again.
+                let has_new = kept.len() + removed.len() > old.all_targets().len();
+                if has_new && !removed.is_empty() && new.from == Some(StartAt::Earliest) {
+                    typed.push(millstream_task::object::Effect::Restart);
+                }
                 let progress = |id: &str| format!("the progress of its target {id}");
                 lost.extend(removed.iter().map(|target| progress(&target.id)));
             }
@@ -271,6 +277,7 @@ impl Kind for Rules {
         let loss = |lost: String| format!("{lost}, with the events that are not delivered yet");
         Ok(Impact {
             losses: lost.into_iter().map(loss).collect(),
+            typed,
             ..Impact::default()
         })
     }

@@ -206,6 +206,12 @@ pub trait Connector: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Returns the options that a source's topics need if their rows have keys.
+    fn topic_options(&self, settings: &Self::Settings) -> &'static [(&'static str, &'static str)] {
+        let _ = settings;
+        &[]
+    }
+
     /// Returns the place of a topic's rows, without I/O, if the sink implements [`Self::empty`].
     fn target(&self, settings: &Self::Settings, topic: &str) -> Option<SinkTarget> {
         let _ = (settings, topic);

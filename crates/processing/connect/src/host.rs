@@ -18,7 +18,7 @@ use masked::MaskedOperator;
 use millstream_runtime::Runtime;
 use millstream_secret::{self as secret, Environment, Secrets};
 use millstream_sender::Sender;
-use millstream_task::object::{Footprint, ObjectKind};
+use millstream_task::object::{Effect, Footprint, ObjectKind, texts};
 use millstream_task::{
     Deployment, DeploymentKind, Emptying, FunctionReference, FunctionRunner, FunctionUse,
     Guarantee, Impact, Kind, Origin, Plan, SourcePlan, SourceProgress, TopicView, Topics, Work,
@@ -115,6 +115,7 @@ impl Kind for ConnectorHost {
             };
             return Ok(Impact {
                 effects: Vec::from_iter(effect),
+                typed: newly_excluded(current, next),
                 ..Impact::default()
             });
         }
@@ -429,6 +430,32 @@ impl ConnectorHost {
 pub(crate) fn is_compacted(topic: &TopicView) -> bool {
     let policy = topic.configs.get("cleanup.policy");
     policy.is_some_and(|words| words.contains("compact"))
+}
+
+/// Returns the columns that a database source no longer captures.
+fn newly_excluded(current: &Deployment, next: &Deployment) -> Vec<Effect> {
+    let [old, new] = [current, next].map(|one| {
+        texts(&one.spec["settings"]["exclude_columns"])
+            .join(",")
+            .replace(['"', '`', ' '], "")
+    });
+    let prefix = next.spec["settings"]["prefix"]
+        .as_str()
+        .unwrap_or(&next.key.name);
+    let added = new
+        .split(',')
+        .filter(|entry| old.split(',').all(|it| it != *entry));
+    let effect = |(table, column): (&str, &str)| Effect::RemovedColumn {
+        topic: format!(
+            "{prefix}.{}{table}",
+            if table.contains('.') { "" } else { "*." }
+        ),
+        column: column.to_owned(),
+    };
+    added
+        .filter_map(|entry| entry.rsplit_once('.'))
+        .map(effect)
+        .collect()
 }
 
 fn current_version(function: &str) -> FunctionReference {

@@ -30,6 +30,8 @@ pub struct Refill {
     /// Set if the call must change nothing. Such a call precedes the real one, so that a refusal
     /// leaves all targets as they are.
     pub is_dry_run: bool,
+    /// Key columns that the topics will have, if a dry run precedes their change.
+    pub key: Vec<String>,
     pub(crate) may_drop: bool,
     /// Targets that are not written again, each with a description of its writer.
     pub(crate) others: Vec<(SinkTarget, String)>,

@@ -30,6 +30,21 @@ impl ObjectKind for FunctionObjects {
         };
         let starts = "--from-earliest processes all records again, and --from-latest only new ones; a project has the field `from`";
         footprint.unstated_start = spec["from"].is_null().then_some(starts);
+        let flow = &mut footprint.behavior;
+        flow.reads_stored = spec["from"] != "latest";
+        flow.sends_stored = has_http;
+        flow.is_pure = !has_http && spec["state"].is_null();
+        if spec["from"] == "history" {
+            flow.history.clone_from(&footprint.inputs);
+        }
+        if spec["values"] == "decoded" {
+            let topics = footprint.inputs.iter().chain(&footprint.outputs);
+            flow.copies.extend(
+                topics.flat_map(|topic| {
+                    ["key", "value"].map(|part| format!("schema/{topic}-{part}"))
+                }),
+            );
+        }
         footprint.add_error_policy(name, spec);
         footprint.add_references(spec, "/settings");
         footprint

@@ -2,6 +2,7 @@
 
 use crate::StreamSpec;
 use crate::stream::header::Header;
+use millstream_task::object::Flow;
 use millstream_task::object::{
     About, Finding, FindingKind, Footprint, ObjectId, ObjectKind, Registry,
 };
@@ -50,6 +51,17 @@ pub(crate) fn footprint(name: &str, spec: &Value) -> Footprint {
         footprint.uses.push(ObjectId::new(SQL_FUNCTION, &one.name));
         footprint.add_function(&one.function, one.component.clone());
     }
+    footprint.behavior = Flow {
+        columns: spec.columns(),
+        read_columns: spec.read_columns.clone(),
+        partial_columns: spec.partial_columns.keys().cloned().collect(),
+        key: (spec.view.iter().flat_map(|view| view.key_columns.clone())).collect(),
+        copies: footprint.uses.iter().map(ToString::to_string).collect(),
+        reads_stored: spec.start_at == millstream_task::StartAt::Earliest,
+        replaces: spec.view.is_some(),
+        is_pure: spec.state.is_none(),
+        ..Flow::default()
+    };
     footprint
 }
 

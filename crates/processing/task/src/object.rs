@@ -4,10 +4,14 @@
 //! [`Footprint`] of an object is all that its spec lets it touch. The [`Graph`] has the stored
 //! objects with their footprints, so that other features need no list of kinds.
 
+mod effects;
+mod flow;
 mod footprint;
 mod graph;
 mod health;
 
+pub use effects::{Forecast, HARM_PREFIX, Harm, Loss, Refill, Transition, carry};
+pub use flow::{Effect, Flow, TopicFact, TopicFacts};
 pub use footprint::{Footprint, texts};
 pub use graph::{Graph, Object, ObjectId};
 pub use health::{Finding, FindingKind, Health, Probe};

@@ -634,11 +634,22 @@ pub async fn deploy(
         );
         return Err(Error::new(ErrorKind::Conflict, message).into());
     }
+    let flow = node
+        .access
+        .kinds()
+        .footprint(kind.as_str(), &key.name, &deploy.spec)
+        .flow();
+    let id = format!("{}/{}", kind.as_str(), key.name);
+    let effects = node.host.resumed_inputs(&key, &flow.inputs).await;
+    let losses = caller.harm_of(&node.host, id, flow, effects).await;
     let host = node.host.clone();
     let author = caller.author();
     let work = async move { host.deploy_as(key, deploy.spec, author).await };
     let stored = caller.perform("deploy", target, work).await?;
     let mut answer = json!({"name": stored.key.name, "generation": stored.generation});
+    if !losses.is_empty() {
+        answer["losses"] = json!(losses);
+    }
     if kind == DeploymentKind::Function {
         answer["uses"] = json!(uses::visible(node, caller, &stored));
     }

@@ -5,7 +5,7 @@ mod import;
 mod settings;
 
 use crate::args::Node;
-use crate::commands::backlog::{Deployed, Wait};
+use crate::commands::backlog::{Deployed, Wait, warn_of_losses};
 use crate::commands::deployments;
 use crate::error::Error;
 use crate::http::{Client, rows, segment};
@@ -199,6 +199,7 @@ pub async fn run(command: Connector) -> Result<(), Error> {
             let answer = client
                 .call(Method::POST, "/v1/connectors", &request)
                 .await?;
+            warn_of_losses(&answer);
             let name = &settings.name;
             let sentence = format!("{name}: created, generation {}", answer["generation"]);
             print_result(node.output, &sentence, &answer)?;

@@ -10,7 +10,7 @@ pub use project::without_functions;
 pub use project::{Language, scaffold};
 
 use crate::args::Node;
-use crate::commands::backlog::{Deployed, Wait};
+use crate::commands::backlog::{Deployed, Wait, warn_of_losses};
 use crate::commands::deployments;
 use crate::error::Error;
 use crate::http::{Client, segment};
@@ -246,6 +246,7 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
             &json!({"name": deploy.name, "spec": spec}),
         )
         .await?;
+    warn_of_losses(&answer);
     print_result(node.output, &deployed_text(&deploy.name, &answer), &answer)?;
     let deployed = Deployed {
         path: "functions",

@@ -1,7 +1,7 @@
 //! `millstream rule`: rules that match events by a pattern and forward them to a target.
 
 use crate::args::Node;
-use crate::commands::backlog::{Deployed, Wait};
+use crate::commands::backlog::{Deployed, Wait, warn_of_losses};
 use crate::commands::connector::read_object;
 use crate::commands::deployments;
 use crate::error::Error;
@@ -140,6 +140,7 @@ pub async fn run(command: Rule) -> Result<(), Error> {
             let body =
                 json!({"name": create.name, "spec": spec(&create)?, "replace": create.replace});
             let answer = client.call(Method::POST, "/v1/rules", &body).await?;
+            warn_of_losses(&answer);
             print_result(
                 node.output,
                 &format!(

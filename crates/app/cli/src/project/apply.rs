@@ -4,15 +4,15 @@ mod step;
 mod wait;
 
 use super::lease::{self, Lease};
-use super::plan::{Plan, Step, add_orphans, displaced_readers};
+use super::plan::{Plan, Step, add_orphans, displaced_readers, refill_marker};
 use super::report::{Report, missing_options};
 use super::survey::{NO_COMPONENT, Survey, in_parallel};
-use super::{Id, Kind, Object, Project, code, compile, refuse};
+use super::{Id, Kind, Object, Project, code, compile, needs, refuse};
 use crate::commands::serve::shutdown_signal;
 use crate::error::Error;
 use crate::http::Client;
 use crate::output::{Format, counted};
-use millstream_operations::{Action, Project as Stored, ProjectUpdate};
+use millstream_operations::{Action, ExportedObject, Project as Stored, ProjectUpdate};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -104,20 +104,20 @@ pub async fn apply(client: &Client, project: &Project, options: &Options) -> Res
             error = lease.keep() => Err(error),
             outcome = run(&runner, &mut plan.steps, &mut report, &mut changed) => outcome,
         };
-        let released = lease.release(&deleted(&plan, &changed)).await;
+        let mut gone = deleted(&plan, &changed);
+        gone.extend(
+            refill_markers(&plan)
+                .into_iter()
+                .filter(|_| outcome.is_ok()),
+        );
+        let released = lease.release(&gone).await;
         outcome.map_err(|error| stopped(&error, changed.len()))?;
         released?;
         if !options.no_wait {
-            // The node computes the views above a replaced one again.
-            let views = plan
-                .steps
-                .iter()
-                .filter(|one| one.id.kind == Kind::View && !one.follows.is_empty());
-            let awaited = Vec::from_iter(views.map(|one| one.id.clone()).chain(changed.clone()));
             let waited = tokio::select! {
                 biased;
                 error = interrupt => Err(error),
-                waited = wait::until_passed(client, &awaited, options) => waited,
+                waited = wait::with_readers(client, &plan, &changed, options) => waited,
             };
             waited.map_err(|error| {
                 Error::Node(format!(
@@ -129,7 +129,7 @@ pub async fn apply(client: &Client, project: &Project, options: &Options) -> Res
     let Some(report) = report else {
         return Ok(());
     };
-    wait::warn_of_failures(client, &plan).await?;
+    wait::check_running(client, &plan, &changed).await?;
     wait::print_warnings(client, &changed).await;
     let summary = match changed.len() {
         0 => format!("{}: no changes", project.name),
@@ -186,26 +186,13 @@ async fn prepare(
             warnings.push(format!("{id} is no longer declared, but stays in the cluster and in use: --prune deletes it"));
         }
     }
-    let mut at = 0;
-    while at < steps.len() {
-        for reader in displaced_readers(&steps[at], &steps) {
-            let change = survey.deletion(&reader).await?;
-            steps.push(Step::deletion(reader, change));
-        }
-        at += 1;
-    }
-    let is_replaced = |step: &Step| matches!(step.change.action, Action::Update | Action::Delete);
-    if steps.iter().any(is_replaced) {
-        add_orphans(&mut steps, &survey.stored_objects().await?);
-    }
-    let mut plan = Plan::new(steps);
+    // An apply without a report is itself on a new node, where a failure costs nothing.
+    let compiles = options.report.is_some() && problems.is_empty();
+    let mut plan = Box::pin(whole_plan(survey, steps, &stored.members, compiles)).await?;
+    members.extend(refill_markers(&plan));
     plan.check_owners(&project.name, projects, options.adopt);
     plan.problems.extend(problems);
     plan.warnings.extend(warnings);
-    // An apply without a report is itself on a new node, where a failure costs nothing.
-    if options.report.is_some() && plan.problems.is_empty() && plan.unresolved.is_empty() {
-        Box::pin(compile::check(survey, &mut plan)).await?;
-    }
     let update = ProjectUpdate {
         generation: stored.generation,
         holder: None,
@@ -238,6 +225,60 @@ fn check_environment(stored: &Stored, options: &Options) -> Result<(), Error> {
     }
     eprintln!("warning: {mismatch}, so --adopt changes its environment");
     Ok(())
+}
+
+/// Orders the steps, and follows their effects. `members` are those of the last apply.
+async fn whole_plan(
+    survey: &Survey<'_>,
+    mut steps: Vec<Step>,
+    members: &BTreeSet<String>,
+    compiles: bool,
+) -> Result<Plan, Error> {
+    let stored = survey.stored_objects().await?;
+    needs::add_options(survey, &mut steps, &stored).await?;
+    let mut plan = ordered(survey, steps, &stored, compiles).await?;
+    if plan.is_possible() && plan.add_late_blockers(&stored) {
+        plan = ordered(survey, plan.steps, &stored, compiles).await?;
+    }
+    if plan.is_possible() {
+        add_orphans(&mut plan.steps, &stored);
+        let refills = plan.add_effects(&stored, members);
+        needs::check_refills(survey, &mut plan, &refills).await?;
+    }
+    Ok(plan)
+}
+
+/// Orders the steps, with the deletions of the readers that must be created again.
+async fn ordered(
+    survey: &Survey<'_>,
+    mut steps: Vec<Step>,
+    stored: &[ExportedObject],
+    compiles: bool,
+) -> Result<Plan, Error> {
+    let mut at = 0;
+    while at < steps.len() {
+        for reader in displaced_readers(&steps[at], &steps) {
+            let change = survey.deletion(&reader).await?;
+            steps.push(Step::deletion(reader, change));
+        }
+        at += 1;
+    }
+    let mut plan = Plan::new(steps);
+    if compiles && plan.is_possible() {
+        Box::pin(compile::check(survey, &mut plan, stored)).await?;
+    }
+    Ok(plan)
+}
+
+fn refill_markers(plan: &Plan) -> Vec<String> {
+    let steps = plan.steps.iter();
+    steps
+        .flat_map(|step| {
+            step.refills
+                .iter()
+                .map(|topic| refill_marker(&step.id.name, topic))
+        })
+        .collect()
 }
 
 /// Puts each function's component into its spec. Returns the functions whose component the node does
@@ -307,6 +348,14 @@ async fn run(
         if let Some(change) = made {
             step.change = change;
             step.pending.clear();
+            changed.push(step.id.clone());
+            report.as_mut().map_or(Ok(()), |report| report.step(step))?;
+        }
+    }
+    for step in steps.iter().filter(|step| !step.refills.is_empty()) {
+        let refilled = runner.refill(step).await;
+        refilled.map_err(|error| Error::Node(step.problem(&error.to_string())))?;
+        if !changed.contains(&step.id) {
             changed.push(step.id.clone());
             report.as_mut().map_or(Ok(()), |report| report.step(step))?;
         }

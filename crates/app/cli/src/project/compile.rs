@@ -8,7 +8,7 @@ use super::{Id, Kind};
 use crate::error::Error;
 use crate::http::segment;
 use crate::test_node::TestNode;
-use millstream_operations::{Action, ExportedObject};
+use millstream_operations::{Action, Change, ExportedObject};
 use millstream_runtime::{Clock, SystemClock};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -18,18 +18,21 @@ const CLEANUP_POLICY: &str = "cleanup.policy";
 
 /// Adds the errors of queries to the plan's problems. A query whose inputs the temporary node can't
 /// have is no problem, and becomes pending.
-pub async fn check(cluster: &Survey<'_>, plan: &mut Plan) -> Result<(), Error> {
+pub async fn check(
+    cluster: &Survey<'_>,
+    plan: &mut Plan,
+    stored: &[ExportedObject],
+) -> Result<(), Error> {
     let doubts = doubts(&plan.steps);
     if doubts.is_empty() {
         return Ok(());
     }
-    let stored = cluster.stored_objects().await?;
     let mut verdicts = BTreeMap::new();
     match TestNode::start(SystemClock::new().now()).await {
         Ok(node) => {
             let mut compiler = Compiler {
                 cluster,
-                stored: &stored,
+                stored,
                 steps: &plan.steps,
                 node: &node,
                 inputs: BTreeMap::new(),
@@ -45,7 +48,21 @@ pub async fn check(cluster: &Survey<'_>, plan: &mut Plan) -> Result<(), Error> {
     for (at, causes) in doubts {
         let step = &mut plan.steps[at];
         match verdicts.remove(&at) {
-            Some(Some(error)) => plan.problems.push(step.problem(&error)),
+            Some(Change {
+                error: Some(error), ..
+            }) => plan.problems.push(step.problem(&error)),
+            Some(Change { flow, .. }) if step.id.kind.is_sql() => {
+                if flow.columns != step.change.flow.columns && step.pending.is_empty() {
+                    step.pending.extend(causes);
+                    step.expect_replacement();
+                    step.change
+                        .effects
+                        .push("takes over the columns of its input".to_owned());
+                }
+                if step.is_change() {
+                    step.change.flow = flow;
+                }
+            }
             None if step.pending.is_empty() => step.pending.extend(causes),
             _ => {}
         }
@@ -112,11 +129,11 @@ struct Compiler<'a> {
 }
 
 impl Compiler<'_> {
-    /// Returns the error, or none, of each query that could be compiled, by its position.
+    /// Returns the dry run of each query that could be compiled, by its position.
     async fn run(
         &mut self,
         doubts: &BTreeMap<usize, BTreeSet<Id>>,
-    ) -> Result<BTreeMap<usize, Option<String>>, Error> {
+    ) -> Result<BTreeMap<usize, Change>, Error> {
         let (steps, node) = (self.steps, self.node);
         let mut needed = Vec::new();
         let mut read: Vec<String> = Vec::new();
@@ -140,14 +157,25 @@ impl Compiler<'_> {
             if step.id.kind == Kind::Alert {
                 object.spec = json!({"sql": object.spec["sql"]});
             }
-            let change = survey.change(&object).await?;
+            let mut change = survey.change(&object).await?;
+            // An edited query may read a column that only the stored records of a stream have.
+            if change.error.is_some() && step.change.action != Action::None {
+                for writer in steps
+                    .iter()
+                    .filter(|one| meet(&one.change.writes, &step.change.reads))
+                {
+                    self.add_former_columns(&survey, writer, true).await?;
+                }
+                change = survey.change(&object).await?;
+            }
             if is_read && change.error.is_none() && self.create(&change.statements).await.is_ok() {
+                self.add_former_columns(&survey, step, false).await?;
                 for name in &step.change.writes {
                     let is_only_writer = self.registrars(name) == 1;
                     self.inputs.insert(name.clone(), is_only_writer);
                 }
             }
-            verdicts.insert(at, change.error);
+            verdicts.insert(at, change);
         }
         Ok(verdicts)
     }
@@ -172,6 +200,52 @@ impl Compiler<'_> {
             }
         }
         true
+    }
+
+    /// Adds the columns of earlier generations to the schema of a stream, as the cluster will.
+    /// Without `includes_stored`, those that this plan removes stay out, so that their readers fail.
+    async fn add_former_columns(
+        &self,
+        node: &Survey<'_>,
+        stream: &Step,
+        includes_stored: bool,
+    ) -> Result<(), Error> {
+        let stays = stream.id.kind == Kind::Stream
+            && matches!(stream.change.action, Action::None | Action::Update);
+        let old = self
+            .stored
+            .iter()
+            .find(|one| stays && one.id() == stream.id.to_string());
+        let (Some(old), Some(topic)) = (old, stream.change.flow.outputs.first()) else {
+            return Ok(());
+        };
+        let subject = format!("{topic}-value");
+        let both = [
+            self.cluster.latest_schema(&subject).await?,
+            node.latest_schema(&subject).await?,
+        ];
+        let parse =
+            |one: Option<Value>| serde_json::from_str::<Value>(one?["schema"].as_str()?).ok();
+        let [Some(former), Some(planned)] = both.map(parse) else {
+            return Ok(());
+        };
+        let mut merged = planned.clone();
+        for (name, column) in former["properties"].as_object().into_iter().flatten() {
+            if planned["properties"][name].is_null()
+                && (includes_stored || !old.flow.columns.contains(name))
+            {
+                merged["properties"][name] = column.clone();
+            }
+        }
+        if merged != planned {
+            node.client
+                .call(Method::PUT, "/config", &json!({"compatibility": "NONE"}))
+                .await?;
+            let path = format!("/subjects/{}/versions", segment(&subject));
+            let schema = json!({"schemaType": "JSON", "schema": merged.to_string()});
+            node.client.call(Method::POST, &path, &schema).await?;
+        }
+        Ok(())
     }
 
     /// Counts the steps that can change the schemas of a topic.

@@ -1,14 +1,18 @@
 //! Checks the changes of a project against each other and against other projects, and orders them.
 //! No I/O.
 
+mod effects;
 mod order;
 mod orphans;
 
-pub use orphans::add_orphans;
+pub use effects::refill_marker;
+pub use millstream_task::object::{Harm, Loss};
+pub use orphans::{add_orphans, fills};
 
 use super::{Id, Kind, Object, did_you_mean};
 use millstream_operations::{Action, Change, Project as Stored};
 use millstream_task::matches_pattern;
+use millstream_task::object::Effect;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An object with its change. A reader that has to be created again has two steps.
@@ -23,6 +27,10 @@ pub struct Step {
     pub pending: Vec<Id>,
     /// Set if the object differs, and no project has it.
     pub needs_adoption: bool,
+    /// Losses that only the whole plan shows.
+    pub harms: Vec<Loss>,
+    /// Topics from which a sink must fill its tables again.
+    pub refills: Vec<String>,
 }
 
 impl Step {
@@ -40,6 +48,8 @@ impl Step {
             follows: Vec::new(),
             pending: Vec::new(),
             needs_adoption: false,
+            harms: Vec::new(),
+            refills: Vec::new(),
         }
     }
 
@@ -49,7 +59,30 @@ impl Step {
 
     /// Returns whether the step changes something, or may do so.
     pub fn is_change(&self) -> bool {
-        self.change.action != Action::None || !self.pending.is_empty()
+        self.change.action != Action::None || !self.pending.is_empty() || !self.harms.is_empty()
+    }
+
+    /// Returns the losses that this step causes.
+    pub fn losses(&self) -> Vec<Loss> {
+        let id = self.id.to_string();
+        let is_in_harms = |text: &String| {
+            let mut effects = self.change.impact.iter();
+            effects
+                .any(|one| matches!(one, Effect::LostHistory(gap) if text.ends_with(gap.as_str())))
+        };
+        let own = self.change.losses.iter().filter(|text| !is_in_harms(text));
+        let own = own.map(|text| Loss::new([&id, &id], Harm::Deleted, text));
+        own.chain(self.harms.iter().cloned()).collect()
+    }
+
+    /// Notes that a view will be computed again, which its dry run could not know yet.
+    pub fn expect_replacement(&mut self) {
+        if self.change.flow.replaces
+            && self.change.action != Action::Create
+            && self.change.impact.is_empty()
+        {
+            self.change.impact.push(Effect::Recompute);
+        }
     }
 
     /// Returns a message about this step, with its place.
@@ -104,12 +137,15 @@ impl Plan {
                 .map(|one| one.id.clone()),
         );
         for step in &mut steps {
+            step.follows.clear();
+            step.pending.clear();
             if !step.is_deletion() && deleted.contains(&step.id) {
                 step.change = Change {
                     action: Action::Create,
                     fields: Vec::new(),
                     effects: vec!["created again".to_owned()],
                     losses: Vec::new(),
+                    impact: Vec::new(),
                     blockers: Vec::new(),
                     ..step.change.clone()
                 };
@@ -161,6 +197,14 @@ impl Plan {
         changes
             .filter_map(|step| Some(step.problem(step.change.refusal.as_ref()?)))
             .collect()
+    }
+
+    pub fn losses(&self) -> Vec<Loss> {
+        self.steps.iter().flat_map(Step::losses).collect()
+    }
+
+    pub const fn is_possible(&self) -> bool {
+        self.problems.is_empty() && self.unresolved.is_empty()
     }
 
     pub fn changes(&self) -> impl Iterator<Item = &Step> {
@@ -306,7 +350,7 @@ mod tests {
     use serde_json::json;
 
     /// Parses `ACTION ID WORD...`. `<x` reads and `>x` writes a topic, `?x` reads a missing one, `!x`
-    /// is a blocker, and `error` is one that may resolve.
+    /// is a blocker, `&x` is copied, and `error` is one that may resolve.
     fn step(text: &str) -> Step {
         let mut words = text.split(' ');
         let action = match words.next().unwrap() {
@@ -329,12 +373,16 @@ mod tests {
                     change.reads.push(topic.clone());
                     change.missing.push(topic);
                 }
+                "&" => change.flow.copies.push(name.to_owned()),
                 "!" => change.blockers.push(name.to_owned()),
                 _ => {
                     change.error = Some("it fails".to_owned());
                     change.may_resolve = true;
                 }
             }
+        }
+        if id.kind == Kind::Connector {
+            change.flow.outputs.clone_from(&change.writes);
         }
         if change.action == Action::Delete {
             return Step::deletion(id, change);
@@ -418,7 +466,7 @@ mod tests {
     #[test]
     fn an_unchanged_view_can_change_with_the_view_that_it_copies() {
         let steps = [
-            "= view/top <plain >top",
+            "= view/top <plain >top &view/plain",
             "~ view/plain >plain",
             "= function/f <top",
         ];

@@ -48,10 +48,7 @@ impl Report {
             0 => "no changes".to_owned(),
             count => counted(count, "change"),
         };
-        summary += &match plan
-            .changes()
-            .filter(|one| !one.change.losses.is_empty())
-            .count()
+        summary += &match BTreeSet::from_iter(plan.losses().into_iter().map(|one| one.object)).len()
         {
             0 => String::new(),
             1 => ", 1 loss".to_owned(),
@@ -67,7 +64,7 @@ impl Report {
         let Step { id, change, .. } = step;
         let after = Vec::from_iter(step.pending.iter().map(ToString::to_string));
         let row = json!({"object": id.to_string(), "action": change.action, "fields": change.fields,
-            "effects": change.effects, "losses": change.losses, "checked_after": after, "needs_adopt": step.needs_adoption});
+            "effects": change.effects, "losses": step.losses(), "checked_after": after, "needs_adopt": step.needs_adoption});
         match self.format {
             Format::Table => write!(std::io::stdout(), "{}", self.lines(step, &after))?,
             Format::Json => print(Format::Json, COLUMNS, &[row])?,
@@ -107,7 +104,7 @@ impl Report {
                 .filter(|one| one.path == "sql")
                 .flat_map(changed_lines),
         );
-        lines.extend(change.losses.iter().map(|loss| format!("  ! loss: {loss}")));
+        lines.extend(step.losses().iter().map(|loss| format!("  ! loss: {loss}")));
         if step.needs_adoption {
             lines.push("  ! it exists with other settings, and belongs to no project".to_owned());
         }
@@ -117,8 +114,7 @@ impl Report {
 
 /// Returns the options without which `apply` refuses the plan.
 pub fn missing_options(plan: &Plan, accepted: &[String]) -> Option<String> {
-    let losing = plan.changes().filter(|step| !step.change.losses.is_empty());
-    let losing = BTreeSet::from_iter(losing.map(|step| step.id.to_string()));
+    let losing = BTreeSet::from_iter(plan.losses().into_iter().map(|one| one.cause));
     let mut options = Vec::new();
     if plan.steps.iter().any(|step| step.needs_adoption) {
         options.push("--adopt".to_owned());

@@ -9,7 +9,9 @@ use crate::http::{Client, segment};
 use futures::{StreamExt as _, TryStreamExt as _};
 use millstream_metadata::access::Acl;
 use millstream_operations::{Action, Change, Export, ExportedObject};
+use millstream_schema::keyword::view_types;
 use millstream_schema::{MemorySchemas, Schema, SchemaType};
+use millstream_task::object::Effect;
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -157,7 +159,7 @@ impl<'a> Survey<'a> {
                 let name = id.to_string();
                 let mut users = self.stored_objects().await?;
                 users.retain(|one| one.reads.contains(&name) || one.writes.contains(&name));
-                let users = users.iter().map(|one| format!("{}/{}", one.kind, one.name));
+                let users = users.iter().map(ExportedObject::id);
                 change.blockers.extend(users);
                 let all = self.client.get("/v1/objects?health=false").await?;
                 let is_hidden_reader = |one: &Value| {
@@ -207,7 +209,7 @@ impl<'a> Survey<'a> {
             .await
     }
 
-    async fn dry_run(&self, proposal: &Value) -> Result<Change, Error> {
+    pub async fn dry_run(&self, proposal: &Value) -> Result<Change, Error> {
         typed(
             self.client
                 .call(Method::POST, "/v1/dry-run", proposal)
@@ -224,6 +226,21 @@ impl<'a> Survey<'a> {
             return Ok(Err(error.to_string()));
         }
         let stored = self.stored_topic(name).await?;
+        let present = stored
+            .as_ref()
+            .and_then(|one| one["partition_details"][0]["replicas"].as_array());
+        if let Some(replicas) = spec["replicas"]
+            .as_u64()
+            .filter(|count| *count > present.map_or(1, Vec::len) as u64)
+        {
+            let nodes = crate::http::rows(self.client.get("/v1/cluster").await?).len();
+            if replicas > nodes as u64 {
+                let nodes = crate::output::counted(nodes, "node");
+                return Ok(Err(format!(
+                    "it has replicas = {replicas}, but the cluster has {nodes}: write fewer, or -1 for up to three"
+                )));
+            }
+        }
         let declared = Declared::parse(spec);
         Ok(declared.and_then(|topic| topic.compare(stored.as_ref(), &self.topic_defaults)))
     }
@@ -267,6 +284,16 @@ impl<'a> Survey<'a> {
         }
         let mut change = with_action(Action::Update);
         change.effects.push("a new version".to_owned());
+        let kept = view_types(text);
+        for column in view_types(latest["schema"].as_str().unwrap_or_default()).into_keys() {
+            if let Some(topic) = subject
+                .strip_suffix("-value")
+                .filter(|_| !kept.contains_key(&column))
+            {
+                let topic = topic.to_owned();
+                change.impact.push(Effect::RemovedColumn { topic, column });
+            }
+        }
         Ok(Ok(change))
     }
 }

@@ -36,10 +36,16 @@ impl ConnectorHost {
         request: Emptying<'_>,
     ) -> Result<Refill, OperatorError> {
         let Emptying { tables, .. } = request;
-        let is_named = |it: &SinkTarget, name: &String| it.name == *name || it.full_name() == *name;
+        // A project names the tables by their topics.
+        let is_named =
+            |it: &SinkTarget, topic: &str, name: &String| match name.strip_prefix("topic/") {
+                Some(pattern) => matches_pattern(pattern, topic),
+                None => it.name == *name || it.full_name() == *name,
+            };
         let mut refill = Refill {
             topics: Vec::new(),
             is_dry_run: request.is_dry_run,
+            key: request.key.to_vec(),
             may_drop: request.may_drop,
             others: Vec::new(),
         };
@@ -52,7 +58,10 @@ impl ConnectorHost {
             let is_own = one.key == sink.key;
             for (topic, target) in self.targets(one).await.unwrap_or_default() {
                 names.extend(is_own.then(|| target.full_name()));
-                if is_own && (tables.is_empty() || tables.iter().any(|it| is_named(&target, it))) {
+                if is_own
+                    && (tables.is_empty()
+                        || tables.iter().any(|it| is_named(&target, &topic.name, it)))
+                {
                     self.check_topic(&sink.key.name, &topic, &target).await?;
                     refill.topics.push(SinkTopic {
                         declared: Reader::new(&topic.name, &schemas).declared(),
@@ -66,7 +75,11 @@ impl ConnectorHost {
             }
         }
         for table in tables {
-            if !refill.topics.iter().any(|it| is_named(&it.target, table)) {
+            if !refill
+                .topics
+                .iter()
+                .any(|it| is_named(&it.target, &it.name, table))
+            {
                 let reason = format!("the sink can empty no table {table:?}, only {names:?}");
                 return Err(Refill::refusal(&reason));
             }

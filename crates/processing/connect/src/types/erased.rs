@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use millstream_task::{Operator, SourceProgress, SourceReader};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) type SourceFactory =
@@ -35,6 +36,7 @@ pub(crate) trait ErasedType: Send + Sync {
     fn problems(&self, settings: &Value) -> Vec<Problem>;
     fn check(&self, settings: &Value) -> Result<(), Error>;
     fn local_paths(&self, settings: &Value) -> Result<Vec<LocalPath>, Error>;
+    fn topic_options(&self, settings: &Value) -> BTreeMap<String, String>;
     fn claim(&self, settings: &Value) -> Option<String>;
     fn target(&self, settings: &Value, topic: &str) -> Option<SinkTarget>;
     async fn probe(&self, settings: &Value, context: &SetupContext) -> Result<Vec<Finding>, Error>;
@@ -168,6 +170,14 @@ impl<C: Connector> ErasedType for Registered<C> {
 
     fn target(&self, settings: &Value, topic: &str) -> Option<SinkTarget> {
         self.connector.target(&parse(settings).ok()?, topic)
+    }
+
+    fn topic_options(&self, settings: &Value) -> BTreeMap<String, String> {
+        let options = parse(settings).map(|settings| self.connector.topic_options(&settings));
+        let options = options.unwrap_or_default().iter();
+        options
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect()
     }
 
     fn claim(&self, settings: &Value) -> Option<String> {

@@ -30,6 +30,18 @@ impl ObjectKind for ConnectorTypes {
         } else {
             footprint.outputs = topics;
         }
+        let flow = &mut footprint.behavior;
+        flow.reads_stored = spec["from"] != "latest";
+        flow.sends_stored = !footprint.inputs.is_empty();
+        flow.options = known
+            .map(|known| known.topic_options(settings))
+            .unwrap_or_default();
+        for input in &footprint.inputs {
+            if let Some(target) = known.and_then(|known| known.target(settings, input)) {
+                flow.appends = target.appends;
+                flow.targets.insert(input.clone(), target.full_name());
+            }
+        }
         if known.is_some_and(|known| known.about().needs_admin) {
             footprint.addresses.push("/settings".to_owned());
         }

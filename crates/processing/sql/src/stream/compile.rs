@@ -87,7 +87,7 @@ pub(crate) async fn spec(
                 "remove it",
             ));
         }
-        StreamSpec {
+        let mut spec = StreamSpec {
             source_columns: read_columns(
                 &program.layout,
                 &program.projection,
@@ -98,7 +98,9 @@ pub(crate) async fn spec(
                 &program.input,
                 &Arc::new(typed_columns(&plan, &program.schema)),
             )?
-        }
+        };
+        spec.add_read_columns(&program.input, &program.layout, &program.projection);
+        spec
     };
     if spec.inputs().contains(&spec.output) {
         let noun = spec.noun();

@@ -104,6 +104,14 @@ pub fn decide(
         }
     } else if let Some(latest) = latest {
         let has_records = found.topic.as_ref().is_some_and(|topic| topic.has_records);
+        if let Some(old) = replaced.filter(|_| has_records) {
+            let now = spec.columns();
+            let changed = &now ^ &old.columns();
+            for name in changed.iter().chain(old.partial_columns.keys()) {
+                spec.partial_columns
+                    .insert(name.clone(), now.contains(name));
+            }
+        }
         spec.schema = with_earlier_columns(&spec, &latest, has_records, schemas)?;
     }
     Ok(Creation::Deploy {

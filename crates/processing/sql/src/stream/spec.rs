@@ -1,11 +1,13 @@
 //! Spec of a deployed continuous query.
 
+use crate::topic::layout::Layout;
 use crate::{Error, SqlFunction, StateSpec, ViewSpec};
 use millstream_schema::Forms;
+use millstream_schema::keyword::view_types;
 use millstream_sql_dialect::Semantics;
 use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Content of a `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement. Stored as the spec of its
 /// deployment: fields are only ever added.
@@ -68,6 +70,12 @@ pub struct StreamSpec {
     /// their types when the statement ran.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub source_columns: BTreeMap<String, String>,
+    /// Columns that the query reads of each input. Version 0.1.0 did not store them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub read_columns: BTreeMap<String, BTreeSet<String>>,
+    /// Columns of a stream's schema that only some records have, each with whether new ones do.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub partial_columns: BTreeMap<String, bool>,
     /// Time zone when the statement ran.
     #[serde(default)]
     pub semantics: Semantics,
@@ -87,6 +95,44 @@ impl StreamSpec {
     #[must_use]
     pub fn dead_letter_topic(&self) -> Option<String> {
         (self.on_error == ErrorPolicy::DeadLetter).then(|| format!("{}-dead-letters", self.name))
+    }
+
+    /// Returns the columns that new records get.
+    pub(crate) fn columns(&self) -> BTreeSet<String> {
+        let all = view_types(&self.schema).into_keys();
+        all.filter(|name| self.partial_columns.get(name) != Some(&false))
+            .collect()
+    }
+
+    pub(crate) fn add_read_columns(&mut self, topic: &str, layout: &Layout, projection: &[usize]) {
+        let names = projection
+            .iter()
+            .map(|at| layout.schema.field(*at).name().clone());
+        self.read_columns
+            .entry(topic.to_owned())
+            .or_default()
+            .extend(names);
+    }
+
+    /// Returns whether the statement of `old` has other columns with today's schemas, to which
+    /// this spec was compiled.
+    #[must_use]
+    pub fn has_other_columns(&self, old: &Self) -> bool {
+        let (Some(state), Some(stored), Some(_)) = (&self.state, &old.state, &self.view) else {
+            let is_retyped =
+                |(name, kind): (&String, &String)| self.source_columns.get(name) != Some(kind);
+            return !self.columns().is_subset(&old.columns())
+                || old.source_columns.iter().any(is_retyped);
+        };
+        let mut ids = state.schema_ids.iter();
+        ids.any(|(subject, id)| stored.schema_ids.get(subject).is_some_and(|it| it != id))
+            && view_types(&self.schema) != view_types(&old.schema)
+    }
+
+    /// Returns the way of records through the query.
+    #[must_use]
+    pub fn flow(&self) -> millstream_task::object::Flow {
+        crate::objects::footprint(&self.name, &serde_json::json!(self)).flow()
     }
 
     /// Refuses shards for a query with state.

@@ -112,6 +112,9 @@ pub(crate) fn spec(
         record_inputs: records.map(|source| source.topic.clone()).collect(),
         continues: None,
     });
+    for source in &program.sources {
+        spec.add_read_columns(&source.topic, &source.layout, &source.projection);
+    }
     spec.late_topic = header
         .state
         .lateness_ms

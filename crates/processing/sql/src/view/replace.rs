@@ -11,6 +11,7 @@ use millstream_schema::keyword;
 use millstream_task::{DeploymentStatus, State, Topics};
 use millstream_types::Offset;
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 impl Engine {
     /// Lets `spec` continue the state of the view `old` if both have the same plan.
@@ -205,13 +206,14 @@ impl StreamSpec {
                 .is_some_and(|view| view.replaces_complete_rows)
     }
 
-    /// Describes a change of the columns of `old` that the queries of its readers may not survive.
+    /// Describes the change of a column of `old` that a query reads. `None` stands for all columns.
     #[must_use]
-    pub fn breaking_change(&self, old: &Self) -> Option<String> {
+    pub fn changed_column(&self, old: &Self, read: Option<&BTreeSet<String>>) -> Option<String> {
         let after = keyword::view_types(&self.schema);
         let has_same_format = self.view.as_ref()?.format == old.view.as_ref()?.format;
         keyword::view_types(&old.schema)
             .iter()
+            .filter(|(name, _)| read.is_none_or(|read| read.contains(*name)))
             .find_map(|(name, old)| match after.get(name) {
                 None => Some(format!("lose its column {name:?}")),
                 Some(new) if new == old || (is_number(old) && is_number(new)) => None,
@@ -269,7 +271,7 @@ impl StreamSpec {
             return Ok(());
         }
         if compare(current, self) == ViewCreation::Recreate
-            || self.breaking_change(current).is_some()
+            || self.changed_column(current, None).is_some()
         {
             let reason = format!(
                 "a rollback can't remove or change columns of the materialized view {:?}; run the earlier statement with OR REPLACE",

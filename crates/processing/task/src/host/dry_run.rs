@@ -1,7 +1,8 @@
 //! The checks and consequences of a deploy or a deletion, without the change itself.
 
 use super::Host;
-use crate::{Deployment, Error, Impact};
+use crate::object::{Effect, Flow, TopicFact, TopicFacts};
+use crate::{Deployment, DeploymentKey, Error, Impact, TopicView};
 use millstream_types::ErrorKind;
 
 impl Host {
@@ -25,6 +26,71 @@ impl Host {
         next: Option<&Deployment>,
     ) -> Result<Impact, Error> {
         self.kind(current.key.kind)?.impact(current, next).await
+    }
+
+    /// Returns an effect for each of these inputs that a deployment has left with offsets in it.
+    pub async fn resumed_inputs(&self, key: &DeploymentKey, inputs: &[String]) -> Vec<Effect> {
+        let (Some(current), Ok(kind)) = (self.deployment(key), self.kind(key.kind)) else {
+            return Vec::new();
+        };
+        let known = kind.footprint(&current).inputs;
+        let topics = &self.inner.context.topics;
+        let mut effects = Vec::new();
+        for input in inputs {
+            let Some(topic) = topics.topic(input).filter(|_| !known.contains(input)) else {
+                continue;
+            };
+            let partitions = Vec::from_iter(topic.topic_partitions());
+            let offsets = topics.committed(&key.group(), &partitions).await;
+            if !offsets.is_ok_and(|all| all.iter().all(Option::is_none)) {
+                effects.push(Effect::Resume(input.clone()));
+            }
+        }
+        effects
+    }
+
+    /// Returns the facts about the topics of an object. Only a change needs those that the leaders
+    /// must be asked for.
+    pub async fn topic_facts(&self, flow: &Flow, is_change: bool) -> TopicFacts {
+        let mut facts = TopicFacts::new();
+        for name in [flow.inputs.clone(), flow.outputs.clone()].concat() {
+            let mut found = Vec::from_iter(crate::is_pattern(&name).then_some(TopicFact::Written));
+            found.retain(|_| flow.inputs.contains(&name));
+            if let Some(topic) = self.inner.context.topics.topic(&name) {
+                let policy = topic.configs.get("cleanup.policy");
+                found.extend(
+                    policy
+                        .filter(|it| it.contains("compact"))
+                        .map(|_| TopicFact::Compacted),
+                );
+                // A partition without a leader may have records.
+                if is_change && self.add_log_facts(&topic, &mut found).await.is_err() {
+                    found.push(TopicFact::Written);
+                }
+            }
+            facts.extend(found.into_iter().map(|fact| (name.clone(), fact)));
+        }
+        facts
+    }
+
+    async fn add_log_facts(
+        &self,
+        topic: &TopicView,
+        facts: &mut Vec<TopicFact>,
+    ) -> Result<(), Error> {
+        let topics = &self.inner.context.topics;
+        for partition in topic.topic_partitions() {
+            let bounds = topics.bounds(partition).await?;
+            facts.extend((bounds.high_watermark.0 > 0).then_some(TopicFact::Written));
+            facts.extend(bounds.is_truncated().then_some(TopicFact::Truncated));
+            let compaction = topics.compaction(partition).await?;
+            facts.extend(
+                compaction
+                    .filter(|it| it.cleaned_to.0 > 0)
+                    .map(|_| TopicFact::Cleaned),
+            );
+        }
+        Ok(())
     }
 
     /// Refuses a new deployment that would, by its default start, repeat the work of another cluster.

@@ -26,6 +26,7 @@ impl Host {
             tables,
             may_drop,
             is_dry_run,
+            key: &[],
             deployments: &deployments,
         };
         let names = kind.empty_target(&current, request(true)).await?;
@@ -50,6 +51,31 @@ impl Host {
             entry.notes().forget(is_refilled).await
         })
         .await
+    }
+
+    /// Checks that [`Self::refill`] could fill these tables with rows that have these key columns.
+    ///
+    /// # Errors
+    /// Those that it would have with `may_drop`.
+    pub async fn check_refill(
+        &self,
+        sink: &DeploymentKey,
+        tables: &[String],
+        key: &[String],
+    ) -> Result<(), Error> {
+        let deployments = &self.deployments();
+        let request = Emptying {
+            tables,
+            may_drop: true,
+            is_dry_run: true,
+            key,
+            deployments,
+        };
+        let current = self.existing(sink)?;
+        self.kind(sink.kind)?
+            .empty_target(&current, request)
+            .await
+            .map(drop)
     }
 
     /// Deletes the stored warnings of a sink, and restarts its tasks unless it is paused.

@@ -1,6 +1,7 @@
 //! The topics, objects, addresses and secrets that a spec names.
 
 use super::ObjectId;
+use super::flow::Flow;
 use crate::{ErrorPolicy, FunctionReference};
 use serde::Deserialize;
 use serde_json::Value;
@@ -34,6 +35,8 @@ pub struct Footprint {
     pub query: Option<String>,
     /// The ways to state a start in the inputs, if the spec could state one and does not.
     pub unstated_start: Option<&'static str>,
+    /// The parts of [`Self::flow`] that no other field has.
+    pub behavior: Flow,
     /// Set if the spec has an unknown form, so that it may touch anything.
     pub is_unknown: bool,
 }
@@ -66,6 +69,17 @@ impl Footprint {
     #[must_use]
     pub fn all_outputs(&self) -> Vec<String> {
         [self.outputs.as_slice(), &self.chosen].concat()
+    }
+
+    /// Returns the way of records through the object.
+    #[must_use]
+    pub fn flow(&self) -> Flow {
+        Flow {
+            inputs: self.inputs.clone(),
+            by_key: self.by_key.clone(),
+            outputs: self.all_outputs(),
+            ..self.behavior.clone()
+        }
     }
 
     /// Returns the input that exists only for this object.

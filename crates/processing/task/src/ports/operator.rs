@@ -236,6 +236,8 @@ pub struct Impact {
     pub losses: Vec<String>,
     /// Set if the new generation can only run after the deployment was deleted.
     pub needs_deletion: bool,
+    /// Effects that can reach other objects.
+    pub typed: Vec<crate::object::Effect>,
 }
 
 /// A kind of deployment: converts stored specs to plans.
@@ -406,6 +408,8 @@ pub struct Emptying<'a> {
     pub may_drop: bool,
     /// Set if the call only looks for a reason to refuse, and changes nothing.
     pub is_dry_run: bool,
+    /// Key columns that the topics will have, if a dry run precedes their change.
+    pub key: &'a [String],
     /// All deployments, because others may write to the same targets.
     pub deployments: &'a [Deployment],
 }

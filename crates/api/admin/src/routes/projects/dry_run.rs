@@ -22,7 +22,7 @@ use millstream_connect::Severity;
 use millstream_metadata::topics::PARTITIONS_MAX;
 use millstream_operations::{Action, Change, Proposal};
 use millstream_secret as secret;
-use millstream_task::object::About;
+use millstream_task::object::{About, texts};
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error, is_pattern};
 use millstream_types::ErrorKind;
 use serde::Deserialize;
@@ -85,6 +85,9 @@ async fn dry_run(
                 ..Change::default()
             }
         }
+        None if proposal.kind == "refill" => {
+            return Ok(Json(try_refill(&node, &caller, proposal).await));
+        }
         None => try_sql(&node, &caller, &proposal).await?,
     };
     if change.action == Action::Delete {
@@ -96,10 +99,32 @@ async fn dry_run(
         names.sort();
         names.dedup();
     }
+    change.facts = node
+        .host
+        .topic_facts(&change.flow, change.action != Action::None)
+        .await;
+    change
+        .facts
+        .retain(|(topic, _)| caller.may(Right::Describe(topic)));
     change.missing = change.reads.clone();
     change.missing.retain(|id| !exists(&node, &caller, id));
     change.may_resolve &= change.error.is_some();
     Ok(Json(change))
+}
+
+/// Checks the tables of a stored sink, for a caller who may empty them.
+async fn try_refill(node: &Node, caller: &Caller, proposal: Proposal) -> Change {
+    let sink = key(DeploymentKind::Connector, &proposal.name);
+    let spec = proposal.spec.unwrap_or_default();
+    let mut change = Change::default();
+    if let Err(error) = caller.check(&caller.target_of(Intent::Control, &sink)) {
+        change.refusal = Some(error.message);
+        return change;
+    }
+    let [tables, columns] = [&spec["tables"], &spec["key"]].map(texts);
+    let checked = node.host.check_refill(&sink, &tables, &columns).await;
+    change.error = checked.err().map(|error| error.message);
+    change
 }
 
 async fn try_sql(node: &Node, caller: &Caller, proposal: &Proposal) -> ApiResult<Change> {
@@ -207,6 +232,7 @@ impl<'a> Trial<'a> {
             reads: object.reads,
             writes: object.writes,
             owns: object.owns,
+            flow: object.flow,
             ..Change::default()
         };
         let mut trial = Self {
@@ -439,6 +465,12 @@ impl<'a> Trial<'a> {
         let impact = self.node.host.impact(current, next).await?;
         self.change.effects = impact.effects;
         self.change.losses = impact.losses;
+        self.change.impact = self
+            .node
+            .host
+            .resumed_inputs(&current.key, &self.change.flow.inputs)
+            .await;
+        self.change.impact.extend(impact.typed);
         self.change.recreate = impact.needs_deletion;
         let DeploymentKey { kind, name } = &current.key;
         if next.is_none() || impact.needs_deletion {

@@ -48,6 +48,7 @@ pub fn object(node: &Node, kind: &About, name: &str, spec: Value) -> ExportedObj
         name: name.to_owned(),
         spec,
         reads: reads(&footprint),
+        flow: footprint.flow(),
         writes,
         owns: footprint.owned.iter().map(topic_id).collect(),
     }

@@ -9,6 +9,7 @@ use crate::project::survey::Survey;
 use crate::project::topics::{Declared, alteration};
 use crate::project::{Id, Kind, Object};
 use millstream_operations::{Action, Change};
+use millstream_task::object::HARM_PREFIX;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -53,6 +54,29 @@ impl Runner<'_> {
         self.attempt(step, changed, &mut made).await.map(|()| made)
     }
 
+    /// Empties the tables of a sink when their topics are complete, so that it writes them again.
+    pub async fn refill(&self, sink: &Step) -> Result<(), Error> {
+        let client = self.survey.client;
+        self.wait_for_inputs(sink).await?;
+        self.lease.confirm().await?;
+        let tables = Vec::from_iter(sink.refills.iter().map(|topic| format!("topic/{topic}")));
+        let path = format!("/v1/connectors/{}/snapshot", segment(&sink.id.name));
+        client
+            .call(
+                Method::POST,
+                &path,
+                &json!({"tables": tables, "may_drop": true}),
+            )
+            .await
+            .map(drop)
+    }
+
+    async fn wait_for_inputs(&self, step: &Step) -> Result<(), Error> {
+        let mut writers = step.follows.clone();
+        writers.retain(|id| *id != step.id);
+        wait::until_passed(self.survey.client, &writers, self.options).await
+    }
+
     async fn is_done(&self, step: &Step) -> bool {
         let Some(object) = &step.object else {
             return false;
@@ -78,6 +102,13 @@ impl Runner<'_> {
             }
             return Ok(());
         }
+        // A reader that leaves out stored records would take the replay of its input for new ones.
+        let flow = &change.flow;
+        let skips =
+            !flow.reads_stored || step.id.kind == Kind::Rule && !flow.is_pure && !flow.sends_stored;
+        if skips && !step.is_deletion() && !flow.inputs.is_empty() {
+            self.wait_for_inputs(step).await?;
+        }
         let requests = self.requests(step, &change).await?;
         *made = Some(change);
         let client = self.survey.client;
@@ -93,7 +124,12 @@ impl Runner<'_> {
             let warnings = response.headers().get("millstream-warnings");
             let warnings = warnings
                 .and_then(|value| serde_json::from_slice::<Vec<String>>(value.as_bytes()).ok());
-            for warning in warnings.into_iter().flatten() {
+            // The plan has shown the harm that remains after all steps.
+            for warning in warnings
+                .into_iter()
+                .flatten()
+                .filter(|one| !one.starts_with(HARM_PREFIX))
+            {
                 eprintln!("warning: {}: {warning}", step.id);
             }
         }

@@ -32,19 +32,84 @@ pub async fn until_passed(client: &Client, objects: &[Id], options: &Options) ->
         .map(drop)
 }
 
-/// Names the project's deployments that have failed. An apply that is repeated after such a failure
-/// has no changes, and would say nothing of it.
-pub async fn warn_of_failures(client: &Client, plan: &Plan) -> Result<(), Error> {
-    let all = rows(client.get("/v1/objects").await?["objects"].take());
-    for id in plan.steps.iter().map(|step| &step.id) {
-        if let Some(row) = find(&all, id).filter(|row| row["health"]["state"] == "failed") {
-            let text = row["health"]["problems"][0]["message"].as_str();
-            let parts = text.and_then(|text| text.split_once(": "));
-            let (_, error) = parts.unwrap_or(("", "see its log"));
-            eprintln!("warning: {id} has failed: {error}");
+/// Waits for the changed objects, and for all that read their results.
+pub async fn with_readers(
+    client: &Client,
+    plan: &Plan,
+    changed: &[Id],
+    options: &Options,
+) -> Result<(), Error> {
+    let reached = downstream(client, plan, changed).await?;
+    until_passed(
+        client,
+        &Vec::from_iter(reached.into_iter().map(|(id, _)| id)),
+        options,
+    )
+    .await
+}
+
+/// Fails if a deployment of the project, or a reader of its results, has stopped by itself. The
+/// state of a changed one can be that of its last generation, and the wait has checked it.
+pub async fn check_running(client: &Client, plan: &Plan, changed: &[Id]) -> Result<(), Error> {
+    let own = Vec::from_iter(plan.steps.iter().map(|step| step.id.clone()));
+    let reached = downstream(client, plan, &own).await?;
+    let mut stopped = Vec::new();
+    for list in BTreeSet::from_iter(reached.iter().map(|(_, list)| list)) {
+        for row in rows(client.get(list).await?) {
+            let found = reached
+                .iter()
+                .find(|(id, its)| its == list && row["name"] == id.name && !changed.contains(id));
+            let error =
+                (row["state"] == "failed").then(|| row["error"].as_str().unwrap_or("see its log"));
+            if let Some(((id, _), reason)) = found.zip(error.or(row["pause_reason"].as_str())) {
+                stopped.push(format!("{id} has failed: {reason}"));
+            }
         }
     }
-    Ok(())
+    if stopped.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Node(format!(
+        "the cluster equals the project, but not all of the pipeline runs; repair or pause:\n  {}",
+        stopped.join("\n  ")
+    )))
+}
+
+/// Returns the deployments among `start` and behind them, each with the path of its list.
+async fn downstream(
+    client: &Client,
+    plan: &Plan,
+    start: &[Id],
+) -> Result<Vec<(Id, String)>, Error> {
+    let mut all = rows(client.get("/v1/objects?health=false").await?["objects"].take());
+    let id_of = |row: &Value| {
+        Some(Id::new(
+            Kind::named(row["kind"].as_str()?)?,
+            row["name"].as_str()?,
+        ))
+    };
+    // A new schema can stop the readers of its topic.
+    let schemas = plan
+        .steps
+        .iter()
+        .filter(|one| one.id.kind == Kind::Schema && start.contains(&one.id));
+    let mut topics = Vec::from_iter(
+        schemas
+            .flat_map(|one| &one.change.writes)
+            .map(|id| id.replace("topic/", "")),
+    );
+    let is_reached = |row: &Value, topics: &[String]| {
+        id_of(row).is_some_and(|id| start.contains(&id)) || meet(&texts(&row["inputs"]), topics)
+    };
+    let mut reached = Vec::new();
+    while let Some(at) = all.iter().position(|row| is_reached(row, &topics)) {
+        let row = all.swap_remove(at);
+        topics.extend(texts(&row["outputs"]));
+        let path = row["path"].as_str().filter(|_| row["has_tasks"] == true);
+        let list = path.and_then(|path| Some(path.rsplit_once('/')?.0.to_owned()));
+        reached.extend(id_of(&row).zip(list));
+    }
+    Ok(reached)
 }
 
 /// Prints the warnings that a deploy of these functions and rules would print.

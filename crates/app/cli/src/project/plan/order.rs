@@ -78,21 +78,20 @@ fn follow(step: &mut Step, other: &Step) {
         return;
     }
     step.follows.push(other.id.clone());
-    let is_unknown = match (&step.change.error, other.id.kind, step.id.kind) {
-        (Some(_), ..) if other.is_deletion() => true,
-        // An unchanged view passes on the new columns of its input.
-        (Some(_), Kind::View, _) => step.change.may_resolve,
-        _ if !is_active => false,
-        (Some(_), ..) => step.change.may_resolve && can_resolve(other, step),
-        _ if step.change.action != Action::None => false,
-        // These kinds keep a copy of what they use.
-        (None, Kind::View | Kind::SqlFunction, Kind::View | Kind::Stream) => true,
-        (None, Kind::Function, Kind::SqlFunction) => true,
-        (None, Kind::Schema, Kind::Function) => decodes(step),
-        _ => false,
+    let change = &step.change;
+    let is_unknown = if change.error.is_some() {
+        // An unchanged query passes on the new columns of its input.
+        other.is_deletion()
+            || change.may_resolve
+                && (other.id.kind.is_sql() || is_active && can_resolve(other, step))
+    } else {
+        is_active
+            && change.action == Action::None
+            && change.flow.copies.contains(&other.id.to_string())
     };
     if is_unknown {
         step.pending.push(other.id.clone());
+        step.expect_replacement();
     }
 }
 
@@ -104,15 +103,13 @@ fn can_resolve(other: &Step, step: &Step) -> bool {
         Kind::Topic if other.change.action == Action::Update => {
             fields.any(|field| !field.path.starts_with("retention."))
         }
-        Kind::Function => decodes(other) || step.change.reads.contains(&other.id.to_string()),
+        // A function that copies schemas also registers them.
+        Kind::Function => {
+            !other.change.flow.copies.is_empty()
+                || step.change.reads.contains(&other.id.to_string())
+        }
         _ => true,
     }
-}
-
-/// Returns whether a function reads and registers schemas.
-fn decodes(function: &Step) -> bool {
-    let object = function.object.as_ref();
-    object.is_some_and(|one| one.spec["values"] == "decoded")
 }
 
 /// Reports the cycle that the step `at` waits for, and removes one of its needs.
@@ -208,18 +205,15 @@ fn need_of_input(name: &String, step: &Step, writer: &Step, all: &[Step]) -> Opt
 }
 
 fn phase(step: &Step) -> Phase {
-    let has_topic = |names: &[String]| names.iter().any(|name| name.starts_with("topic/"));
-    let is_source = has_topic(&step.change.writes) && !has_topic(&step.change.reads);
+    let flow = &step.change.flow;
+    let is_source = flow.inputs.is_empty() && !flow.outputs.is_empty();
     let is_storage = step.id.kind.is_storage() || step.id.kind == Kind::Acl;
-    match step.id.kind {
-        _ if step.is_deletion() && is_storage => Phase::Cleanup,
-        _ if step.is_deletion() => Phase::Deletion,
+    match step.object {
+        None if is_storage => Phase::Cleanup,
+        None => Phase::Deletion,
         _ if is_storage => Phase::Storage,
-        Kind::Connector if step.change.writes.iter().any(|name| name.ends_with('*')) => {
-            Phase::Database
-        }
-        Kind::Connector | Kind::Function if is_source => Phase::Source,
-        Kind::Webhook | Kind::Schedule | Kind::Alert => Phase::Source,
+        _ if step.change.writes.iter().any(|name| name.ends_with('*')) => Phase::Database,
+        _ if is_source => Phase::Source,
         _ => Phase::Processing,
     }
 }

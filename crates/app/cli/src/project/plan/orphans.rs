@@ -1,6 +1,6 @@
 //! Finds the topics that lose their last writer while something still reads them.
 
-use super::{Step, is_same};
+use super::{Harm, Loss, Step, is_same};
 use millstream_operations::ExportedObject;
 use millstream_task::matches_pattern;
 use serde_json::Value;
@@ -29,7 +29,7 @@ pub fn add_orphans(steps: &mut [Step], stored: &[ExportedObject]) {
     }
     let mut planned = Vec::new();
     for one in stored {
-        let id = format!("{}/{}", one.kind, one.name);
+        let id = one.id();
         match ids.iter().position(|own| *own == id) {
             Some(at) => planned.push((at, one)),
             None => staying.push(Staying {
@@ -53,20 +53,21 @@ pub fn add_orphans(steps: &mut [Step], stored: &[ExportedObject]) {
             }
             for (at, old) in &planned {
                 if fills(&old.spec, &old.writes, topic) {
-                    let loss = format!("new records in {topic}, which {} reads", reader.id);
+                    let text = format!("it gets no new records in {topic}");
+                    let loss = Loss::new([&ids[*at], &reader.id], Harm::NoInput, text);
                     losses.insert((*at, loss));
                 }
             }
         }
     }
     for (at, loss) in losses {
-        steps[at].change.losses.push(loss);
+        steps[at].harms.push(loss);
     }
 }
 
 /// Returns whether an object writes to a topic. A database source has only its prefix in `writes`,
 /// and a link only the topics that it would copy.
-fn fills(spec: &Value, writes: &[String], topic: &str) -> bool {
+pub fn fills(spec: &Value, writes: &[String], topic: &str) -> bool {
     let mut matching = writes.iter().filter(|name| is_same(name, topic));
     let settings = &spec["settings"];
     matching.any(|name| match name.strip_suffix('*') {

@@ -1,0 +1,128 @@
+//! Adds the harm that the steps do downstream to a plan, and the work that avoids it.
+
+use super::{Plan, Step};
+use millstream_operations::{Action, ExportedObject};
+use millstream_task::object::{Effect, Refill, TopicFacts, Transition, carry};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Returns the member of a project that stands for a refill until that is done. Without it, the
+/// apply after a kill would find an equal sink, and leave the old rows in its table.
+pub fn refill_marker(sink: &str, topic: &str) -> String {
+    format!("refill {sink} {topic}")
+}
+
+impl Plan {
+    /// Adds losses, warnings, problems and refills. `stored` are all objects of the cluster, and
+    /// `members` those of the project's last apply.
+    pub fn add_effects(
+        &mut self,
+        stored: &[ExportedObject],
+        members: &BTreeSet<String>,
+    ) -> Vec<Refill> {
+        let facts =
+            TopicFacts::from_iter(self.steps.iter().flat_map(|one| one.change.facts.clone()));
+        let forecast = carry(&transitions(&self.steps, stored, members), &facts);
+        for step in self.steps.iter_mut().filter(|one| !one.is_deletion()) {
+            let id = step.id.to_string();
+            for (found, texts) in [
+                (&forecast.conflicts, &mut self.problems),
+                (&forecast.warnings, &mut self.warnings),
+            ] {
+                let own = found.iter().filter(|one| one.cause == id);
+                texts.extend(own.map(|one| step.problem(&one.to_string())));
+            }
+            step.harms.extend(
+                forecast
+                    .losses
+                    .iter()
+                    .filter(|one| one.cause == id)
+                    .cloned(),
+            );
+            for topic in step.change.flow.targets.keys() {
+                if forecast
+                    .refills
+                    .iter()
+                    .any(|one| one.sink == id && one.topic == *topic)
+                {
+                    step.refills.push(topic.clone());
+                } else if members.contains(&refill_marker(&step.id.name, topic)) {
+                    step.refills.push(topic.clone());
+                    let text = format!(
+                        "the rows of its table, which an earlier apply has yet to fill from topic/{topic}"
+                    );
+                    step.harms
+                        .push(super::Loss::new([&id, &id], super::Harm::Refill, text));
+                }
+            }
+        }
+        forecast.refills
+    }
+
+    /// Finds the new topics and the blockers of views that only the temporary node could compile.
+    /// Returns whether there are new blockers.
+    pub fn add_late_blockers(&mut self, stored: &[ExportedObject]) -> bool {
+        let mut has_found = false;
+        for Step {
+            id,
+            change,
+            pending,
+            ..
+        } in &mut self.steps
+        {
+            let new = &change.flow;
+            let is_late = new.replaces
+                && !new.columns.is_empty()
+                && !pending.is_empty()
+                && change.action != Action::Create;
+            let old = stored
+                .iter()
+                .find(|one| one.flow.replaces && one.name == id.name);
+            let Some(old) = old.filter(|_| is_late && change.impact == [Effect::Recompute]) else {
+                continue;
+            };
+            let is_renewed = new.key.is_empty() || new.key != old.flow.key;
+            if is_renewed {
+                change.impact.push(Effect::NewTopic(id.name.clone()));
+                change.losses.push(format!("the topic {} with its records, because no key stays by which to replace its rows", id.name));
+            }
+            let removed = &old.flow.columns - &new.columns;
+            for reader in stored
+                .iter()
+                .filter(|one| one.flow.inputs.contains(&id.name))
+            {
+                let read = reader.flow.read_columns.get(&id.name);
+                if is_renewed || read.is_some_and(|read| !read.is_disjoint(&removed)) {
+                    change.blockers.push(reader.id());
+                    has_found = true;
+                }
+            }
+        }
+        has_found
+    }
+}
+
+fn transitions(
+    steps: &[Step],
+    stored: &[ExportedObject],
+    members: &BTreeSet<String>,
+) -> Vec<Transition> {
+    let mut all = BTreeMap::new();
+    for one in stored {
+        let mut transition = Transition::unchanged(one.id(), one.flow.clone());
+        // A member stays only if a step declares it.
+        transition.after.take_if(|_| members.contains(&one.id()));
+        all.insert(one.id(), transition);
+    }
+    for step in steps {
+        let one = all.entry(step.id.to_string()).or_default();
+        one.id = step.id.to_string();
+        one.effects.extend(step.change.impact.iter().cloned());
+        if step.is_deletion() || step.change.recreate {
+            one.effects.push(Effect::Restart);
+        }
+        if !step.is_deletion() {
+            one.after = Some(step.change.flow.clone());
+        }
+    }
+    all.into_values().collect()
+}
