@@ -15,6 +15,12 @@ pub(crate) const LEVEL_GROWN: i16 = 2;
 /// First level with the topic option `retention.hold.ms`.
 pub(crate) const LEVEL_HOLD: i16 = 2;
 
+/// Returns whether tables may get raw columns. A node of level 1 would take a bad record for a row.
+#[must_use]
+pub fn has_raw_columns(image: &Image) -> bool {
+    image.feature_level() != 1
+}
+
 /// Raises the level to [`LEVEL_SUPPORTED`] if the registration of every broker is among
 /// `upgraded`. Returns whether the level has changed.
 #[must_use]

@@ -105,16 +105,6 @@ impl Verified {
         Ok(content.freeze())
     }
 
-    /// Verifies all chunks.
-    pub async fn check(&self) -> Result<(), Error> {
-        let count = self.body_bytes.div_ceil(CHUNK_BYTES);
-        let mut next = 0;
-        while next < count {
-            next += self.chunks(next..count).await?.len().div_ceil(CHUNK_BYTES);
-        }
-        Ok(())
-    }
-
     /// Returns the first of these chunks, and those that one request yields with it.
     async fn chunks(&self, wanted: Range<usize>) -> Result<Bytes, Error> {
         let shared = &self.folder.lake.0;

@@ -1,6 +1,7 @@
 //! Parquet files in memory, with the statistics that a manifest needs.
 
 use crate::convert::Conversion;
+use crate::raw::{RAW_KEY, RAW_VALUE};
 use crate::{Error, checksums, convert_batch, evolve};
 use arrow::array::{Array, RecordBatch};
 use arrow::datatypes::SchemaRef;
@@ -50,6 +51,12 @@ impl Encoder {
                 properties =
                     properties.set_column_statistics_enabled(path, EnabledStatistics::None);
             }
+        }
+        for (at, _) in [RAW_KEY, RAW_VALUE].iter().filter_map(|name| stored.fields().find(name)) {
+            let name = file.field(at).name().as_str();
+            properties = properties
+                .set_column_statistics_enabled(name.into(), EnabledStatistics::None)
+                .set_column_dictionary_enabled(name.into(), false);
         }
         let options = ArrowWriterOptions::new()
             .with_properties(properties.build())

@@ -7,6 +7,7 @@ pub(crate) mod outside;
 use crate::Error;
 use crate::comment::{Comment, JSON, NANOSECONDS, PRESENCE, TIME_OF_DAY};
 use crate::decimals::FROM_TEXT;
+use crate::raw::shown_name;
 use arrow::datatypes::{
     DataType, Field, FieldRef, Fields, Schema as ArrowSchema, SchemaRef, TimeUnit,
 };
@@ -135,7 +136,7 @@ impl Evolution {
             }
             let can_wait = known.is_none() && !METADATA.contains(&field.name().as_str());
             unnamed.push((can_wait, fields.len()));
-            let name = known.map_or(field.name(), |known| &known.name);
+            let name = known.map_or(shown_name(field.name()), |known| known.name.as_str());
             fields.push(Arc::new(self.fresh(name, field)?));
         }
         let is_left = |old: &&NestedFieldRef| {
@@ -266,7 +267,7 @@ impl Names {
         let mut number = 1;
         while !self.is_free(field) || is_other(&field.name) {
             number += 1;
-            field.name = format!("{}_{number}", column.name().replace('.', "_"));
+            field.name = format!("{}_{number}", shown_name(column.name()).replace('.', "_"));
         }
         let comment = Comment {
             unit: unit_of(column),

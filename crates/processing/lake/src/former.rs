@@ -3,9 +3,10 @@
 
 use crate::comment::{Comment, JSON};
 use crate::evolve::{holds, topic_name, unit_of};
+use crate::raw::is_raw;
 use crate::{convert, field_id};
 use arrow::array::{
-    Array, ArrayRef, AsArray, ListArray, MapArray, StringArray, StructArray, new_null_array,
+    Array, ArrayRef, AsArray, ListArray, MapArray, StringArray, StructArray, make_array, new_null_array,
 };
 use arrow::compute::is_not_null;
 use arrow::compute::kernels::zip::zip;
@@ -56,10 +57,45 @@ pub fn read_column<'a>(
     Ok(all.unwrap_or_else(|| new_null_array(wanted.data_type(), rows)))
 }
 
+/// Gives the columns of `topic` in stored rows the values of their predecessors, which stay.
+pub(crate) fn filled(rows: &StructArray, topic: &Fields) -> Result<StructArray, ArrowError> {
+    let (stored, mut columns, nulls) = rows.clone().into_parts();
+    for (field, column) in stored.iter().zip(&mut columns) {
+        let Some((_, wanted)) = topic.find(field.name()) else {
+            continue;
+        };
+        *column = filled_members(column, wanted)?;
+        let retired = sources(&stored, wanted).filter(|one| one.name() != field.name());
+        let retired = retired.filter_map(|one| Some((one, rows.column_by_name(one.name())?)));
+        let values = read_column(retired, wanted, rows.len())?;
+        if values.null_count() < rows.len() {
+            let values = convert(&values, field.data_type())?;
+            *column = zip(&is_not_null(column.as_ref())?, &*column, &values)?;
+        }
+    }
+    StructArray::try_new(stored, columns, nulls)
+}
+
+fn filled_members(values: &ArrayRef, wanted: &Field) -> Result<ArrayRef, ArrowError> {
+    if let Some((rows, topic)) = values.as_struct_opt().zip(members(wanted)) {
+        return Ok(Arc::new(filled(rows, topic)?));
+    }
+    let child = match (values.as_map_opt(), element(wanted.data_type())) {
+        (_, None) => return Ok(values.clone()),
+        (None, Some(item)) => filled_members(values.as_list::<i32>().values(), item)?.to_data(),
+        (Some(map), Some(item)) => {
+            let pair = vec![map.keys().clone(), filled_members(map.values(), item)?];
+            StructArray::try_new(map.entries().fields().clone(), pair, None)?.to_data()
+        }
+    };
+    let builder = values.to_data().into_builder();
+    Ok(make_array(builder.child_data(vec![child]).build()?))
+}
+
 /// Returns the ids of the stored fields that the topic does not have.
 pub(crate) fn leftovers(stored: &Fields, topic: &Fields) -> BTreeSet<i32> {
     let mut ids = BTreeSet::new();
-    for field in stored {
+    for field in stored.iter().filter(|field| !is_raw(field.name())) {
         match topic.find(field.name()) {
             None => ids.extend(field_id(field)),
             Some((_, column)) => {
@@ -85,7 +121,7 @@ fn unread_members(
     first: Option<i32>,
 ) -> BTreeSet<i32> {
     let mut ids = BTreeSet::new();
-    for field in stored {
+    for field in stored.iter().filter(|field| !is_raw(field.name())) {
         let name = column_of(field);
         // A column that came later can be this one under a new name, or a part of `_value`.
         let is_later = |column: &FieldRef| {

@@ -30,6 +30,7 @@ mod name;
 mod plan;
 mod progress;
 mod publish;
+pub mod raw;
 mod rewrite;
 mod scan;
 mod snapshot;

@@ -7,8 +7,8 @@ use crate::name::{Kind, Name};
 use bytes::Bytes;
 use iceberg::io::FileIO;
 use iceberg::spec::{
-    DataFile, DataFileBuilder, FormatVersion, Manifest, ManifestContentType, ManifestFile,
-    ManifestList, ManifestListWriter, ManifestWriterBuilder, PrimitiveLiteral, TableMetadata,
+    DataFile, DataFileBuilder, FormatVersion, Manifest, ManifestContentType, ManifestFile, ManifestList,
+    ManifestListWriter, ManifestWriterBuilder, PrimitiveLiteral, Schema, TableMetadata,
 };
 use millstream_runtime::Random;
 use std::collections::{BTreeMap, BTreeSet};
@@ -161,6 +161,7 @@ impl Folder {
 /// The next snapshot of a table.
 pub(crate) struct Draft {
     pub metadata: Arc<TableMetadata>,
+    pub schema: Arc<Schema>,
     pub snapshot_id: i64,
     /// URL of the folder of manifests.
     pub folder: String,
@@ -257,7 +258,7 @@ impl Draft {
         let builder = ManifestWriterBuilder::new(
             memory.new_output(SCRATCH)?,
             Some(self.snapshot_id),
-            self.metadata.current_schema().clone(),
+            self.schema.clone(),
             self.metadata.default_partition_spec().as_ref().clone(),
         );
         let mut writer = match content {

@@ -39,6 +39,8 @@ pub struct Position {
     /// Records that do not match the schema.
     pub bad_rows: u64,
     pub bad: BadRows,
+    /// Start of the rows with raw columns; `None` if the last commit had none.
+    pub raw_from: Option<Offset>,
     /// Offsets that the log deleted before the table had them.
     pub missed: u64,
     /// Further state of the writer.
@@ -57,6 +59,8 @@ pub struct Advance {
     /// Offset below which the table can differ from the log: the log start at which the writer began
     /// or went on, because a restore can bring records back, or the end of a compaction.
     pub skipped_to: Offset,
+    /// Set if the new rows have raw columns.
+    pub has_bytes: bool,
     pub origin: String,
 }
 
@@ -101,15 +105,15 @@ impl Progress {
         for (partition, advance) in advances {
             let position = self.partitions.entry(*partition).or_default();
             position.rewind(advance.next);
+            if advance.next > position.next {
+                position.raw_from = advance.has_bytes.then_some(position.raw_start());
+            }
             position.next = advance.next;
             position.leader_epoch = advance.leader_epoch;
             position.missed += advance.missed;
             position.exact_from = position.exact_from.max(advance.skipped_to);
             position.origin.clone_from(&advance.origin);
-            for span in &advance.bad.0 {
-                position.bad.push(*span);
-            }
-            position.bad_rows = position.bad.count();
+            position.add_bad(&advance.bad);
             if clamped > 0 {
                 position.exact_from = advance.next;
             }
@@ -135,6 +139,36 @@ impl Progress {
 }
 
 impl Position {
+    /// Returns the offset from which every record has a row with its bytes.
+    #[must_use]
+    pub fn raw_start(&self) -> Offset {
+        self.raw_from.unwrap_or(self.next)
+    }
+
+    pub(crate) fn add_bad(&mut self, bad: &BadRows) {
+        for span in &bad.0 {
+            self.bad.push(*span);
+        }
+        self.bad_rows = self.bad.count();
+    }
+
+    /// Returns the position of a rebuild that reads the log from `next`. With `has_bytes` it counts
+    /// the bad records that have rows again.
+    pub(crate) fn restarted(&self, next: Offset, has_bytes: bool) -> Self {
+        let raw_start = self.raw_start().min(next);
+        let mut counted = self.clone();
+        counted.rewind(if has_bytes { raw_start } else { next });
+        Self {
+            next,
+            exact_from: next,
+            erased_to: self.erased_to.min(next),
+            raw_from: Some(raw_start),
+            bad_rows: counted.bad_rows,
+            bad: counted.bad,
+            ..Self::default()
+        }
+    }
+
     /// Returns the least and the greatest possible number of bad records in `offsets`.
     #[must_use]
     pub fn bad_rows_in(&self, offsets: Range<Offset>) -> RangeInclusive<u64> {
@@ -155,6 +189,7 @@ impl Position {
             return;
         }
         self.next = to;
+        self.raw_from = self.raw_from.min(Some(to));
         self.leader_epoch = None;
         self.exact_from = self.exact_from.min(to);
         self.erased_to = self.erased_to.min(to);
@@ -202,13 +237,14 @@ impl BadRows {
     fn push(&mut self, span: Span) {
         let spans = &mut self.0;
         spans.push(span);
+        spans.sort_by_key(|span| span.start);
         if spans.len() <= SPANS_MAX {
             return;
         }
         let gap = |index: &usize| spans[*index].start - spans[*index - 1].end;
         if let Some(index) = (1..spans.len()).min_by_key(gap) {
             let joined = spans.remove(index);
-            spans[index - 1].end = joined.end;
+            spans[index - 1].end = joined.end.max(spans[index - 1].end);
             spans[index - 1].count += joined.count;
         }
     }

@@ -199,7 +199,7 @@ impl Table {
             .with_timestamp_ms(now.max(metadata.last_updated_ms() + 1))
             .with_manifest_list(built.list.clone())
             .with_summary(summary)
-            .with_schema_id(metadata.current_schema_id())
+            .with_schema_id(self.schema().schema_id())
             .build();
         updates.push(TableUpdate::AddSnapshot { snapshot });
         updates.push(TableUpdate::SetSnapshotRef {
@@ -231,6 +231,7 @@ impl Table {
         };
         let draft = Draft {
             metadata: self.loaded.metadata.clone(),
+            schema: self.schema().clone(),
             snapshot_id,
             folder: format!("{}/{folder}", self.location()),
             merges_manifests: self.folder.is_some(),

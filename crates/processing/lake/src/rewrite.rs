@@ -1,12 +1,11 @@
 //! Changes of committed rows: position deletes for upserts, and files that are written again.
 
-use crate::checksums::Verified;
 use crate::error::compute;
 use crate::evolve::stored_schema;
 use crate::folder::Folder;
 use crate::manifests::{FileChange, Live};
 use crate::scan::{BATCH_ROWS, Visitor, deletes_schema};
-use crate::{Encoded, Encoder, Error, Position, Table};
+use crate::{Encoded, Encoder, Error, Table};
 use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, StringArray};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Int32Type, Int64Type, SchemaRef, TimestampMicrosecondType};
@@ -125,89 +124,6 @@ impl Table {
         self.publish(change).await
     }
 
-    /// Removes all rows that the log still has, so that the writer copies them again, and all
-    /// damaged files. The rows below `log_starts` stay; a partition without an entry keeps none.
-    ///
-    /// # Errors
-    /// Those of a commit. Without `accepts_loss`, [`Error::Loss`] if a damaged file can have rows
-    /// that should stay.
-    pub async fn rebuild(
-        &mut self,
-        log_starts: &BTreeMap<PartitionIndex, Offset>,
-        accepts_loss: bool,
-    ) -> Result<(), Error> {
-        self.require_nothing_staged()?;
-        let folder = self.own_folder()?;
-        let highest = log_starts.values().max().map_or(i64::MIN, |start| start.0);
-        let starts = log_starts.clone();
-        let keep: Keep = Arc::new(move |row: &Row| row.is_below(&starts));
-        let mut change = self.change_with_notes();
-        for file in self.files() {
-            if self.bounds(&file, OFFSET).0 >= highest {
-                change.files.remove_with_deletes(&file);
-                continue;
-            }
-            match self
-                .keep_history(&folder, &file, &keep, &mut change.files)
-                .await
-            {
-                Err(Error::Damaged {
-                    object, problem, ..
-                }) => {
-                    if !accepts_loss {
-                        return Err(Error::Loss {
-                            table: self.id.topic.clone(),
-                            loss: format!(
-                                "the rows in {object}, which {problem}, and the log may no longer have them. Restore that file from a copy of the bucket"
-                            ),
-                        });
-                    }
-                    tracing::warn!(
-                        object,
-                        problem,
-                        "a rebuild removes a damaged file from its table"
-                    );
-                    change.files.remove_with_deletes(&file);
-                }
-                outcome => outcome?,
-            }
-        }
-        let count: usize = self.manifests.iter().map(|one| one.entries.len()).sum();
-        if change.files.added.is_empty() && change.files.removed.len() == count {
-            change.schema = self.evolved_schema(false)?;
-        }
-        change.location = self.is_moved().then(|| folder.url.clone());
-        let progress = &mut change.progress;
-        progress.clamped_values = 0;
-        let restarted = log_starts.iter().filter_map(|(partition, start)| {
-            let next = progress.partitions.get(partition)?.next.min(*start);
-            let position = Position {
-                next,
-                exact_from: next,
-                ..Position::default()
-            };
-            Some((*partition, position))
-        });
-        progress.partitions = restarted.collect();
-        self.publish(change).await
-    }
-
-    async fn keep_history(
-        &self,
-        folder: &Folder,
-        file: &Live,
-        keep: &Keep,
-        change: &mut FileChange,
-    ) -> Result<(), Error> {
-        if self.is_moved() || self.count_dropped(folder, file, keep).await? > 0 {
-            let files = std::slice::from_ref(file);
-            return self.rewrite(folder, files, Some(keep), change).await;
-        }
-        let size = file.data.file.file_size_in_bytes();
-        let verified = Verified::open(folder, file.data.name, size).await?;
-        verified.check().await
-    }
-
     /// Adds to `change` the replacement of neighbours by one file, without their deleted rows and
     /// those that `keep` refuses.
     pub(crate) async fn rewrite(
@@ -263,13 +179,13 @@ impl Table {
     }
 
     fn stored_columns(&self, names: &[&str]) -> Result<SchemaRef, Error> {
-        let all = stored_schema(self.metadata().current_schema())?;
+        let all = stored_schema(self.schema())?;
         let indexes = names.iter().map(|name| all.index_of(name));
         let indexes = indexes.collect::<Result<Vec<usize>, _>>()?;
         Ok(Arc::new(all.project(&indexes)?))
     }
 
-    fn own_folder(&self) -> Result<Folder, Error> {
+    pub(crate) fn own_folder(&self) -> Result<Folder, Error> {
         self.folder.clone().ok_or_else(|| {
             self.unsupported("rows can only be appended to a table of an outside catalog")
         })
@@ -294,7 +210,7 @@ impl Row {
 pub(crate) type Keep = Arc<dyn Fn(&Row) -> bool + Send + Sync>;
 
 /// Applies `keep` to each row of a batch in stored types.
-fn kept(batch: &RecordBatch, keep: &Keep) -> Result<Vec<bool>, ArrowError> {
+pub(crate) fn kept(batch: &RecordBatch, keep: &Keep) -> Result<Vec<bool>, ArrowError> {
     let columns = || {
         let partitions = batch
             .column_by_name(PARTITION)?

@@ -3,10 +3,10 @@
 use crate::comment::Comment;
 use crate::evolve::{stored_schema, topic_name, wanted_name};
 use crate::manifests::{Listed, Live};
-use crate::{Error, Loaded, Progress, TableId, folder, former};
+use crate::{Error, Loaded, Progress, TableId, folder, former, raw};
 use arrow::datatypes::{Fields, SchemaRef};
 use iceberg::spec::Schema;
-use millstream_types::TimestampMs;
+use millstream_types::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +32,8 @@ pub struct File {
     pub rows: u64,
     /// Rows that an upsert has replaced.
     pub deleted_rows: u64,
+    /// Rows of records that do not fit the schema.
+    pub bad_rows: u64,
     /// Least and greatest stored value of columns of integers, dates and timestamps.
     pub bounds: BTreeMap<String, (i64, i64)>,
 }
@@ -57,7 +59,17 @@ impl Snapshot {
     #[must_use]
     pub fn rows(&self) -> u64 {
         let files = self.files.iter();
-        files.map(|file| file.rows - file.deleted_rows).sum()
+        files.map(|file| file.rows - file.deleted_rows - file.bad_rows).sum()
+    }
+
+    /// Returns the number of records that do not fit the schema. The progress also counts those
+    /// whose rows have expired or were erased.
+    #[must_use]
+    pub fn bad_records(&self) -> u64 {
+        let positions = || self.progress.partitions.values();
+        let lacking = positions().map(|at| *at.bad_rows_in(Offset::ZERO..at.raw_start()).end());
+        let found: u64 = lacking.chain(self.files.iter().map(|file| file.bad_rows)).sum();
+        found.min(positions().map(|at| at.bad_rows).sum())
     }
 
     #[must_use]
@@ -111,7 +123,11 @@ impl File {
             let bounds = live.data.bounds(field.id)?;
             Some((topic_name(wanted_name(field)).to_owned(), bounds))
         });
+        let mut fields = schema.as_struct().fields().iter();
+        let reason = fields.find(|field| wanted_name(field) == raw::REASON);
+        let valid = reason.and_then(|field| live.data.file.null_value_counts().get(&field.id));
         Self {
+            bad_rows: valid.map_or(0, |valid| live.data.file.record_count() - valid),
             name: live.data.name.to_string(),
             bytes: live.data.file.file_size_in_bytes(),
             rows: live.data.file.record_count(),

@@ -11,7 +11,7 @@ use crate::{Snapshot, TableId};
 use arrow::datatypes::SchemaRef;
 use iceberg::spec::{FormatVersion, Schema, TableMetadata};
 use millstream_runtime::Runtime;
-use millstream_types::PartitionIndex;
+use millstream_types::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -47,19 +47,26 @@ pub struct Table {
     /// nothing may be built on the known state, or deleted because of it.
     pub(crate) is_uncertain: bool,
     pub(crate) upkeep: Upkeep,
+    pub(crate) rebuild: Option<Rebuild>,
+}
+
+/// A rebuild in progress. Meanwhile commits only change the progress in memory.
+pub(crate) struct Rebuild {
+    schema: Arc<Schema>,
+    pub published: Progress,
 }
 
 /// Changes for the next [`Table::commit`].
 #[derive(Default)]
 pub(crate) struct Staged {
     pub files: FileChange,
-    clamped: u64,
+    pub clamped: u64,
     notes: Option<String>,
 }
 
 impl Table {
-    /// Opens or creates a table in the cluster's store. It commits the columns, which makes the
-    /// commits of all former writers fail.
+    /// Opens or creates a table in the cluster's store. An existing one keeps its columns, and
+    /// gets an empty commit, which makes the commits of all former writers fail.
     ///
     /// # Errors
     /// [`Error::Damaged`], and those of a commit.
@@ -73,7 +80,10 @@ impl Table {
         let mut table = Self::new(lake.0.runtime.clone(), catalog, loaded, &claim)?;
         table.folder = Some(folder);
         table.manifests = manifests;
-        let change = table.change_to_columns()?;
+        let change = match table.progress.decoder.is_empty() {
+            true => table.change_to_columns()?,
+            false => table.change(),
+        };
         table.publish(change).await?;
         Ok(table)
     }
@@ -122,6 +132,7 @@ impl Table {
             staged: Staged::default(),
             is_uncertain: false,
             upkeep: Upkeep::default(),
+rebuild: None,
         })
     }
 
@@ -157,7 +168,7 @@ impl Table {
         self.publish(change).await
     }
 
-    /// Sets [`Progress::notes`] with the next commit, rewind or rebuild.
+    /// Sets [`Progress::notes`] with the next commit or rewind.
     pub fn set_notes(&mut self, notes: String) {
         self.staged.notes = Some(notes);
     }
@@ -167,7 +178,7 @@ impl Table {
     /// # Errors
     /// Parquet lacks a type of the table.
     pub fn encoder(&self) -> Result<Encoder, Error> {
-        Encoder::new(self.metadata().current_schema().clone())
+        Encoder::new(self.schema().clone())
     }
 
     /// Uploads a file for the next commit.
@@ -199,13 +210,74 @@ impl Table {
     ) -> Result<(), Error> {
         self.require_writable()?;
         let mut change = self.change_with_notes();
-        let staged = std::mem::take(&mut self.staged);
-        change.files = staged.files;
-        change.progress.advance(advances, staged.clamped);
+        change.progress.advance(advances, std::mem::take(&mut self.staged.clamped));
+        if self.rebuild.is_some() {
+            self.progress = change.progress;
+            return Ok(());
+        }
+        change.files = std::mem::take(&mut self.staged.files);
         if change.files.is_empty() && change.progress == self.progress {
             return Ok(());
         }
         self.publish(change).await
+    }
+
+    /// Stages new columns and the removal of all files. The caller adds the rows below `ends` again,
+    /// and goes on from there. Readers see no commit before [`Self::finish_rebuild`].
+    ///
+    /// # Errors
+    /// [`Error::Unsupported`] if Iceberg can't hold the columns.
+    pub fn start_rebuild(
+        &mut self,
+        columns: Columns,
+        ends: &BTreeMap<PartitionIndex, Offset>,
+        keeps_old_columns: bool,
+    ) -> Result<(), Error> {
+        self.require_nothing_staged()?;
+        self.columns = columns;
+        let mut schema = self.schema().clone();
+        if let Some(new) = self.evolved_schema(keeps_old_columns)? {
+            // The snapshot needs the id that the commit will give its schema.
+            let known = || self.metadata().schemas_iter();
+            let same = known().find(|old| old.as_struct() == new.as_struct());
+            let next = known().map(|old| old.schema_id() + 1).max().unwrap_or(0);
+            let id = same.map_or(next, |old| old.schema_id());
+            schema = Arc::new(new.into_builder().with_schema_id(id).build()?);
+        }
+        for file in self.files() {
+            self.staged.files.remove_with_deletes(&file);
+        }
+        let published = self.progress.clone();
+        let has_bytes = self.columns.schema.index_of(crate::raw::REASON).is_ok();
+        let restarted = ends.iter().filter_map(|(index, end)| {
+            Some((*index, published.partitions.get(index)?.restarted(*end, has_bytes)))
+        });
+        self.progress.partitions = restarted.collect();
+        self.progress.clamped_values = 0;
+        self.progress.set_decoder(&self.columns.decoder);
+        self.rebuild = Some(Rebuild { schema, published });
+        Ok(())
+    }
+
+    /// Publishes the columns, files and progress of a rebuild together.
+    ///
+    /// # Errors
+    /// Those of a commit.
+    pub async fn finish_rebuild(&mut self) -> Result<(), Error> {
+        let mut change = self.change();
+        change.files = std::mem::take(&mut self.staged.files);
+        let is_new = self.schema().schema_id() != self.metadata().current_schema_id();
+        change.schema = is_new.then(|| self.schema().as_ref().clone());
+        change.location = self.is_moved().then(|| self.location().to_owned());
+        self.publish(change).await?;
+        self.rebuild = None;
+        Ok(())
+    }
+
+    /// Returns the schema of new files.
+    pub(crate) fn schema(&self) -> &Arc<Schema> {
+        let staged = self.rebuild.as_ref().map(|rebuild| &rebuild.schema);
+        staged.unwrap_or_else(|| self.metadata().current_schema())
     }
 
     pub(crate) fn metadata(&self) -> &TableMetadata {
@@ -293,7 +365,7 @@ impl Table {
         if self.is_uncertain {
             return Err(self.conflict());
         }
-        if self.is_moved() {
+        if self.is_moved() && self.rebuild.is_none() {
             return Err(Error::Moved {
                 table: self.id.topic.clone(),
                 from: self.metadata().location().to_owned(),

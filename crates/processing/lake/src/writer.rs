@@ -7,12 +7,13 @@ mod cursor;
 mod decoding;
 mod erase;
 mod follower;
+mod history;
 mod notes;
 mod pass;
 mod publication;
+mod rebuild;
 mod report;
 mod schedule;
-mod unknown;
 mod upsert;
 
 pub use notes::{former_rows, is_outdated, misfits};

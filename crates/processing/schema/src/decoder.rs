@@ -12,12 +12,14 @@ use crate::{avro, protobuf};
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{FieldRef, Schema as ArrowSchema, SchemaRef};
 use millstream_record::{BinaryColumn, Columns};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// Maximum size of the values in a batch. Arrow's offsets have 31 bits, and JSON text can grow a
 /// little when it is reformatted.
 pub const BATCH_BYTES_MAX: usize = 1 << 29;
+/// Maximum number of unknown fields that a decoder names.
+pub const UNKNOWN_FIELDS_MAX: usize = 10;
 /// Maximum number of writer schemas with a cached plan per decoder.
 const WRITERS_MAX: usize = 1024;
 
@@ -68,6 +70,7 @@ pub struct Decoder {
     /// Converts Protobuf to JSON for the reader.
     protobuf: Option<protobuf::Rows>,
     pub(crate) misfits: Misfits,
+    pub(crate) unknown: BTreeSet<String>,
 }
 
 enum Reader {
@@ -140,6 +143,7 @@ impl Decoder {
             reader,
             protobuf,
             misfits: Misfits::default(),
+unknown: BTreeSet::new(),
             table,
             lookup,
         }
@@ -149,6 +153,12 @@ impl Decoder {
     pub fn accept_former_values(&mut self, handling: FormerValues) {
         if let Reader::JsonRecord(plan) = &mut self.reader {
             plan.accept_former_values(handling);
+        }
+    }
+
+    pub(crate) fn collect_unknown(&mut self) {
+        if let (Reader::JsonRecord(plan), None) = (&mut self.reader, &self.protobuf) {
+            plan.collect_unknown(String::new());
         }
     }
 
@@ -242,6 +252,12 @@ impl Decoder {
         match &mut self.reader {
             Reader::JsonRecord(plan) => json_row(value, |cursor| {
                 plan.read(cursor, &mut self.columns, row, 0)?;
+                // A record of an older version can have a field that was removed on purpose.
+                if !cursor.unknown.is_empty() && self.unknown.len() < UNKNOWN_FIELDS_MAX
+                    && wire::split(value).id.is_none_or(|id| id == self.table.id())
+                {
+                    self.unknown.extend(cursor.unknown.drain(..));
+                }
                 if cursor.misfits.is_empty() {
                     return Ok(());
                 }

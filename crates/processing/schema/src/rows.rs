@@ -123,6 +123,16 @@ impl RowBuilder {
         counts.map(std::mem::take).unwrap_or_default()
     }
 
+    /// Has the decoder name the fields of JSON records that the schema lacks.
+    pub fn collect_unknown_fields(&mut self) {
+        self.decoder.iter_mut().for_each(Decoder::collect_unknown);
+    }
+
+    /// Returns the paths of the first such fields.
+    pub fn unknown_fields(&self) -> impl Iterator<Item = &String> {
+        self.decoder.iter().flat_map(|one| &one.unknown)
+    }
+
     /// Returns whether every record is a row without columns, which is sufficient for `count(*)`.
     #[must_use]
     pub fn only_counts(&self) -> bool {
@@ -203,7 +213,9 @@ impl RowBuilder {
         })
     }
 
-    fn values(&self, records: &Columns, rows: impl Iterator<Item = usize>) -> StringArray {
+    /// Returns the column `_value` for the records with these indexes.
+    #[must_use]
+    pub fn values(&self, records: &Columns, rows: impl Iterator<Item = usize>) -> StringArray {
         let Some((cache, subject)) = &self.forms else {
             return texts(rows.map(|index| records.values.get(index)), push_value);
         };

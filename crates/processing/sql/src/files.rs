@@ -16,6 +16,7 @@ pub(crate) mod lake_table;
 mod open;
 pub(crate) mod plan;
 mod prune;
+mod raw;
 mod row_group;
 mod scan;
 pub(crate) mod url_table;

@@ -25,7 +25,7 @@ pub(crate) const REQUESTS_MAX: usize = 64;
 pub struct LakeSpec {
     /// A topic that is created again has another table.
     pub topic_id: TopicId,
-    /// The last `lake rebuild`, unless the writer has removed the old rows for it.
+    /// The last `lake rebuild`, unless the writer has completed it.
     pub rebuild: Option<LakeRebuild>,
     /// The last request to erase rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]

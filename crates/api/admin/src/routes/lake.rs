@@ -33,7 +33,7 @@ pub fn routes() -> Api {
     .needs(Permission::OnResource(|name| Right::Write(name)))
     .response_like(table);
     let rebuild_doc = RouteDoc::new(
-        "Copy the log to the table again. Rows below the start of the log stay; if they can't, the request is refused.",
+        "Convert all rows to the latest schema, unless that would lose some. After 50 seconds it fails with a timeout, and the work goes on.",
     )
     .needs(Permission::OnResource(|name| Right::Delete(name)))
     .query("accept_loss", "With `true`, give up the rows that can't stay, and the snapshots from before a rollback.")

@@ -51,15 +51,16 @@ enum Verb {
         /// The topic.
         topic: String,
     },
-    /// Copy the log to a table again, with the latest schema.
+    /// Convert all rows of a table to the latest schema, and wait for that.
     ///
-    /// Other engines miss rows until the copy is complete. Rows whose records have left the log stay;
-    /// if they can't, the rebuild is refused.
+    /// Other engines see the table as it was until the new one is complete. A rebuild that would lose
+    /// rows or their fields is refused.
     Rebuild {
         /// The topic.
         topic: String,
         /// Give up rows that only the table has: those in damaged files, the history of a topic that
-        /// is compacted now, and the snapshots from before a rollback.
+        /// is compacted now, the snapshots from before a rollback, and the fields of rows that the
+        /// schema can't read.
         #[arg(long)]
         accept_loss: bool,
         /// Do not ask.
@@ -125,25 +126,30 @@ pub async fn run(command: Lake) -> Result<(), Error> {
         } => {
             if !yes {
                 let question =
-                    format!("Rebuild the table of {topic}? Other engines miss rows meanwhile.");
+                    format!("Rebuild the table of {topic}? It gets no new rows meanwhile.");
                 confirm(
                     &question,
-                    "rebuild the table, in which other engines miss rows meanwhile",
+                    "rebuild the table, which gets no new rows meanwhile",
                 )?;
             }
-            let answer = client
-                .call(
-                    Method::POST,
-                    &format!("{}/rebuild?accept_loss={accept_loss}", path(&topic)),
-                    &json!({}),
-                )
-                .await?;
-            let sentence = format!(
-                "{topic}: the table is being built again; `millstream lake commit {topic}` waits for it"
-            );
-            print_result(output, &sentence, &answer)
+            let table = rebuild(&client, &topic, accept_loss).await?;
+            print_result(output, &format!("{topic}: the table is rebuilt"), &table)
         }
     }
+}
+
+/// Waits for a rebuild, which can take longer than its request.
+async fn rebuild(client: &Client, topic: &str, accept_loss: bool) -> Result<Value, Error> {
+    let url = format!("{}/rebuild?accept_loss={accept_loss}", path(topic));
+    let request = client.request(Method::POST, &url).json(&json!({}));
+    match client.send_retriable(request).await {
+        Err(error) if !error.to_string().contains("and goes on") => return Err(error),
+        _ => {}
+    }
+    let table = commit(client, topic).await?;
+    let notices = rows(table["notices"].clone());
+    let refusal = notices.iter().find_map(|one| one.as_str()?.strip_prefix("the last rebuild failed: "));
+    refusal.map_or(Ok(table), |reason| Err(Error::Node(reason.to_owned())))
 }
 
 /// Waits until the table has all records of the log, and returns its status. The first copy of a

@@ -141,6 +141,12 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         "Database of AWS Glue in which the topic's Iceberg table is published. Only an administrator can change the option.",
     ),
     ConfigDef::new(
+        "lake.raw.enable",
+        Boolean,
+        "true",
+        "Keeps the bytes of each new record in the Iceberg table. Without them the files are smaller, but values that the schema does not hold are lost with the log. It has no effect on a compacted topic.",
+    ),
+    ConfigDef::new(
         "lake.retention.ms",
         Long,
         "-1",
@@ -349,6 +355,7 @@ pub struct TopicConfig {
     pub lake_enable: bool,
     pub lake_glue_database: Option<String>,
     pub lake_retention_ms: i64,
+    pub lake_raw_enable: bool,
     pub lake_snapshot_retention_ms: i64,
     pub local_retention_bytes: i64,
     pub local_retention_ms: i64,
@@ -450,6 +457,7 @@ impl TopicConfig {
             lake_enable: values.parsed(LAKE_ENABLE)?,
             lake_glue_database: Some(values.text(LAKE_GLUE_DATABASE)?.to_owned())
                 .filter(|name| !name.is_empty()),
+            lake_raw_enable: values.parsed("lake.raw.enable")?,
             lake_retention_ms: values.parsed("lake.retention.ms")?,
             lake_snapshot_retention_ms: values.parsed("lake.snapshot.retention.ms")?,
             local_retention_bytes: values.parsed("local.retention.bytes")?,

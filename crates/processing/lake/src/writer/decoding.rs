@@ -1,15 +1,18 @@
 //! The columns that a topic's table has with the latest schemas.
 
-use crate::{Columns, Decimals};
+use crate::{Columns, Decimals, raw};
 use millstream_schema::layout::{Layout, Rows, decoder_id};
 use millstream_schema::{FormerValues, SchemaLookup};
 use millstream_task::Error;
+use millstream_types::TopicConfig;
 
 pub(super) struct Decoding {
     pub layout: Layout,
     /// Result of [`Self::id`].
     pub id: String,
     pub is_upsert: bool,
+    /// Set if the rows get raw columns.
+    pub keeps_bytes: bool,
 }
 
 impl Decoding {
@@ -18,7 +21,8 @@ impl Decoding {
         decoder_id(topic, schemas) + if is_upsert { "/upsert" } else { "" }
     }
 
-    pub fn latest(topic: &str, is_upsert: bool, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
+    pub fn latest(topic: &str, config: &TopicConfig, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
+        let is_upsert = config.compact;
         loop {
             let id = Self::id(topic, is_upsert, schemas);
             let mut layout = Layout::of(topic, Rows::Valid, schemas).map_err(|error| {
@@ -33,7 +37,8 @@ impl Decoding {
                 return Ok(Self {
                     layout,
                     id,
-                    is_upsert,
+is_upsert,
+keeps_bytes: config.lake_raw_enable && !is_upsert,
                 });
             }
         }
@@ -44,7 +49,8 @@ impl Decoding {
             // SQL reads the other tables, and needs all digits.
             schema: match self.is_upsert {
                 true => Decimals::schema(&self.layout.schema),
-                false => self.layout.schema.clone(),
+false if self.keeps_bytes => raw::schema(&self.layout.schema),
+ false => self.layout.schema.clone(),
             },
             decoder: self.id.clone(),
         }

@@ -8,7 +8,6 @@ use super::pass::{Pass, Tally};
 use super::publication::Publication;
 use super::report::{Former, Report};
 use super::schedule::{Backlog, duration, poll_interval};
-use super::unknown::NAMES_MAX;
 use super::{Writer, internal, topic_deleted};
 use crate::{Advance, Claim, Decimals, Position, Retention, Table};
 use futures::future::try_join_all;
@@ -27,7 +26,7 @@ type Logs = BTreeMap<PartitionIndex, Bounds>;
 
 /// End of a pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Outcome {
+pub(super) enum Outcome {
     /// The table has all that the log had at the start of the pass.
     Complete,
     /// The next pass can follow at once.
@@ -37,14 +36,14 @@ enum Outcome {
 }
 
 pub(super) struct Follower<'a> {
-    writer: &'a Writer,
-    task: &'a LakeTask<'a>,
-    pub(super) table: Table,
-    config: Arc<TopicConfig>,
-    decoding: Decoding,
-    notes: Notes,
+    pub writer: &'a Writer,
+    pub task: &'a LakeTask<'a>,
+    pub table: Table,
+    pub config: Arc<TopicConfig>,
+    pub decoding: Decoding,
+    pub notes: Notes,
     /// Readable offsets at the last look.
-    logs: Logs,
+    pub logs: Logs,
     /// Changes of the topic's `cleanup.policy` at the last look.
     policy_changes: u64,
     /// Set once the positions were compared with the history of the log.
@@ -66,7 +65,7 @@ impl<'a> Follower<'a> {
     pub async fn open(writer: &'a Writer, task: &'a LakeTask<'a>) -> Result<Self, Error> {
         let ports = &writer.ports;
         let config = writer.writable_config()?;
-        let decoding = Decoding::latest(&writer.table.topic, config.compact, &*ports.schemas)?;
+        let decoding = Decoding::latest(&writer.table.topic, &config, &*ports.schemas)?;
         let claim = Claim {
             table: writer.table.clone(),
             columns: decoding.columns(),
@@ -92,32 +91,6 @@ impl<'a> Follower<'a> {
         })
     }
 
-    /// Removes the rows that the log can give again, and the warnings about them.
-    pub async fn rebuild(&mut self, accepts_loss: bool) -> Result<(), Error> {
-        self.look().await?;
-        self.note_former_rows();
-        let was_upsert = self.notes.form.as_ref().is_some_and(|form| form.is_upsert);
-        let keeps_history = !was_upsert && !self.decoding.is_upsert;
-        if !accepts_loss {
-            if !was_upsert && !keeps_history && self.has_history() {
-                return Err(self.history_refusal());
-            }
-            // The rebuild forgets the positions, and with them that the log has lost records.
-            self.keep_lost_rows().await?;
-        }
-        let rest = match accepts_loss {
-            true => Notes::default(),
-            false => self.notes.cleared(),
-        };
-        self.notes = Notes {
-            partitions: std::mem::take(&mut self.notes.partitions),
-            fork: self.notes.fork,
-            ..rest
-        };
-        self.remove_rows(keeps_history, accepts_loss).await?;
-        self.store_notes(&BTreeMap::new()).await
-    }
-
     pub async fn follow(&mut self) -> Result<Infallible, Error> {
         let mut outcome = Outcome::Full;
         loop {
@@ -141,7 +114,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Reads the options and offsets of the topic.
-    pub(super) async fn look(&mut self) -> Result<(), Error> {
+    pub async fn look(&mut self) -> Result<(), Error> {
         let Writer { ports, table, .. } = self.writer;
         let topic = ports.topics.topic(&table.topic).ok_or_else(topic_deleted)?;
         self.policy_changes = ports.topics.policy_changes(table.topic_id);
@@ -188,7 +161,8 @@ impl<'a> Follower<'a> {
             || self.notes.policy_changes != self.policy_changes
     }
 
-    async fn pass(&mut self) -> Result<Outcome, Error> {
+    /// Reads and commits the records of one file.
+    pub async fn step(&mut self) -> Result<Outcome, Error> {
         let Writer { ports, slots, .. } = self.writer;
         let _slot = slots.acquire().await.map_err(internal)?;
         self.passed_at = ports.runtime.clock.elapsed();
@@ -211,6 +185,7 @@ impl<'a> Follower<'a> {
             return Ok(Outcome::Full);
         }
         let starts = self.raise_starts(&mut cursors);
+        cursors.iter().try_for_each(|one| self.require_no_gap(one))?;
         let tally = pass.stage(ports, &mut self.table, starts).await?;
         self.commit(&cursors, tally).await?;
         if let Some(damage) = cursors.iter().find_map(|cursor| cursor.damage.clone()) {
@@ -226,12 +201,12 @@ impl<'a> Follower<'a> {
         })
     }
 
-    /// Gives the table the latest columns, and removes the rows that they make wrong.
+    /// Gives the table the latest columns, or begins a rebuild if they make its rows wrong.
     async fn follow_schema(&mut self) -> Result<(), Error> {
         let Writer { ports, table, .. } = self.writer;
         if self.latest_id() != self.decoding.id {
-            let next = Decoding::latest(&table.topic, self.config.compact, &*ports.schemas)?;
-            self.table.set_columns(next.columns()).await?;
+            self.require_no_rebuild("its schema or cleanup.policy changed")?;
+            let next = Decoding::latest(&table.topic, &self.config, &*ports.schemas)?;
             if let Some(form) = &mut self.notes.form
                 && self.decoding.keeps_rows_in(&next)
             {
@@ -239,11 +214,15 @@ impl<'a> Follower<'a> {
             }
             self.decoding = next;
         }
+        if self.table.rebuild.is_some() {
+            return Ok(());
+        }
+        self.decoding.keeps_bytes = self.config.lake_raw_enable && !self.config.compact;
         self.note_former_rows();
         let has_history = self.has_history();
         let form = self.notes.form.as_ref();
         match form.map_or(Change::Keep, |old| old.change_to(&self.form(), has_history)) {
-            Change::Keep => Ok(()),
+            Change::Keep => Ok(self.table.set_columns(self.decoding.columns()).await?),
             Change::Convert(cause) => self.start_again(true, cause).await,
             Change::Clear(cause) => self.start_again(false, cause).await,
             Change::Refuse => {
@@ -257,7 +236,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Notes the end of the rows that a new schema can change.
-    fn note_former_rows(&mut self) {
+    pub fn note_former_rows(&mut self) {
         let form = self.notes.form.as_ref();
         if form.is_none_or(|form| form.decoder == self.decoding.id) {
             return;
@@ -273,7 +252,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Returns whether the table has rows below the start of the log.
-    fn has_history(&self) -> bool {
+    pub fn has_history(&self) -> bool {
         self.logs.iter().any(|(index, log)| {
             let found = self.position(*index);
             found.is_some_and(|(position, notes)| {
@@ -282,7 +261,7 @@ impl<'a> Follower<'a> {
         })
     }
 
-    fn history_refusal(&self) -> Error {
+    pub fn history_refusal(&self) -> Error {
         let message = format!(
             "its topic is compacted now, and an upsert table would lack the rows that the log has deleted, and have erased rows again: set cleanup.policy back to delete, or give these rows up with `millstream lake rebuild {} --accept-loss`",
             self.writer.table.topic
@@ -291,8 +270,8 @@ impl<'a> Follower<'a> {
     }
 
     /// Returns the end of each partition whose later records the log has lost by a restore or an
-    /// unclean election, and keeps the snapshot that has their rows.
-    async fn keep_lost_rows(&mut self) -> Result<BTreeMap<PartitionIndex, Offset>, Error> {
+    /// unclean election, and notes the snapshot that has their rows.
+    pub async fn keep_lost_rows(&mut self) -> Result<BTreeMap<PartitionIndex, Offset>, Error> {
         let mut ends = BTreeMap::new();
         let mut lost = None;
         let mut erased = "";
@@ -324,7 +303,6 @@ impl<'a> Follower<'a> {
         if let Some((lost, id)) = lost.zip(self.table.loaded().metadata.current_snapshot_id()) {
             self.notes.last_rollback = Some(lost);
             self.notes.kept_snapshots.insert(id);
-            self.store_notes(&BTreeMap::new()).await?;
         }
         Ok(ends)
     }
@@ -334,8 +312,9 @@ impl<'a> Follower<'a> {
         if ends.is_empty() {
             return Ok(());
         }
+        let cause = "its topic lost records by a restore or an unclean election";
+        self.require_no_rebuild(cause)?;
         if self.notes.form.as_ref().is_some_and(|form| form.is_upsert) {
-            let cause = "its topic lost records by a restore or an unclean election";
             return self.start_again(false, cause).await;
         }
         for (index, end) in &ends {
@@ -346,33 +325,6 @@ impl<'a> Follower<'a> {
         }
         self.store_notes(&BTreeMap::new()).await?;
         Ok(self.table.rewind(&ends).await?)
-    }
-
-    /// Has the table written again although no user has asked for it.
-    async fn start_again(&mut self, keeps_history: bool, cause: &str) -> Result<(), Error> {
-        self.remove_rows(keeps_history, false).await?;
-        tracing::info!(table = %self.writer.table.topic, cause, "a table is written again");
-        self.notes.rebuild_cause = Some(cause.to_owned());
-        self.store_notes(&BTreeMap::new()).await
-    }
-
-    /// Removes all rows, or with `keeps_history` those whose records the log still has.
-    async fn remove_rows(&mut self, keeps_history: bool, accepts_loss: bool) -> Result<(), Error> {
-        for (index, log) in &self.logs {
-            self.task
-                .show_position(*index, log.log_start, log.high_watermark);
-        }
-        let mut starts = self.log_starts();
-        if !keeps_history {
-            starts.clear();
-            self.notes = self.notes.cleared();
-        }
-        self.table.rebuild(&starts, accepts_loss).await?;
-        self.notes.last_bad_record = None;
-        self.notes.misfits.clear();
-        self.notes.is_partial = true;
-        self.notes.form = Some(self.form());
-        Ok(())
     }
 
     async fn cursors(&self) -> Result<Vec<Cursor>, Error> {
@@ -447,6 +399,7 @@ impl<'a> Follower<'a> {
                 leader_epoch: Some(cursor.epoch),
                 origin: self.history(index).origin(cursor.notes.last, cursor.epoch),
                 skipped_to: start.max(cleaned_to.unwrap_or_default()),
+has_bytes: self.decoding.keeps_bytes,
                 bad: tally.bad_offsets.remove(&index.0).unwrap_or_default(),
                 missed: cursor
                     .gaps
@@ -469,20 +422,7 @@ impl<'a> Follower<'a> {
             }
             self.notes.partitions.insert(index.0, cursor.notes);
         }
-        if let Some(last) = tally.last_bad_record {
-            self.notes.last_bad_record = Some((clock.now(), last));
-        }
-        for (field, count) in &tally.misfits {
-            *self.notes.misfits.entry(field.clone()).or_default() += count;
-        }
-        let unknown = &mut self.notes.unknown_fields;
-        let room = NAMES_MAX.saturating_sub(unknown.len());
-        tally.unknown_fields.retain(|name| !unknown.contains(name));
-        unknown.extend(tally.unknown_fields.into_iter().take(room));
-        self.notes.rounded_columns.extend(tally.rounded_columns);
-        self.notes.nulled_columns.extend(tally.nulled_columns);
-        self.notes.has_spread_keys |= tally.has_spread_keys;
-        self.notes.newest_dropped = self.notes.newest_dropped.max(tally.newest_dropped);
+        self.notes.add(&mut tally, clock.now());
         let forks = ports.topics.forks(self.partition(PartitionIndex(0)));
         self.notes.fork = forks.last().map(|fork| fork.time);
         self.notes.is_partial |= self.notes.form.is_none();
@@ -504,7 +444,7 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    async fn store_notes(
+    pub async fn store_notes(
         &mut self,
         advances: &BTreeMap<PartitionIndex, Advance>,
     ) -> Result<(), Error> {
@@ -514,7 +454,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Merges files and expires rows and snapshots. Returns whether more of that is due.
-    async fn maintain(&mut self) -> Result<bool, Error> {
+    pub async fn maintain(&mut self) -> Result<bool, Error> {
         let database = self.config.lake_glue_database.as_ref();
         if self.glue.as_ref().map(|glue| &glue.database) != database {
             self.glue = database.cloned().map(Publication::new);
@@ -538,7 +478,11 @@ impl<'a> Follower<'a> {
         Ok(maintained.has_more)
     }
 
-    pub(super) fn report(&mut self) -> Result<(), Error> {
+    pub fn report(&mut self) -> Result<(), Error> {
+        // The log must not drop records for a position that is not published.
+        if self.table.rebuild.is_some() {
+            return Ok(());
+        }
         let Writer { ports, table, .. } = self.writer;
         let progress = self.table.progress();
         if self.content.metadata_location != self.table.loaded().location {
@@ -565,7 +509,7 @@ impl<'a> Follower<'a> {
                 files: snapshot.files.len() as u64,
                 bytes: snapshot.bytes(),
                 rows: snapshot.rows(),
-                bad_records: progress.partitions.values().map(|one| one.bad_rows).sum(),
+                bad_records: snapshot.bad_records(),
             };
         }
         let mut has_former_rows = false;
@@ -583,6 +527,8 @@ impl<'a> Follower<'a> {
             progress,
             metadata: &self.table.loaded().metadata,
             former: &self.former,
+bad_records: self.content.bad_records,
+keeps_bytes: self.decoding.keeps_bytes,
             text_numbers: &self.text_numbers,
             logs: &self.logs,
             has_former_rows: has_former_rows && !self.decoding.is_upsert,
@@ -603,7 +549,7 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    fn form(&self) -> Form {
+    pub fn form(&self) -> Form {
         Form {
             is_upsert: self.decoding.is_upsert,
             has_schema: self.decoding.layout.values.is_some(),
@@ -616,7 +562,7 @@ impl<'a> Follower<'a> {
         Decoding::id(&table.topic, self.config.compact, &*ports.schemas)
     }
 
-    fn position(&self, index: PartitionIndex) -> Option<(&Position, PartitionNotes)> {
+    pub fn position(&self, index: PartitionIndex) -> Option<(&Position, PartitionNotes)> {
         let position = self.table.progress().partitions.get(&index)?;
         let notes = self.notes.partitions.get(&index.0).copied();
         Some((position, notes.unwrap_or_default()))

@@ -1,8 +1,9 @@
 //! The facts that a writer stores in its table beside the offsets, and the decision whether the rows
 //! must be written again.
 
+use super::pass::Tally;
 use crate::{File, Progress, Snapshot};
-use millstream_schema::MisfitCounts;
+use millstream_schema::{MisfitCounts, UNKNOWN_FIELDS_MAX};
 use millstream_schema::layout::{OFFSET, PARTITION};
 use millstream_task::{TombstoneWatch, Topics};
 use millstream_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
@@ -44,7 +45,7 @@ pub(super) struct Notes {
     pub has_new_schema: bool,
     /// Cause of the last rebuild that no user has asked for.
     pub rebuild_cause: Option<String>,
-    /// Set from the first commit or a rebuild until a pass has reached the end of the log.
+    /// Set from the first commit until a pass has reached the end of the log.
     pub is_partial: bool,
     /// Set once a key of an upsert table was found in several partitions.
     pub has_spread_keys: bool,
@@ -76,7 +77,7 @@ pub(super) struct Form {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {
     Keep,
-    /// The rows that the log still has are written again, for this cause.
+    /// All rows are written again, for this cause.
     Convert(&'static str),
     /// All rows are removed, for this cause.
     Clear(&'static str),
@@ -87,6 +88,23 @@ pub(super) enum Change {
 impl Notes {
     pub fn of(progress: &Progress) -> Self {
         serde_json::from_str(&progress.notes).unwrap_or_default()
+    }
+
+    /// Takes the findings of a pass.
+    pub fn add(&mut self, tally: &mut Tally, now: TimestampMs) {
+        if let Some(last) = tally.last_bad_record.take() {
+            self.last_bad_record = Some((now, last));
+        }
+        for (field, count) in &tally.misfits {
+            *self.misfits.entry(field.clone()).or_default() += count;
+        }
+        let room = UNKNOWN_FIELDS_MAX.saturating_sub(self.unknown_fields.len());
+        let new = &tally.unknown_fields - &self.unknown_fields;
+        self.unknown_fields.extend(new.into_iter().take(room));
+        self.rounded_columns.append(&mut tally.rounded_columns);
+        self.nulled_columns.append(&mut tally.nulled_columns);
+        self.has_spread_keys |= tally.has_spread_keys;
+        self.newest_dropped = self.newest_dropped.max(tally.newest_dropped);
     }
 
     /// Returns the notes that outlast the removal of all rows.

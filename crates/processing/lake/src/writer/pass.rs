@@ -3,13 +3,14 @@
 use super::cursor::{Cursor, take_oldest};
 use super::decoding::Decoding;
 use super::schedule::PASS_BYTES;
-use super::unknown::Sample;
 use super::upsert::Keys;
 use super::{WriterPorts, internal};
-use crate::{BadRows, Decimals, Encoder, Pick, Table};
+use crate::{BadRows, Decimals, Encoder, Pick, Table, raw};
 use arrow::array::RecordBatch;
+use arrow::error::ArrowError;
+use millstream_schema::BadRow;
 use futures::future::try_join_all;
-use millstream_record::Columns;
+use millstream_record::{BinaryColumn, Columns};
 use millstream_schema::key_identity::KeyIdentity;
 use millstream_schema::rows::RowBuilder;
 use millstream_task::{Error, LakeTask};
@@ -40,13 +41,23 @@ pub(super) struct Tally {
     pub newest_dropped: Option<i64>,
 }
 
+impl Tally {
+    pub fn add_bad(&mut self, partition: i32, offset: i64) {
+        self.bad_records += 1;
+        self.bad_offsets.entry(partition).or_default().add(Offset(offset));
+        // The reason can quote the record, and the status needs no right to read.
+        self.last_bad_record = Some(format!("offset {offset} of partition {partition}"));
+    }
+}
+
 pub(super) struct Pass {
     builder: RowBuilder,
-    encoder: Encoder,
+    pub encoder: Encoder,
     /// Set for an upsert table.
     keys: Option<Keys>,
-    sample: Option<Sample>,
-    tally: Tally,
+    pub keeps_bytes: bool,
+    has_schema: bool,
+    pub tally: Tally,
 }
 
 impl Pass {
@@ -57,12 +68,17 @@ impl Pass {
         };
         let columns = Vec::from_iter(0..layout.parts.len());
         let keys = || Keys::new(KeyIdentity::new(&layout, &ports.schemas));
+        let mut builder = RowBuilder::new(&layout, &columns, ports.schemas.clone());
+        // A database source registers a column before it writes it.
+        if layout.former_values.is_none() {
+            builder.collect_unknown_fields();
+        }
         Self {
-            builder: RowBuilder::new(&layout, &columns, ports.schemas.clone())
-                .with_null_misfits(&[]),
+            builder: builder.with_null_misfits(&[]),
             encoder,
             keys: decoding.is_upsert.then(keys),
-            sample: Sample::new(&layout, ports.schemas.clone()),
+            keeps_bytes: decoding.keeps_bytes,
+has_schema: layout.values.is_some(),
             tally: Tally::default(),
         }
     }
@@ -84,7 +100,9 @@ impl Pass {
             let parts = take_oldest(cursors, self.keys.is_some());
             let encoded = ports.runtime.compute.run(async move {
                 for (partition, records) in &parts {
-                    self.encode(*partition, records)?;
+                    for bad in self.convert(*partition, records)? {
+self.tally.add_bad(*partition, records.offsets[bad.index as usize]);
+}
                 }
                 Ok::<_, Error>(self)
             });
@@ -151,11 +169,11 @@ impl Pass {
         let Self {
             encoder,
             keys,
-            sample,
+            builder,
             mut tally,
             ..
         } = self;
-        tally.unknown_fields = sample.map(|sample| sample.names).unwrap_or_default();
+        tally.unknown_fields = builder.unknown_fields().cloned().collect();
         tally.rows = encoder.rows();
         let file = ports.runtime.compute.run(async move { encoder.finish() });
         table.add(file.await.map_err(internal)??).await?;
@@ -187,15 +205,14 @@ impl Pass {
             || self.keys.as_ref().is_some_and(Keys::is_full)
     }
 
-    fn write(&mut self, rows: &RecordBatch) -> Result<(), Error> {
+    fn write(&mut self, rows: &RecordBatch) -> Result<(), crate::Error> {
         let mut decimals = Decimals::default();
         let rows = decimals
-            .convert(rows, &self.encoder.stored)
-            .map_err(internal)?;
+            .convert(rows, &self.encoder.stored)?;
         self.tally.rounded_columns.extend(decimals.rounded);
         let nulled = decimals.unfit.into_keys().map(|(_, column)| column);
         self.tally.nulled_columns.extend(nulled);
-        Ok(self.encoder.write(&rows)?)
+        self.encoder.write(&rows)
     }
 
     fn encode_again(&mut self, partition: i32, records: &Columns) -> Result<(), Error> {
@@ -204,34 +221,34 @@ impl Pass {
         };
         let converted = self.builder.build(records, partition).map_err(internal)?;
         let rows = keys.note(&converted.batch, partition).map_err(internal)?;
-        self.write(&rows)
+        Ok(self.write(&rows)?)
     }
 
-    fn encode(&mut self, partition: i32, records: &Columns) -> Result<(), Error> {
-        let converted = self.builder.build(records, partition).map_err(internal)?;
-        if let Some(sample) = &mut self.sample {
-            sample.add(records, &converted.bad);
-        }
-        let tally = &mut self.tally;
+    /// Encodes records, and returns those that do not fit the schema.
+    pub fn convert(&mut self, partition: i32, records: &Columns) -> Result<Vec<BadRow>, crate::Error> {
+        let failed = |error: millstream_schema::Error| ArrowError::ComputeError(error.to_string());
+        let converted = self.builder.build(records, partition).map_err(failed)?;
         for (field, count) in self.builder.take_misfits() {
-            *tally.misfits.entry(field).or_default() += count;
+            *self.tally.misfits.entry(field).or_default() += count;
         }
-        tally.records += records.len() as u64;
-        tally.bytes += records.payload_bytes() as u64;
-        tally.bad_records += converted.bad.len() as u64;
-        for bad in &converted.bad {
-            let offset = Offset(records.offsets[bad.index as usize]);
-            tally.bad_offsets.entry(partition).or_default().add(offset);
+        self.tally.records += records.len() as u64;
+        self.tally.bytes += records.payload_bytes() as u64;
+        let mut rows = converted.batch;
+        if let Some(keys) = &mut self.keys {
+            rows = keys.note(&rows, partition)?;
+        } else if self.keeps_bytes {
+            if let Some(valid) = converted.records {
+                // A record without a value becomes a row with null fields.
+                let mut blanked = records.clone();
+                blanked.values = BinaryColumn::new();
+                for (index, value) in (0..).zip(records.values.iter()) {
+                    blanked.values.push(value.filter(|_| valid.binary_search(&index).is_ok()));
+                }
+                rows = self.builder.build(&blanked, partition).map_err(failed)?.batch;
+                self.builder.take_misfits();
+            }
+            rows = raw::with_bytes(&rows, records, &converted.bad, self.has_schema)?;
         }
-        if let Some(bad) = converted.bad.last() {
-            let offset = records.offsets[bad.index as usize];
-            // The reason can quote the record, and the status needs no right to read.
-            tally.last_bad_record = Some(format!("offset {offset} of partition {partition}"));
-        }
-        let rows = match &mut self.keys {
-            Some(keys) => keys.note(&converted.batch, partition).map_err(internal)?,
-            None => converted.batch,
-        };
-        self.write(&rows)
+        self.write(&rows).map(|()| converted.bad)
     }
 }

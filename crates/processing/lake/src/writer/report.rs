@@ -25,6 +25,8 @@ pub(super) struct Report<'a> {
     pub progress: &'a Progress,
     pub metadata: &'a TableMetadata,
     pub former: &'a Former,
+    pub bad_records: u64,
+    pub keeps_bytes: bool,
     pub text_numbers: &'a [String],
     pub logs: &'a BTreeMap<PartitionIndex, Bounds>,
     /// Set if the log still has records whose rows can differ from those that SQL gives for them.
@@ -48,10 +50,10 @@ impl Report<'_> {
             ));
         }
         warnings.extend(self.rollback());
-        if let Some((time, last)) = &notes.last_bad_record {
-            let count: u64 = positions().map(|one| one.bad_rows).sum();
+        if let (Some((time, last)), count @ 1..) = (&notes.last_bad_record, self.bad_records) {
+            let row = if self.keeps_bytes { "rows with a _reason and null fields" } else { "no row" };
             let message = format!(
-                "{count} records do not fit the schema and have no row, last {last}. The SQL table \"{topic}$quarantine\" has them with the reasons; after a schema that fits, {rebuild} adds them"
+                "{count} records do not fit the schema and have {row}, last {last}. The SQL table \"{topic}$quarantine\" has them with the reasons; after a schema that fits, {rebuild} adds them"
             );
             match self.now.0.saturating_sub(time.0) < BAD_RECORD_WARNING_MS {
                 true => warnings.push(message),
@@ -134,40 +136,45 @@ impl Report<'_> {
         let topic = self.topic;
         let names = self.notes.unknown_fields.iter();
         let names = Vec::from_iter(names.map(|name| format!("{name:?}"))).join(", ");
+        let fate = match self.keeps_bytes {
+            true => "has them only in _raw_value. For columns",
+            false => "does not keep them. Before retention deletes these records",
+        };
         (!names.is_empty()).then(|| format!(
-            "records have fields that the schema lacks, such as {names}, and the table does not keep them. Before retention deletes these records, run `millstream schema infer {topic} --register` or register your own schema with the fields, then `millstream lake rebuild {topic}`"
+            "records have fields that the schema lacks, such as {names}, and the table {fate}, run `millstream schema infer {topic} --register` or register your own schema with the fields, then `millstream lake rebuild {topic}`"
         ))
     }
 
-    /// Reports the rows of former schemas. Returns whether the log has records of some.
+    /// Reports the rows of former schemas. Returns whether a rebuild can convert some.
     fn add_former_rows(&self, warnings: &mut Vec<String>, notices: &mut Vec<String>) -> bool {
         let topic = self.topic;
-        let mut is_in_log = false;
-        let mut is_in_history = false;
+        let mut has_bytes = false;
+        let mut lacks_bytes = false;
         for (index, rows) in &self.former.rows {
-            if let Some(log) = self.logs.get(index) {
-                is_in_log |= rows.end > log.log_start;
-                is_in_history |= rows.start < log.log_start;
+            if let Some((log, at)) = self.logs.get(index).zip(self.progress.partitions.get(index)) {
+                let raw_start = if self.keeps_bytes { at.raw_start() } else { at.next };
+                has_bytes |= rows.end > log.log_start.min(raw_start);
+                lacks_bytes |= rows.start < log.log_start.min(raw_start);
             }
         }
         let columns = match self.former.columns.as_slice() {
             [] => String::new(),
             names => format!(". Former values are in the columns {}", names.join(", ")),
         };
-        if is_in_log {
+        if has_bytes {
             warnings.push(format!(
-                "older rows were converted with a former schema: other engines see nulls or former values in their new and changed columns, and SQL reads their records from the log, which is slower{columns}. Run `millstream lake rebuild {topic}` before retention deletes these records"
+                "older rows were converted with a former schema: other engines see nulls or former values in their new and changed columns, and SQL reads their records from the log, which is slower{columns}. Run `millstream lake rebuild {topic}`"
             ));
         }
-        if is_in_history {
+        if lacks_bytes {
             let message = format!(
-                "rows that only the table has were converted with a former schema, or without one, and no rebuild changes them: other engines see nulls or former values in their new and changed columns{columns}. \"{topic}$history\" converts former types where it can, and otherwise warns"
+                "rows that only the table has were converted with a former schema, or without one, and lack their records' bytes: other engines can see nulls or former values in their new and changed columns{columns}. A rebuild and \"{topic}$history\" convert former types where they can"
             );
             match self.notes.has_new_schema || !columns.is_empty() {
                 true => warnings.push(message),
                 false => notices.push(message),
             }
         }
-        is_in_log
+        has_bytes
     }
 }

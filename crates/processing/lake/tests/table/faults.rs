@@ -1,7 +1,7 @@
 //! Failed requests, competing writers, and damaged objects.
 
 use super::harness::{
-    Harness, P0, Pause, append, maintain, position, rows, sequence, stage, up_to,
+    Harness, Pause, append, maintain, position, rows, sequence, stage, up_to,
 };
 use millstream_lake::{Error, Lake, Retention};
 use millstream_runtime::RealDisk;
@@ -134,7 +134,7 @@ async fn damage(harness: &Harness, path: &Path, change: fn(&mut Vec<u8>)) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_file_is_reported_and_a_rebuild_removes_it() {
+async fn a_damaged_file_is_reported_and_left_out_of_merges() {
     let changes: [fn(&mut Vec<u8>); 3] = [
         |file| file[10] ^= 1,
         |file| *file.iter_mut().nth_back(20).unwrap() ^= 1,
@@ -156,12 +156,6 @@ async fn a_damaged_file_is_reported_and_a_rebuild_removes_it() {
         let maintained = table.maintain(&Retention::default()).await.unwrap();
         assert_eq!(maintained.problems, [text]);
         assert_eq!(harness.snapshot().await.files.len(), 2);
-        let starts = [(P0, Offset(5))].into();
-        let refused = table.rebuild(&starts, false).await;
-        assert!(matches!(refused, Err(Error::Loss { .. })), "{refused:?}");
-        assert_eq!(harness.snapshot().await.rows(), 11);
-        table.rebuild(&starts, true).await.unwrap();
-        assert_eq!(harness.offsets().await, sequence(3..5));
     }
 }
 
@@ -226,8 +220,11 @@ async fn a_table_in_a_copied_bucket_needs_a_rebuild() {
     let mut table = copy.open().await.unwrap();
     let refused = append(&mut table, 1, 0).await;
     assert!(matches!(refused, Err(Error::Moved { .. })), "{refused:?}");
-    table.rebuild(&BTreeMap::new(), false).await.unwrap();
+    let columns = super::harness::columns(rows(0..0, 0).schema());
+    table.start_rebuild(columns, &BTreeMap::new(), false).unwrap();
     append(&mut table, 2, 0).await.unwrap();
+    assert_eq!(copy.snapshot().await.rows(), 3);
+    table.finish_rebuild().await.unwrap();
     assert_eq!(copy.offsets().await, sequence(0..2));
     assert_eq!(
         table.loaded().metadata.location(),

@@ -110,9 +110,11 @@ impl Harness {
     pub async fn open_with(&self, schema: SchemaRef) -> Result<Table, Error> {
         let claim = Claim {
             table: self.id.clone(),
-            columns: columns(schema),
+            columns: columns(schema.clone()),
         };
-        Table::open(&self.lake, claim).await
+        let mut table = Table::open(&self.lake, claim).await?;
+        table.set_columns(columns(schema)).await?;
+        Ok(table)
     }
 
     pub async fn snapshot(&self) -> Arc<Snapshot> {

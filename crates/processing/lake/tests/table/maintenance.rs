@@ -115,12 +115,6 @@ async fn a_table_ahead_of_the_log_is_rewound() {
     table.rewind(&[(P0, Offset(15))].into()).await.unwrap();
     append(&mut table, 2, 0).await.unwrap();
     assert_eq!(harness.offsets().await, sequence(0..17));
-    table
-        .rebuild(&[(P0, Offset(12))].into(), false)
-        .await
-        .unwrap();
-    assert_eq!(harness.offsets().await, sequence(0..12));
-    assert_eq!(position(&table).next, Offset(12));
 }
 
 /// Picks the offsets that `picks` accepts, and notes all that it sees.

@@ -1,7 +1,10 @@
 //! The writer of a table in a task host, over topics in memory.
 
+#[path = "rebuild.rs"]
+mod rebuild;
+
 use super::harness::Harness;
-use arrow::array::{AsArray, RecordBatch};
+use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::{Int32Type, Int64Type};
 use async_trait::async_trait;
 use millstream_lake::{Cluster, WriterPorts, Writers};
@@ -185,7 +188,7 @@ impl Node {
         batches
     }
 
-    /// Returns partition, offset and key of each row that is not deleted, in this order.
+    /// Returns partition, offset and key of each row that is neither deleted nor bad, in this order.
     async fn rows(&self) -> Vec<(i32, i64, String)> {
         let deletes = self.batches("/deletes/").await;
         let mut rows = Vec::new();
@@ -208,7 +211,8 @@ impl Node {
                         batch["_offset"].as_primitive::<Int64Type>().value(at),
                         batch["_key"].as_string::<i32>().value(at).to_owned(),
                     );
-                    rows.extend((!deleted.contains(&position)).then_some(row));
+let is_bad = batch.column_by_name("_reason").is_some_and(|all| all.is_valid(at));
+ rows.extend((!is_bad && !deleted.contains(&position)).then_some(row));
                     position += 1;
                 }
             }
@@ -399,6 +403,7 @@ async fn schemas_change_the_columns_and_bad_records_are_reported() {
 #[tokio::test(start_paused = true)]
 async fn new_fields_and_rows_of_a_former_schema_are_reported() {
     let mut node = Node::new(1, false).await;
+    node.metadata.config.lock().lake_raw_enable = false;
     node.register("integer");
     node.produce(0, &[("a", r#"{"n":1,"none":null}"#)]).await;
     assert_eq!(node.commit().await.warnings, [""; 0]);
@@ -527,11 +532,11 @@ async fn damaged_records_stop_only_their_partition() {
     let error = node.host().commit_lake_table(TOPIC).await.unwrap_err();
     assert_has(&[error.message], &["orders-0 is damaged from offset 1"]);
     assert_eq!(node.keys().await, "ad");
-    node.host().rebuild_lake_table(TOPIC, false).await.unwrap();
-    sleep(Duration::from_secs(2)).await;
-    assert_has(&node.status().await.notices, &["being built"]);
+    let error = node.try_rebuild(false).await.unwrap_err();
+    assert_has(&[error.message], &["orders-0 is damaged from offset 1"]);
+    assert_eq!(node.keys().await, "ad");
     node.topics.damage(TOPIC, 0, 0..0);
-    let table = node.commit().await;
+    let table = node.rebuild().await;
     assert_eq!((table.content.rows, table.notices.len()), (4, 0));
 }
 

@@ -4,7 +4,7 @@
 use super::date;
 use super::infer::{has_zone, is_long_integer};
 use super::scan::{Cursor, DEPTH_MAX, Quoted};
-use crate::FormerValues;
+use crate::{FormerValues, UNKNOWN_FIELDS_MAX};
 use crate::column::{Column, Store, end};
 use crate::mismatch::{DecodeResult, Mismatch};
 use crate::shape::{FieldShape, Shape};
@@ -20,6 +20,8 @@ pub(crate) struct Plan {
     former_values: Option<FormerValues>,
     /// In an inferred schema, the start of the paths of these fields.
     misfit_prefix: Option<String>,
+    /// The start of the paths of unknown fields, if they are collected.
+    unknown_prefix: Option<String>,
 }
 
 struct Entry {
@@ -63,6 +65,7 @@ impl Plan {
                 .collect(),
             former_values: None,
             misfit_prefix: None,
+unknown_prefix: None,
         }
     }
 
@@ -74,6 +77,14 @@ impl Plan {
                 .collect_misfits(format!("{prefix}{}.", entry.name));
         }
         self.misfit_prefix = Some(prefix);
+    }
+
+    /// Adds the fields that the schema lacks to the cursor, unless they are null.
+    pub(crate) fn collect_unknown(&mut self, prefix: String) {
+        for entry in &mut self.fields {
+            entry.value.collect_unknown(format!("{prefix}{}.", entry.name));
+        }
+        self.unknown_prefix = Some(prefix);
     }
 
     pub(crate) fn accept_former_values(&mut self, handling: FormerValues) {
@@ -124,7 +135,15 @@ impl Plan {
                 let name = cursor.string()?;
                 cursor.expect(b':')?;
                 match self.find(&name, hint)? {
-                    None => drop(cursor.skip(depth + 1)?),
+                    None => {
+                        if cursor.skip(depth + 1)? != b"null"
+                            && let Some(prefix) = &self.unknown_prefix
+                            && cursor.unknown.len() < UNKNOWN_FIELDS_MAX
+                        {
+                            let name = String::from_utf8_lossy(name.raw);
+                            cursor.unknown.push(format!("{prefix}{name:.60}"));
+                        }
+                    }
                     Some(index) => {
                         found += usize::from(self.member(
                             index,
@@ -290,6 +309,14 @@ impl Value {
                 *self = Self::Exact(shape.clone());
             }
             Self::Scalar(_) | Self::Exact(_) | Self::Map(_) => {}
+        }
+    }
+
+    fn collect_unknown(&mut self, prefix: String) {
+        match self {
+            Self::Struct(plan) => plan.collect_unknown(prefix),
+            Self::List(item) | Self::Map(item) => item.collect_unknown(prefix),
+            _ => {}
         }
     }
 

@@ -11,6 +11,8 @@ pub(crate) struct Cursor<'a> {
     pub(crate) at: usize,
     /// Values so far that do not fit an inferred schema.
     pub(crate) misfits: Vec<Mismatch>,
+    /// Paths of some fields so far that the schema lacks.
+    pub(crate) unknown: Vec<String>,
 }
 
 /// Number in its textual form.
@@ -37,6 +39,7 @@ impl<'a> Cursor<'a> {
             text,
             at: 0,
             misfits: Vec::new(),
+unknown: Vec::new(),
         }
     }
 

@@ -1,11 +1,12 @@
 //! A topic with an Iceberg table: one snapshot's files within the log's offsets, and the log for all
-//! other offsets. `"topic$history"` also has the rows below the start of the log.
+//! other offsets. `"topic$history"` and `"topic$quarantine"` also have the rows below the log's start.
 
 use super::columns::Origin;
 use super::exec::{Estimate, FileExec};
 use super::open::lake_error;
 use super::plan::{physical_filters, pushdown};
 use super::prune::{Bounds, Coverage, Offsets, may_match};
+use super::raw::RawColumns;
 use super::scan::FileScan;
 use super::{DataFile, FileId, OpenTable};
 use crate::Error;
@@ -23,9 +24,9 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType, col, lit};
 use datafusion::physical_plan::{ExecutionPlan, project_schema};
 use millstream_lake::{File, Position, Snapshot, former_rows, misfits, sources};
-use millstream_schema::layout::{Part, TIMESTAMP, decoder_id};
+use millstream_schema::layout::{METADATA, Part, Rows, TIMESTAMP, VALUE, decoder_id};
 use millstream_schema::{SchemaType, UTC};
-use millstream_types::{ErrorKind, Offset, TopicPartition};
+use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
@@ -81,29 +82,34 @@ impl LakeTable {
         };
         let split = self.split(open, scans).await?;
         if self.is_history {
+            self.warn_of_missing_bytes(&open.snapshot, &schema, &split.offsets);
+        }
+        if self.is_history && !self.is_quarantine() {
             self.warn_of_unread_values(&open.snapshot, &schema, &split.offsets)?;
         }
         if split.has_files || self.is_history {
             self.count_misfits(&open.snapshot, &schema);
         }
+        let stored = open.snapshot.stored_schema().map_err(lake_error)?;
         let filters = [filters, &time_filters(filters)].concat();
         let filters = physical_filters(state, &self.schema(), &filters);
         let mut scan = FileScan {
             context: context.clone(),
+raw: Some(RawColumns::new(self.table.layout.clone(), &stored, &schema)),
             origin: Origin::Table {
                 topic: topic.name.clone(),
-                stored: open.snapshot.stored_schema().map_err(lake_error)?,
+                stored,
             },
             files: Vec::new(),
             columns: self.schema(),
             schema,
             filters: filters.map_err(|error| context.explain(error))?,
             offsets: Some(split.offsets),
-            bad_rows: split.bad_rows,
+            bad_rows: split.bad_rows.min(open.snapshot.bad_records()),
         };
         let mut needed = Vec::new();
         for (index, file) in open.snapshot.files.iter().enumerate() {
-            if scan.may_need(file) {
+            if scan.may_need(file) && (file.bad_rows > 0 || !self.is_quarantine()) {
                 needed.push(file);
                 scan.files.push(DataFile {
                     id: FileId {
@@ -118,7 +124,7 @@ impl LakeTable {
         }
         let row_bytes = match scan.files.iter().max_by_key(|file| file.bytes) {
             Some(largest) => scan.row_bytes(largest, &scan.footer(largest).await?)?,
-            None if !split.has_files => return Ok(None),
+            None if !split.has_files && !self.is_history => return Ok(None),
             None => 0,
         };
         let columns = scan.schema.fields().iter();
@@ -144,8 +150,28 @@ impl LakeTable {
         context.counters.set_misfits(&topic.name, part, &counts);
     }
 
+    fn is_quarantine(&self) -> bool {
+        self.table.layout.rows == Rows::Quarantined
+    }
+
+    /// Warns if the query needs the bytes of records that the table has stored without them.
+    fn warn_of_missing_bytes(&self, snapshot: &Snapshot, wanted: &SchemaRef, offsets: &Offsets) {
+        let names_value = self.table.layout.has_added_value() && wanted.index_of(VALUE).is_ok();
+        for (index, position) in &snapshot.progress.partitions {
+            let history = offsets.0.get(index.0 as usize).and_then(|all| all.first());
+            let end = history.map_or(0, |rows| rows.end).min(position.raw_start().0);
+            let has_bad = *position.bad_rows_in(Offset::ZERO..Offset(end)).end() > 0;
+            if (names_value && end > 0) || (self.is_quarantine() && has_bad) {
+                self.table.context.counters.warn(vec![format!(
+                    "the table of {:?} stored older records without their bytes, in release 0.1.0 or with lake.raw.enable=false: they can lack `_value`, and those that did not fit the schema have no row",
+                    self.table.topic.name
+                )]);
+            }
+        }
+    }
+
     fn without_table(&self) -> Result<(), Error> {
-        if !self.is_history {
+        if !self.is_history || self.is_quarantine() {
             return Ok(());
         }
         let topic = &self.table.topic.name;
@@ -161,6 +187,8 @@ impl LakeTable {
         let progress = &open.snapshot.progress;
         let TopicTable { context, topic, .. } = &self.table;
         let has_schema = progress.decoder == decoder_id(&topic.name, context.schemas.as_ref());
+        // Files can lack the bytes of records that the log has.
+        let is_exact = has_schema && !self.is_quarantine() && !self.table.layout.has_added_value();
         let mut split = Split::default();
         let mut scans = scans.iter().peekable();
         let unknown = Position::default();
@@ -169,10 +197,16 @@ impl LakeTable {
             let position = progress.partitions.get(&partition.partition);
             let position = position.unwrap_or(&unknown);
             let mut ranges = Vec::new();
+            let mut scan = scans.next_if(|scan| scan.partition == partition).cloned();
             if self.is_history {
-                ranges.push(0..self.history_end(partition, position).await?.0);
+                let end = self.history_end(partition, position).await?;
+                ranges.push(0..end.0);
+                if !self.is_quarantine() {
+                    split.bad_rows += position.bad_rows_in(Offset::ZERO..end).end();
+                }
+                scan = scan.and_then(|scan| scan.around(Offset::ZERO..end.max(scan.range.0)).next());
             }
-            if let Some(scan) = scans.next_if(|scan| scan.partition == partition) {
+            if let Some(scan) = scan {
                 // The offsets above the high watermark are those of the query's own transaction.
                 let committed = context.log.bounds(partition).await?;
                 let from = scan.range.0.max(position.exact_from);
@@ -181,14 +215,14 @@ impl LakeTable {
                     .1
                     .min(committed.high_watermark)
                     .min(position.next);
-                if from < to && has_schema && !open.diverged.contains(&index) {
+                if from < to && is_exact && !open.diverged.contains(&index) {
                     // Without an end, no row needs a check although the partitions differ in length.
                     ranges.push(from.0..if to == position.next { i64::MAX } else { to.0 });
                     split.bad_rows += position.bad_rows_in(from..to).end();
                     split.has_files = true;
                     split.log.extend(scan.around(from..to));
                 } else {
-                    split.log.push(scan.clone());
+                    split.log.push(scan);
                 }
             }
             split.offsets.0.push(ranges);
@@ -204,9 +238,17 @@ impl LakeTable {
         offsets: &Offsets,
     ) -> Result<(), Error> {
         let TopicTable { context, topic, .. } = &self.table;
-        let former = former_rows(snapshot, &decoder_id(&topic.name, context.schemas.as_ref()));
-        let mut former = former.iter();
-        if !former.any(|(index, rows)| offsets.contains(index.0, rows.start.0)) {
+        let mut former = former_rows(snapshot, &decoder_id(&topic.name, context.schemas.as_ref()));
+        former.retain(|index, rows| offsets.contains(index.0, rows.start.0));
+        let raw_start = |index: &PartitionIndex| snapshot.progress.partitions[index].raw_start();
+        let has_field = wanted.fields().iter().any(|one| !METADATA.contains(&one.name().as_str()));
+        if has_field && former.iter().any(|(at, rows)| rows.end > raw_start(at)) {
+            context.counters.warn(vec![format!(
+                "rows of {0:?} that only its table has were stored with a former schema, and can have null in place of their values; `millstream lake rebuild {0}` converts them",
+                topic.name
+            )]);
+        }
+        if former.iter().all(|(at, rows)| rows.start >= raw_start(at)) {
             return Ok(());
         }
         let names = snapshot.unread_columns(self.schema().fields(), wanted.fields());
@@ -218,25 +260,26 @@ impl LakeTable {
             )]);
         } else if self.resolves_fields(wanted) {
             context.counters.warn(vec![format!(
-                "rows of {:?} that only its table has were stored with a former schema. They have null in newer fields, also in those with a default, and keep the former names of Protobuf's field numbers",
+                "rows of {:?} that only its table has were stored with a former schema. They have null for values that did not fit it and in newer fields, also in those with a default, and keep the former names of Protobuf's field numbers",
                 topic.name
             )]);
         }
         Ok(())
     }
 
-    /// Returns whether `wanted` has a field of a format whose readers fill in defaults.
+    /// Returns whether `wanted` has a field of a format whose readers fill in defaults, or of an
+    /// inferred schema.
     fn resolves_fields(&self, wanted: &SchemaRef) -> bool {
         let layout = &self.table.layout;
         let format = layout.values.as_ref().map(|values| values.schema_type());
         let mut columns = layout.schema.fields().iter().zip(&layout.parts);
-        format.is_some_and(|format| format != SchemaType::Json)
+        format.is_some_and(|format| format != SchemaType::Json || layout.is_inferred())
             && columns.any(|(field, part)| {
                 matches!(part, Part::Field(_)) && wanted.index_of(field.name()).is_ok()
             })
     }
 
-    /// Returns the offset below which only the table has rows, and warns of records that it lacks.
+    /// Returns the offset below which only the table is read, and warns of records that it lacks.
     async fn history_end(
         &self,
         partition: TopicPartition,
@@ -250,7 +293,7 @@ impl LakeTable {
                 topic.name
             )]);
         }
-        Ok(start)
+        Ok(start.max(position.erased_to))
     }
 }
 

@@ -36,13 +36,13 @@ pub(crate) fn with_tables(plan: LogicalPlan) -> Result<LogicalPlan> {
             let provider = source_as_provider(&scan.source)?;
             let provider: &dyn Any = provider.as_ref();
             if let Some(table) = provider.downcast_ref::<TopicTable>()
-                && table.layout.rows == Rows::Valid
                 && !table.layout.has_added_value()
                 && table.topic.id != EXCLUDED
                 && has_table(&table.topic) == Some(true)
             {
                 let key = (table.topic.id, table.layout.schema.clone());
-                let new = || Arc::new(LakeTable::new(table.clone(), false)) as _;
+                let is_history = table.layout.rows == Rows::Quarantined;
+                let new = || Arc::new(LakeTable::new(table.clone(), is_history)) as _;
                 scan.source = provider_as_source(tables.entry(key).or_insert_with(new).clone());
                 return Ok(Transformed::yes(node));
             }

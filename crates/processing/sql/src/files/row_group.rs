@@ -60,6 +60,7 @@ impl RowGroup {
         let positions = [PARTITION, OFFSET].into_iter().filter(|_| checks_offsets);
         let positions = positions.flat_map(|name| self.footer.schema().index_of(name));
         let mut roots = Vec::from_iter(found.iter().flatten().map(|one| one.0).chain(positions));
+        roots.extend(scan.raw_roots(&self.footer));
         roots.sort_unstable();
         roots.dedup();
         let mask = ProjectionMask::roots(self.footer.parquet_schema(), roots.iter().copied());
@@ -140,7 +141,7 @@ impl RowGroup {
         let chunk = self.metadata().column(converter.parquet_column_index()?);
         let statistics = chunk.statistics()?;
         // Old writers have compared bytes with their sign, and numbers sort unlike their texts.
-        if statistics.is_min_max_deprecated()
+        if statistics.is_min_max_deprecated() || scan.raw.as_ref().is_some_and(|raw| raw.gives(name))
             || !scan.origin.keeps_bounds(source, column)
             || stored.data_type().is_string() != column.data_type().is_string()
         {
@@ -180,10 +181,17 @@ impl FileScan {
             .find(file, footer)?
             .into_iter()
             .flatten()
-            .map(|one| one.0);
+            .map(|one| one.0).chain(self.raw_roots(footer));
         let mask = ProjectionMask::roots(footer.parquet_schema(), roots);
         let groups = footer.metadata().row_groups().iter();
         Ok(groups.map(|one| row_bytes(one, &mask)).max().unwrap_or(0))
+    }
+
+    /// Returns the columns of a file that [`Self::raw`] needs.
+    fn raw_roots(&self, footer: &Footer) -> Vec<usize> {
+        let fields = footer.schema().fields();
+        let is_needed = |at: &usize| self.raw.as_ref().is_some_and(|raw| raw.needs(&fields[*at]));
+        (0..fields.len()).filter(is_needed).collect()
     }
 
     /// Returns the sources in a file for each column of the result.
@@ -233,8 +241,15 @@ impl Decoder {
             let kept = rows.map(|(partition, offset)| offsets.contains(*partition, *offset));
             batch = filter_record_batch(&batch, &BooleanArray::from(Vec::from_iter(kept)))?;
         }
+        if let Some(raw) = &scan.raw {
+            batch = raw.select(batch)?;
+        }
         let mut arrays = Vec::with_capacity(self.columns.len());
         for (sources, column) in self.columns.iter().zip(scan.schema.fields()) {
+            if let Some(raw) = scan.raw.as_ref().filter(|raw| raw.gives(column.name())) {
+                arrays.push(raw.column(column.name(), &batch, scan.context.schemas.clone())?);
+                continue;
+            }
             let found = sources
                 .iter()
                 .map(|(index, source)| (source, batch.column(*index)));

@@ -4,6 +4,7 @@ use super::DataFile;
 use super::columns::Origin;
 use super::footers::Footer;
 use super::prune::{Filter, Offsets};
+use super::raw::RawColumns;
 use super::row_group::RowGroup;
 use crate::Error;
 use crate::query::Context;
@@ -36,8 +37,10 @@ pub(super) struct FileScan {
     pub(super) filters: Vec<Filter>,
     /// `None` for all rows.
     pub(super) offsets: Option<Offsets>,
-    /// Number of records within `offsets` that the files lack, because they do not match the schema.
+    /// Number of records within `offsets` that the scan skips, because they do not match the schema.
     pub(super) bad_rows: u64,
+    /// Set for a topic's table.
+    pub(super) raw: Option<RawColumns>,
 }
 
 /// The part of a scan that one stream reads.

@@ -161,6 +161,12 @@ impl Pair {
         self.table.commit(&advances).await.unwrap();
     }
 
+    async fn clear(&mut self) {
+        let (columns, _) = columns(&self.without);
+        self.table.start_rebuild(columns, &BTreeMap::new(), false).unwrap();
+        self.table.finish_rebuild().await.unwrap();
+    }
+
     async fn new_records(&self, partition: TopicPartition) -> (Records, Bounds) {
         let bounds = self.bounds(partition.partition.0).await;
         let position = self.table.progress().partitions.get(&partition.partition);
@@ -392,11 +398,7 @@ async fn the_history_converts_former_types_or_warns() {
         }
         if count == 1 {
             // An empty table loses the column `_value`.
-            pair.table
-                .set_columns(columns(&pair.without).0)
-                .await
-                .unwrap();
-            pair.table.rebuild(&BTreeMap::new(), false).await.unwrap();
+pair.clear().await;
         }
         let records = [(1, None, Some(value.as_bytes()))];
         pair.without.append("t", 0, &records).await;
@@ -452,9 +454,7 @@ async fn the_history_warns_that_it_lacks_new_defaults() {
     };
     let n = json!({"name": "n", "type": "int"});
     register(&pair, json!([n]));
-    let (columns, _) = columns(&pair.without);
-    pair.table.set_columns(columns).await.unwrap();
-    pair.table.rebuild(&BTreeMap::new(), false).await.unwrap();
+pair.clear().await;
     let records = [(1, None, Some([0, 0, 0, 0, 1, 2].as_slice()))];
     pair.without.append("t", 0, &records).await;
     pair.commit().await;

@@ -62,8 +62,8 @@ impl Host {
         self.in_time(topic, committed).await
     }
 
-    /// Has the table of a topic written again from the log, and returns when the old rows are
-    /// removed. Only with `accepts_loss` it deletes rows that the log can't give again.
+    /// Has the table of a topic written again, and returns when the new rows are
+    /// published. Only with `accepts_loss` it deletes rows that the log can't give again.
     ///
     /// # Errors
     /// `NotFound`, the refusal of the writer, or `Timeout` if it needs longer.

@@ -1,0 +1,73 @@
+//! The use that a scan makes of a table's raw columns. The reason tells the topic's rows from those
+//! of its quarantine, and the bytes are read only for a query that names `_value`.
+
+use crate::topic::layout::{Layout, Rows};
+use crate::topic::rows::RowBuilder;
+use arrow::array::{ArrayRef, RecordBatch, StringArray};
+use arrow::compute::{filter_record_batch, is_not_null, is_null};
+use arrow::datatypes::{Field, Schema, SchemaRef};
+use arrow::error::ArrowError;
+use millstream_lake::{Progress, convert_batch, field_id, raw};
+use millstream_schema::SchemaLookup;
+use millstream_schema::layout::{REASON, VALUE};
+use std::sync::Arc;
+
+#[derive(Debug)]
+pub(super) struct RawColumns {
+    layout: Arc<Layout>,
+    /// The stored columns that the scan needs beside those of its result.
+    needed: SchemaRef,
+}
+
+impl RawColumns {
+    /// `wanted` has the columns of the result.
+    pub(super) fn new(layout: Arc<Layout>, stored: &Schema, wanted: &Schema) -> Self {
+        let reason = Vec::from_iter(stored.field_with_name(raw::REASON).cloned());
+        let needed = Arc::new(Schema::new(reason));
+        let mut columns = Self { layout, needed };
+        if columns.gives(VALUE) && wanted.index_of(VALUE).is_ok() {
+            columns.needed = raw::record_columns(stored);
+        }
+        columns
+    }
+
+    /// Returns whether a column of the result comes from [`Self::column`].
+    pub(super) fn gives(&self, name: &str) -> bool {
+        match self.layout.rows {
+            Rows::Valid => name == VALUE && self.layout.has_added_value(),
+            Rows::Quarantined => name == VALUE || name == REASON,
+        }
+    }
+
+    pub(super) fn needs(&self, of_file: &Field) -> bool {
+        let mut needed = self.needed.fields().iter();
+        needed.any(|one| field_id(one) == field_id(of_file))
+    }
+
+    /// Returns those rows of a file that belong to the scanned table.
+    pub(super) fn select(&self, rows: RecordBatch) -> Result<RecordBatch, ArrowError> {
+        let stored = convert_batch(&rows, &self.needed)?;
+        match (stored.column_by_name(raw::REASON), self.layout.rows) {
+            (None, _) => Ok(rows),
+            (Some(reasons), Rows::Valid) => filter_record_batch(&rows, &is_null(reasons)?),
+            (Some(reasons), _) => filter_record_batch(&rows, &is_not_null(reasons)?),
+        }
+    }
+
+    pub(super) fn column(
+        &self,
+        name: &str,
+        rows: &RecordBatch,
+        schemas: Arc<dyn SchemaLookup>,
+    ) -> Result<ArrayRef, ArrowError> {
+        let rows = convert_batch(rows, &self.needed)?;
+        if name == REASON {
+            return Ok(rows.column(self.needed.index_of(raw::REASON)?).clone());
+        }
+        let builder = RowBuilder::new(&self.layout, &[], schemas);
+        // A row without bytes gets null, of which the planner has warned.
+        let runs = raw::records(&rows, &Progress::default())?.into_iter();
+        let parts = Vec::from_iter(runs.map(|run| builder.values(&run.records, 0..run.rows.len())));
+        Ok(Arc::new(StringArray::from_iter(parts.iter().flatten())))
+    }
+}
