@@ -6,5 +6,6 @@ mod harness;
 mod hold;
 mod queries;
 mod readers;
+mod rebuild;
 mod sink;
 mod writer;

@@ -55,6 +55,9 @@ fn assert_readers_get(lake: &Lake, topic: &str, kind: &str, schema: &str, column
         row["_offset"] = json!(offset);
         row["_timestamp"] = json!("2026-01-02T03:04:05.006000Z");
         row["_key"] = json!("key");
+        for name in ["_raw_key", "_raw_value", "_raw_rest", "_reason"] {
+            row[name] = Value::Null;
+        }
         row["_headers"] = json!([{"name": "a", "value": "b"}]);
     }
     for reader in Reader::available() {
@@ -64,11 +67,9 @@ fn assert_readers_get(lake: &Lake, topic: &str, kind: &str, schema: &str, column
             empty["list"] = json!([]);
             empty["map"] = json!({});
         }
-        assert_eq!(
-            lake.rows(reader, topic, 2),
-            [full.clone(), empty],
-            "{reader:?}"
-        );
+        let mut rows = lake.rows(reader, topic, 2);
+        assert!(rows[0]["_raw_value"].take().is_string());
+        assert_eq!(rows, [full.clone(), empty], "{reader:?}");
     }
 }
 

@@ -52,7 +52,10 @@ impl Encoder {
                     properties.set_column_statistics_enabled(path, EnabledStatistics::None);
             }
         }
-        for (at, _) in [RAW_KEY, RAW_VALUE].iter().filter_map(|name| stored.fields().find(name)) {
+        for (at, _) in [RAW_KEY, RAW_VALUE]
+            .iter()
+            .filter_map(|name| stored.fields().find(name))
+        {
             let name = file.field(at).name().as_str();
             properties = properties
                 .set_column_statistics_enabled(name.into(), EnabledStatistics::None)

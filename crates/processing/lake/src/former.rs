@@ -6,7 +6,8 @@ use crate::evolve::{holds, topic_name, unit_of};
 use crate::raw::is_raw;
 use crate::{convert, field_id};
 use arrow::array::{
-    Array, ArrayRef, AsArray, ListArray, MapArray, StringArray, StructArray, make_array, new_null_array,
+    Array, ArrayRef, AsArray, ListArray, MapArray, StringArray, StructArray, make_array,
+    new_null_array,
 };
 use arrow::compute::is_not_null;
 use arrow::compute::kernels::zip::zip;

@@ -7,8 +7,9 @@ use crate::name::{Kind, Name};
 use bytes::Bytes;
 use iceberg::io::FileIO;
 use iceberg::spec::{
-    DataFile, DataFileBuilder, FormatVersion, Manifest, ManifestContentType, ManifestFile, ManifestList,
-    ManifestListWriter, ManifestWriterBuilder, PrimitiveLiteral, Schema, TableMetadata,
+    DataFile, DataFileBuilder, FormatVersion, Manifest, ManifestContentType, ManifestFile,
+    ManifestList, ManifestListWriter, ManifestWriterBuilder, PrimitiveLiteral, Schema,
+    TableMetadata,
 };
 use millstream_runtime::Random;
 use std::collections::{BTreeMap, BTreeSet};

@@ -61,7 +61,8 @@ pub fn records(rows: &RecordBatch, progress: &Progress) -> Result<Vec<Run>, Arro
     let offsets = column(OFFSET)?.as_primitive::<Int64Type>();
     let times = column(TIMESTAMP)?.as_primitive::<TimestampMicrosecondType>();
     let headers = column(HEADERS)?.as_list::<i32>();
-    let [names, texts] = [0, 1].map(|at| headers.values().as_struct().column(at).as_string::<i32>());
+    let [names, texts] =
+        [0, 1].map(|at| headers.values().as_struct().column(at).as_string::<i32>());
     let [keys, values, rests] = [KEY, VALUE, RAW_REST].map(text);
     let [raw_keys, raw_values] = [RAW_KEY, RAW_VALUE].map(binary);
     let places = Vec::from_iter((0..rows.num_rows()).map(|row| {

@@ -59,7 +59,9 @@ impl Snapshot {
     #[must_use]
     pub fn rows(&self) -> u64 {
         let files = self.files.iter();
-        files.map(|file| file.rows - file.deleted_rows - file.bad_rows).sum()
+        files
+            .map(|file| file.rows - file.deleted_rows - file.bad_rows)
+            .sum()
     }
 
     /// Returns the number of records that do not fit the schema. The progress also counts those
@@ -68,7 +70,9 @@ impl Snapshot {
     pub fn bad_records(&self) -> u64 {
         let positions = || self.progress.partitions.values();
         let lacking = positions().map(|at| *at.bad_rows_in(Offset::ZERO..at.raw_start()).end());
-        let found: u64 = lacking.chain(self.files.iter().map(|file| file.bad_rows)).sum();
+        let found: u64 = lacking
+            .chain(self.files.iter().map(|file| file.bad_rows))
+            .sum();
         found.min(positions().map(|at| at.bad_rows).sum())
     }
 

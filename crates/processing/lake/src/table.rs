@@ -132,7 +132,7 @@ impl Table {
             staged: Staged::default(),
             is_uncertain: false,
             upkeep: Upkeep::default(),
-rebuild: None,
+            rebuild: None,
         })
     }
 
@@ -210,7 +210,9 @@ rebuild: None,
     ) -> Result<(), Error> {
         self.require_writable()?;
         let mut change = self.change_with_notes();
-        change.progress.advance(advances, std::mem::take(&mut self.staged.clamped));
+        change
+            .progress
+            .advance(advances, std::mem::take(&mut self.staged.clamped));
         if self.rebuild.is_some() {
             self.progress = change.progress;
             return Ok(());
@@ -250,7 +252,10 @@ rebuild: None,
         let published = self.progress.clone();
         let has_bytes = self.columns.schema.index_of(crate::raw::REASON).is_ok();
         let restarted = ends.iter().filter_map(|(index, end)| {
-            Some((*index, published.partitions.get(index)?.restarted(*end, has_bytes)))
+            Some((
+                *index,
+                published.partitions.get(index)?.restarted(*end, has_bytes),
+            ))
         });
         self.progress.partitions = restarted.collect();
         self.progress.clamped_values = 0;

@@ -143,7 +143,7 @@ impl Decoder {
             reader,
             protobuf,
             misfits: Misfits::default(),
-unknown: BTreeSet::new(),
+            unknown: BTreeSet::new(),
             table,
             lookup,
         }
@@ -253,7 +253,8 @@ unknown: BTreeSet::new(),
             Reader::JsonRecord(plan) => json_row(value, |cursor| {
                 plan.read(cursor, &mut self.columns, row, 0)?;
                 // A record of an older version can have a field that was removed on purpose.
-                if !cursor.unknown.is_empty() && self.unknown.len() < UNKNOWN_FIELDS_MAX
+                if !cursor.unknown.is_empty()
+                    && self.unknown.len() < UNKNOWN_FIELDS_MAX
                     && wire::split(value).id.is_none_or(|id| id == self.table.id())
                 {
                     self.unknown.extend(cursor.unknown.drain(..));

@@ -124,7 +124,9 @@ impl SchemaProvider for PublicSchema {
 impl Context {
     /// Returns whether a table reads the log, and has `_value` only for a query that names it.
     pub(crate) fn lacks_value(&self, table: &str) -> bool {
-        let topic = table.trim_end_matches(LATEST_SUFFIX).trim_end_matches(HISTORY_SUFFIX);
+        let topic = table
+            .trim_end_matches(LATEST_SUFFIX)
+            .trim_end_matches(HISTORY_SUFFIX);
         self.materialized.spec(table).is_none()
             && self.log.topic(topic).is_some()
             && Layout::of(topic, Rows::Valid, self.schemas.as_ref())

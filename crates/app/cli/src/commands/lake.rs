@@ -148,7 +148,9 @@ async fn rebuild(client: &Client, topic: &str, accept_loss: bool) -> Result<Valu
     }
     let table = commit(client, topic).await?;
     let notices = rows(table["notices"].clone());
-    let refusal = notices.iter().find_map(|one| one.as_str()?.strip_prefix("the last rebuild failed: "));
+    let refusal = notices
+        .iter()
+        .find_map(|one| one.as_str()?.strip_prefix("the last rebuild failed: "));
     refusal.map_or(Ok(table), |reason| Err(Error::Node(reason.to_owned())))
 }
 

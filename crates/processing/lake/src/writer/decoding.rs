@@ -21,7 +21,11 @@ impl Decoding {
         decoder_id(topic, schemas) + if is_upsert { "/upsert" } else { "" }
     }
 
-    pub fn latest(topic: &str, config: &TopicConfig, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
+    pub fn latest(
+        topic: &str,
+        config: &TopicConfig,
+        schemas: &dyn SchemaLookup,
+    ) -> Result<Self, Error> {
         let is_upsert = config.compact;
         loop {
             let id = Self::id(topic, is_upsert, schemas);
@@ -37,8 +41,8 @@ impl Decoding {
                 return Ok(Self {
                     layout,
                     id,
-is_upsert,
-keeps_bytes: config.lake_raw_enable && !is_upsert,
+                    is_upsert,
+                    keeps_bytes: config.lake_raw_enable && !is_upsert,
                 });
             }
         }
@@ -49,8 +53,8 @@ keeps_bytes: config.lake_raw_enable && !is_upsert,
             // SQL reads the other tables, and needs all digits.
             schema: match self.is_upsert {
                 true => Decimals::schema(&self.layout.schema),
-false if self.keeps_bytes => raw::schema(&self.layout.schema),
- false => self.layout.schema.clone(),
+                false if self.keeps_bytes => raw::schema(&self.layout.schema),
+                false => self.layout.schema.clone(),
             },
             decoder: self.id.clone(),
         }

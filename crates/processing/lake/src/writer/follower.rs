@@ -185,7 +185,9 @@ impl<'a> Follower<'a> {
             return Ok(Outcome::Full);
         }
         let starts = self.raise_starts(&mut cursors);
-        cursors.iter().try_for_each(|one| self.require_no_gap(one))?;
+        cursors
+            .iter()
+            .try_for_each(|one| self.require_no_gap(one))?;
         let tally = pass.stage(ports, &mut self.table, starts).await?;
         self.commit(&cursors, tally).await?;
         if let Some(damage) = cursors.iter().find_map(|cursor| cursor.damage.clone()) {
@@ -399,7 +401,7 @@ impl<'a> Follower<'a> {
                 leader_epoch: Some(cursor.epoch),
                 origin: self.history(index).origin(cursor.notes.last, cursor.epoch),
                 skipped_to: start.max(cleaned_to.unwrap_or_default()),
-has_bytes: self.decoding.keeps_bytes,
+                has_bytes: self.decoding.keeps_bytes,
                 bad: tally.bad_offsets.remove(&index.0).unwrap_or_default(),
                 missed: cursor
                     .gaps
@@ -527,8 +529,8 @@ has_bytes: self.decoding.keeps_bytes,
             progress,
             metadata: &self.table.loaded().metadata,
             former: &self.former,
-bad_records: self.content.bad_records,
-keeps_bytes: self.decoding.keeps_bytes,
+            bad_records: self.content.bad_records,
+            keeps_bytes: self.decoding.keeps_bytes,
             text_numbers: &self.text_numbers,
             logs: &self.logs,
             has_former_rows: has_former_rows && !self.decoding.is_upsert,

@@ -74,7 +74,9 @@ impl Converter {
     /// Returns whether any of the rows has a value that a schema has decoded.
     fn has_fields(&self, rows: &RecordBatch) -> bool {
         let is_field = |name: &str| match name {
-            VALUE => self.layout.values.is_some() && self.layout.schema.fields().find(VALUE).is_some(),
+            VALUE => {
+                self.layout.values.is_some() && self.layout.schema.fields().find(VALUE).is_some()
+            }
             _ => !raw::is_raw(name) && !METADATA.contains(&name) && !name.starts_with(TYPED_KEY),
         };
         let mut columns = rows.schema_ref().fields().iter().zip(rows.columns());

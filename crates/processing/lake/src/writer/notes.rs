@@ -3,8 +3,8 @@
 
 use super::pass::Tally;
 use crate::{File, Progress, Snapshot};
-use millstream_schema::{MisfitCounts, UNKNOWN_FIELDS_MAX};
 use millstream_schema::layout::{OFFSET, PARTITION};
+use millstream_schema::{MisfitCounts, UNKNOWN_FIELDS_MAX};
 use millstream_task::{TombstoneWatch, Topics};
 use millstream_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};

@@ -8,9 +8,9 @@ use super::{WriterPorts, internal};
 use crate::{BadRows, Decimals, Encoder, Pick, Table, raw};
 use arrow::array::RecordBatch;
 use arrow::error::ArrowError;
-use millstream_schema::BadRow;
 use futures::future::try_join_all;
 use millstream_record::{BinaryColumn, Columns};
+use millstream_schema::BadRow;
 use millstream_schema::key_identity::KeyIdentity;
 use millstream_schema::rows::RowBuilder;
 use millstream_task::{Error, LakeTask};
@@ -44,7 +44,10 @@ pub(super) struct Tally {
 impl Tally {
     pub fn add_bad(&mut self, partition: i32, offset: i64) {
         self.bad_records += 1;
-        self.bad_offsets.entry(partition).or_default().add(Offset(offset));
+        self.bad_offsets
+            .entry(partition)
+            .or_default()
+            .add(Offset(offset));
         // The reason can quote the record, and the status needs no right to read.
         self.last_bad_record = Some(format!("offset {offset} of partition {partition}"));
     }
@@ -78,7 +81,7 @@ impl Pass {
             encoder,
             keys: decoding.is_upsert.then(keys),
             keeps_bytes: decoding.keeps_bytes,
-has_schema: layout.values.is_some(),
+            has_schema: layout.values.is_some(),
             tally: Tally::default(),
         }
     }
@@ -101,8 +104,9 @@ has_schema: layout.values.is_some(),
             let encoded = ports.runtime.compute.run(async move {
                 for (partition, records) in &parts {
                     for bad in self.convert(*partition, records)? {
-self.tally.add_bad(*partition, records.offsets[bad.index as usize]);
-}
+                        self.tally
+                            .add_bad(*partition, records.offsets[bad.index as usize]);
+                    }
                 }
                 Ok::<_, Error>(self)
             });
@@ -207,8 +211,7 @@ self.tally.add_bad(*partition, records.offsets[bad.index as usize]);
 
     fn write(&mut self, rows: &RecordBatch) -> Result<(), crate::Error> {
         let mut decimals = Decimals::default();
-        let rows = decimals
-            .convert(rows, &self.encoder.stored)?;
+        let rows = decimals.convert(rows, &self.encoder.stored)?;
         self.tally.rounded_columns.extend(decimals.rounded);
         let nulled = decimals.unfit.into_keys().map(|(_, column)| column);
         self.tally.nulled_columns.extend(nulled);
@@ -225,7 +228,11 @@ self.tally.add_bad(*partition, records.offsets[bad.index as usize]);
     }
 
     /// Encodes records, and returns those that do not fit the schema.
-    pub fn convert(&mut self, partition: i32, records: &Columns) -> Result<Vec<BadRow>, crate::Error> {
+    pub fn convert(
+        &mut self,
+        partition: i32,
+        records: &Columns,
+    ) -> Result<Vec<BadRow>, crate::Error> {
         let failed = |error: millstream_schema::Error| ArrowError::ComputeError(error.to_string());
         let converted = self.builder.build(records, partition).map_err(failed)?;
         for (field, count) in self.builder.take_misfits() {
@@ -242,9 +249,15 @@ self.tally.add_bad(*partition, records.offsets[bad.index as usize]);
                 let mut blanked = records.clone();
                 blanked.values = BinaryColumn::new();
                 for (index, value) in (0..).zip(records.values.iter()) {
-                    blanked.values.push(value.filter(|_| valid.binary_search(&index).is_ok()));
+                    blanked
+                        .values
+                        .push(value.filter(|_| valid.binary_search(&index).is_ok()));
                 }
-                rows = self.builder.build(&blanked, partition).map_err(failed)?.batch;
+                rows = self
+                    .builder
+                    .build(&blanked, partition)
+                    .map_err(failed)?
+                    .batch;
                 self.builder.take_misfits();
             }
             rows = raw::with_bytes(&rows, records, &converted.bad, self.has_schema)?;

@@ -44,7 +44,8 @@ impl Follower<'_> {
             misfits: std::mem::take(&mut self.notes.misfits),
             ..rest
         };
-        self.begin(keeps_history.then_some(lost), accepts_loss).await?;
+        self.begin(keeps_history.then_some(lost), accepts_loss)
+            .await?;
         self.pass().await.map(drop)
     }
 
@@ -92,7 +93,12 @@ impl Follower<'_> {
         let index = cursor.partition.partition;
         let rebuild = self.table.rebuild.as_ref();
         let old = rebuild.and_then(|rebuild| rebuild.published.partitions.get(&index));
-        let Some((gap, _)) = cursor.gaps.first().zip(old).filter(|(gap, old)| gap.start < old.next) else {
+        let Some((gap, _)) = cursor
+            .gaps
+            .first()
+            .zip(old)
+            .filter(|(gap, old)| gap.start < old.next)
+        else {
             return Ok(());
         };
         let message = format!(
@@ -109,10 +115,13 @@ impl Follower<'_> {
         }
         self.report()?;
         for (index, log) in &self.logs {
-            self.task.show_position(*index, log.log_start, log.high_watermark);
+            self.task
+                .show_position(*index, log.log_start, log.high_watermark);
         }
-        let notice = "the table is being rebuilt; other engines see it as it was until that is complete";
-        self.task.update(|status| status.notices.push(notice.to_owned()));
+        let notice =
+            "the table is being rebuilt; other engines see it as it was until that is complete";
+        self.task
+            .update(|status| status.notices.push(notice.to_owned()));
         Ok(())
     }
 
@@ -139,7 +148,8 @@ impl Follower<'_> {
         let had_misfits = !std::mem::take(&mut self.notes.misfits).is_empty();
         let files = self.table.files();
         let columns = self.decoding.columns();
-        self.table.start_rebuild(columns, &ends, keeps_old_columns)?;
+        self.table
+            .start_rebuild(columns, &ends, keeps_old_columns)?;
         let mut former_ends = BTreeMap::new();
         for file in &files {
             former_ends.extend(self.convert(file, &old, &ends, accepts_loss).await?);
@@ -147,7 +157,11 @@ impl Follower<'_> {
         for (index, notes) in &mut self.notes.partitions {
             let end = former_ends.get(index).copied().unwrap_or_default();
             // Misfits without bytes are not counted again, so queries warn of their rows instead.
-            notes.former_end = if had_misfits { end } else { notes.former_end.min(end) };
+            notes.former_end = if had_misfits {
+                end
+            } else {
+                notes.former_end.min(end)
+            };
         }
         Ok(())
     }
@@ -182,7 +196,11 @@ impl Follower<'_> {
                 tracing::warn!(%error, "a rebuild removes a damaged file from its table");
                 return Ok(BTreeMap::new());
             }
-            Err(TableError::Damaged { table, object, problem }) => {
+            Err(TableError::Damaged {
+                table,
+                object,
+                problem,
+            }) => {
                 let loss = format!(
                     "the rows in {object}, which {problem}, and the log may no longer have them. Restore that file from a copy of the bucket"
                 );
@@ -190,7 +208,10 @@ impl Follower<'_> {
             }
             outcome => outcome?,
         };
-        let mut tally = converter.pass.stage(ports, &mut self.table, Vec::new()).await?;
+        let mut tally = converter
+            .pass
+            .stage(ports, &mut self.table, Vec::new())
+            .await?;
         // The count sends queries to the log, which does not have these records.
         self.table.staged.clamped = 0;
         for (index, position) in &mut self.table.progress.partitions {

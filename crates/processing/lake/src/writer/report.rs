@@ -51,7 +51,11 @@ impl Report<'_> {
         }
         warnings.extend(self.rollback());
         if let (Some((time, last)), count @ 1..) = (&notes.last_bad_record, self.bad_records) {
-            let row = if self.keeps_bytes { "rows with a _reason and null fields" } else { "no row" };
+            let row = if self.keeps_bytes {
+                "rows with a _reason and null fields"
+            } else {
+                "no row"
+            };
             let message = format!(
                 "{count} records do not fit the schema and have {row}, last {last}. The SQL table \"{topic}$quarantine\" has them with the reasons; after a schema that fits, {rebuild} adds them"
             );
@@ -151,8 +155,16 @@ impl Report<'_> {
         let mut has_bytes = false;
         let mut lacks_bytes = false;
         for (index, rows) in &self.former.rows {
-            if let Some((log, at)) = self.logs.get(index).zip(self.progress.partitions.get(index)) {
-                let raw_start = if self.keeps_bytes { at.raw_start() } else { at.next };
+            if let Some((log, at)) = self
+                .logs
+                .get(index)
+                .zip(self.progress.partitions.get(index))
+            {
+                let raw_start = if self.keeps_bytes {
+                    at.raw_start()
+                } else {
+                    at.next
+                };
                 has_bytes |= rows.end > log.log_start.min(raw_start);
                 lacks_bytes |= rows.start < log.log_start.min(raw_start);
             }

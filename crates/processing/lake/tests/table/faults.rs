@@ -1,8 +1,6 @@
 //! Failed requests, competing writers, and damaged objects.
 
-use super::harness::{
-    Harness, Pause, append, maintain, position, rows, sequence, stage, up_to,
-};
+use super::harness::{Harness, Pause, append, maintain, position, rows, sequence, stage, up_to};
 use millstream_lake::{Error, Lake, Retention};
 use millstream_runtime::RealDisk;
 use millstream_store::{Cache, Counters, CountingStore, TierStore};
@@ -221,7 +219,9 @@ async fn a_table_in_a_copied_bucket_needs_a_rebuild() {
     let refused = append(&mut table, 1, 0).await;
     assert!(matches!(refused, Err(Error::Moved { .. })), "{refused:?}");
     let columns = super::harness::columns(rows(0..0, 0).schema());
-    table.start_rebuild(columns, &BTreeMap::new(), false).unwrap();
+    table
+        .start_rebuild(columns, &BTreeMap::new(), false)
+        .unwrap();
     append(&mut table, 2, 0).await.unwrap();
     assert_eq!(copy.snapshot().await.rows(), 3);
     table.finish_rebuild().await.unwrap();

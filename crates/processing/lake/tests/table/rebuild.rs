@@ -44,7 +44,11 @@ async fn a_rebuild_holds_the_log_and_ends_at_a_gap() {
     let node = with_history().await;
     let (reached, is_reached) = oneshot::channel();
     let (resumed, resume) = oneshot::channel();
-    *node.store.faults.pause.lock() = Some(Pause { suffix: ".parquet", reached, resume });
+    *node.store.faults.pause.lock() = Some(Pause {
+        suffix: ".parquet",
+        reached,
+        resume,
+    });
     node.register("integer");
     is_reached.await.unwrap();
     let key = millstream_task::LakeSpec::key(TOPIC);
@@ -84,13 +88,24 @@ async fn a_rebuild_gives_up_a_damaged_file_only_on_request() {
 async fn rows_give_their_records_back() {
     let node = Node::new(1, false).await;
     let stray = "a\u{10feff}".as_bytes();
-    let samples: [&[u8]; 7] = [b"", b"{}", b"{\"n\":1}", b"\\xff", b"\xff\0", b"a\xff", stray];
+    let samples: [&[u8]; 7] = [
+        b"",
+        b"{}",
+        b"{\"n\":1}",
+        b"\\xff",
+        b"\xff\0",
+        b"a\xff",
+        stray,
+    ];
     let mut records = Columns::default();
     for bytes in samples.into_iter().map(Some).chain([None]) {
         records.push(7, bytes, bytes, [("h", bytes)]);
     }
     records.push(i64::MAX / 2, None, None, []);
-    node.topics.append(node.partition(0), &records).await.unwrap();
+    node.topics
+        .append(node.partition(0), &records)
+        .await
+        .unwrap();
     for has_schema in [false, true] {
         assert_eq!(node.commit().await.content.has_schema, has_schema);
         let snapshot = node.store.snapshot().await;

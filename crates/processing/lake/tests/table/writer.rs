@@ -211,8 +211,10 @@ impl Node {
                         batch["_offset"].as_primitive::<Int64Type>().value(at),
                         batch["_key"].as_string::<i32>().value(at).to_owned(),
                     );
-let is_bad = batch.column_by_name("_reason").is_some_and(|all| all.is_valid(at));
- rows.extend((!is_bad && !deleted.contains(&position)).then_some(row));
+                    let is_bad = batch
+                        .column_by_name("_reason")
+                        .is_some_and(|all| all.is_valid(at));
+                    rows.extend((!is_bad && !deleted.contains(&position)).then_some(row));
                     position += 1;
                 }
             }

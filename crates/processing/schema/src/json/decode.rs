@@ -4,10 +4,10 @@
 use super::date;
 use super::infer::{has_zone, is_long_integer};
 use super::scan::{Cursor, DEPTH_MAX, Quoted};
-use crate::{FormerValues, UNKNOWN_FIELDS_MAX};
 use crate::column::{Column, Store, end};
 use crate::mismatch::{DecodeResult, Mismatch};
 use crate::shape::{FieldShape, Shape};
+use crate::{FormerValues, UNKNOWN_FIELDS_MAX};
 use arrow::datatypes::TimeUnit;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -65,7 +65,7 @@ impl Plan {
                 .collect(),
             former_values: None,
             misfit_prefix: None,
-unknown_prefix: None,
+            unknown_prefix: None,
         }
     }
 
@@ -82,7 +82,9 @@ unknown_prefix: None,
     /// Adds the fields that the schema lacks to the cursor, unless they are null.
     pub(crate) fn collect_unknown(&mut self, prefix: String) {
         for entry in &mut self.fields {
-            entry.value.collect_unknown(format!("{prefix}{}.", entry.name));
+            entry
+                .value
+                .collect_unknown(format!("{prefix}{}.", entry.name));
         }
         self.unknown_prefix = Some(prefix);
     }

@@ -39,7 +39,7 @@ impl<'a> Cursor<'a> {
             text,
             at: 0,
             misfits: Vec::new(),
-unknown: Vec::new(),
+            unknown: Vec::new(),
         }
     }
 

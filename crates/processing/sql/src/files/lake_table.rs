@@ -95,7 +95,7 @@ impl LakeTable {
         let filters = physical_filters(state, &self.schema(), &filters);
         let mut scan = FileScan {
             context: context.clone(),
-raw: Some(RawColumns::new(self.table.layout.clone(), &stored, &schema)),
+            raw: Some(RawColumns::new(self.table.layout.clone(), &stored, &schema)),
             origin: Origin::Table {
                 topic: topic.name.clone(),
                 stored,
@@ -159,7 +159,9 @@ raw: Some(RawColumns::new(self.table.layout.clone(), &stored, &schema)),
         let names_value = self.table.layout.has_added_value() && wanted.index_of(VALUE).is_ok();
         for (index, position) in &snapshot.progress.partitions {
             let history = offsets.0.get(index.0 as usize).and_then(|all| all.first());
-            let end = history.map_or(0, |rows| rows.end).min(position.raw_start().0);
+            let end = history
+                .map_or(0, |rows| rows.end)
+                .min(position.raw_start().0);
             let has_bad = *position.bad_rows_in(Offset::ZERO..Offset(end)).end() > 0;
             if (names_value && end > 0) || (self.is_quarantine() && has_bad) {
                 self.table.context.counters.warn(vec![format!(
@@ -204,7 +206,8 @@ raw: Some(RawColumns::new(self.table.layout.clone(), &stored, &schema)),
                 if !self.is_quarantine() {
                     split.bad_rows += position.bad_rows_in(Offset::ZERO..end).end();
                 }
-                scan = scan.and_then(|scan| scan.around(Offset::ZERO..end.max(scan.range.0)).next());
+                scan =
+                    scan.and_then(|scan| scan.around(Offset::ZERO..end.max(scan.range.0)).next());
             }
             if let Some(scan) = scan {
                 // The offsets above the high watermark are those of the query's own transaction.
@@ -241,7 +244,10 @@ raw: Some(RawColumns::new(self.table.layout.clone(), &stored, &schema)),
         let mut former = former_rows(snapshot, &decoder_id(&topic.name, context.schemas.as_ref()));
         former.retain(|index, rows| offsets.contains(index.0, rows.start.0));
         let raw_start = |index: &PartitionIndex| snapshot.progress.partitions[index].raw_start();
-        let has_field = wanted.fields().iter().any(|one| !METADATA.contains(&one.name().as_str()));
+        let has_field = wanted
+            .fields()
+            .iter()
+            .any(|one| !METADATA.contains(&one.name().as_str()));
         if has_field && former.iter().any(|(at, rows)| rows.end > raw_start(at)) {
             context.counters.warn(vec![format!(
                 "rows of {0:?} that only its table has were stored with a former schema, and can have null in place of their values; `millstream lake rebuild {0}` converts them",

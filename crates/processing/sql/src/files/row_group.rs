@@ -141,7 +141,8 @@ impl RowGroup {
         let chunk = self.metadata().column(converter.parquet_column_index()?);
         let statistics = chunk.statistics()?;
         // Old writers have compared bytes with their sign, and numbers sort unlike their texts.
-        if statistics.is_min_max_deprecated() || scan.raw.as_ref().is_some_and(|raw| raw.gives(name))
+        if statistics.is_min_max_deprecated()
+            || scan.raw.as_ref().is_some_and(|raw| raw.gives(name))
             || !scan.origin.keeps_bounds(source, column)
             || stored.data_type().is_string() != column.data_type().is_string()
         {
@@ -181,7 +182,8 @@ impl FileScan {
             .find(file, footer)?
             .into_iter()
             .flatten()
-            .map(|one| one.0).chain(self.raw_roots(footer));
+            .map(|one| one.0)
+            .chain(self.raw_roots(footer));
         let mask = ProjectionMask::roots(footer.parquet_schema(), roots);
         let groups = footer.metadata().row_groups().iter();
         Ok(groups.map(|one| row_bytes(one, &mask)).max().unwrap_or(0))

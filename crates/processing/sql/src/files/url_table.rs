@@ -88,7 +88,7 @@ impl TableProvider for UrlTable {
             filters: physical_filters(state, &self.schema, filters)?,
             offsets: None,
             bad_rows: 0,
-raw: None,
+            raw: None,
         };
         let bytes: u64 = files.iter().map(|file| file.bytes).sum();
         let first_rows = self.first.metadata().file_metadata().num_rows().max(1);

@@ -163,7 +163,9 @@ impl Pair {
 
     async fn clear(&mut self) {
         let (columns, _) = columns(&self.without);
-        self.table.start_rebuild(columns, &BTreeMap::new(), false).unwrap();
+        self.table
+            .start_rebuild(columns, &BTreeMap::new(), false)
+            .unwrap();
         self.table.finish_rebuild().await.unwrap();
     }
 
@@ -398,7 +400,7 @@ async fn the_history_converts_former_types_or_warns() {
         }
         if count == 1 {
             // An empty table loses the column `_value`.
-pair.clear().await;
+            pair.clear().await;
         }
         let records = [(1, None, Some(value.as_bytes()))];
         pair.without.append("t", 0, &records).await;
@@ -454,7 +456,7 @@ async fn the_history_warns_that_it_lacks_new_defaults() {
     };
     let n = json!({"name": "n", "type": "int"});
     register(&pair, json!([n]));
-pair.clear().await;
+    pair.clear().await;
     let records = [(1, None, Some([0, 0, 0, 0, 1, 2].as_slice()))];
     pair.without.append("t", 0, &records).await;
     pair.commit().await;
