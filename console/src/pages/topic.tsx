@@ -123,7 +123,8 @@ export default function Topic({ name }: { name: string }) {
   if (topic.error && !topic.data) return <Problem title={`The topic ${name} cannot be shown`} error={topic.error} />
   const remove = () => confirm({
     title: `Delete ${name}?`, typed: name, label: 'Delete the topic',
-    children: <>All its records are deleted: {exact(topic.data?.records, topic.data?.records_estimated)}. This cannot be undone.</>,
+    children: <>All its records are deleted: {exact(topic.data?.records, topic.data?.records_estimated)}. This cannot be undone.
+      {topic.data?.options.some((one) => one.name === 'lake.enable' && one.value === 'true') && ' Its Iceberg table is deleted later, by default after seven days.'}</>,
     action: async () => {
       if ((await attempt('delete the topic', () => send('DELETE', `/v1/topics/${encodeURIComponent(name)}`).then(() => true)))) {
         succeeded(`Deleted ${name}.`)

@@ -1,6 +1,8 @@
 //! Topics as Iceberg tables, read by DuckDB, pyiceberg and Spark.
 
 mod catalog;
+mod deletion;
+mod erasure;
 mod glue;
 mod harness;
 mod hold;

@@ -23,6 +23,7 @@ const STORES_GUIDE: &str = "docs/guides/stores.md";
 const TERRAFORM_GUIDE: &str = "docs/guides/terraform.md";
 const QUEUES_GUIDE: &str = "docs/guides/work-queues.md";
 const FILES_GUIDE: &str = "docs/guides/files.md";
+const ERASURE_GUIDE: &str = "docs/guides/lake-deletion.md";
 const TEAMS_GUIDE: &str = "docs/guides/teams.md";
 
 const IN_CONNECT: &str = "tour/connect.rs runs it in `cargo xtask test --all`";
@@ -92,6 +93,7 @@ fn guides_run_as_printed() {
                 STORES_GUIDE,
                 QUEUES_GUIDE,
                 DEV_GUIDE,
+                ERASURE_GUIDE,
                 TEAMS_GUIDE,
                 FILES_GUIDE,
             ]
@@ -126,6 +128,11 @@ fn queues_guide_runs_as_printed() {
 #[test]
 fn files_guide_runs_as_printed() {
     run_page(FILES_GUIDE);
+}
+
+#[test]
+fn erasure_guide_runs_as_printed() {
+    run_page(ERASURE_GUIDE);
 }
 
 #[test]

@@ -10,18 +10,18 @@ use millstream_testing::scale;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-fn ok(node: &Node, command: &str) -> String {
+pub fn ok(node: &Node, command: &str) -> String {
     node.ok(&Vec::from_iter(command.split(' ')))
 }
 
 /// Returns the status of a table, unless the node or the topic is not ready.
-fn status(node: &Node, topic: &str) -> Option<Value> {
+pub fn status(node: &Node, topic: &str) -> Option<Value> {
     let printed = node.run_if_alive(&["lake", "status", topic, "-o", "json"])?;
     let status: Value = serde_json::from_str(&printed).unwrap();
     Some(status.get(0).unwrap_or(&status).clone())
 }
 
-fn commit(node: &Node, topic: &str) {
+pub fn commit(node: &Node, topic: &str) {
     eventually("the table is current", TIMEOUT * 2, || {
         node.run_if_alive(&["lake", "commit", topic])
     });
@@ -160,7 +160,11 @@ fn a_captured_table_equals_its_source_after_kills() {
 
 #[test]
 fn a_restore_removes_the_rows_of_lost_records() {
-    let mut lake = Lake::in_folder(&["tier.backup.enable=true", "tier.interval.ms=100"]);
+    let mut lake = Lake::in_folder(&[
+        "tier.backup.enable=true",
+        "tier.interval.ms=100",
+        "lake.delete.delay.ms=0",
+    ]);
     lake.create("orders", &["--partitions", "1"]);
     lake.produce_with("orders", &[], "kept\nkept\n");
     ok(&lake.node, "tier backup");

@@ -87,4 +87,7 @@ pub fn lake(shell: &Shell<'_>) {
         [&table["rows"], &table["bad_records"], &table["lag"]],
         [2, 1, 0]
     );
+    shell.ok(&["topic", "delete", "taps", "--yes"]);
+    assert!(shell.fails(&["lake", "purge", "taps"]).contains("--yes"));
+    shell.ok(&["lake", "purge", "taps", "--yes"]);
 }
