@@ -121,7 +121,7 @@ def rare_fields_and_misfits_outlive_the_log():
     for _ in range(2):
         gives('SELECT sum(n), count(*) FROM "visits$history"', [[5002, 5003]], "read as null: 1.")
         rebuild("visits")
-    run("schema infer visits --register")
+    register("visits", fields(n="number", coupon="string"))
     rebuild("visits")
     gives('SELECT sum(n), count(coupon) FROM "visits$history"', [[5002.5, 5]])
     equal(status("visits")["warnings"], [])

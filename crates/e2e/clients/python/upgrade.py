@@ -370,6 +370,11 @@ def check_and_continue():
     run("link promote old --force")
     send("linked", [(None, "written")])
     assert (found := read("linked")) == ["copied", "written"], found
+    # The first row is only in the table, and lacks its bytes if release 0.1.0 wrote it.
+    wider = json.dumps({"type": "object", "properties": {"round": {"type": "number"}}})
+    call("POST", "/subjects/history-value/versions", json={"schemaType": "JSON", "schema": wider})
+    run("lake rebuild history --yes")
+    until_rows('SELECT "round" + 0.5 FROM "history$history" ORDER BY 1', ["1.5", "2.5"])
 
 
 def restore():
