@@ -261,7 +261,7 @@ export interface DeploymentDetail extends Deployment {
   /** The node of each shard, if there are several. */
   shards?: number[]
   uses?: FunctionUse[]
-  status: { lookups_missed?: number; state_bytes?: number; disk_bytes?: number | null; restore_percent?: number | null; recomputing?: boolean; query?: { watermark: string | null; late_rows: number | null; failed_rows: number; row_error: string | null }; progress?: Progress | null; tasks: TaskStatus[]; dead_letter_topic: string | null; dead_letters: number; lag: { amount: number; unit: string } | null }
+  status: { lookups_missed?: number; repeats_skipped?: number; state_bytes?: number; disk_bytes?: number | null; restore_percent?: number | null; recomputing?: boolean; query?: { watermark: string | null; late_rows: number | null; failed_rows: number; row_error: string | null }; progress?: Progress | null; tasks: TaskStatus[]; dead_letter_topic: string | null; dead_letters: number; lag: { amount: number; unit: string } | null }
 }
 
 export interface Broker {

@@ -13,6 +13,7 @@ pub mod debezium;
 mod encoder;
 pub mod json;
 mod layout;
+mod marks;
 mod outline;
 mod position;
 mod reader;

@@ -75,7 +75,7 @@ function Copied({ table: { phase, copied_rows, estimated_rows } }: { table: Prog
 export function SourceProgress({ name, progress, mayChange, changed }: { name: string; progress: Progress; mayChange: boolean; changed: () => void }) {
   const { tables, behind_ms, retained_bytes } = progress
   const snapshot = (table?: string) => confirm({
-    title: `Copy ${table ?? 'all tables'} again?`, label: 'Snapshot again', children: 'Every row is read from the database and written to its topic again. Changes keep arriving meanwhile.',
+    title: `Copy ${table ?? 'all tables'} again?`, label: 'Snapshot again', children: 'Every row is read from the database and written to its topic again. Readers of events skip the unchanged ones. Changes keep arriving meanwhile.',
     action: async () => {
       if (await attempt('start the snapshot', () => send('POST', `/v1/connectors/${encodeURIComponent(name)}/snapshot`, { tables: table ? [table] : [] }))) succeeded(`The snapshot of ${table ?? 'all tables'} starts.`)
       changed()

@@ -6,6 +6,7 @@
 mod order;
 mod readers;
 mod rebuild;
+mod repeats;
 mod text_types;
 mod wait;
 mod whole_transactions;

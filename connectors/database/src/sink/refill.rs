@@ -12,6 +12,8 @@ pub fn target_of(settings: &Settings, default_port: u16, topic: &str) -> SinkTar
     SinkTarget {
         schema,
         appends: settings.mode == Mode::Append,
+        upserts: settings.mode == Mode::Upsert
+            || settings.mode == Mode::Auto && !settings.key().is_empty(),
         ..SinkTarget::new(&settings.url, default_port, name)
     }
 }

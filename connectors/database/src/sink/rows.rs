@@ -125,6 +125,7 @@ impl<'a> Rows<'a> {
         changes: &Changes<'_>,
         layout: &Layout<'_>,
         table: &'a Table,
+        skips_repeats: bool,
         failures: &mut Vec<Failure>,
     ) -> Self {
         let (slots, columns) = slots(layout, table);
@@ -145,7 +146,8 @@ impl<'a> Rows<'a> {
             text: Vec::new(),
         };
         for change in changes.iter() {
-            if change.entry.is_delete && layout.key_len == 0 {
+            let is_skipped = skips_repeats && change.entry.is_repeat;
+            if (change.entry.is_delete || is_skipped) && layout.key_len == 0 {
                 continue;
             }
             if has_former_key(changes, &change, layout) {

@@ -3,12 +3,13 @@
 
 use super::layout::Layout;
 use super::outline::hash;
-use super::position::{Hold, Stage, TablePosition};
+use super::position::{Coverage, Hold, Stage, TablePosition};
 use super::schemas::Schemas;
 use super::{Column, Database, Format, Scope, Table, TableName};
 use millstream_connect::{ErrorPolicy, OperatorError, SourceContext, TableProgress};
 use millstream_record::Columns;
 use millstream_schema::{SchemaType, key_subject, value_subject};
+use millstream_task::TopicCopy;
 use millstream_types::ErrorKind;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ pub(super) struct Capture {
     pub topic: String,
     /// Index of the topic among the outputs.
     pub output: usize,
-    format: Format,
+    pub format: Format,
     pub position: TablePosition,
     /// The table as the catalog describes it, or `None` while it is missing or refused.
     pub catalog: Option<Layout>,
@@ -34,6 +35,8 @@ pub(super) struct Capture {
     /// All keys that the log has written to the topic before the end of the first snapshot, or
     /// `None` if the topic can have others.
     pub written: Option<HashSet<Box<[u8]>>>,
+    /// The rows of the topic, while a snapshot is compared with them.
+    pub copy: Option<TopicCopy>,
     /// Key after which the search for the row of a [`Hold::Row`] continues.
     pub probe_after: Option<serde_json::Value>,
     /// Time of the next step of that search.
@@ -58,7 +61,9 @@ pub(super) struct Opening {
 pub(super) enum Outcome {
     /// The rows are as before, unless one of these changes has altered them.
     Doubts(Vec<String>),
+    /// Its columns give the rows other values.
     Stale,
+    Replaced,
 }
 
 impl Capture {
@@ -84,7 +89,19 @@ impl Capture {
             stored => {
                 let has_records = existing.is_some() && !is_empty(context, output).await?;
                 written = (!has_records).then(HashSet::new);
+                // After a reset, the schema shows that an empty topic was captured before.
+                let has_schema = context
+                    .schemas
+                    .latest(&value_subject(&opening.topic))
+                    .is_some();
+                let is_first =
+                    !(has_records || stored.is_none() && existing.is_some() && has_schema);
                 let mut position = TablePosition {
+                    is_first,
+                    coverage: match is_first {
+                        true => Coverage::Complete,
+                        false => Coverage::Filling,
+                    },
                     topic_id,
                     is_keyless,
                     is_limited: stored.is_some_and(|stored| stored.is_limited),
@@ -120,6 +137,7 @@ impl Capture {
             estimated_rows: None,
             records: Columns::default(),
             written,
+            copy: None,
             probe_after: None,
             probe_at: Duration::ZERO,
             attempts: 0,
@@ -155,9 +173,14 @@ impl Capture {
         let mut gaps = std::mem::take(&mut table.gaps);
         let revision = (table.storage, std::mem::take(&mut table.revision));
         let is_new = self.position.shape == 0;
+        let table_id = table.id;
         let is_stale = self.adopt::<D>(context, scope, table).await?;
         let position = &mut self.position;
         let mut doubts = position.outline.update(&parts);
+        let is_replaced = std::mem::replace(&mut position.table_id, table_id) != table_id;
+        if !is_new && (is_replaced || !doubts.is_empty()) {
+            position.coverage = Coverage::Unknown;
+        }
         let before = std::mem::replace(&mut position.revision, revision);
         if before.0 != revision.0 && before.1 != revision.1 {
             doubts.push("it was rewritten for a column, as by ALTER COLUMN ... USING".to_owned());
@@ -171,6 +194,7 @@ impl Capture {
         position.hold.take_if(|hold| !matches!(hold, Hold::Row(_)));
         Ok(match (is_new, is_stale) {
             (true, _) => Outcome::Doubts(Vec::new()),
+            (false, true) if is_replaced => Outcome::Replaced,
             (false, true) => Outcome::Stale,
             (false, false) => Outcome::Doubts(doubts),
         })

@@ -138,6 +138,8 @@ pub enum Event<P> {
     },
     /// Rows of a table changed without events, so it must be copied again.
     Reload(TableName),
+    /// Like `Reload`, after a change of its columns that has kept all rows.
+    Reshape(TableName),
     /// Rows of a table may have changed without events, for this reason.
     Doubt(TableName, String),
     /// The next change needs a new call of [`Database::tables`].

@@ -1,6 +1,7 @@
 //! Converts changes and the rows of snapshots to records, in both formats.
 
 use super::layout::{BadValue, Layout};
+use super::marks::Mark;
 use super::{Database, Format, Operation, Row, json};
 use millstream_connect::changes::{OPERATION_HEADER, SNAPSHOT_HEADER};
 use millstream_record::Columns;
@@ -21,6 +22,7 @@ pub(super) struct Target<'a, D> {
     pub now_ms: i64,
     /// Debezium's `source.snapshot`.
     pub snapshot: &'static str,
+    pub mark: Mark,
 }
 
 /// Encoder of one connector, with buffers for one change.
@@ -101,13 +103,14 @@ impl Encoder {
         target: &mut Target<'_, D>,
         row: &'r Row,
         is_changed: impl Fn(&[u8]) -> bool,
-        may_repeat: impl Fn(&[u8]) -> bool,
     ) -> Result<(), BadValue<'r>> {
         target.layout.key(row, &mut self.key)?;
         if !is_changed(&self.key) {
             self.encode(target, "r", None, row)?;
             let id = target.snapshot_id;
-            let may_repeat = !target.layout.is_keyless && may_repeat(&self.key);
+            let may_repeat = target
+                .mark
+                .is_none_or(|mark| mark == millstream_task::REPEAT_HEADER);
             target.snapshot_id = id.or(may_repeat.then_some(""));
             self.push(target, "r", None);
             target.snapshot_id = id;
@@ -180,9 +183,11 @@ impl Encoder {
         let snapshot = target
             .snapshot_id
             .map(|id| (SNAPSHOT_HEADER, Some(id.as_bytes())));
+        let mark: Option<(&str, Option<&[u8]>)> = target.mark.map(|name| (name, Some(&b""[..])));
         let headers = (self.operation_header(op).into_iter())
             .chain(self.key_header("__debezium.oldkey", old_key))
-            .chain(snapshot);
+            .chain(snapshot)
+            .chain(mark);
         let key = (!target.layout.is_keyless).then_some(self.key.as_slice());
         target
             .records

@@ -45,6 +45,16 @@ pub(super) struct TablePosition {
     /// Number of rows that the last snapshot has read.
     pub copied: u64,
     pub stage: Stage,
+    /// See [`Table::id`](super::Table::id).
+    pub table_id: u64,
+    pub coverage: Coverage,
+    /// Set until the first snapshot has read all rows.
+    pub is_first: bool,
+    /// Set if the columns have changed since a snapshot last read all rows.
+    pub is_reshaped: bool,
+    /// Reason why a snapshot has written rows without a mark, until a user accepts it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uncompared: Option<String>,
     /// Set if a sweep has written tombstones after the rows of a snapshot.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_swept: bool,
@@ -79,6 +89,19 @@ pub(super) struct TablePosition {
     pub accepted: Vec<String>,
 }
 
+/// The part of a table's changes that its topic has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Coverage {
+    /// Any change can be missing.
+    #[default]
+    Unknown,
+    /// Only changes that the running snapshot will bring are missing.
+    Filling,
+    /// No change since the start of the capture is missing.
+    Complete,
+}
+
 /// Reason why the changes of a table are left out for now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -99,6 +122,7 @@ impl TablePosition {
 
     /// Starts a new snapshot into a topic that may have records.
     pub fn restart(&mut self) {
+        self.coverage = Coverage::Filling;
         self.copied = 0;
         self.stage = match self.is_keyless {
             true => Stage::First,
@@ -111,6 +135,7 @@ impl TablePosition {
 
     /// Adds a change to the table's warning.
     pub fn doubt(&mut self, change: &str) {
+        self.coverage = Coverage::Unknown;
         let change = match self.doubts.len() {
             ..DOUBTS_MAX => change,
             _ => "and more",
@@ -170,9 +195,22 @@ impl TablePosition {
                 accept()
             ));
         }
+        warnings.extend(self.uncompared.iter().map(|reason| format!(
+            "a snapshot of table {table} could not tell whether rows had changed ({reason}), so readers of events can have got them twice; {} ends this warning",
+            accept()
+        )));
         let gaps = self.gaps.iter().filter(|gap| !self.accepted.contains(gap));
         warnings.extend(gaps.map(|gap| format!("{gap}; {} ends this warning", accept())));
         warnings
+    }
+
+    /// Notes that a snapshot has read all rows.
+    pub fn finish_rows(&mut self) {
+        self.is_first = false;
+        self.is_reshaped = false;
+        if self.coverage == Coverage::Filling {
+            self.coverage = Coverage::Complete;
+        }
     }
 
     /// Ends the sweep of a snapshot. After tombstones the rows are copied once more, because a
@@ -262,6 +300,7 @@ pub fn accept<D: Database>(
             continue;
         };
         table.doubts.clear();
+        table.uncompared = None;
         table.accepted.clone_from(&table.gaps);
         if table.hold == Some(Hold::Missing) && !named.iter().any(|it| it.to_string() == name) {
             position.tables.remove(&name);

@@ -5,7 +5,7 @@ mod tables;
 
 use super::capture::Capture;
 use super::encoder::{Encoder, Target};
-use super::position::{Position, Stage};
+use super::position::{Coverage, Position, Stage};
 use super::{
     Change, Committed, Context, Database, Event, Operation, Row, Scope, Settings, Status, TableName,
 };
@@ -76,6 +76,17 @@ impl<D: Database> SourceReader for Reader<D> {
     async fn close(&mut self) {
         if let Some(session) = &mut self.session {
             session.database.close().await;
+            for capture in &mut session.captures {
+                capture.remove_copy().await;
+            }
+        }
+    }
+
+    async fn appended(&mut self, refused: &[millstream_task::RejectedRecord]) {
+        if let Some(session) = &mut self.session {
+            for record in refused {
+                session.note_failure(session.last_outputs[record.output]);
+            }
         }
     }
 }
@@ -101,6 +112,8 @@ struct Session<D: Database> {
     /// The current batch, without its records and position.
     batch: SourceBatch,
     batch_bytes: usize,
+    /// Index of the capture of each output of the last batch.
+    last_outputs: Vec<usize>,
     /// Time before which a batch waits for more changes.
     next_batch: Duration,
     next_check: Duration,
@@ -154,6 +167,7 @@ impl<D: Database> Session<D> {
             snapshots: Snapshots::default(),
             batch: SourceBatch::default(),
             batch_bytes: 0,
+            last_outputs: Vec::new(),
             next_batch: Duration::ZERO,
             next_check: Duration::ZERO,
             status: Status::default(),
@@ -263,6 +277,12 @@ impl<D: Database> Session<D> {
                     );
                 }
             }
+            Event::Reshape(table) => {
+                if let Some(index) = self.by_name.get(&table).copied() {
+                    self.check_catalog().await?;
+                    self.reshape(index);
+                }
+            }
             Event::Doubt(table, change) => {
                 if let Some(index) = self.by_name.get(&table).copied() {
                     self.doubt(index, &change);
@@ -316,6 +336,7 @@ impl<D: Database> Session<D> {
                 time_ms: change.time_ms,
                 now_ms: self.time,
                 snapshot: "false",
+                mark: None,
             };
             let encoded = self.encoder.change(&mut target, operation);
             let failure = encoded.err().map(|bad| layout.failure(&bad));
@@ -330,6 +351,7 @@ impl<D: Database> Session<D> {
                 }
                 Some(mut failure) => {
                     failure.message += " (correcting the row does not remove this change from the database's log: only the error policy gets past it)";
+                    self.note_failure(index);
                     self.batch_bytes += failure.raw.len();
                     self.batch.failures.push(failure);
                     if self.context.policy == ErrorPolicy::Fail {
@@ -393,8 +415,11 @@ impl<D: Database> Session<D> {
         let copied = self.captures.iter().filter(|it| it.position.lacks_rows());
         self.batch.snapshots = Vec::from_iter(copied.map(|capture| Snapshot {
             topic: capture.output,
-            is_repeat: false,
+            is_repeat: capture.position.coverage == Coverage::Complete
+                && !capture.position.is_first,
         }));
+        let has_records = |at: &usize| !self.captures[*at].records.is_empty();
+        self.last_outputs = (0..self.captures.len()).filter(has_records).collect();
         let written = self
             .captures
             .iter_mut()
@@ -426,6 +451,13 @@ impl<D: Database> Session<D> {
             if !(now..now + AHEAD_MS_MAX).contains(&self.time) {
                 self.time = now;
             }
+        }
+    }
+
+    /// Notes that a row has gone to the error policy, which can leave it out.
+    fn note_failure(&mut self, index: usize) {
+        if self.context.policy != ErrorPolicy::Fail {
+            self.captures[index].position.coverage = Coverage::Unknown;
         }
     }
 

@@ -75,7 +75,8 @@ impl Rig {
     pub fn on(server: Arc<Database>) -> Self {
         let database = format!("d{}", DATABASES.fetch_add(1, Ordering::Relaxed));
         server.create_database(&database);
-        let node = node(&Arc::default());
+        let mut node = node(&Arc::default());
+        node.config.copies = Some(server.folder().join(format!("copies-{database}")));
         let host = node.start();
         Self {
             server,

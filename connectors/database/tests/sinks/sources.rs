@@ -207,11 +207,12 @@ async fn snapshots_append_no_row_twice() {
         .await;
     assert_eq!(shop.records("t").len(), 3, "{}", shop.log("t"));
 
-    // Only the snapshot has row 4.
+    // Only the snapshot has row 4. The new column keeps the others from being compared.
     shop.offline(either(
         "ALTER TABLE t RENAME TO old; CREATE TABLE t (LIKE old INCLUDING ALL);
-        ALTER TABLE t ADD w int DEFAULT 0; INSERT INTO t (id) VALUES (1), (2), (3), (4)",
-        "SET sql_log_bin = 0; INSERT INTO t VALUES (4, 0); SET sql_log_bin = 1; ALTER TABLE t ADD w int DEFAULT 0",
+        ALTER TABLE t ADD w int DEFAULT 0; INSERT INTO t (id, v) VALUES (1, 0), (2, 0), (3, 0), (4, 0)",
+        "CREATE TABLE fresh LIKE t; ALTER TABLE fresh ADD w int DEFAULT 0;
+        INSERT INTO fresh (id, v) VALUES (1, 0), (2, 0), (3, 0), (4, 0); RENAME TABLE t TO old, fresh TO t",
     ))
     .await;
     shop.until_history("1 2 3 4").await;

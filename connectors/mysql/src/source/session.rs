@@ -273,7 +273,7 @@ impl Session {
     }
 
     async fn event(&mut self, item: Item) -> Result<Option<Event<Position>>, OperatorError> {
-        if let Item::Altered(table) | Item::Reload(table) = item {
+        if let Item::Altered(table) | Item::Reload(table) | Item::Reshape(table) = item {
             let until = self.clock.elapsed() + DDL_SETTLE_TIME;
             self.known(table).uncached_until = until;
         }
@@ -281,6 +281,7 @@ impl Session {
             Item::Rows(rows) => return self.start(rows).await.map(|()| None),
             Item::Altered(_) => return Ok(None),
             Item::Reload(table) => Event::Reload(self.name(table).clone()),
+            Item::Reshape(table) => Event::Reshape(self.name(table).clone()),
             Item::Truncate { table, ordinal } => Event::Truncate {
                 table: self.name(table).clone(),
                 ordinal,

@@ -32,6 +32,8 @@ pub(super) enum Statement {
     Truncate(Name),
     /// Changes the definition of a table, and keeps the values of its remaining columns.
     Alter(Name, Columns),
+    /// Gives the rows of a table other columns, and keeps all rows.
+    Reshape(Name),
     /// May change or replace any row of these tables, without row events.
     Replace(Vec<Name>),
     DropDatabase(String),
@@ -205,7 +207,8 @@ impl<'a> Parser<'a> {
             self.tokens.next();
         }
         self.eat(&["NOWAIT"]);
-        let mut keeps_values = !drops_duplicates;
+        let mut keeps_rows = !drops_duplicates;
+        let mut keeps_values = true;
         let mut columns = Columns::default();
         while self.tokens.peek().is_some() {
             let clause = self.clause();
@@ -218,13 +221,14 @@ impl<'a> Parser<'a> {
                 Effect::AddsNulls => columns.added.extend(words),
                 Effect::DropsColumn => columns.dropped.extend(words.take(1)),
                 Effect::ChangesValues => keeps_values = false,
+                Effect::ChangesRows => keeps_rows = false,
             }
         }
-        if keeps_values {
-            Some(Statement::Alter(names.pop()?, columns))
-        } else {
-            Some(Statement::Replace(names))
-        }
+        Some(match (keeps_rows, keeps_values) {
+            (true, true) => Statement::Alter(names.pop()?, columns),
+            (true, false) => Statement::Reshape(names.pop()?),
+            (false, _) => Statement::Replace(names),
+        })
     }
 
     /// Returns the tokens up to the next comma outside of parentheses.
@@ -300,6 +304,7 @@ enum Effect {
     AddsNulls,
     DropsColumn,
     ChangesValues,
+    ChangesRows,
 }
 
 fn effect(clause: &[Token<'_>]) -> Effect {
@@ -317,8 +322,10 @@ fn effect(clause: &[Token<'_>]) -> Effect {
     });
     if word(0, &["ADD"]) && !fills {
         Effect::AddsNulls
-    } else {
+    } else if word(0, &["ADD", "MODIFY", "CHANGE"]) || word(1, &["COLUMN", "PRIMARY"]) {
         Effect::ChangesValues
+    } else {
+        Effect::ChangesRows
     }
 }
 
@@ -376,6 +383,7 @@ mod tests {
         let (kind, names) = match classify(sql, "d", true) {
             Statement::Truncate(name) => ("truncate", vec![name]),
             Statement::Alter(name, _) => ("alter", vec![name]),
+            Statement::Reshape(name) => ("reshape", vec![name]),
             Statement::Replace(names) => ("replace", names),
             Statement::Write(names) => ("write", names),
             other => return format!("{other:?}"),
@@ -427,10 +435,10 @@ mod tests {
             ),
             ("ADD COLUMN IF NOT EXISTS c int", "alter d.t"),
             ("DROP COLUMN c", "alter d.t"),
-            ("ADD c int DEFAULT 5", "replace d.t"),
-            ("ADD c int NOT NULL", "replace d.t"),
-            ("MODIFY c varchar(3)", "replace d.t"),
-            ("RENAME COLUMN a TO t5", "replace d.t"),
+            ("ADD c int DEFAULT 5", "reshape d.t"),
+            ("ADD c int NOT NULL", "reshape d.t"),
+            ("MODIFY c varchar(3)", "reshape d.t"),
+            ("RENAME COLUMN a TO t5", "reshape d.t"),
             ("TRUNCATE PARTITION p0", "replace d.t"),
             ("DROP PARTITION p0", "replace d.t"),
             ("EXCHANGE PARTITION p WITH TABLE e.t2", "replace d.t e.t2"),

@@ -32,6 +32,8 @@ pub(super) enum Item {
         ordinal: u64,
     },
     Reload(usize),
+    /// Like `Reload`, if only its columns have changed.
+    Reshape(usize),
     /// The definition of a table may have changed.
     Altered(usize),
     Commit(Position),
@@ -232,6 +234,10 @@ impl Transactions {
                     .extend(table.map(|table| Item::Truncate { table, ordinal }));
             }
             Statement::Alter(name, columns) => self.alter(&name, &columns),
+            Statement::Reshape(name) => {
+                let table = self.selection.find(&name);
+                self.ready.extend(table.map(Item::Reshape));
+            }
             Statement::Replace(names) => self.reload(self.selection.among(&names)),
             Statement::DropDatabase(name) => self.reload(self.selection.in_database(&name)),
             Statement::Write(names) => self.write(&names)?,
@@ -325,7 +331,7 @@ impl Transactions {
             .filter(|it| dropped.remove(&qualified(it)));
         self.ready.push_back(match reused.count() {
             0 => Item::Altered(table),
-            _ => Item::Reload(table),
+            _ => Item::Reshape(table),
         });
     }
 

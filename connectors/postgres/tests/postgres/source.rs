@@ -69,6 +69,7 @@ impl Pipeline {
         server.sql(name, setup);
         let mut node = TestNode::new(ConnectorTypes::default().with_source(PostgresSource));
         node.config.retry_max = Duration::from_millis(200);
+        node.config.copies = Some(server.folder().join(format!("copies-{name}")));
         node.folders = vec![server.folder().to_owned()];
         let host = node.start();
         Self {

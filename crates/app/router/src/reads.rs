@@ -139,11 +139,19 @@ impl Call for GetEpochEnd {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct GetCompaction(pub TopicPartition);
 
+/// The cleaned offset, the retention of tombstones, and the cleaner's target from feature level 2.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CompactionAnswer(
+    pub Offset,
+    pub Option<Duration>,
+    #[serde(default, skip_serializing_if = "Option::is_none")] pub Option<Offset>,
+);
+
 impl Call for GetCompaction {
     const API: Api = Api::GetCompaction;
     const IS_REPEATABLE: bool = true;
     type Service = Router;
-    type Answer = (Offset, Option<Duration>);
+    type Answer = CompactionAnswer;
 
     async fn run(&self, node: &Router) -> Result<Self::Answer, Failure> {
         let handle = node.led(self.0)?;
@@ -151,7 +159,10 @@ impl Call for GetCompaction {
         let cleaned_to = handle.log().cleaned_to().unwrap_or(Offset::ZERO);
         let retention_ms = u64::try_from(config.delete_retention_ms).unwrap_or(0);
         let retention = Duration::from_millis(retention_ms);
-        Ok((cleaned_to, config.compact.then_some(retention)))
+        let target =
+            millstream_task::Topics::has_small_commits(node).then(|| handle.log().cleaner_target());
+        let retention = config.compact.then_some(retention);
+        Ok(CompactionAnswer(cleaned_to, retention, target))
     }
 }
 

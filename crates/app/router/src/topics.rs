@@ -7,7 +7,8 @@ use crate::figures::Measure;
 use crate::offsets::{Commit, Committed, DeleteOffsets};
 use crate::producer::LogProducer;
 use crate::reads::{
-    GetBounds, GetCompaction, GetEpochEnd, OffsetForTime, OffsetsAfter, READ_BYTES_MAX, Read,
+    CompactionAnswer, GetBounds, GetCompaction, GetEpochEnd, OffsetForTime, OffsetsAfter,
+    READ_BYTES_MAX, Read,
 };
 use crate::report::partitions_of;
 use crate::{Failure, Router, retention};
@@ -187,12 +188,15 @@ impl Topics for Router {
     }
 
     async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, Error> {
-        let (cleaned_to, retention) = self.at_leader(partition, &GetCompaction(partition)).await?;
+        let CompactionAnswer(cleaned_to, retention, target) =
+            self.at_leader(partition, &GetCompaction(partition)).await?;
         // Each replica compacts on its own, so the answer describes the one that serves the reads.
         let local = self.in_sync_follower(partition);
+        let target_here = local.as_ref().map(|one| one.log().cleaner_target());
         let cleaned_here = local.map(|one| one.log().cleaned_to().unwrap_or(Offset::ZERO));
         Ok(retention.map(|tombstone_retention| Compaction {
             cleaned_to: cleaned_here.unwrap_or(cleaned_to),
+            target: target_here.or(target).unwrap_or(cleaned_to),
             tombstone_retention,
         }))
     }

@@ -197,6 +197,8 @@ pub fn functions(shell: &Shell<'_>) {
         "dead-letter",
         "--dead-letter-topic",
         "undone",
+        "--repeats",
+        "process",
         "--timeout",
         "60",
     ];
@@ -293,6 +295,8 @@ pub fn connectors(shell: &Shell<'_>) {
         "dead-letter",
         "--dead-letter-topic",
         "broken",
+        "--repeats",
+        "process",
         "--transform",
         "keep",
         "--file",
@@ -432,6 +436,8 @@ pub fn events(shell: &Shell<'_>) {
         "large-orders",
         "--dead-letter-topic",
         "undelivered",
+        "--repeats",
+        "process",
         "--timeout",
         "60",
     ];

@@ -39,6 +39,7 @@ const ABORTED: &str = "aborted";
 const COUNTS: &str = "counts";
 const HOLD: &str = "hold";
 const SWEPT: &str = "swept";
+const CLEANER_TARGET: &str = "cleaner-target";
 const CRC: &str = "crc32c";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -59,6 +60,7 @@ pub struct Checkpoint {
     pub counts: Vec<Span>,
     pub holds: Vec<Hold>,
     pub swept_at: Option<TimestampMs>,
+    pub cleaner_target: Option<Offset>,
 }
 
 /// Reason why a checkpoint cannot be used.
@@ -139,6 +141,9 @@ impl Checkpoint {
             let cleanup = u8::from(hold.cleanup == Cleanup::Compaction);
             let _ = writeln!(text, "{HOLD} {cleanup} {} {end} {reader}", hold.since.0);
         }
+        if let Some(offset) = self.cleaner_target {
+            let _ = writeln!(text, "{CLEANER_TARGET} {offset}");
+        }
         if let Some(time) = self.swept_at {
             let _ = writeln!(text, "{SWEPT} {}", time.0);
         }
@@ -201,6 +206,7 @@ impl Checkpoint {
                     end,
                 }),
                 (SWEPT, &[time]) => checkpoint.swept_at = Some(TimestampMs(time.0)),
+                (CLEANER_TARGET, &[offset]) => checkpoint.cleaner_target = Some(offset),
                 (COUNTS, numbers) => checkpoint.counts = spans(numbers),
                 (MISSING, &[start, end]) if start < end => checkpoint.missing.push(start..end),
                 (ABORTED, &[base, entries, sum]) => {
@@ -280,6 +286,7 @@ mod tests {
                     end: Offset(8),
                 }],
                 swept_at: Some(TimestampMs(3)),
+                cleaner_target: Some(Offset(6)),
             },
             Checkpoint {
                 log_start: Offset(7),

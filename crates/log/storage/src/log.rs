@@ -129,6 +129,8 @@ struct State {
     producer_state_offset: Offset,
     /// Below this offset every key has only its last record.
     cleaned_to: Option<Offset>,
+    /// See [`Log::cleaner_target`].
+    cleaner_target: Option<Offset>,
     holds: Vec<Hold>,
     /// See [`Log::sweep_end`].
     swept_at: Option<TimestampMs>,
@@ -505,6 +507,7 @@ impl Shared {
             missing: state.missing.clone(),
             holds: state.holds.clone(),
             swept_at: state.swept_at,
+            cleaner_target: state.cleaner_target,
             aborted: self.txn_indexes.lock().digests.clone(),
             counts: state.tally.stored(&(state.log_start..recovery_point)),
         }

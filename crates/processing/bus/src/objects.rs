@@ -3,7 +3,7 @@
 use crate::{
     AlertSpec, Buses, Connection, Destination, RuleSpec, SYSTEM_BUS, ScheduleSpec, Target, Webhook,
 };
-use millstream_task::object::{About, Footprint, ObjectId, ObjectKind};
+use millstream_task::object::{About, Footprint, ObjectId, ObjectKind, Repeats};
 use millstream_task::{DeploymentKind, DeploymentStatus};
 use millstream_types::TimestampMs;
 use millstream_types::internal_topics::{
@@ -60,6 +60,7 @@ impl ObjectKind for RuleObjects {
         footprint.behavior.is_pure = !sends;
         footprint.behavior.reads_stored = spec["from"] != "latest";
         footprint.behavior.sends_stored = sends && spec["from"] == "earliest";
+        footprint.repeats = Repeats::Pass.unless_processed(spec);
         let short = rule.target.iter().map(|_| "/target".to_owned());
         let pointers = short.chain((0..rule.targets.len()).map(|at| format!("/targets/{at}")));
         for (target, pointer) in rule.all_targets().iter().zip(pointers) {

@@ -110,12 +110,16 @@ impl Rules {
                     output.is_none() && waiting.iter().any(|(known, _)| *known == owner)
                 };
                 let lane = name.clone();
+                let span = spans.iter().find(|span| span.lane == *name);
+                let has_start = output.is_none() || span.is_some_and(|span| span.topic.is_some());
+                let starts_late = rule.from.map_or(has_start, |from| from == StartAt::Latest);
                 lanes.push(Lane {
                     name: name.clone(),
                     target: target.id.clone(),
                     input,
                     reads_dead_letters: source == Source::DeadLetters,
-                    span: spans.iter().find(|span| span.lane == *name).cloned(),
+                    skips_initial_rows: source == Source::Input && starts_late,
+                    span: span.cloned(),
                     filter: route.clone(),
                     selector: selector::build,
                     backlog: topic

@@ -8,6 +8,7 @@ use crate::work_queue::WorkQueue;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use millstream_secret as secret;
 use millstream_task::StartAt;
+use millstream_task::object::RepeatPolicy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -57,6 +58,9 @@ pub struct RuleSpec {
     /// Start position of a new target. By default, the topics and buses of a new rule get all stored
     /// events, and other targets only new ones.
     pub from: Option<StartAt>,
+    /// With "process", it also gets the unchanged rows that a snapshot of a captured table repeats.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repeats: Option<RepeatPolicy>,
     /// Free data about the rule. `name` and `arn` fill EventBridge's variables in templates.
     #[serde(default)]
     pub labels: Map<String, Value>,

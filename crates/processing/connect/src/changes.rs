@@ -41,6 +41,8 @@ pub const OPERATION_HEADER: &str = "millstream.op";
 /// Header with the id of a snapshot that must find the keys that it has not written. Every row of
 /// a snapshot whose key the topic may have already has it, if necessary with an empty value.
 pub const SNAPSHOT_HEADER: &str = "millstream.snapshot";
+/// Header of a snapshot's row with a change that its topic lacked.
+pub const MISSED_HEADER: &str = "millstream.missed";
 /// Debezium's replacement for a value that has not changed: as text, as bytes, and in an array.
 pub const UNAVAILABLE: [&[u8]; 3] = [
     br#""__debezium_unavailable_value""#,
@@ -71,7 +73,9 @@ pub struct Entry {
     /// Index of the record in its batch.
     pub input: u32,
     pub is_delete: bool,
-    /// Set for a row of a snapshot whose key may have earlier records in the topic.
+    /// Set for a row of a snapshot that is no new event.
+    pub is_repeat: bool,
+    /// Set for a row of a snapshot of which the source could not tell that.
     pub may_repeat: bool,
     /// Set for a row of a later snapshot than the first, which may have changes that the log lacks.
     pub is_copied_again: bool,

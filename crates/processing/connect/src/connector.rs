@@ -127,6 +127,8 @@ pub struct SinkContext {
     pub policy: ErrorPolicy,
     /// Set if the topic's `cleanup.policy` includes `compact`.
     pub is_compacted: bool,
+    /// Set if a sink that can upsert must leave out repeats where it appends instead.
+    pub skips_repeats: bool,
     /// Port to the log, for a sink that looks ahead in its partition.
     pub topics: Arc<dyn Topics>,
     /// The schema registry.

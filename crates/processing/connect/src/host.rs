@@ -18,10 +18,10 @@ use masked::MaskedOperator;
 use millstream_runtime::Runtime;
 use millstream_secret::{self as secret, Environment, Secrets};
 use millstream_sender::Sender;
-use millstream_task::object::{Effect, Footprint, ObjectKind, texts};
+use millstream_task::object::{Effect, Footprint, ObjectKind, RepeatPolicy, texts};
 use millstream_task::{
     Deployment, DeploymentKind, Emptying, FunctionReference, FunctionRunner, FunctionUse,
-    Guarantee, Impact, Kind, Origin, Plan, SourcePlan, SourceProgress, TopicView, Topics, Work,
+    Guarantee, Impact, Kind, Origin, Plan, SourcePlan, SourceProgress, Topics, Work,
 };
 use millstream_types::{ClusterId, ErrorKind, PartitionIndex, TopicPartition};
 use serde_json::Value;
@@ -382,6 +382,7 @@ impl ConnectorHost {
         let topics = self.topics.clone();
         let policy = spec.on_error;
         let schemas = self.schemas.clone();
+        let skips_repeats = spec.repeats != Some(RepeatPolicy::Process);
         let shared = SharedState::default();
         let outgoing = self.outgoing();
         Plan {
@@ -405,7 +406,8 @@ impl ConnectorHost {
                         millstream_task::Error::new(ErrorKind::NotFound, message)
                     })?;
                 let context = SinkContext {
-                    is_compacted: is_compacted(&topic),
+                    is_compacted: topic.is_compacted(),
+                    skips_repeats,
                     topics: topics.clone(),
                     schemas: schemas.clone(),
                     shared: shared.clone(),
@@ -425,11 +427,6 @@ impl ConnectorHost {
             }),
         }
     }
-}
-
-pub(crate) fn is_compacted(topic: &TopicView) -> bool {
-    let policy = topic.configs.get("cleanup.policy");
-    policy.is_some_and(|words| words.contains("compact"))
 }
 
 /// Returns the columns that a database source no longer captures.

@@ -6,7 +6,6 @@
 mod split_keys;
 
 use crate::changes::Reader;
-use crate::host::is_compacted;
 use crate::{OperatorError, Report, SinkContext};
 use millstream_task::{DeploymentKey, DeploymentKind, TopicView, Topics};
 use millstream_types::{Offset, TopicId, TopicPartition};
@@ -179,7 +178,7 @@ impl TargetIdentity {
         else {
             return Ok(());
         };
-        let is_compacted = is_compacted(&topic);
+        let is_compacted = topic.is_compacted();
         let declared = reader.declared();
         let is_of_source = declared.as_ref().is_some_and(|it| it.value.is_of_source());
         self.has_envelopes |= declared.is_some_and(|it| it.has_envelopes && it.key.is_declared);

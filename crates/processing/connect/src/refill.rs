@@ -21,6 +21,8 @@ pub struct SinkTarget {
     pub is_prefix: bool,
     /// Set if the target keeps every record even of a compacted topic.
     pub appends: bool,
+    /// Set if the target keeps one row for each key even of a topic that is not compacted.
+    pub upserts: bool,
 }
 
 /// The targets that a sink must empty.

@@ -1,5 +1,6 @@
 //! Spec of a connector deployment: type, topics, error policy, and settings of the type.
 
+use millstream_task::object::RepeatPolicy;
 use millstream_task::{ErrorPolicy, StartAt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,9 @@ pub struct Spec {
     /// Initial position of a sink.
     #[serde(default)]
     pub from: StartAt,
+    /// With "process", a sink also gets the unchanged rows that a snapshot of a captured table repeats.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repeats: Option<RepeatPolicy>,
     /// Settings of the connector type.
     #[serde(default)]
     pub settings: Map<String, Value>,

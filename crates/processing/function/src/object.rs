@@ -2,7 +2,7 @@
 
 use crate::FunctionSpec;
 use millstream_task::DeploymentKind;
-use millstream_task::object::{About, Footprint, ObjectKind, texts};
+use millstream_task::object::{About, Footprint, ObjectKind, Repeats, texts};
 use millstream_types::internal_topics::COMPONENTS_TOPIC;
 use serde_json::{Value, json};
 
@@ -21,9 +21,14 @@ impl ObjectKind for FunctionObjects {
     fn footprint(&self, name: &str, spec: &Value) -> Footprint {
         let tables = texts(&spec["tables"]);
         let has_http = !texts(&spec["http"]).is_empty();
+        let repeats = match spec["state"].is_null() && tables.is_empty() && !has_http {
+            true => Repeats::Pass,
+            false => Repeats::Skip,
+        };
         let mut footprint = Footprint {
             inputs: [texts(&spec["inputs"]), tables.clone()].concat(),
             by_key: tables,
+            repeats: repeats.unless_processed(spec),
             outputs: texts(&spec["outputs"]),
             addresses: Vec::from_iter(has_http.then(|| "/http".to_owned())),
             ..Footprint::named(name)

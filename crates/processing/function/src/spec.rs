@@ -1,6 +1,7 @@
 //! Spec of a function deployment, stored as JSON in the metadata log.
 
 use crate::Error;
+use millstream_task::object::RepeatPolicy;
 use millstream_task::{Deployment, ErrorPolicy, Guarantee, SHARDS_MAX, StartAt};
 use millstream_wasm::{ComponentHash, EngineLimits, Limits};
 use schemars::JsonSchema;
@@ -39,6 +40,9 @@ pub struct FunctionSpec {
     /// Initial position of a task without a committed offset.
     #[serde(default)]
     pub from: StartAt,
+    /// With "process", it also gets the unchanged rows that a snapshot of a captured table repeats.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repeats: Option<RepeatPolicy>,
     /// Processing guarantee for the outputs.
     #[serde(default)]
     pub processing_guarantee: Guarantee,

@@ -4,7 +4,7 @@ use crate::StreamSpec;
 use crate::stream::header::Header;
 use millstream_task::object::Flow;
 use millstream_task::object::{
-    About, Finding, FindingKind, Footprint, ObjectId, ObjectKind, Registry,
+    About, Finding, FindingKind, Footprint, ObjectId, ObjectKind, Registry, Repeats,
 };
 use millstream_task::{DeploymentKind, DeploymentStatus};
 use serde_json::Value;
@@ -24,12 +24,18 @@ pub fn register(kinds: Registry) -> Registry {
 
 /// Returns the footprint of a stream or a materialized view.
 pub(crate) fn footprint(name: &str, spec: &Value) -> Footprint {
+    let repeats = match spec["state"].is_null() {
+        true => Repeats::Pass,
+        false => Repeats::Skip,
+    };
+    let repeats = repeats.unless_processed(spec);
     let Ok(spec) = StreamSpec::from_value(spec) else {
         return Footprint::unknown(name);
     };
     let mut footprint = Footprint {
         inputs: spec.inputs().to_vec(),
         outputs: vec![spec.output.clone()],
+        repeats,
         dead_letters: Vec::from_iter(spec.dead_letter_topic()),
         ..Footprint::named(name)
     };
@@ -44,6 +50,8 @@ pub(crate) fn footprint(name: &str, spec: &Value) -> Footprint {
     if let Some(state) = &spec.state {
         footprint.by_key = footprint.inputs.clone();
         (footprint.by_key).retain(|topic| !state.record_inputs.contains(topic));
+        footprint.also_by_key.clone_from(&state.table_inputs);
+        (footprint.also_by_key).retain(|topic| state.record_inputs.contains(topic));
         let views = state.plain_views.keys();
         footprint.uses = views.map(|view| ObjectId::new(VIEW, view)).collect();
     }

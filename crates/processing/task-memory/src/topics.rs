@@ -348,6 +348,7 @@ impl Topics for MemoryTopics {
         let cleaned_to = state.log(partition)?.cleaned_to;
         Ok(cleaned_to.map(|to| Compaction {
             cleaned_to: Offset(to),
+            target: Offset(to),
             tombstone_retention: state.tombstone_retention.unwrap_or(Duration::from_secs(60)),
         }))
     }

@@ -18,6 +18,7 @@ mod outlet;
 mod run;
 mod store;
 
+pub(crate) use cursor::push_with;
 pub(crate) use lanes::{Lanes, Shared};
 
 use crate::{Error, Operator, TopicView, Topics};
@@ -62,6 +63,8 @@ pub struct Lane {
     pub input: String,
     /// Set if the input records are dead letters, of whose cause only the origin is kept.
     pub reads_dead_letters: bool,
+    /// Set if the lane wants only new events, and so no rows of a table's first snapshot.
+    pub skips_initial_rows: bool,
     /// Offsets to read. Without a span, the lane reads the whole log.
     pub span: Option<Span>,
     /// Condition for the records.

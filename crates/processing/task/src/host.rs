@@ -20,6 +20,7 @@ pub use authors::AuthorRights;
 pub use wait::{Step, Wait};
 
 use crate::context::Context;
+use crate::repeats::Footprints;
 use crate::source::cuts::Cuts;
 use crate::source::positions::Positions;
 use crate::status::StatusBoard;
@@ -75,7 +76,8 @@ struct Inner {
     positions: Arc<Positions>,
     fan_out: Arc<fan_out::Shared>,
     store: Arc<dyn DeploymentStore>,
-    kinds: Mutex<BTreeMap<DeploymentKind, Arc<dyn Kind>>>,
+    kinds: Arc<Mutex<BTreeMap<DeploymentKind, Arc<dyn Kind>>>>,
+    footprints: Arc<Footprints>,
     entries: Mutex<BTreeMap<DeploymentKey, Arc<Entry>>>,
     owners: OnceLock<Arc<dyn Owners>>,
     /// Triggers a reconciliation.
@@ -103,12 +105,17 @@ impl Host {
             metrics,
             author_rights: Arc::default(),
         });
+        let footprints = Arc::new(Footprints {
+            kinds: Arc::default(),
+            cache: Mutex::new((store.watch(), Vec::new())),
+        });
         let inner = Inner {
             fan_out: Arc::new(fan_out::Shared::new(context.clone())),
             context,
             positions,
             store,
-            kinds: Mutex::default(),
+            kinds: footprints.kinds.clone(),
+            footprints,
             entries: Mutex::default(),
             owners: OnceLock::new(),
             reconcile_needed: Arc::default(),

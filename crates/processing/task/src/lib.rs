@@ -22,6 +22,7 @@ pub mod object;
 mod output;
 mod own_headers;
 mod ports;
+mod repeats;
 mod runner;
 mod source;
 mod stateful;
@@ -58,6 +59,7 @@ pub use ports::topics::{
     Bounds, CommittedOffset, Compaction, Fetched, Fork, RecordCount, TopicView, Topics,
     check_not_internal,
 };
+pub use repeats::{INITIAL_HEADER, REPEAT_HEADER};
 pub use source::barriers::Barrier;
 pub use source::handle::{OutputReader, SourceHandle};
 pub use source::progress::{Phase, SourceProgress, TableProgress};

@@ -9,12 +9,14 @@ mod flow;
 mod footprint;
 mod graph;
 mod health;
+mod repeats;
 
 pub use effects::{Forecast, HARM_PREFIX, Harm, Loss, Refill, Transition, carry};
 pub use flow::{Effect, Flow, TopicFact, TopicFacts};
 pub use footprint::{Footprint, texts};
 pub use graph::{Graph, Object, ObjectId};
 pub use health::{Finding, FindingKind, Health, Probe};
+pub use repeats::{RepeatFlow, RepeatPolicy, Repeats, skip_notice};
 
 use crate::{DeploymentKind, DeploymentStatus, Error};
 use async_trait::async_trait;

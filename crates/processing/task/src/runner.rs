@@ -14,6 +14,7 @@ use crate::input::pattern::Subscription;
 use crate::input::start;
 use crate::notes::Notes;
 use crate::output::handle::{Job, TaskHandle};
+use crate::repeats::RepeatFilter;
 use crate::source::barriers::Barrier;
 use crate::source::positions::Positions;
 use crate::source::task::{SourceJob, SourceTask};
@@ -44,6 +45,7 @@ pub(crate) struct Runner {
     pub context: Arc<Context>,
     pub positions: Arc<Positions>,
     pub lanes: Arc<Lanes>,
+    pub repeats: Arc<RepeatFilter>,
     pub kind: Arc<dyn Kind>,
     pub deployment: Deployment,
     pub shard: Shard,
@@ -216,6 +218,7 @@ impl Runner {
         self.retry(|| start::create_topics(topics, dead_letters, partitions, &[]))
             .await?;
         let job = Arc::new(Job {
+            repeats: self.repeats.clone(),
             context: self.context.clone(),
             key: self.deployment.key.clone(),
             generation: self.deployment.generation,
@@ -511,8 +514,7 @@ impl Runner {
         };
         let notes = Notes::new(&self.context, &self.positions, &job.key);
         let task = Task {
-            reader: Arc::new(GuardedReader::new(handle.clone(), notes.clone())),
-            notes,
+            reader: Arc::new(GuardedReader::new(handle.clone(), notes)),
             handle,
             operator,
             position,

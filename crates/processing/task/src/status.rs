@@ -117,6 +117,9 @@ pub struct Counts {
     pub split_commits: u64,
     /// Lookups of a function that found no row in their table.
     pub lookups_missed: u64,
+    /// Rows of snapshots that were left out, because they are no new events.
+    #[serde(default)]
+    pub repeats_skipped: u64,
 }
 
 impl Counts {
@@ -129,6 +132,7 @@ impl Counts {
         self.retries += other.retries;
         self.split_commits += other.split_commits;
         self.lookups_missed += other.lookups_missed;
+        self.repeats_skipped += other.repeats_skipped;
     }
 }
 

@@ -9,12 +9,9 @@ use crate::commit::pending::InputPosition;
 use crate::context::Halt;
 use crate::input::Batch;
 use crate::input::guarded::GuardedReader;
-use crate::notes::Notes;
 use crate::output::handle::TaskHandle;
 use crate::output::policy;
-use crate::{
-    DeploymentKind, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, State,
-};
+use crate::{DeploymentKind, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, State};
 use millstream_record::Columns;
 use millstream_runtime::Backoff;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
@@ -39,7 +36,6 @@ const RECORD_OVERHEAD_BYTES: usize = 32;
 pub(crate) struct Task {
     pub handle: TaskHandle,
     pub reader: Arc<GuardedReader>,
-    pub notes: Notes,
     pub operator: Box<dyn Operator>,
     /// Offset up to which all records are processed and written.
     pub position: Offset,
@@ -60,10 +56,7 @@ impl Task {
     /// committed.
     pub async fn run(mut self) -> Result<(), Error> {
         self.handle.progress.state(State::Running);
-        self.operator.report_to(Report {
-            notes: Some(self.notes.clone()),
-            ..self.handle.report()
-        });
+        self.operator.report_to(self.handle.lasting_report());
         let Err(halt) = self.work_from_target_offset().await;
         if halt == Halt::Stopped
             && let Err(error) = self.operator.close().await

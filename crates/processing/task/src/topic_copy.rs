@@ -50,7 +50,7 @@ impl TopicSource {
 /// The newest committed record of each key of a topic, on disk.
 pub struct TopicCopy {
     topic: String,
-    partitions: Vec<PartitionCopy>,
+    pub(crate) partitions: Vec<PartitionCopy>,
 }
 
 impl TopicCopy {
@@ -112,6 +112,25 @@ impl TopicCopy {
             heads: BinaryHeap::new(),
             cursors,
         })
+    }
+
+    /// Returns the value of each key. A topic that has grown can still have it in another partition.
+    pub(crate) async fn values(&self, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Vec<u8>>>, Error> {
+        let count = self.partitions.len() as i32;
+        let mut found: Vec<(_, Option<Vec<u8>>)> =
+            keys.into_iter().map(|key| (key, None)).collect();
+        for (partition, index) in self.partitions.iter().zip(0..count) {
+            let read = partition.read(move |copy| {
+                for (key, value) in &mut found {
+                    if value.is_none() || crate::partition_of(key, count) == index {
+                        *value = copy.get(key)?.map(|it| it.to_vec()).or(value.take());
+                    }
+                }
+                Ok::<_, Error>(found)
+            });
+            found = read.await??;
+        }
+        Ok(found.into_iter().map(|(_, value)| value).collect())
     }
 
     /// Writes the buffers, so that the next holder need not read their records again.

@@ -3,6 +3,7 @@
 use super::Session;
 use crate::source::capture::Capture;
 use crate::source::encoder::Target;
+use crate::source::marks::Mark;
 use crate::source::position::{Hold, Stage};
 use crate::source::sweep::Sweep;
 use crate::source::{Chunk, ChunkRequest, Database, Row, Table};
@@ -50,6 +51,8 @@ struct PendingChunk {
     table: Arc<Table>,
     /// `None` if the chunk must be read again.
     chunk: Option<Chunk>,
+    /// Mark of each row.
+    marks: Vec<Mark>,
     /// Keys that have changed since the chunk was read.
     changed: HashSet<Box<[u8]>>,
     changed_bytes: usize,
@@ -162,7 +165,8 @@ impl<D: Database> Session<D> {
     pub(super) fn next_chunk(&self) -> Duration {
         let due = self.captures.iter().filter_map(Capture::chunk_due).min();
         match (&self.snapshots.chunk, due) {
-            (None, Some(due)) => due.max(self.snapshots.retry_at),
+            // Reading the topic commits the batches, which must not split a transaction.
+            (None, Some(due)) if self.changes == 0 => due.max(self.snapshots.retry_at),
             _ => Duration::MAX,
         }
     }
@@ -258,7 +262,15 @@ impl<D: Database> Session<D> {
         if layout.is_keyless && self.gives_up(index, &chunk) {
             return Ok(());
         }
+        let capture = &mut self.captures[index];
+        let is_written =
+            capture.position.is_keyless || matches!(capture.position.stage, Stage::Rows { .. });
+        let marks = match is_written {
+            true => capture.marks(&self.context, &chunk.rows).await?,
+            false => Vec::new(),
+        };
         self.snapshots.chunk = Some(PendingChunk {
+            marks,
             capture: index,
             table,
             chunk: Some(chunk),
@@ -291,7 +303,7 @@ impl<D: Database> Session<D> {
     /// Looks for rows without a record in a chunk of a table that is held back, and writes nothing.
     /// At the end of the table its snapshot starts.
     async fn probe(&mut self, index: usize, chunk: Chunk) {
-        let (records, failures) = self.encode_rows(index, &chunk, &HashSet::new());
+        let (records, failures) = self.encode_rows(index, &chunk, &[], &HashSet::new());
         if let Some(reason) = self.unfit(index, &records, &failures).await {
             self.captures[index].probe_at = self.elapsed() + PROBE_PAUSE;
             return self.hold_row(index, reason);
@@ -347,6 +359,7 @@ impl<D: Database> Session<D> {
             table,
             chunk: Some(chunk),
             changed,
+            marks,
             later,
             ..
         }) = self.snapshots.chunk.take()
@@ -368,12 +381,20 @@ impl<D: Database> Session<D> {
         };
         let stage = match stage {
             Stage::Rows { id, after } => {
-                if self.write_rows(index, &chunk, &changed).await.is_break() {
+                if self
+                    .write_rows(index, &chunk, &marks, &changed)
+                    .await
+                    .is_break()
+                {
                     self.captures[index].probe_after = after;
                     return;
                 }
                 append(&mut self.captures[index].records, &later);
                 self.captures[index].position.copied += chunk.rows.len() as u64;
+                if chunk.last_key.is_none() {
+                    self.captures[index].position.finish_rows();
+                    self.captures[index].remove_copy().await;
+                }
                 match (chunk.last_key, id) {
                     (None, None) => Stage::Done,
                     (None, Some(id)) => Stage::Sweep { id },
@@ -397,12 +418,16 @@ impl<D: Database> Session<D> {
         &mut self,
         index: usize,
         chunk: &Chunk,
+        marks: &[Mark],
         changed: &HashSet<Box<[u8]>>,
     ) -> ControlFlow<()> {
-        let (records, failures) = self.encode_rows(index, chunk, changed);
+        let (records, failures) = self.encode_rows(index, chunk, marks, changed);
         if let Some(reason) = self.unfit(index, &records, &failures).await {
             self.hold_row(index, reason);
             return Break(());
+        }
+        if !failures.is_empty() {
+            self.note_failure(index);
         }
         self.batch.failures.extend(failures);
         match &mut self.captures[index].records {
@@ -417,6 +442,7 @@ impl<D: Database> Session<D> {
         &mut self,
         index: usize,
         chunk: &Chunk,
+        marks: &[Mark],
         changed: &HashSet<Box<[u8]>>,
     ) -> (Columns, Vec<SourceFailure>) {
         let (first, last) = self.snapshot_labels(index, chunk);
@@ -435,14 +461,14 @@ impl<D: Database> Session<D> {
             time_ms: now_ms,
             now_ms,
             snapshot: "true",
+            mark: None,
         };
         for (at, row) in chunk.rows.iter().enumerate() {
             let last = last.filter(|_| at + 1 == chunk.rows.len());
             target.snapshot = last.or(first.filter(|_| at == 0)).unwrap_or("true");
             let is_changed = |key: &[u8]| changed.contains(key);
-            let may_repeat =
-                |key: &[u8]| capture.written.as_ref().is_none_or(|it| it.contains(key));
-            let encoded = (self.encoder).snapshot_row(&mut target, row, is_changed, may_repeat);
+            target.mark = marks.get(at).copied().flatten();
+            let encoded = (self.encoder).snapshot_row(&mut target, row, is_changed);
             failures.extend(encoded.err().map(|bad| layout.failure(&bad)));
         }
         (records, failures)

@@ -6,7 +6,7 @@
 
 use super::Session;
 use crate::source::capture::{Capture, Opening, Outcome};
-use crate::source::position::{Hold, Stage, TablePosition};
+use crate::source::position::{Coverage, Hold, Stage, TablePosition};
 use crate::source::{Database, Refused, Table, TableName};
 use millstream_connect::{ErrorPolicy, OperatorError, Phase, SourceProgress};
 use millstream_types::ErrorKind;
@@ -110,11 +110,22 @@ impl<D: Database> Session<D> {
         }
         if capture.position.stage == Stage::Done && capture.position.hold.is_none() {
             self.batch.notice = Some(format!(
-                "table {} is copied again, because {reason}. Readers that do not read by key get its rows once more, with the operation `r` and the header millstream.snapshot",
+                "table {} is copied again, because {reason}. Readers of events skip the rows that it only repeats, unless they have repeats = \"process\"",
                 capture.name
             ));
         }
         self.restart_snapshot(index);
+    }
+
+    /// Like [`Self::invalidate`], after a change of columns, which loses no change of a row.
+    pub(super) fn reshape(&mut self, index: usize) {
+        let was_complete = self.captures[index].position.coverage == Coverage::Complete;
+        self.invalidate(index, "its columns have changed");
+        let position = &mut self.captures[index].position;
+        position.is_reshaped = true;
+        if was_complete {
+            position.coverage = Coverage::Complete;
+        }
     }
 
     /// Warns that a change may have altered rows, unless a snapshot has yet to read them.
@@ -215,9 +226,8 @@ impl<D: Database> Session<D> {
             .await;
         let can_copy = capture.position.can_copy();
         match described {
-            Ok(Outcome::Stale) => {
-                self.invalidate(index, "its columns or its identity have changed")
-            }
+            Ok(Outcome::Stale) => self.reshape(index),
+            Ok(Outcome::Replaced) => self.invalidate(index, "its identity has changed"),
             Ok(Outcome::Doubts(doubts)) => doubts.iter().for_each(|it| self.doubt(index, it)),
             Err(error) if error.kind == ErrorKind::Invalid && can_copy => {
                 self.hold(index, Hold::Definition(error.message));

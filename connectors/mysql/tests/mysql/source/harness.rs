@@ -59,7 +59,12 @@ impl Shop {
     }
 
     fn on(server: Server, name: &'static str) -> Self {
-        let node = TestNode::new(ConnectorTypes::default().with_source(MysqlSource));
+        let mut node = TestNode::new(ConnectorTypes::default().with_source(MysqlSource));
+        let folder = match &server {
+            Server::Shared(server) => server.folder(),
+            Server::Exclusive(server) => server.folder(),
+        };
+        node.config.copies = Some(folder.join(format!("copies-{name}")));
         let host = node.start();
         let shop = Self {
             node,

@@ -15,7 +15,7 @@ use millstream_bus::{DEAD_LETTER_TOPIC, Delay, RuleSpec, SYSTEM_BUS};
 use millstream_connect::Direction;
 use millstream_operations::TopicPosition;
 use millstream_schema::value_subject;
-use millstream_task::object::Object;
+use millstream_task::object::{Object, RepeatFlow, skip_notice};
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, Error, LoggedError,
 };
@@ -298,7 +298,16 @@ async fn run_action(
         "accept-loss" => drop(node.host.accept_loss(&key).await?),
         "purge" if key.kind == DeploymentKind::Delay => node.host.purge(&key).await?,
         "snapshot" | "accept" if key.kind == DeploymentKind::Connector => {
-            snapshot_or_accept(node, &key, verb == "snapshot", body).await?;
+            let request = match body.is_empty() {
+                true => Tables::default(),
+                false => parse(body)?,
+            };
+            if verb == "snapshot" {
+                result["notice"] = json!(skip_notice(
+                    &skipping(node, caller, &key, &request.tables).await
+                ));
+            }
+            snapshot_or_accept(node, &key, verb == "snapshot", request).await?;
         }
         other => {
             return Err(not_found(format!(
@@ -314,18 +323,39 @@ async fn run_action(
     Ok(Json(result))
 }
 
+/// Returns the visible readers that skip the repeats of these tables of a source, or of all.
+async fn skipping(
+    node: &Node,
+    caller: &Caller,
+    key: &DeploymentKey,
+    tables: &[String],
+) -> Vec<String> {
+    let status = node.host.cluster_status_of(key).await;
+    let mut captured = status.and_then(|it| it.progress).unwrap_or_default().tables;
+    captured.retain(|one| {
+        let is_named =
+            |name: &String| one.table == *name || one.table.ends_with(&format!(".{name}"));
+        tables.is_empty() || tables.iter().any(is_named)
+    });
+    let graph = caller.graph();
+    let objects = graph.objects().as_slice();
+    let flow = RepeatFlow {
+        footprints: objects.iter().map(|one| &one.footprint).collect(),
+        is_compacted: &|name| node.topics.topic(name).is_some_and(|it| it.is_compacted()),
+    };
+    let topics = Vec::from_iter(captured.into_iter().map(|one| one.topic));
+    let found = flow.skipping(&topics).into_iter().map(|at| &objects[at]);
+    let visible = found.filter(|one| caller.may_list(one));
+    visible.map(|one| one.id.to_string()).collect()
+}
+
 /// Copies tables of a database connector again, or accepts its warnings about them.
 async fn snapshot_or_accept(
     node: &Node,
     key: &DeploymentKey,
     is_snapshot: bool,
-    body: &[u8],
+    Tables { tables, may_drop }: Tables,
 ) -> ApiResult<()> {
-    let Tables { tables, may_drop } = if body.is_empty() {
-        Tables::default()
-    } else {
-        parse(body)?
-    };
     let spec = node.host.deployment(key).map(|stored| stored.spec);
     let spec = spec.unwrap_or_default();
     let types = &node.connector_types;

@@ -156,6 +156,9 @@ struct Routing {
     /// The topic for records that cannot be processed, with `--on-error dead-letter`.
     #[arg(long)]
     dead_letter_topic: Option<String>,
+    /// With `process`, a sink also gets the unchanged rows that a snapshot of a captured table repeats.
+    #[arg(long, value_parser = ["skip", "process"])]
+    repeats: Option<String>,
     /// A deployed function that changes, drops or splits each record.
     #[arg(long, value_name = "FUNCTION")]
     transform: Option<String>,
@@ -214,7 +217,9 @@ pub async fn run(command: Connector) -> Result<(), Error> {
             let body = json!({"tables": tables, "may_drop": yes});
             let path = format!("/v1/connectors/{}/snapshot", segment(&name));
             let answer = client.call(Method::POST, &path, &body).await?;
-            print_result(node.output, &format!("{name}: snapshot accepted"), &answer)?;
+            let notice = answer["notice"].as_str().map(|text| format!("\n{text}"));
+            let text = format!("{name}: snapshot accepted{}", notice.unwrap_or_default());
+            print_result(node.output, &text, &answer)?;
             wait.run(&client, &deployed(&name, &answer)).await
         }
         Verb::Accept { name, tables } => {
@@ -337,6 +342,7 @@ async fn body(client: &Client, from: &Settings, routing: &Routing) -> Result<Val
             "transform",
             routing.transform.as_ref().map(|name| json!(name)),
         ),
+        ("repeats", routing.repeats.as_ref().map(|it| json!(it))),
         ("name", Some(json!(from.name))),
     ];
     spec.extend(

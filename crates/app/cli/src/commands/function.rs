@@ -101,6 +101,9 @@ struct Deploy {
     /// The topic for records that cannot be processed, with `--on-error dead-letter`.
     #[arg(long)]
     dead_letter_topic: Option<String>,
+    /// With `process`, it also gets the unchanged rows that a snapshot of a captured table repeats.
+    #[arg(long, value_parser = ["skip", "process"])]
+    repeats: Option<String>,
     /// Use at-least-once processing: consumers see outputs before the next commit, and may see some
     /// of them twice after a crash.
     #[arg(long)]
@@ -213,6 +216,9 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
         "processing_guarantee": if deploy.at_least_once { "at-least-once" } else { "exactly-once" },
         "commit_interval_ms": deploy.commit_interval_ms,
     });
+    if let Some(policy) = &deploy.repeats {
+        spec["repeats"] = json!(policy);
+    }
     // Fields without a value keep their defaults.
     for (name, value) in [
         ("state", json!(deploy.state.spec())),

@@ -120,6 +120,9 @@ struct Create {
     /// The topic for events that could not be delivered.
     #[arg(long)]
     dead_letter_topic: Option<String>,
+    /// With `process`, it also gets the unchanged rows that a snapshot of a captured table repeats.
+    #[arg(long, value_parser = ["skip", "process"])]
+    repeats: Option<String>,
     /// A JSON or TOML file with the whole rule, which can have several targets, transformers and
     /// signatures. Options override the file.
     #[arg(long, short)]
@@ -285,6 +288,9 @@ fn spec(create: &Create) -> Result<Map<String, Value>, Error> {
     }
     if let Some(url) = &create.to_url {
         spec.insert("target".into(), json!({"http": {"url": url}}));
+    }
+    if let Some(policy) = &create.repeats {
+        spec.insert("repeats".into(), json!(policy));
     }
     if let Some(topic) = &create.dead_letter_topic {
         spec.insert("dead_letter_topic".into(), json!(topic));

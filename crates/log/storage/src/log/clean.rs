@@ -126,6 +126,16 @@ impl Log {
         self.0.state.lock().cleaned_to
     }
 
+    /// Returns the highest end offset of any compaction that has begun, even if a crash ended it.
+    #[must_use]
+    pub fn cleaner_target(&self) -> Offset {
+        let state = self.0.state.lock();
+        state
+            .cleaner_target
+            .max(state.cleaned_to)
+            .unwrap_or_default()
+    }
+
     /// Restores the end offset of a compaction by an earlier process.
     pub fn set_cleaned_to(&self, offset: Offset) {
         self.0.state.lock().cleaned_to = Some(offset);
@@ -164,6 +174,12 @@ impl Log {
         else {
             return Ok(None);
         };
+        {
+            let mut state = self.0.state.lock();
+            let target = keys.mapped_to().min(state.log_end());
+            state.cleaner_target = state.cleaner_target.max(Some(target));
+        }
+        self.0.store_checkpoint().await?;
         let round = Round {
             keys: &keys,
             now,

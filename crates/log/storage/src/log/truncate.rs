@@ -190,6 +190,7 @@ impl Shared {
             state.tally.forget(&(end..Offset(i64::MAX)));
             state.recovery_point = state.recovery_point.min(end);
             state.cleaned_to = state.cleaned_to.map(|to| to.min(end));
+            state.cleaner_target = state.cleaner_target.map(|to| to.min(end));
         }
         if self.state.lock().stored.recovery_point > end {
             self.store_checkpoint().await

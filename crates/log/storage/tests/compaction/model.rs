@@ -116,6 +116,26 @@ impl Model {
         }
     }
 
+    /// Checks that only records below the cleaner's target have replaced others, also after a crash.
+    pub fn check_target(&self, scan: &LogScan, target: i64, context: &str) {
+        let mut replaced = BTreeSet::new();
+        for (offset, written) in self.records.iter().rev() {
+            let Some(key) = written
+                .key
+                .as_ref()
+                .filter(|_| written.outcome == TxnOutcome::Committed)
+            else {
+                continue;
+            };
+            let is_kept = written.value.is_none() || scan.records.contains_key(offset);
+            assert!(
+                is_kept || replaced.contains(key),
+                "{context}: {offset} is gone at the target {target}"
+            );
+            replaced.extend((*offset < target).then_some(key));
+        }
+    }
+
     /// Checks a scan of a log that was compacted below `cleaned_to`. Returns the observed events
     /// for the statistics.
     pub fn check(&mut self, scan: &LogScan, cleaned_to: i64, context: &str) -> Vec<&'static str> {

@@ -319,6 +319,8 @@ impl Simulation {
         for what in self.model.check(&scan, self.cleaned_to, &context) {
             self.did(what);
         }
+        self.model
+            .check_target(&scan, self.log.cleaner_target().0, &context);
         assert!(self.log.offset_of_max_timestamp().await.is_ok());
     }
 

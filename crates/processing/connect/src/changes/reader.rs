@@ -2,13 +2,14 @@
 
 use super::document::Documents;
 use super::members::{is_json, members};
-use super::{Changes, Entry, KEY, OPERATION_HEADER, RecordSchema, SNAPSHOT_HEADER};
+use super::{Changes, Entry, KEY, MISSED_HEADER, OPERATION_HEADER, RecordSchema, SNAPSHOT_HEADER};
 use crate::Failure;
 use millstream_record::{BinaryColumn, Columns};
 use millstream_schema::{
     Error, IdHeader, JsonForm, SchemaCache, SchemaLookup, SchemaType, SubjectReader, TableSchema,
     key_subject, value_subject, wire,
 };
+use millstream_task::{INITIAL_HEADER, REPEAT_HEADER};
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
@@ -118,7 +119,11 @@ impl Reader {
                     input,
                     // A table without a key has the old row in its deletes.
                     is_delete: value.is_none() || key.is_none() && operation == Some(b"d"),
+                    is_repeat: header(REPEAT_HEADER).is_some(),
                     may_repeat: header(SNAPSHOT_HEADER).is_some()
+                        && [REPEAT_HEADER, INITIAL_HEADER, MISSED_HEADER]
+                            .iter()
+                            .all(|mark| header(mark).is_none())
                         && operation.is_none_or(|operation| operation == b"r"),
                     is_copied_again: header(SNAPSHOT_HEADER)
                         .and_then(|it| it.1)

@@ -61,6 +61,7 @@ pub fn row_writer(context: &SinkContext, target: impl RowTarget) -> Box<dyn Oper
         topic_id: context.topic_id.to_string(),
         partition: context.partition,
         is_compacted: context.is_compacted,
+        skips_repeats: context.skips_repeats,
         has_envelopes: false,
         stops: context.policy == ErrorPolicy::Fail,
         form: KeyForm::default(),
@@ -91,6 +92,7 @@ struct RowWriter {
     topic_id: String,
     partition: i32,
     is_compacted: bool,
+    skips_repeats: bool,
     /// Set once a record with a key had Debezium's envelope.
     has_envelopes: bool,
     /// Set if the task stops at the first failure.
@@ -193,6 +195,9 @@ impl RowWriter {
         let mut has_left_out = false;
         for record in self.reader.read(input, &mut decoded.failures) {
             self.has_envelopes |= record.is_envelope && record.key.is_some();
+            if record.entry.is_repeat && self.skips_repeats && !self.is_keyed(&record) {
+                continue;
+            }
             if record.entry.is_delete && !self.is_keyed(&record) {
                 has_left_out = true;
             } else if let Err(message) = self.add(&record, input, &mut decoded) {

@@ -1,7 +1,7 @@
 //! Calls of a connector to its external system outside of its tasks: probe, discover, measure and
 //! cleanup.
 
-use super::{ConnectorHost, is_compacted};
+use super::ConnectorHost;
 use crate::identity::committed;
 use crate::{Error, Finding, SetupContext, SourceProgress, Spec, Table};
 use millstream_secret::Secrets;
@@ -106,7 +106,11 @@ impl ConnectorHost {
             let matches = |input: &String| is_pattern(input) && matches_pattern(input, name);
             spec.topics.iter().any(matches)
         }));
-        let compacted = self.topics.topics().into_iter().filter(is_compacted);
+        let compacted = self
+            .topics
+            .topics()
+            .into_iter()
+            .filter(|it| it.is_compacted());
         SetupContext {
             is_new: false,
             schemas: self.schemas.clone(),

@@ -1,7 +1,7 @@
 //! Connectors as a kind of objects.
 
 use crate::{ConnectorTypes, Direction, Spec};
-use millstream_task::object::{About, Finding, FindingKind, Footprint, ObjectKind, texts};
+use millstream_task::object::{About, Finding, FindingKind, Footprint, ObjectKind, Repeats, texts};
 use millstream_task::{DeploymentKind, DeploymentStatus, State};
 use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use serde_json::{Value, json};
@@ -23,6 +23,16 @@ impl ObjectKind for ConnectorTypes {
         let mut footprint = Footprint::named(name);
         footprint.is_unknown = known.is_none();
         if known.is_some_and(|known| known.direction() == Direction::Sink) {
+            let target = known.and_then(|known| known.target(settings, ""));
+            // Only its records and its table tell whether such a sink upserts another topic too.
+            footprint.by_key_if_compacted = target.as_ref().is_some_and(|it| !it.appends);
+            footprint.repeats = match footprint.by_key_if_compacted {
+                true => Repeats::Apply,
+                false => Repeats::Skip.unless_processed(spec),
+            };
+            if target.is_some_and(|it| it.upserts) {
+                footprint.by_key.clone_from(&topics);
+            }
             footprint.inputs = topics;
         } else if topics.is_empty() {
             let prefix = settings["prefix"].as_str().unwrap_or(name);

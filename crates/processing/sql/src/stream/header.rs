@@ -14,6 +14,7 @@ use arrow::datatypes::SchemaRef;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use millstream_schema::Forms;
 use millstream_sql_dialect::{PositionedToken, identifier, split_statements, tokens, unsupported};
+use millstream_task::object::RepeatPolicy;
 use millstream_task::{ErrorPolicy, Guarantee, SHARDS_MAX, StartAt};
 
 /// Name, options and query.
@@ -28,6 +29,7 @@ pub(crate) struct Header {
     pub(crate) guarantee: Guarantee,
     pub(crate) commit_interval_ms: Option<u64>,
     pub(crate) shards: Option<u32>,
+    pub(crate) repeats: Option<RepeatPolicy>,
     pub(crate) query: String,
     pub(crate) partition_by: Vec<String>,
     pub(crate) is_view: bool,
@@ -142,6 +144,7 @@ impl Header {
             guarantee: self.guarantee,
             commit_interval_ms: self.commit_interval_ms,
             shards: self.shards,
+            repeats: self.repeats,
             partition_by: self.partition_by.clone(),
             ..StreamSpec::default()
         })
@@ -204,6 +207,10 @@ impl Header {
                     .map(|name| name.trim().to_owned())
                     .collect();
             }
+            "repeats" => {
+                self.repeats = serde_json::from_value(value.into())
+                    .map_err(|_| invalid("'skip' or 'process'"))?;
+            }
             "allow_history_loss" if self.is_view => self.state.allows_history_loss = flag()?,
             "inline" if self.is_view => self.state.inlines = flag()?,
             "topic" => {
@@ -239,7 +246,7 @@ impl Header {
             _ => {
                 return Err(Error::Invalid {
                     reason: format!(
-                        "unknown stream option {option:?}; the options are partitions, on_error, topic, start, shards, processing_guarantee and commit_interval_ms, and for joins lateness, idle_timeout, follow_clock and state_bytes"
+                        "unknown stream option {option:?}; the options are partitions, on_error, topic, start, repeats, shards, processing_guarantee and commit_interval_ms, and for joins lateness, idle_timeout, follow_clock and state_bytes"
                     ),
                 });
             }

@@ -5,6 +5,7 @@ use crate::{Error, SqlFunction, StateSpec, ViewSpec};
 use millstream_schema::Forms;
 use millstream_schema::keyword::view_types;
 use millstream_sql_dialect::Semantics;
+use millstream_task::object::RepeatPolicy;
 use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +35,9 @@ pub struct StreamSpec {
     /// Initial position in the input.
     #[serde(default)]
     pub start_at: StartAt,
+    /// With "process", it also gets the unchanged rows that a snapshot of a captured table repeats.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repeats: Option<RepeatPolicy>,
     /// Delivery guarantee.
     #[serde(default)]
     pub guarantee: Guarantee,

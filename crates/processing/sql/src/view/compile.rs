@@ -93,6 +93,7 @@ pub(crate) fn spec(
     let mut columns = Arc::new(typed_columns(plan, &program.schema));
     let mut spec = header.spec(&first.topic, &columns)?;
     let records = program.sources.iter().filter(|source| !source.is_latest);
+    let tables = program.sources.iter().filter(|source| source.is_latest);
     let plain_views = context.bindings.queries.lock().clone();
     let is_materialized = |name: &&String| context.materialized.spec(name).is_some();
     let inlined = plain_views
@@ -110,6 +111,7 @@ pub(crate) fn spec(
         plain_views,
         inlined,
         record_inputs: records.map(|source| source.topic.clone()).collect(),
+        table_inputs: tables.map(|source| source.topic.clone()).collect(),
         continues: None,
     });
     for source in &program.sources {

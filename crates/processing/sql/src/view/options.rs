@@ -5,7 +5,7 @@ use crate::dataflow::{Emit, Options};
 use serde::{Deserialize, Serialize};
 
 /// Names of the options of a view.
-pub(crate) const VIEW_OPTIONS: [&str; 13] = [
+pub(crate) const VIEW_OPTIONS: [&str; 14] = [
     "key",
     "lateness",
     "emit",
@@ -19,6 +19,7 @@ pub(crate) const VIEW_OPTIONS: [&str; 13] = [
     "commit_interval_ms",
     "allow_history_loss",
     "inline",
+    "repeats",
 ];
 
 /// Ten years, so that sums of times do not overflow.

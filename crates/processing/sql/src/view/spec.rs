@@ -26,6 +26,9 @@ pub struct StateSpec {
     /// Inputs of which every record counts, not only the newest of each key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) record_inputs: Vec<String>,
+    /// Inputs that are read by key, which can be among `record_inputs` too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) table_inputs: Vec<String>,
     /// Definition of an earlier statement with the same plan, whose state this one continues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) continues: Option<serde_json::Value>,

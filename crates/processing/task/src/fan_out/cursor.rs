@@ -11,11 +11,13 @@ use crate::commit::transaction::Transaction;
 use crate::context::Halt;
 use crate::input::Input;
 use crate::input::start;
+use crate::notes::Note;
 use crate::output::dead_letters::{CAUSE_HEADERS, original_time};
 use crate::output::handle::TaskHandle;
 use crate::output::policy;
+use crate::repeats::Reading;
 use crate::status::Progress;
-use crate::{Error, Failure, Operator, Outcome, State, TaskStatus};
+use crate::{Error, Failure, Operator, Outcome, State, TaskStatus, TombstoneWatch};
 use futures::FutureExt;
 use millstream_record::Columns;
 use millstream_runtime::Backoff;
@@ -24,6 +26,7 @@ use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::slice;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -40,6 +43,7 @@ pub(super) struct Cursor {
     progress: Arc<Progress>,
     running: Arc<RunningFeed>,
     wake: Arc<Notify>,
+    watch: TombstoneWatch,
 }
 
 /// Selected records, each with the reason if the filter could not read it.
@@ -190,6 +194,14 @@ impl Cursor {
         }
         let watch = lanes.tombstones(plan, partition).await;
         let watch = watch.map_err(|error| input.explain(error))?;
+        let warnings = Note::Warnings(partition).name(&topic.name);
+        if topic.is_compacted()
+            && let Some(stored) = lane.repeats.notes.load::<Vec<String>>(&warnings).await?
+        {
+            for warning in stored {
+                progress.show_warning(warning, lanes.context.runtime.clock.now());
+            }
+        }
         let shared = &lanes.shared;
         let ports = (shared.context.clone(), shared.store.clone());
         let start = || Feed::start(ports, lane.filters.clone(), input, bounds);
@@ -214,6 +226,7 @@ impl Cursor {
             progress: progress.clone(),
             running,
             wake,
+            watch,
         }))
     }
 
@@ -437,15 +450,19 @@ impl Cursor {
 
     /// Applies the operator to the records that the filter could read, and fails the others.
     async fn process(&self, operator: &mut dyn Operator, taken: &Taken) -> Result<Outcome, Error> {
+        let handle = self.handle(None);
+        let kept = self.without_repeats(&handle, &taken.records).await?;
         let mut readable = Columns::default();
         let mut places = Vec::new();
         let mut unreadable = Vec::new();
-        for (failure, input) in taken.failures.iter().zip(0u32..) {
-            if let Some(reason) = failure {
+        for (at, offset) in kept.offsets.iter().enumerate() {
+            let place = taken.records.offsets.partition_point(|it| it < offset);
+            let input = place as u32;
+            if let Some(reason) = &taken.failures[place] {
                 let message = reason.to_string();
                 unreadable.push(Failure { input, message });
             } else {
-                readable.push_from(&taken.records, input as usize);
+                readable.push_from(&kept, at);
                 places.push(input);
             }
         }
@@ -457,6 +474,12 @@ impl Cursor {
             .batch_time
             .observe(clock.elapsed().saturating_sub(began));
         policy::check(readable.len(), 1, &outcome)?;
+        let topic = self.lane.plan.output.as_deref().unwrap_or_default();
+        for output in &mut outcome.outputs {
+            if let Some(marked) = handle.carry_marks(&readable, output, topic) {
+                *output = marked;
+            }
+        }
         let outputs = outcome
             .outputs
             .iter_mut()
@@ -471,6 +494,22 @@ impl Cursor {
         }
         outcome.failures.extend(unreadable);
         Ok(outcome)
+    }
+
+    async fn without_repeats(&self, handle: &TaskHandle, all: &Columns) -> Result<Columns, Error> {
+        let plan = &self.lane.plan;
+        let start = plan.span.as_ref().map(|it| it.range(self.partition).start);
+        let reading = Reading {
+            outputs: plan.output.as_slice(),
+            watch: self.watch,
+            gaps_end: Offset(self.feed().gaps_end.load(Ordering::Relaxed)),
+            skips_initial_from: start.filter(|_| plan.skips_initial_rows),
+        };
+        let mut records = all.clone();
+        if !plan.reads_dead_letters {
+            handle.skip_repeats(&mut records, reading).await?;
+        }
+        Ok(records)
     }
 
     fn copy(&self, selections: Vec<Selection>) -> Taken {
@@ -511,7 +550,7 @@ impl Taken {
 }
 
 /// Copies a record with its offset and with other headers.
-fn push_with<'a>(
+pub(crate) fn push_with<'a>(
     records: &mut Columns,
     (from, at): (&'a Columns, usize),
     headers: impl Iterator<Item = (&'a str, Option<&'a [u8]>)>,

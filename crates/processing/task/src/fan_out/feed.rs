@@ -12,7 +12,7 @@ use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, RwLock, watch};
 
@@ -152,6 +152,8 @@ pub(super) struct Feed {
     pub members: Mutex<Members>,
     /// Notified when a detached member may need a read.
     pub behind: Notify,
+    /// End of the last compacted range that was read.
+    pub gaps_end: AtomicI64,
     /// Error of the read that is being retried, at the head and behind it.
     pub errors: [Mutex<Option<LastError>>; 2],
     /// A checkpoint holds it exclusively, and a leaving member shared.
@@ -175,6 +177,7 @@ impl Feed {
             input: Arc::new(input),
             members: Mutex::new(Members::new(bounds.high_watermark, bounds.leader_epoch)),
             behind: Notify::new(),
+            gaps_end: AtomicI64::new(0),
             errors: Default::default(),
             checkpointing: RwLock::new(()),
             needs_session: AtomicBool::new(true),
@@ -305,6 +308,7 @@ impl Feed {
         let runtime = &self.context.runtime;
         let mut gaps = None;
         if let Some(end) = batch.gaps_end {
+            self.gaps_end.fetch_max(end.0, Ordering::Relaxed);
             let compaction = self.context.topics.compaction(self.input.partition).await?;
             gaps = compaction.map(|compaction| Gaps {
                 input: self.input.clone(),

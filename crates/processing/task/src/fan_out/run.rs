@@ -7,6 +7,7 @@ use super::outlet::Outlet;
 use super::{FanOutPlan, Lane, Lanes};
 use crate::context::Halt;
 use crate::output::handle::Job;
+use crate::repeats::RepeatFilter;
 use crate::runner::Runner;
 use crate::status::StatusBoard;
 use crate::status::instruments::TaskMetrics;
@@ -35,6 +36,7 @@ pub(super) struct RunningLane {
     pub counts_input: bool,
     pub restart_failed: Notify,
     generation: u32,
+    pub repeats: Arc<RepeatFilter>,
     job: OnceLock<Arc<Job>>,
     /// Records that were read and are not in the metrics yet.
     uncounted: AtomicU64,
@@ -48,6 +50,7 @@ impl RunningLane {
             let Lanes { context, key, .. } = &*self.lanes;
             self.board.set_active();
             Arc::new(Job {
+                repeats: self.repeats.clone(),
                 context: context.clone(),
                 key: key.clone(),
                 generation: self.generation,
@@ -199,6 +202,7 @@ impl Runner {
             counts_input,
             restart_failed: Notify::new(),
             generation: self.deployment.generation,
+            repeats: self.repeats.clone(),
             job: OnceLock::new(),
             uncounted: AtomicU64::new(0),
         }

@@ -7,6 +7,7 @@ use crate::deployment::shards::Shard;
 use crate::fan_out::Lanes;
 use crate::input::latest;
 use crate::notes::Notes;
+use crate::repeats::RepeatFilter;
 use crate::runner::Runner;
 use crate::source::gauges::SourceGauges;
 use crate::source::positions::Positions;
@@ -257,6 +258,11 @@ impl Inner {
             context: entry.context.clone(),
             positions: entry.positions.clone(),
             lanes: entry.lanes.clone(),
+            repeats: Arc::new(RepeatFilter {
+                own: kind.footprint(&deployment),
+                all: self.footprints.clone(),
+                notes: entry.notes(),
+            }),
             kind,
             deployment,
             shard: entry.shard.clone(),

@@ -38,13 +38,15 @@ impl Host {
         let group = key.group();
         let work = kind.work(&current).await?;
         self.restart_after(&current, async {
+            if key.kind != DeploymentKind::Connector {
+                entry.notes().forget(Note::is_warnings).await?;
+            }
             match &work {
                 Work::FanOut(plan) => entry.lanes.accept_loss(plan).await,
                 Work::Stateful(plan) => {
                     let inputs = start::inputs(topics, &plan.input_topics())?;
                     topics.abort(&group).await?;
                     pass_gaps(topics, &group, &inputs).await?;
-                    entry.notes().forget(Note::is_warnings).await?;
                     accept_loss(&entry.context, key, &inputs).await
                 }
                 Work::Operator(plan) => {

@@ -26,7 +26,7 @@ impl Host {
             Some(self.inner.fan_out.position(&deployment, input).await?)
         } else {
             match changelog::position(topics, key, input).await? {
-                None if !is_table => topics
+                None if !is_table || key.kind == crate::DeploymentKind::Connector => topics
                     .committed(&key.group(), &[input])
                     .await?
                     .pop()

@@ -5,6 +5,7 @@
 
 use super::{Batch, Input};
 use crate::output::handle::TaskHandle;
+use crate::repeats::Reading;
 use crate::{Compaction, DeploymentKey, DeploymentKind, Error};
 use millstream_types::{ErrorKind, Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -23,19 +24,34 @@ pub(crate) struct TombstoneGuard {
     pub watch: Option<TombstoneWatch>,
     /// Set if a read ends between transactions.
     pub reads_whole: bool,
+    /// Set if the partition is read by key, and so with its repeats.
+    is_table: bool,
+    /// See [`Reading::gaps_end`].
+    gaps_end: Offset,
     compaction: Option<Compaction>,
     /// Time of the last question for `compaction`.
     checked_at: Option<Duration>,
 }
 
 impl TombstoneGuard {
+    pub fn new(is_table: bool) -> Self {
+        Self {
+            is_table,
+            ..Self::default()
+        }
+    }
+
     /// Returns a recent state of the partition's compaction.
     pub async fn compaction(&mut self, handle: &TaskHandle) -> Result<Option<Compaction>, Error> {
         let TaskHandle { input, job, .. } = handle;
         let now = job.context.runtime.clock.elapsed();
         if self.checked_at.is_none_or(|at| now >= at + CHECK_INTERVAL) {
             let compaction = job.context.topics.compaction(input.partition).await;
-            self.compaction = compaction.map_err(|error| input.explain(error))?;
+            let compaction = compaction.map_err(|error| input.explain(error))?;
+            if compaction.is_some() && self.compaction.is_none() {
+                handle.lasting_report().show_warnings().await?;
+            }
+            self.compaction = compaction;
             self.checked_at = Some(now);
         }
         Ok(self.compaction)
@@ -52,7 +68,7 @@ impl TombstoneGuard {
         let clock = &job.context.runtime.clock;
         let compaction = self.compaction(handle).await?;
         let started = clock.now();
-        let batch = match self.reads_whole {
+        let mut batch = match self.reads_whole {
             true => input.read_whole(&job.context, unsettled.end).await?,
             false => input.read(&job.context, unsettled.end).await?,
         };
@@ -62,6 +78,16 @@ impl TombstoneGuard {
             .unwrap_or(TombstoneWatch::new(started, cleaned_to));
         watch.observe(started, unsettled.start, batch.bounds.high_watermark);
         self.watch = Some(watch);
+        self.gaps_end = self.gaps_end.max(batch.gaps_end.unwrap_or_default());
+        if !self.is_table {
+            let reading = Reading {
+                outputs: &job.outputs,
+                watch,
+                gaps_end: self.gaps_end,
+                skips_initial_from: None,
+            };
+            handle.skip_repeats(&mut batch.records, reading).await?;
+        }
         let Some(gaps_end) = batch.gaps_end else {
             return Ok(batch);
         };
@@ -118,7 +144,7 @@ pub(crate) fn missed(
 pub struct TombstoneWatch {
     /// The log was compacted up to here before the first read, so the reader saw no row that these
     /// tombstones delete.
-    compacted_at_start: Offset,
+    pub(crate) compacted_at_start: Offset,
     /// No other unread tombstone was compacted before this time.
     since_ms: i64,
     /// An earlier time with the end of the partition at that time, which the reader has not reached

@@ -1,7 +1,7 @@
 //! The topics, objects, addresses and secrets that a spec names.
 
-use super::ObjectId;
 use super::flow::Flow;
+use super::{ObjectId, Repeats};
 use crate::{ErrorPolicy, FunctionReference};
 use serde::Deserialize;
 use serde_json::Value;
@@ -15,6 +15,12 @@ pub struct Footprint {
     pub inputs: Vec<String>,
     /// Inputs of which only the newest record of each key counts.
     pub by_key: Vec<String>,
+    /// Inputs that it reads both by key and as events.
+    pub also_by_key: Vec<String>,
+    /// Set if it reads every compacted input by key.
+    pub by_key_if_compacted: bool,
+    /// Effect of the rows that a snapshot repeats in the inputs that it does not read by key.
+    pub repeats: Repeats,
     /// Topics that get its results.
     pub outputs: Vec<String>,
     /// Patterns of the outputs that a source chooses while it runs.
@@ -80,6 +86,13 @@ impl Footprint {
             outputs: self.all_outputs(),
             ..self.behavior.clone()
         }
+    }
+
+    /// Returns whether only the newest record of each key counts in one of its inputs.
+    #[must_use]
+    pub fn reads_by_key(&self, topic: &str, is_compacted: bool) -> bool {
+        self.by_key_if_compacted && is_compacted
+            || (self.by_key.iter()).any(|input| crate::matches_pattern(input, topic))
     }
 
     /// Returns the input that exists only for this object.

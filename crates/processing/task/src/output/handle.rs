@@ -7,6 +7,7 @@ use crate::input::{Damage, Input};
 use crate::output::dead_letters::DeadLetterTopic;
 use crate::output::policy::{self, Decision, Origin};
 use crate::output::writer::{Write, Writer};
+use crate::repeats::RepeatFilter;
 use crate::status::Progress;
 use crate::status::instruments::TaskMetrics;
 use crate::{DeploymentKey, Error, ErrorPolicy, Failure, Outcome, Output, Report, State};
@@ -29,6 +30,7 @@ pub(crate) struct Job {
     pub partitions: i32,
     pub instruments: TaskMetrics,
     pub commit_interval: Duration,
+    pub repeats: Arc<RepeatFilter>,
 }
 
 /// State of one task, except for its operator and its position.
@@ -272,6 +274,8 @@ impl TaskHandle {
         partition: &(dyn Fn(u32) -> i32 + Sync),
     ) -> Result<Vec<Failure>, Halt> {
         let topic = &self.job.outputs[output.topic];
+        let marked = self.carry_marks(input, output, topic);
+        let output = marked.as_ref().unwrap_or(output);
         let timestamp = |at: usize| input.timestamps[output.inputs[at] as usize];
         let keyless_partition = |at: usize| partition(output.inputs[at]);
         let write = Write {

@@ -53,6 +53,13 @@ impl TopicView {
         )
     }
 
+    /// Returns whether its `cleanup.policy` includes `compact`.
+    #[must_use]
+    pub fn is_compacted(&self) -> bool {
+        let policy = self.configs.get("cleanup.policy");
+        policy.is_some_and(|words| words.contains("compact"))
+    }
+
     /// Returns the partitions in order.
     pub fn topic_partitions(&self) -> impl Iterator<Item = TopicPartition> + use<> {
         let id = self.id;
@@ -161,6 +168,9 @@ impl Fetched {
 pub struct Compaction {
     /// Below this offset every key has only its last record.
     pub cleaned_to: Offset,
+    /// Records below this offset may have replaced earlier ones. It moves before a compaction
+    /// removes anything, and `cleaned_to` afterwards.
+    pub target: Offset,
     /// `delete.retention.ms`.
     pub tombstone_retention: Duration,
 }

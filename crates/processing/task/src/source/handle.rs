@@ -7,7 +7,7 @@ use crate::input::start;
 use crate::source::task::SourceJob;
 use crate::stateful::changelog;
 use crate::status::Progress;
-use crate::{Barrier, Error, OperatorError, SourceProgress};
+use crate::{Barrier, Copies, Error, OperatorError, SourceProgress, TopicCopy, TopicSource};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset};
 use serde_json::Value;
@@ -22,6 +22,9 @@ const OUTPUTS_MAX: usize = 10_000;
 
 /// Maximum number of log bytes per read.
 const READ_BYTES_MAX: usize = 1 << 20;
+
+/// Memory for the local copy of an output topic.
+const COPY_MEMORY_BYTES: usize = 32 << 20;
 
 /// Request to commit all batches that the reader has returned. The task answers after the commit.
 pub(crate) type CommitRequest = oneshot::Sender<()>;
@@ -186,6 +189,38 @@ impl SourceHandle {
         start::create_topic(self.job.context.topics.as_ref(), &name, 1, &configs.into()).await?;
         let reader = self.read_named(&name).await?;
         Ok((name, reader))
+    }
+
+    /// Returns the last value of each key in an output topic, and whether the topic has lost its
+    /// first records. The caller keeps `copy` for the next call, and removes it after the last one.
+    ///
+    /// # Errors
+    /// Those of [`Self::read`] and [`TopicCopy::open`].
+    pub async fn last_values(
+        &self,
+        name: &str,
+        copy: &mut Option<TopicCopy>,
+        keys: Vec<Vec<u8>>,
+    ) -> Result<(Vec<Option<Vec<u8>>>, bool), OperatorError> {
+        let OutputReader { context, unread } = self.read_named(name).await?;
+        let ends = Vec::from_iter(unread.iter().map(|(_, offsets)| offsets.end));
+        let open = match copy.take().filter(|it| it.partitions.len() == ends.len()) {
+            Some(open) => open,
+            None => {
+                let topic = start::inputs(context.topics.as_ref(), &[name.to_owned()])?.remove(0);
+                let source = TopicSource {
+                    topic,
+                    prefix: b"",
+                    purpose: "snapshot",
+                    memory_bytes: COPY_MEMORY_BYTES,
+                };
+                TopicCopy::open(&Copies::new(&context), &source).await?
+            }
+        };
+        let copy = copy.insert(open);
+        copy.catch_up(&ends, |_| {}).await?;
+        let is_truncated = unread.iter().any(|(_, it)| it.start > Offset::ZERO);
+        Ok((copy.values(keys).await?, is_truncated))
     }
 
     /// Returns the keys of an output topic whose last record is not a tombstone.

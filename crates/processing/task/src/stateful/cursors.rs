@@ -70,7 +70,7 @@ impl Cursor {
             position,
             is_idle: None,
             event_time: None,
-            tombstones: TombstoneGuard::default(),
+            tombstones: TombstoneGuard::new(is_table),
             has_transactions: false,
             target: None,
             limit: None,

@@ -2,7 +2,6 @@
 
 use super::StatefulMode;
 use super::task::StatefulTask;
-use crate::notes::Notes;
 use crate::output::handle::TaskHandle;
 use crate::{Error, TopicView};
 
@@ -16,8 +15,7 @@ impl StatefulTask<'_> {
     ) -> Result<(), Error> {
         let context = &self.job.context;
         let bounds = context.topics.bounds(handle.input.partition).await?;
-        let mut report = handle.report();
-        report.notes = Some(Notes::new(context, &self.runner.positions, &self.job.key));
+        let report = handle.lasting_report();
         let key = &self.job.key;
         let accept = format!(
             "`millstream {} accept-loss {}`",

@@ -27,6 +27,7 @@ const TRANSACTION_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 impl Runner {
     pub(crate) async fn run_stateful(&self, plan: StatefulPlan) -> Result<(), Halt> {
         let job = Arc::new(Job {
+            repeats: self.repeats.clone(),
             context: self.context.clone(),
             key: self.deployment.key.clone(),
             generation: self.deployment.generation,

@@ -6,6 +6,7 @@ use crate::status::{NOTICES_MAX, Progress};
 use crate::{OperatorError, State};
 use millstream_runtime::Clock;
 use millstream_telemetry::Counter;
+use millstream_types::TimestampMs;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -62,7 +63,7 @@ impl Report {
             let name = self.name(Note::Warnings(self.input.partition));
             notes.add_warning(&name, &message).await?;
         }
-        self.show_warning(message);
+        self.progress.show_warning(message, self.clock.now());
         Ok(())
     }
 
@@ -72,7 +73,7 @@ impl Report {
     /// The store is unavailable.
     pub async fn show_warnings(&self) -> Result<(), OperatorError> {
         for message in self.warnings().await? {
-            self.show_warning(message);
+            self.progress.show_warning(message, self.clock.now());
         }
         Ok(())
     }
@@ -127,15 +128,6 @@ impl Report {
         self.progress.recovered();
     }
 
-    fn show_warning(&self, message: String) {
-        self.progress.update(|task| {
-            if !task.warnings.contains(&message) && task.warnings.len() < NOTICES_MAX {
-                task.warnings.push(message.clone());
-            }
-        });
-        self.notice(message);
-    }
-
     async fn warnings(&self) -> Result<Vec<String>, OperatorError> {
         let Some(notes) = &self.notes else {
             return Ok(Vec::new());
@@ -146,5 +138,16 @@ impl Report {
 
     fn name(&self, note: Note<'_>) -> String {
         note.name(&self.input.topic)
+    }
+}
+
+impl Progress {
+    pub(crate) fn show_warning(&self, message: String, now: TimestampMs) {
+        self.update(|task| {
+            if !task.warnings.contains(&message) && task.warnings.len() < NOTICES_MAX {
+                task.warnings.push(message.clone());
+            }
+        });
+        self.notice_once(message, now);
     }
 }

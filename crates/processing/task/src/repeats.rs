@@ -1,0 +1,204 @@
+//! Keeps the rows of snapshots from counting as new events.
+//!
+//! A *repeat* is a row that its topic has had before, and an *initial row* is one that existed before
+//! its table was captured. A database source marks both with a header. The [`RepeatFilter`] of a
+//! deployment removes those that it must not see, and carries the marks from inputs to outputs.
+
+use crate::input::tombstones::TombstoneWatch;
+use crate::notes::Notes;
+use crate::object::{Footprint, RepeatFlow, Repeats};
+use crate::output::handle::TaskHandle;
+use crate::{Deployment, DeploymentKind, Error, Kind, Output, Report};
+use millstream_record::Columns;
+use millstream_types::Offset;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// Header of a snapshot's row whose last change the topic already has.
+pub const REPEAT_HEADER: &str = "millstream.repeat";
+/// Header of a row that the first snapshot of its table has added.
+pub const INITIAL_HEADER: &str = "millstream.initial";
+
+/// The footprints of all stored deployments, which are parsed only while a snapshot needs them.
+pub(crate) struct Footprints {
+    pub kinds: Arc<Mutex<BTreeMap<DeploymentKind, Arc<dyn Kind>>>>,
+    pub cache: Mutex<(watch::Receiver<Vec<Deployment>>, Vec<Footprint>)>,
+}
+
+/// The handling of marked records in one deployment.
+pub(crate) struct RepeatFilter {
+    pub own: Footprint,
+    pub all: Arc<Footprints>,
+    pub notes: Notes,
+}
+
+/// Facts about the reader of some records.
+pub(crate) struct Reading<'a> {
+    pub outputs: &'a [String],
+    pub watch: TombstoneWatch,
+    /// End of the last compacted range that the reader has met.
+    pub gaps_end: Offset,
+    /// Offset from which it skips initial rows, if it does.
+    pub skips_initial_from: Option<Offset>,
+}
+
+impl TaskHandle {
+    /// Removes the records of an input that the deployment skips. Tables must not be filtered.
+    pub async fn skip_repeats(
+        &self,
+        records: &mut Columns,
+        reading: Reading<'_>,
+    ) -> Result<(), Error> {
+        let own = &self.job.repeats.own;
+        let has_repeats = has_any(records, REPEAT_HEADER);
+        let initial_from = reading
+            .skips_initial_from
+            .filter(|_| own.repeats != Repeats::Apply);
+        let has_initial = initial_from.is_some() && has_any(records, INITIAL_HEADER);
+        if own.repeats == Repeats::Unfiltered || !(has_repeats || has_initial) {
+            return Ok(());
+        }
+        let compacted_to = self.compacted_to(records, &reading).await?;
+        let keeps = own.repeats == Repeats::Apply
+            || self
+                .passed_to()
+                .iter()
+                .any(|it| reading.outputs.contains(it));
+        let all = std::mem::take(records);
+        for (at, offset) in all.offsets.iter().copied().map(Offset).enumerate() {
+            match mark_of(&all, at) {
+                Some(REPEAT_HEADER) if offset < compacted_to => push(records, &all, at, None),
+                Some(REPEAT_HEADER) if !keeps => {}
+                Some(INITIAL_HEADER) if initial_from.is_some_and(|from| offset >= from) => {}
+                _ => records.push_from(&all, at),
+            }
+        }
+        let skipped = (all.len() - records.len()) as u64;
+        self.progress
+            .update(|task| task.counts.repeats_skipped += skipped);
+        Ok(())
+    }
+
+    /// Returns an output with the marks of its inputs, and without the repeats that its topic must
+    /// not get; `None` if it can stay as it is.
+    pub fn carry_marks(&self, input: &Columns, output: &Output, topic: &str) -> Option<Output> {
+        if !has_any(input, REPEAT_HEADER) && !has_any(input, INITIAL_HEADER) {
+            return None;
+        }
+        let is_passing = self.job.repeats.own.repeats == Repeats::Pass;
+        let is_needed = self.passed_to().iter().any(|it| it == topic);
+        let mut marked = Output {
+            topic: output.topic,
+            ..Output::default()
+        };
+        for (at, from) in output.inputs.iter().enumerate() {
+            let mark = mark_of(input, *from as usize);
+            // Under another key, an old row could replace a newer one.
+            let keeps_key = output.records.keys.get(at) == input.keys.get(*from as usize);
+            if mark != Some(REPEAT_HEADER) || !is_passing || is_needed && keeps_key {
+                push(&mut marked.records, &output.records, at, mark);
+                marked.inputs.push(*from);
+            }
+        }
+        if is_needed && marked.inputs.len() < output.inputs.len() {
+            let message = format!(
+                "topic {topic} did not get the rows that a snapshot has repeated, because they have other keys there, so its old rows lack new columns; set repeats = \"process\" and take another snapshot to write them"
+            );
+            self.progress
+                .notice_once(message, self.job.context.runtime.clock.now());
+        }
+        Some(marked)
+    }
+
+    /// Returns a report whose warnings are stored.
+    pub fn lasting_report(&self) -> Report {
+        Report {
+            notes: Some(self.job.repeats.notes.clone()),
+            ..self.report()
+        }
+    }
+
+    /// Returns the offset below which a repeat can be the only record of its row, and so counts as
+    /// the original. Warns unless all of that compaction preceded the first read.
+    async fn compacted_to(
+        &self,
+        records: &Columns,
+        reading: &Reading<'_>,
+    ) -> Result<Offset, Error> {
+        let compaction = self
+            .job
+            .context
+            .topics
+            .compaction(self.input.partition)
+            .await;
+        let compaction = compaction.map_err(|error| self.input.explain(error))?;
+        let target = compaction.map_or(Offset::ZERO, |it| it.target);
+        // A replica that has copied a compacted log does not know where that compaction ended.
+        let is_unknown = reading.gaps_end > target;
+        let is_doubtful = (0..records.len()).any(|at| {
+            let offset = Offset(records.offsets[at]);
+            (is_unknown || (reading.watch.compacted_at_start..target).contains(&offset))
+                && mark_of(records, at) == Some(REPEAT_HEADER)
+        });
+        let needs_marks =
+            self.job.repeats.own.repeats != Repeats::Apply || !reading.outputs.is_empty();
+        if is_doubtful && needs_marks {
+            let key = &self.job.key;
+            let verb = match key.kind {
+                DeploymentKind::Connector => "accept",
+                _ => "accept-loss",
+            };
+            let message = format!(
+                "{} was compacted before it was read, so rows that a snapshot has repeated can have been processed twice{}. `millstream {} {verb} {}` ends this warning",
+                self.input.name(),
+                if is_unknown { " or never" } else { "" },
+                key.kind.as_str(),
+                key.name
+            );
+            self.lasting_report().warn(message).await?;
+        }
+        Ok(target.max(reading.gaps_end))
+    }
+
+    fn passed_to(&self) -> Vec<String> {
+        let RepeatFilter { own, all, .. } = &*self.job.repeats;
+        let kinds = all.kinds.lock().clone();
+        let mut cache = all.cache.lock();
+        let (stored, footprints) = &mut *cache;
+        let stored = stored.borrow_and_update();
+        if stored.has_changed() || footprints.is_empty() {
+            let of = |one: &Deployment| Some(kinds.get(&one.key.kind)?.footprint(one));
+            *footprints = stored.iter().filter_map(of).collect();
+        }
+        drop(stored);
+        let topics = &self.job.context.topics;
+        let flow = RepeatFlow {
+            footprints: footprints.iter().collect(),
+            is_compacted: &|name| topics.topic(name).is_some_and(|it| it.is_compacted()),
+        };
+        flow.passed_to(own)
+    }
+}
+
+fn has_any(records: &Columns, header: &str) -> bool {
+    (records.headers.names().iter()).any(|name| name == Some(header.as_bytes()))
+}
+
+/// A dead letter keeps the headers of its record, but is a new event.
+fn mark_of(records: &Columns, at: usize) -> Option<&'static str> {
+    let has = |header: &str| records.headers.get(at).any(|it| it.0 == header);
+    let mark = [REPEAT_HEADER, INITIAL_HEADER]
+        .into_iter()
+        .find(|it| has(it));
+    mark.filter(|_| !has("millstream.deployment"))
+}
+
+/// Copies a record with its offset and with `mark` in place of its own.
+fn push(records: &mut Columns, from: &Columns, at: usize, mark: Option<&'static str>) {
+    let others =
+        (from.headers.get(at)).filter(|it| it.0 != REPEAT_HEADER && it.0 != INITIAL_HEADER);
+    let mark: Option<(&str, Option<&[u8]>)> = mark.map(|name| (name, Some(&b""[..])));
+    crate::fan_out::push_with(records, (from, at), others.chain(mark));
+}
