@@ -1,5 +1,6 @@
 //! `millstream apply`, `diff` and `export` against real nodes.
 
+mod effects;
 mod environments;
 mod generated;
 mod interruptions;

@@ -72,7 +72,7 @@ fn readers_of_other_projects_count(writer: &Folder<'_>, reader: &Folder<'_>) {
             "apply",
             1,
             &[
-                "! loss: new records in topic/mid, which rule/r reads",
+                "! loss: rule/r: it gets no new records in topic/mid",
                 "--allow-loss rule/w",
             ],
         );

@@ -167,11 +167,7 @@ pub fn a_failing_change_fails_the_apply(folder: &Folder<'_>) {
     folder.produce("bad", "k|not JSON\n");
     folder.declare("[topic.bad]\n[function.strict]\nsource = 'filter.wasm'\ninputs = ['bad']\noutputs = ['checked']");
     folder.expect("apply", 1, &["all changes are made", "strict"]);
-    folder.expect(
-        "apply",
-        0,
-        &["no changes", "warning: function/strict has failed"],
-    );
+    folder.expect("apply", 1, &["function/strict has failed"]);
 }
 
 pub fn readers_follow_a_changed_view(folder: &Folder<'_>) {
@@ -188,7 +184,8 @@ pub fn readers_follow_a_changed_view(folder: &Folder<'_>) {
     declare("buyer", 0).declare(rule).converge("apply");
     folder.rows("INSERT INTO sales VALUES ('ada', 7), ('bob', 2)");
     declare("buyer", 5).expect("diff", 0, &["~ view/counted", "? view/sums"]);
-    folder.converge("apply");
+    folder.expect("apply", 1, &["! loss: rule/sums: old rows of topic/sums"]);
+    folder.converge("apply --allow-loss view/sums");
     assert_eq!(folder.rows("SELECT * FROM top"), ["ada,7"]);
     let plan = declare("customer", 5).expect(
         "apply",

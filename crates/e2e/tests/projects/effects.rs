@@ -1,0 +1,322 @@
+//! Changes whose harm shows only downstream: the plan names it, or avoids it.
+
+use super::{Folder, ORDER, ORDERS, start_node};
+use millstream_connector_database::testing::{Database, Engine};
+use millstream_e2e::Node;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+impl Folder<'_> {
+    /// Returns the losses of the plan as `CAUSE EFFECT OBJECT`, except the deletions.
+    fn harms(&self) -> Vec<String> {
+        let output = self.expect("diff --prune -o json", 0, &[]);
+        let mut harms = BTreeSet::new();
+        for row in output.lines().flat_map(serde_json::from_str::<Value>) {
+            for loss in row["losses"].as_array().unwrap() {
+                let parts =
+                    ["cause", "effect", "object"].map(|key| loss[key].as_str().unwrap_or("?"));
+                harms.extend((parts[1] != "deleted").then(|| parts.join(" ")));
+            }
+        }
+        harms.into_iter().collect()
+    }
+
+    /// Returns the apply that accepts exactly the losses that `diff` names.
+    fn accepting(&self) -> String {
+        let plan = self.expect("diff --prune", 0, &["To accept them: "]);
+        let (_, options) = plan.split_once("To accept them: ").unwrap();
+        format!("apply --prune {}", options.lines().next().unwrap())
+    }
+
+    fn sql(&self, statements: &str) -> &Self {
+        self.write("sql/a.sql", statements)
+    }
+
+    fn settled(&self, query: &str) -> Vec<String> {
+        self.expect("wait", 0, &[]);
+        self.rows(query)
+    }
+}
+
+#[test]
+fn a_renamed_step_replays_only_as_a_named_loss() {
+    let node = start_node();
+    let folder = Folder::new(&node, "replay");
+    folder
+        .with_filter()
+        .write("schemas/out-value.json", ORDER)
+        .sql(
+            "CREATE MATERIALIZED VIEW total AS SELECT count(*) AS n FROM out;
+         CREATE MATERIALIZED VIEW newest AS SELECT count(*) AS n FROM latest(out);
+         CREATE MATERIALIZED VIEW above AS SELECT max(n) AS n FROM total",
+        );
+    let declare = |step: &str, from: &str| {
+        let fields = match step.starts_with("rule") {
+            true => "input.topic = 'in'\npattern.user = ['ada']\ntarget.topic = 'out'",
+            false => "source = 'filter.wasm'\ninputs = ['in']\noutputs = ['out']",
+        };
+        folder.declare(&format!(
+            "[topic.in]\n[topic.out]\n[{}]\n{fields}\n{from}",
+            step.replace('/', ".")
+        ))
+    };
+    declare("function/a", "").converge("apply");
+    folder.produce("in", ORDERS);
+    assert_eq!(folder.settled("SELECT n FROM above"), ["1"]);
+    assert_eq!(declare("function/a", "on_error = 'skip'").harms(), [""; 0]);
+    for (old, new) in [("function/a", "function/b"), ("function/b", "rule/c")] {
+        let harmed = ["topic/out", "view/above", "view/total"];
+        assert_eq!(
+            declare(new, "").harms(),
+            harmed.map(|one| format!("{new} duplicates {one}"))
+        );
+        let apply = format!("apply --prune --allow-loss {old}");
+        folder.expect(&apply, 1, &["from = \"latest\"", "nothing was changed"]);
+        declare(new, "from = 'latest'").converge(&apply);
+        assert_eq!(folder.settled("SELECT n FROM above"), ["1"]);
+    }
+    folder.expect(
+        "function deploy direct filter.wasm --input in --output out",
+        0,
+        &["warning: this harms view/total"],
+    );
+    assert_eq!(folder.settled("SELECT n FROM above"), ["2"]);
+}
+
+#[test]
+fn a_renamed_column_of_a_stream_does_not_empty_the_totals() {
+    let node = start_node();
+    let folder = Folder::new(&node, "columns");
+    let declare = |column: &str, summed: &str| {
+        folder.declare("").sql(&format!(
+            "CREATE TABLE sales (buyer text, amount bigint);
+             CREATE STREAM paid AS SELECT buyer, amount AS {column} FROM sales;
+             CREATE MATERIALIZED VIEW sums AS SELECT buyer, sum({summed}) AS n FROM paid GROUP BY 1"
+        ))
+    };
+    declare("amount", "amount").converge("apply");
+    folder.rows("INSERT INTO sales VALUES ('ada', 7)");
+    assert_eq!(folder.settled("SELECT n FROM sums"), ["7"]);
+    let lost = ["view/sums history view/sums"];
+    assert_eq!(declare("cents", "cents").harms(), lost);
+    declare("cents", "amount").expect("diff", 1, &["view/sums", "amount"]);
+    folder.rows("CREATE MATERIALIZED VIEW other AS SELECT max(amount) AS n FROM paid");
+    declare("cents", "coalesce(cents, amount)").expect(
+        "diff",
+        1,
+        &["view/other: topic/paid loses the column \"amount\""],
+    );
+    folder.rows("DROP MATERIALIZED VIEW other");
+    folder.converge("apply");
+    folder.rows("INSERT INTO sales VALUES ('ada', 2)");
+    assert_eq!(folder.settled("SELECT n FROM sums"), ["9"]);
+    assert_eq!(declare("cents", "cents").harms(), lost);
+    assert_eq!(declare("amount", "amount").harms(), lost);
+}
+
+#[test]
+fn statements_follow_the_columns_that_they_read() {
+    let node = start_node();
+    let folder = Folder::new(&node, "stars");
+    let declare = |added: &str, unread: &str| {
+        folder.declare("").sql(&format!(
+            "CREATE TABLE items (id bigint PRIMARY KEY, n bigint{added});
+             CREATE STREAM changes AS SELECT * FROM items;
+             CREATE MATERIALIZED VIEW whole AS SELECT * FROM items;
+             CREATE MATERIALIZED VIEW sums AS SELECT id, {unread} sum(n) AS n FROM whole GROUP BY 1;
+             CREATE MATERIALIZED VIEW top AS SELECT max(n) AS n FROM sums"
+        ))
+    };
+    declare("", "count(*) AS c,").converge("apply");
+    folder.rows("INSERT INTO items VALUES (1, 5)");
+    let plan = declare(", note text", "count(*) AS c,").expect(
+        "diff",
+        0,
+        &["stream/changes", "view/whole"],
+    );
+    assert!(!plan.contains("view/sums"), "{plan}");
+    folder.converge("apply");
+    declare(", note text", "").converge("apply");
+    folder.expect("stream restart top", 0, &[]);
+    folder.rows("INSERT INTO items VALUES (2, 8, 'new')");
+    assert_eq!(folder.settled("SELECT n FROM top"), ["8"]);
+    for reader in ["changes", "whole"] {
+        assert_eq!(
+            folder.rows(&format!("SELECT note FROM {reader} WHERE id = 2")),
+            ["new"]
+        );
+    }
+}
+
+#[test]
+fn a_new_name_does_not_hide_lost_history() {
+    let node = start_node();
+    let folder = Folder::new(&node, "history");
+    let declare = |stream: &str, options: &str, view: &str| {
+        folder.declare("").sql(&format!(
+            "CREATE TABLE sales (amount bigint);
+             CREATE STREAM {stream} {options} AS SELECT amount FROM sales;
+             CREATE MATERIALIZED VIEW {view} AS SELECT sum(amount) AS n FROM {stream}"
+        ))
+    };
+    declare("a", "", "v").converge("apply");
+    folder.rows("INSERT INTO sales VALUES (7)");
+    assert_eq!(folder.settled("SELECT n FROM v"), ["7"]);
+    assert_eq!(declare("b", "", "v").harms(), [""; 0]);
+    let lost = ["view/v history view/v"];
+    assert_eq!(declare("b", "WITH (start = 'latest')", "v").harms(), lost);
+    folder.expect("topic empty sales --yes", 0, &[]);
+    assert_eq!(declare("b", "", "v").harms(), lost);
+    assert_eq!(declare("a", "", "w").harms(), [""; 0]);
+    folder.expect("topic empty a --yes", 0, &[]);
+    assert_eq!(folder.harms(), ["view/w history view/w"]);
+}
+
+#[test]
+fn replicas_need_their_nodes() {
+    let node = start_node();
+    Folder::new(&node, "replicas")
+        .declare("[topic.t]\nreplicas = 3")
+        .expect(
+            "diff",
+            1,
+            &["topic/t: it has replicas = 3, but the cluster has 1 node"],
+        );
+}
+
+/// The table `orders` in PostgreSQL, and a node that knows its URL.
+struct Shop {
+    database: Database,
+    node: Node,
+}
+
+const URL: &str = "url = '${env:MILLSTREAM_SECRET_URL}'";
+const BY_BUYER: &str = "SELECT buyer, count(*) AS n FROM orders GROUP BY 1";
+
+impl Shop {
+    fn start() -> Self {
+        let database = Database::start(Engine::Postgres);
+        database.create_database("shop");
+        database.sql(
+            "shop",
+            "CREATE TABLE orders (id int PRIMARY KEY, buyer text, city text);
+             INSERT INTO orders VALUES (1, 'ada', 'rome'), (2, 'ada', 'oslo'), (3, 'bob', 'oslo')",
+        );
+        let url = format!("MILLSTREAM_SECRET_URL={}", database.url("shop"));
+        let node =
+            Node::start_with_runner(|_| vec!["env".to_owned(), url.clone()], &[super::USERS]);
+        Self { database, node }
+    }
+
+    fn source(settings: &str) -> String {
+        format!(
+            "[connector.db]\ntype = 'postgres-cdc'\nsettings = {{ {URL}, tables = 'orders'{settings} }}\n"
+        )
+    }
+
+    /// Declares a view of `orders`, and its sink to the table `report`.
+    fn declare(&self, view: &str, query: &str) -> Folder<'_> {
+        let folder = Folder::new(&self.node, "shop");
+        let query = query.replace("orders", "latest(\"db.public.orders\")");
+        let source = Self::source("");
+        folder.sql(&format!("CREATE MATERIALIZED VIEW {view} AS {query}")).declare(&format!(
+            "{source}[connector.out]\ntype = 'postgres'\ntopics = ['{view}']\nsettings = {{ {URL}, table = 'report' }}"
+        ));
+        folder
+    }
+
+    #[track_caller]
+    fn assert_report(&self, query: &str) {
+        let rows = |query: &str| self.database.sql("shop", &format!("{query} ORDER BY 1"));
+        assert_eq!(rows("SELECT * FROM report"), rows(query));
+    }
+}
+
+#[test]
+fn the_table_of_a_sink_follows_its_view() {
+    let shop = Shop::start();
+    shop.declare("a", BY_BUYER).converge("apply");
+    for (view, query) in [
+        ("b", BY_BUYER.replace("GROUP", "WHERE id < 3 GROUP")),
+        ("b", BY_BUYER.replace("buyer", "city")),
+        (
+            "b",
+            "SELECT city, max(buyer) AS n FROM orders GROUP BY 1".to_owned(),
+        ),
+        ("a", BY_BUYER.to_owned()),
+    ] {
+        let folder = shop.declare(view, &query);
+        let harms = folder.harms();
+        folder.converge(&folder.accepting());
+        shop.assert_report(&query);
+        assert_eq!(harms, ["connector/out refill connector/out"]);
+        assert_eq!(folder.get("/v1/connectors/out")["warnings"], json!([]));
+    }
+    // The next apply remembers a refill that has failed.
+    shop.database.sql(
+        "shop",
+        "CREATE TABLE pin (buyer text REFERENCES report (buyer)); INSERT INTO pin VALUES ('bob')",
+    );
+    let query = BY_BUYER.replace("GROUP", "WHERE id < 3 GROUP");
+    let folder = shop.declare("c", &query);
+    folder.expect(&folder.accepting(), 1, &["connector/out", "pin"]);
+    shop.database.sql("shop", "DROP TABLE pin");
+    folder.converge(&folder.accepting());
+    shop.assert_report(&query);
+}
+
+#[test]
+fn apply_does_not_succeed_with_a_stopped_sink() {
+    let shop = Shop::start();
+    shop.database.sql(
+        "shop",
+        "CREATE TABLE report (buyer text PRIMARY KEY, n bigint CHECK (n < 9))",
+    );
+    shop.declare("a", BY_BUYER).converge("apply");
+    let folder = shop.declare("a", &BY_BUYER.replace("count(*)", "count(*) * 10"));
+    folder.expect("apply", 1, &["all changes are made", "report_n_check"]);
+    folder.expect("apply", 1, &["connector/out has failed"]);
+    folder.expect("connector pause out", 0, &[]);
+    folder.converge("apply");
+    for view in ["a", "b"] {
+        shop.declare(view, &BY_BUYER.replace("buyer", "city"))
+            .expect(
+                "diff --prune",
+                1,
+                &["the key (city), for which table report has no unique index"],
+            );
+    }
+}
+
+#[test]
+fn a_captured_table_keeps_its_options_and_its_read_columns() {
+    let shop = Shop::start();
+    let folder = shop.declare("a", BY_BUYER);
+    let declare = |settings: &str, options: &str| {
+        let source = Shop::source(settings);
+        folder.declare(&format!(
+            "{source}[topic.'db.public.orders']\npartitions = 3\n{options}"
+        ))
+    };
+    declare("", "").converge("apply");
+    let topic = folder.get("/v1/topics/db.public.orders");
+    assert_eq!(topic["cleanup_policy"], "compact");
+    assert_eq!(topic["partitions"], 3);
+    declare("", "configs.'cleanup.policy' = 'delete'").expect(
+        "diff",
+        1,
+        &["connector/db needs compact"],
+    );
+    declare(", exclude_columns = 'orders.buyer'", "").expect(
+        "diff",
+        1,
+        &["view/a: topic/db.public.orders loses the column \"buyer\""],
+    );
+    folder.rows("CREATE STREAM events AS SELECT id FROM \"db.public.orders\"");
+    declare(", exclude_columns = 'orders.city'", "").expect(
+        "diff",
+        0,
+        &["stream/events", "repeats = \"process\""],
+    );
+    folder.converge("apply");
+}
