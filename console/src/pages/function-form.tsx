@@ -159,7 +159,7 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
           {canShard && <TextInput label="Shards" type="number" min={1} max={64} placeholder="1; more run on several nodes" value={form.shards} onChange={(event) => change({ shards: event.currentTarget.value })} />}
           <NativeSelect label="If a record fails" data={POLICIES} value={form.policy} onChange={(event) => change({ policy: event.currentTarget.value })} />
           {form.policy === 'dead-letter' && <Autocomplete label="Dead-letter topic" placeholder={`${form.name}-dead-letters`} data={topics} limit={50} value={form.deadLetters} onChange={(deadLetters) => change({ deadLetters })} />}
-          {!edited && <NativeSelect label="Start at" data={[{ value: 'earliest', label: 'The first record' }, { value: 'latest', label: 'The next new record' }]} value={form.from} onChange={(event) => change({ from: event.currentTarget.value })} />}
+          {!edited && <NativeSelect label="Start at" data={[{ value: 'earliest', label: 'The first record' }, { value: 'latest', label: 'The next new record' }, { value: 'history', label: 'The first row of the Iceberg table' }]} value={form.from} onChange={(event) => change({ from: event.currentTarget.value })} />}
         </SimpleGrid>
         <JsonInput label="Settings" autosize minRows={1} maxRows={8} validationError="This is not JSON." value={form.settings} onChange={(settings) => change({ settings })} />
         <Group justify="flex-end">

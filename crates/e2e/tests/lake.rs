@@ -1,5 +1,6 @@
 //! Topics as Iceberg tables, read by DuckDB, pyiceberg and Spark.
 
+mod backfill;
 mod catalog;
 mod deletion;
 mod erasure;

@@ -22,6 +22,7 @@ const LANGUAGE_GUIDES: &str = "docs/guides/functions-";
 const STORES_GUIDE: &str = "docs/guides/stores.md";
 const TERRAFORM_GUIDE: &str = "docs/guides/terraform.md";
 const QUEUES_GUIDE: &str = "docs/guides/work-queues.md";
+const BACKFILL_GUIDE: &str = "docs/guides/backfill.md";
 const FILES_GUIDE: &str = "docs/guides/files.md";
 const ERASURE_GUIDE: &str = "docs/guides/lake-deletion.md";
 const TEAMS_GUIDE: &str = "docs/guides/teams.md";
@@ -96,6 +97,7 @@ fn guides_run_as_printed() {
                 ERASURE_GUIDE,
                 TEAMS_GUIDE,
                 FILES_GUIDE,
+                BACKFILL_GUIDE,
             ]
             .contains(&guide.as_str())
         {
@@ -123,6 +125,11 @@ fn dev_node_guide_runs_as_printed() {
 #[test]
 fn queues_guide_runs_as_printed() {
     run_page(QUEUES_GUIDE);
+}
+
+#[test]
+fn backfill_guide_runs_as_printed() {
+    run_page(BACKFILL_GUIDE);
 }
 
 #[test]

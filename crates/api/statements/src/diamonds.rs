@@ -60,7 +60,7 @@ impl Streams {
                 );
                 return Err(Error::new(ErrorKind::Conflict, message));
             }
-            spec.check_history(copy, self.topics.as_ref()).await?;
+            spec.check_history(copy, &self.host).await?;
             if let Some(change) = copy.needs_new_topic(copy) {
                 let action = format!("follow {:?} ({change})", old.name);
                 self.check_no_readers(&client.caller, copy, &action, &[])

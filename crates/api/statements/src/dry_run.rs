@@ -354,8 +354,7 @@ impl Statements {
                 .extend(spec.renames_columns_of(old).then(|| rewrite.to_owned()));
             return Ok(());
         }
-        let topics = streams.topics.as_ref();
-        spec.check_history(old, topics).await?;
+        spec.check_history(old, &streams.host).await?;
         let blockers = streams.blockers(client, (old, &spec)).await;
         change.blockers = blockers.iter().map(id_of).collect();
         change.effects.push(match spec.needs_new_topic(old) {
@@ -375,7 +374,7 @@ impl Statements {
                 let parts = self.parts_of_topic(name);
                 change.losses.push(format!("{parts}, because {reason}"));
             }
-            if let Some(gap) = spec.missing_history(before, topics).await? {
+            if let Some(gap) = spec.missing_history(before, &streams.host).await? {
                 change.losses.push(format!("the history of {name}: {gap}"));
                 change.impact.push(Effect::LostHistory(gap));
             }

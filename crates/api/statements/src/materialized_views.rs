@@ -32,6 +32,7 @@ impl Streams {
             .await?;
         let old = existing_names.stream.as_ref();
         spec.partitions = spec.partitions.or(old.and_then(|old| old.partitions));
+        spec.inherit_starts(old);
         let creation = decide_view(&spec, &existing_names, &self.specs(), self.lookup.as_ref())?;
         if creation != ViewCreation::Exists {
             if old.is_some_and(|old| spec.renames_columns_of(old))
@@ -63,7 +64,7 @@ impl Streams {
         (old, spec): (&StreamSpec, &StreamSpec),
         warnings: &mut Vec<String>,
     ) -> Result<Vec<StreamSpec>, Error> {
-        spec.check_history(old, self.topics.as_ref()).await?;
+        spec.check_history(old, &self.host).await?;
         let readers;
         if let Some(change) = spec.needs_new_topic(old) {
             readers = self
@@ -107,6 +108,10 @@ impl Streams {
         let mut warnings = Vec::new();
         if let Some(old) = &existing_names.stream {
             warnings = self.check_readers(client, (old, &spec), creation).await?;
+        }
+        if existing_names.stream.is_none() || creation != ViewCreation::Continue {
+            let old = existing_names.stream.as_ref();
+            warnings.extend(spec.choose_starts(old, &self.host).await?);
         }
         match &existing_names.stream {
             None => self.adopt_topic(&mut spec).await?,

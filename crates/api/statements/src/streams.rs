@@ -128,12 +128,21 @@ impl Streams {
         let existing_names = self
             .existing_names(&client.caller, &stream_key(&spec.name), &spec.output)
             .await?;
-        let Creation::Deploy { spec, .. } =
+        let Creation::Deploy { mut spec, .. } =
             decide_stream(sql, spec.clone(), &existing_names, self.lookup.as_ref())?
         else {
             return Ok(self.unchanged(&spec));
         };
         self.check(&spec, existing_names.stream.as_ref()).await?;
+        let notices = match &existing_names.stream {
+            None => spec.choose_starts(None, &self.host).await?,
+            Some(old) if spec.history.iter().all(|it| old.history.contains(it)) => Vec::new(),
+            Some(old) => vec![format!(
+                "{0:?} continues at its offsets; `millstream stream reset {0} --to earliest` reads the history, and writes all results again",
+                old.name
+            )],
+        };
+        client.warnings.lock().extend(notices);
         let effects = self
             .host
             .resumed_inputs(&stream_key(&spec.name), spec.inputs())

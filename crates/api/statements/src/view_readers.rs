@@ -32,7 +32,7 @@ impl Streams {
                 .await?;
         }
         for reader in &readers {
-            spec.check_history(reader, self.topics.as_ref()).await?;
+            spec.check_history(reader, &self.host).await?;
         }
         Ok(readers)
     }
@@ -124,8 +124,13 @@ impl Streams {
             ..Request::new(old.sql.clone())
         };
         let spec = client.session.create_stream_spec(&request).await?;
-        let (mut spec, _) = self.without_diamond(client, spec).await?;
+        let (mut spec, diamond) = self.without_diamond(client, spec).await?;
+        if spec.inlined() != old.inlined() {
+            client.warnings.lock().extend(diamond);
+        }
         spec.partitions = old.partitions;
+        spec.inherit_starts(Some(old));
+        spec.choose_starts(Some(old), &self.host).await?;
         let _guard = self.ddl_lock.lock().await;
         let key = stream_key(&old.name);
         let stored = self.host.deployment(&key);

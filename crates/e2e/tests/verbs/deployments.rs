@@ -222,6 +222,7 @@ pub fn functions(shell: &Shell<'_>) {
         "discounted",
         "--on-error",
         "skip",
+        "--from-history",
         "--no-wait",
     ];
     assert_eq!(shell.ok(&again), "discount: deployed, generation 2\n");

@@ -219,6 +219,15 @@ impl Kind for Functions {
         crate::FunctionObjects.footprint(&deployment.key.name, &deployment.spec)
     }
 
+    fn starts(&self, deployment: &Deployment) -> Option<millstream_task::Starts> {
+        let spec: FunctionSpec = serde_json::from_value(deployment.spec.clone()).ok()?;
+        let mut starts = millstream_task::Starts::default();
+        if spec.from == crate::Start::History {
+            starts.inputs = spec.inputs.into_iter().map(|name| (name, true)).collect();
+        }
+        Some(starts)
+    }
+
     async fn complete(&self, spec: &mut serde_json::Value) -> Result<(), millstream_task::Error> {
         // `validate` reports a malformed spec.
         let parsed = serde_json::from_value::<FunctionSpec>(spec.clone()).ok();
@@ -316,7 +325,7 @@ impl Kind for Functions {
             dead_letter_topic: spec.dead_letter_topic,
             guarantee: spec.processing_guarantee,
             commit_interval: spec.commit_interval_ms.map(Duration::from_millis),
-            start_at: spec.from,
+            start_at: spec.from.into(),
             batch_bytes_max: usize::try_from(spec.limits.batch_bytes).unwrap_or(1 << 20),
             operator: Box::new(make),
         })

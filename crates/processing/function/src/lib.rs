@@ -36,5 +36,5 @@ pub use millstream_wasm::{HttpRequest, HttpResponse};
 pub use object::FunctionObjects;
 pub use ports::Ports;
 pub use runner::Runner;
-pub use spec::{FunctionSpec, LimitsSpec, OutputSchema, StateSpec, Time, Values};
+pub use spec::{FunctionSpec, LimitsSpec, OutputSchema, Start, StateSpec, Time, Values};
 pub use stateful::{KeyState, state_key};

@@ -14,6 +14,28 @@ const TOPICS_MAX: usize = 64;
 /// Maximum duration in a spec: ten years.
 const DURATION_MS_MAX: u64 = 3650 * 86_400_000;
 
+/// Initial position of a function in its inputs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Start {
+    /// Start of the log.
+    #[default]
+    Earliest,
+    /// End of the log.
+    Latest,
+    /// Start of the topic's Iceberg table.
+    History,
+}
+
+impl From<Start> for StartAt {
+    fn from(start: Start) -> Self {
+        match start {
+            Start::Earliest | Start::History => Self::Earliest,
+            Start::Latest => Self::Latest,
+        }
+    }
+}
+
 /// Spec of a function deployment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -39,7 +61,7 @@ pub struct FunctionSpec {
     pub dead_letter_topic: Option<String>,
     /// Initial position of a task without a committed offset.
     #[serde(default)]
-    pub from: StartAt,
+    pub from: Start,
     /// With "process", it also gets the unchanged rows that a snapshot of a captured table repeats.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeats: Option<RepeatPolicy>,

@@ -23,6 +23,7 @@ mod folder;
 mod foreign;
 mod former;
 mod glue;
+mod history;
 mod lake;
 mod maintain;
 mod manifests;

@@ -2,9 +2,10 @@
 //! removal of objects that no snapshot needs.
 
 use crate::folder::{Folder, VERSIONS_KEPT, version_in};
-use crate::manifests::{Built, FileChange, Live};
+use crate::manifests::{Built, Live};
 use crate::name::Name;
 use crate::plan::{self, FileSize, SnapshotAge, VERSIONS_MAX};
+use crate::publish::Change;
 use crate::rewrite::{Keep, Row};
 use crate::{Error, Table};
 use millstream_schema::layout::{OFFSET, TIMESTAMP};
@@ -218,7 +219,7 @@ impl Table {
                 break;
             }
             match self
-                .remove_rows_of(folder, &file, (starts, cutoff), &mut change.files)
+                .remove_rows_of(folder, &file, (starts, cutoff), &mut change)
                 .await
             {
                 Ok(true) => {}
@@ -245,23 +246,37 @@ impl Table {
         folder: &Folder,
         file: &Live,
         (starts, cutoff): (&BTreeMap<PartitionIndex, Offset>, i64),
-        change: &mut FileChange,
+        change: &mut Change,
     ) -> Result<bool, Error> {
         let unless_older = |cutoff: i64| -> Keep {
             let starts = starts.clone();
             Arc::new(move |row: &Row| row.timestamp_micros >= cutoff || !row.is_below(&starts))
         };
-        let keep = unless_older(cutoff);
+        let ends = Arc::new(parking_lot::Mutex::new(BTreeMap::new()));
+        let noted = ends.clone();
+        let is_kept = unless_older(cutoff);
+        let keep: Keep = Arc::new(move |row: &Row| {
+            let stays = is_kept(row);
+            if !stays {
+                noted.lock().insert(row.partition, row.offset + 1);
+            }
+            stays
+        });
         let dropped = self.count_dropped(folder, file, &keep).await?;
         if dropped == 0 {
             let in_log = unless_older(i64::MAX);
             return Ok(self.count_dropped(folder, file, &in_log).await? > 0);
         }
         if dropped as u64 == file.data.file.record_count() {
-            change.remove_with_deletes(file);
+            change.files.remove_with_deletes(file);
         } else {
             let files = std::slice::from_ref(file);
-            self.rewrite(folder, files, Some(&keep), change).await?;
+            self.rewrite(folder, files, Some(&keep), &mut change.files)
+                .await?;
+        }
+        for (partition, position) in &mut change.progress.partitions {
+            let end = ends.lock().get(partition).copied().unwrap_or_default();
+            position.whole_from = position.whole_from.max(end);
         }
         Ok(true)
     }

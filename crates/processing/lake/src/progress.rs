@@ -36,6 +36,9 @@ pub struct Position {
     /// The log can have the records of erased rows below this offset, so only the files count there.
     #[serde(default)]
     pub erased_to: Offset,
+    /// The table has lost no record from this offset on, other than by an erasure.
+    #[serde(default)]
+    pub whole_from: Offset,
     /// Records that do not match the schema.
     pub bad_rows: u64,
     pub bad: BadRows,
@@ -104,6 +107,9 @@ impl Progress {
         self.clamped_values += clamped;
         for (partition, advance) in advances {
             let position = self.partitions.entry(*partition).or_default();
+            if advance.missed > 0 || position.next == Offset::ZERO {
+                position.whole_from = advance.skipped_to;
+            }
             position.rewind(advance.next);
             if advance.next > position.next {
                 position.raw_from = advance.has_bytes.then_some(position.raw_start());
@@ -162,6 +168,7 @@ impl Position {
             next,
             exact_from: next,
             erased_to: self.erased_to.min(next),
+            whole_from: self.whole_from.min(next),
             raw_from: Some(raw_start),
             bad_rows: counted.bad_rows,
             bad: counted.bad,
@@ -189,6 +196,7 @@ impl Position {
             return;
         }
         self.next = to;
+        self.whole_from = self.whole_from.min(to);
         self.raw_from = self.raw_from.min(Some(to));
         self.leader_epoch = None;
         self.exact_from = self.exact_from.min(to);

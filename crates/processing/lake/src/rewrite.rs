@@ -194,8 +194,8 @@ impl Table {
 
 /// Position and time of a row.
 pub(crate) struct Row {
-    partition: PartitionIndex,
-    offset: Offset,
+    pub partition: PartitionIndex,
+    pub offset: Offset,
     pub timestamp_micros: i64,
 }
 

@@ -12,7 +12,7 @@ use iceberg::spec::Schema;
 use parquet::DecodeResult;
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::push_decoder::{ParquetPushDecoder, ParquetPushDecoderBuilder};
-use parquet::file::metadata::ParquetMetaDataReader;
+use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 use std::sync::Arc;
 
 pub(crate) const BATCH_ROWS: usize = 8192;
@@ -37,10 +37,21 @@ impl Folder {
         &self,
         entry: &Entry,
         columns: &SchemaRef,
-        mut visitor: V,
+        visitor: V,
     ) -> Result<V, Error> {
         let file = Verified::open(self, entry.name, entry.file.file_size_in_bytes()).await?;
-        let mut decoder = decoder(&file, columns)?;
+        self.scan_group(&file, None, columns, visitor).await
+    }
+
+    /// Like [`Self::scan`], for one row group or all. Positions count from the first row that is read.
+    pub(crate) async fn scan_group<V: Visitor>(
+        &self,
+        file: &Verified,
+        group: Option<usize>,
+        columns: &SchemaRef,
+        mut visitor: V,
+    ) -> Result<V, Error> {
+        let mut decoder = decoder(file, group, columns)?;
         let mut position = 0;
         loop {
             let next = decoder.try_next_reader()?;
@@ -92,10 +103,20 @@ impl Visitor for Positions {
     }
 }
 
-fn decoder(file: &Verified, columns: &SchemaRef) -> Result<ParquetPushDecoder, Error> {
+pub(crate) fn metadata(file: &Verified) -> Result<ParquetMetaData, Error> {
     let footer = checksums::footer(&file.tail).unwrap_or_default();
-    let metadata = Arc::new(ParquetMetaDataReader::decode_metadata(footer)?);
-    let builder = ParquetPushDecoderBuilder::try_new_decoder(metadata)?;
+    Ok(ParquetMetaDataReader::decode_metadata(footer)?)
+}
+
+fn decoder(
+    file: &Verified,
+    group: Option<usize>,
+    columns: &SchemaRef,
+) -> Result<ParquetPushDecoder, Error> {
+    let mut builder = ParquetPushDecoderBuilder::try_new_decoder(Arc::new(metadata(file)?))?;
+    if let Some(group) = group {
+        builder = builder.with_row_groups(vec![group]);
+    }
     let wanted: Vec<Option<i32>> = columns.fields().iter().map(|one| field_id(one)).collect();
     let fields = builder.schema().fields().iter().enumerate();
     let roots = fields.filter(|(_, field)| wanted.contains(&field_id(field)));

@@ -99,8 +99,10 @@ impl SchemaProvider for PublicSchema {
             layout,
         };
         if name.ends_with(HISTORY_SUFFIX) {
-            let instead = format!("read the topic {topic:?}");
-            self.0.refuse_if_continuous(HISTORY_SUFFIX, &instead)?;
+            // The task runtime serves the table's rows as records.
+            if self.0.bindings.is_continuous.load(Ordering::Relaxed) {
+                return Ok(Some(Arc::new(table)));
+            }
             return Ok(Some(Arc::new(LakeTable::new(table, true))));
         }
         if name.ends_with(EXCLUDED_SUFFIX) {

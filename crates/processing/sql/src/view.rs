@@ -19,6 +19,7 @@ mod ownership;
 mod rename;
 mod replace;
 mod spec;
+mod starts;
 mod substitute;
 pub(crate) mod table;
 

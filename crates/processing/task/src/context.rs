@@ -1,9 +1,10 @@
 //! State shared by all tasks of a host: ports, limits and backoff.
 
 use crate::source::cuts::Cuts;
-use crate::{AuthorRights, Config, Error, Topics};
+use crate::{AuthorRights, Backfill, Config, Error, History, Starts, TopicView, Topics};
 use millstream_runtime::{Backoff, Runtime, Shutdown};
 use millstream_telemetry::Metrics;
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ pub(crate) struct Context {
     pub config: Config,
     pub metrics: Metrics,
     pub author_rights: Arc<OnceLock<Arc<dyn AuthorRights>>>,
+    pub history: Arc<OnceLock<Box<dyn History>>>,
+    pub backfill: Arc<Backfill>,
 }
 
 /// Reason why a task stopped before its work was complete.
@@ -36,6 +39,27 @@ impl From<Error> for Halt {
 }
 
 impl Context {
+    /// Returns the context of a deployment with these starts.
+    pub fn with_starts(&self, starts: Starts) -> Arc<Self> {
+        let tables = self.history.get().map(|tables| tables.open());
+        Arc::new(Self {
+            backfill: Arc::new(Backfill::new(self.topics.clone(), starts, tables)),
+            ..self.clone()
+        })
+    }
+
+    /// Returns the options of a new topic whose records get the timestamps of `inputs`.
+    pub fn output_configs(&self, inputs: &[TopicView]) -> Result<BTreeMap<String, String>, Error> {
+        let mut configs = self.topics.output_configs(inputs)?;
+        if inputs
+            .iter()
+            .any(|it| self.backfill.starts.inputs.get(&it.name) == Some(&true))
+        {
+            configs.insert("retention.ms".to_owned(), "-1".to_owned());
+        }
+        Ok(configs)
+    }
+
     /// Returns the commit interval of a deployment that may have its own. A test ignores that one,
     /// because it waits for a commit after each record.
     pub fn commit_interval(&self, own: Option<Duration>) -> Duration {

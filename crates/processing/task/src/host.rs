@@ -26,8 +26,9 @@ use crate::source::positions::Positions;
 use crate::status::StatusBoard;
 use crate::status::instruments;
 use crate::{
-    Config, Copies, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, DeploymentStore,
-    FunctionReference, Kind, LoggedError, Owners, State, Topics, fan_out,
+    Backfill, Config, Copies, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus,
+    DeploymentStore, FunctionReference, History, Kind, LoggedError, Owners, Starts, State, Topics,
+    fan_out,
 };
 use entry::Entry;
 use futures::StreamExt;
@@ -99,6 +100,8 @@ impl Host {
         let positions = Arc::new(Positions::new(topics.clone()));
         let context = Arc::new(Context {
             runtime,
+            history: Arc::default(),
+            backfill: Arc::new(Backfill::new(topics.clone(), Starts::default(), None)),
             cuts: Arc::new(Cuts::new(topics.clone())),
             topics,
             config,
@@ -128,6 +131,17 @@ impl Host {
 
     pub(crate) fn context(&self) -> &Context {
         &self.inner.context
+    }
+
+    /// Lets deployments read the tables of their inputs. Only the first call has an effect.
+    pub fn set_history(&self, history: Box<dyn History>) {
+        self.inner.context.history.get_or_init(|| history);
+    }
+
+    /// Returns the history that a deployment with these starts would read.
+    #[must_use]
+    pub fn backfill(&self, starts: Starts) -> Arc<Backfill> {
+        self.inner.context.with_starts(starts).backfill.clone()
     }
 
     /// Returns the local copies of this node.

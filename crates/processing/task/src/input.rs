@@ -1,5 +1,6 @@
 //! Reads a task's partition and decodes committed batches to columns.
 
+pub(crate) mod backfill;
 pub(crate) mod guarded;
 pub(crate) mod latest;
 pub(crate) mod pattern;
@@ -47,6 +48,20 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
+    /// Creates a batch that does not come from batches of the log.
+    fn new(records: Columns, next: Offset, bounds: Bounds) -> Self {
+        Self {
+            records,
+            next,
+            epoch: LeaderEpoch::NONE,
+            bounds,
+            damage: None,
+            gaps_end: None,
+            has_transactions: false,
+            open_from: None,
+        }
+    }
+
     /// Returns the leader epoch in which the batch was read.
     pub fn read_epoch(&self) -> LeaderEpoch {
         self.bounds.leader_epoch.max(self.epoch)
@@ -93,6 +108,25 @@ impl Input {
 
     /// Reads once from `from`. Distinguishes deleted input from temporary errors.
     pub async fn read(&self, context: &Context, from: Offset) -> Result<Batch, Error> {
+        let backfill = &context.backfill;
+        if let Some(batch) = backfill.read(self, from).await? {
+            return Ok(batch);
+        }
+        match self.read_log(context, from).await {
+            Ok(batch) if batch.next >= batch.bounds.high_watermark => {
+                backfill.set_live(self, true);
+                Ok(batch)
+            }
+            // Retention can have overtaken the reader.
+            Err(error) if error.kind == ErrorKind::Invalid => {
+                backfill.set_live(self, false);
+                backfill.read(self, from).await?.ok_or(error)
+            }
+            read => read,
+        }
+    }
+
+    async fn read_log(&self, context: &Context, from: Offset) -> Result<Batch, Error> {
         let fetched = match context
             .topics
             .read(self.partition, from, self.bytes_max)
@@ -116,19 +150,9 @@ impl Input {
                     .bounds(self.partition)
                     .await
                     .map_err(|error| self.explain(error))?;
-                let records = Columns::default();
-                let next = damage.offsets.end;
-                let epoch = LeaderEpoch::NONE;
-                return Ok(Batch {
-                    records,
-                    next,
-                    epoch,
-                    bounds,
-                    damage: Some(damage),
-                    gaps_end: None,
-                    has_transactions: false,
-                    open_from: None,
-                });
+                let mut batch = Batch::new(Columns::default(), damage.offsets.end, bounds);
+                batch.damage = Some(damage);
+                return Ok(batch);
             }
             Err(error) => return Err(self.explain(error)),
         };

@@ -40,6 +40,7 @@ pub use deployment::{
 pub use error::Error;
 pub use fan_out::{FanOutPlan, Filter, Lane, ORIGIN_HEADERS, Selector, Span, TARGET_HEADER};
 pub use host::{AuthorRights, Host, Ports, Step, Wait};
+pub use input::backfill::{Backfill, History, HistoryOf, Starts};
 pub use input::pattern::{is_pattern, matches_pattern};
 pub use input::start::{ResetTo, after_next_record};
 pub use input::tombstones::TombstoneWatch;

@@ -196,7 +196,7 @@ impl Runner {
             head.dead_letter_topic.clone_from(&plan.dead_letter_topic);
         });
         if plan.start_at == StartAt::Latest && self.shard.is_first() {
-            let ports = (self.context.topics.as_ref(), self.positions.as_ref());
+            let ports = (self.context.as_ref(), self.positions.as_ref());
             let clock = &self.context.runtime.clock;
             self.retry(|| {
                 latest::skip_old_records(ports, &self.deployment.key, &subscription, clock.now())
@@ -211,11 +211,10 @@ impl Runner {
             .map(|topic| topic.partitions)
             .max()
             .unwrap_or(1);
-        let topics = self.context.topics.as_ref();
-        self.retry(|| start::create_topics(topics, &plan.outputs, partitions, &inputs))
+        self.retry(|| start::create_topics(&self.context, &plan.outputs, partitions, &inputs))
             .await?;
         let dead_letters = plan.dead_letter_topic.as_slice();
-        self.retry(|| start::create_topics(topics, dead_letters, partitions, &[]))
+        self.retry(|| start::create_topics(&self.context, dead_letters, partitions, &[]))
             .await?;
         let job = Arc::new(Job {
             repeats: self.repeats.clone(),
@@ -456,11 +455,10 @@ impl Runner {
         }
         let partitions: Vec<TopicPartition> = new.iter().map(|(_, partition)| *partition).collect();
         let group = self.deployment.key.group();
-        let topics = self.context.topics.as_ref();
         // With `StartAt::Latest`, only partitions that are newer than the deployment have no offset
         // by now.
         let positions = self
-            .retry(|| start::positions(topics, &group, &partitions, StartAt::Earliest))
+            .retry(|| start::positions(&self.context, &group, &partitions, StartAt::Earliest))
             .await?;
         let epochs = self.committed_epochs(&partitions).await?;
         let positions = positions.into_iter().zip(epochs);
@@ -512,6 +510,8 @@ impl Runner {
             shutdown,
             transaction,
         };
+        self.retry(|| self.context.backfill.report_start(&handle, position))
+            .await?;
         let notes = Notes::new(&self.context, &self.positions, &job.key);
         let task = Task {
             reader: Arc::new(GuardedReader::new(handle.clone(), notes)),
@@ -541,10 +541,8 @@ impl Runner {
             .cloned()
             .collect();
         let partitions = plan.partitions;
-        self.retry(|| {
-            start::create_topics(self.context.topics.as_ref(), &written, partitions, &[])
-        })
-        .await?;
+        self.retry(|| start::create_topics(&self.context, &written, partitions, &[]))
+            .await?;
         let job = Arc::new(SourceJob {
             context: self.context.clone(),
             key: self.deployment.key.clone(),

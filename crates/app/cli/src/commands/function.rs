@@ -133,6 +133,10 @@ struct Deploy {
     /// Start with the earliest records. This is the default, unless a link has copied an output.
     #[arg(long, conflicts_with = "from_latest")]
     from_earliest: bool,
+    /// Start with the oldest rows of the inputs' Iceberg tables, if the function has no committed
+    /// offsets or is reset to earliest.
+    #[arg(long, conflicts_with_all = ["from_latest", "from_earliest"])]
+    from_history: bool,
     #[command(flatten)]
     values: super::schema::ValueArgs,
     #[command(flatten)]
@@ -224,6 +228,7 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
         ("state", json!(deploy.state.spec())),
         ("from", json!(deploy.from_earliest.then_some("earliest"))),
         ("from", json!(deploy.from_latest.then_some("latest"))),
+        ("from", json!(deploy.from_history.then_some("history"))),
         ("tables", json!(deploy.tables)),
         (
             "current_tables",

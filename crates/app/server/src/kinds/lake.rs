@@ -24,6 +24,7 @@ pub fn start(
 ) -> Lake {
     let runtime = router.runtime.clone();
     let lake = Lake::new(runtime.clone(), router.tier.store(), router.tier.cache());
+    host.set_history(lake.history());
     let cluster = QuorumLake {
         quorum: router.quorum.clone(),
         is_store_private: Path::new(&settings.tier_url).starts_with(&settings.data_dir),

@@ -194,6 +194,10 @@ impl Follower<'_> {
         let converter = match folder.scan(&file.data, &columns, converter).await {
             Err(error @ TableError::Damaged { .. }) if accepts_loss => {
                 tracing::warn!(%error, "a rebuild removes a damaged file from its table");
+                let end = Offset(self.table.bounds(file, OFFSET).1.saturating_add(1));
+                for position in self.table.progress.partitions.values_mut() {
+                    position.whole_from = position.whole_from.max(end.min(position.next));
+                }
                 return Ok(BTreeMap::new());
             }
             Err(TableError::Damaged {

@@ -1,5 +1,7 @@
 //! The writer of a table in a task host, over topics in memory.
 
+#[path = "backfill.rs"]
+mod backfill;
 #[path = "rebuild.rs"]
 mod rebuild;
 

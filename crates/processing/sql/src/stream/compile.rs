@@ -4,6 +4,7 @@ use super::header::Header;
 use super::spec::StreamSpec;
 use super::wildcard;
 use crate::dataflow::Unnest;
+use crate::files::lake_table::HISTORY_SUFFIX;
 use crate::query::Context;
 use crate::table_references::Purpose;
 use crate::topic::inferred::used_fields;
@@ -26,8 +27,8 @@ use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
 use millstream_schema::{Encoder, keyword};
 use millstream_sql_dialect::{
-    encoded_column, guard_condition, guard_expression, parse_continuous_query, resolve_names,
-    typed_columns, unsupported,
+    LATEST_SUFFIX, encoded_column, guard_condition, guard_expression, parse_continuous_query,
+    resolve_names, typed_columns, unsupported,
 };
 use std::any::Any;
 use std::sync::Arc;
@@ -116,11 +117,35 @@ pub(crate) async fn spec(
     }
     let functions = context.functions.bound.lock().values().cloned().collect();
     Ok(StreamSpec {
+        history: history_inputs(&plan)?,
         sql: sql.trim().trim_end_matches(';').to_owned(),
         functions,
         semantics: context.semantics.clone(),
         ..spec
     })
+}
+
+/// Returns the topics that a plan reads as `"topic$history"`.
+fn history_inputs(plan: &LogicalPlan) -> Result<Vec<String>, Error> {
+    let mut names = std::collections::BTreeSet::new();
+    // The closure returns no errors, so the traversal cannot fail.
+    let _ = plan.apply_with_subqueries(|node| {
+        if let LogicalPlan::TableScan(scan) = node {
+            let name = scan.table_name.table();
+            names.insert(name.trim_end_matches(LATEST_SUFFIX).to_owned());
+        }
+        Ok(TreeNodeRecursion::Continue)
+    });
+    let topics = names
+        .iter()
+        .filter_map(|it| it.strip_suffix(HISTORY_SUFFIX));
+    match topics.clone().find(|topic| names.contains(*topic)) {
+        Some(topic) => Err(unsupported(
+            &format!("reading both {topic:?} and its history in a stream or view"),
+            "it has one start in each topic, so name only one of them",
+        )),
+        None => Ok(topics.map(str::to_owned).collect()),
+    }
 }
 
 /// Validates and compiles the query of a stream without state.

@@ -60,12 +60,11 @@ impl Kind for StreamKind {
         current: &Deployment,
         earlier: Option<&Deployment>,
     ) -> Result<(), TaskError> {
-        let Some(view) = StreamSpec::of(current).filter(|spec| spec.view.is_some()) else {
+        let view = StreamSpec::of(current).filter(|spec| spec.view.is_some());
+        let Some((view, host)) = view.zip(self.0.host()) else {
             return Ok(());
         };
-        if earlier.is_some()
-            && let Some(host) = self.0.host()
-        {
+        if earlier.is_some() {
             let all: Vec<_> = host
                 .deployments()
                 .iter()
@@ -73,11 +72,14 @@ impl Kind for StreamKind {
                 .collect();
             view.check_not_inlined(&all)?;
         }
-        let topics = self.0.topics();
         Ok(match earlier.and_then(StreamSpec::of) {
-            Some(earlier) => earlier.check_rollback(&view, topics.as_ref()).await,
-            None => view.check_history(&view, topics.as_ref()).await,
+            Some(earlier) => earlier.check_rollback(&view, host).await,
+            None => view.check_history(&view, host).await,
         }?)
+    }
+
+    fn starts(&self, deployment: &Deployment) -> Option<millstream_task::Starts> {
+        Some(StreamSpec::of(deployment)?.starts(deployment.restarts > 0))
     }
 
     fn footprint(&self, deployment: &Deployment) -> Footprint {

@@ -55,6 +55,9 @@ pub struct StreamSpec {
     /// All topics that a query with state reads, including `input`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<String>,
+    /// Inputs that the query names as `"topic$history"`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<String>,
     /// Columns of the new record key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partition_by: Vec<String>,

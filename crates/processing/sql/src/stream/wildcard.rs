@@ -1,5 +1,6 @@
 //! `*` in a continuous query selects only the fields of topics, without their metadata columns.
 
+use crate::files::lake_table::HISTORY_SUFFIX;
 use crate::query::Context;
 use crate::table_references::using_columns;
 use crate::topic::layout::{
@@ -220,6 +221,7 @@ fn relation(factor: &TableFactor, context: &Context) -> Option<Relation> {
     let name = last_name(name).filter(|name| context.materialized.spec(name).is_none())?;
     let topic = context.log.topic(
         name.trim_end_matches(LATEST_SUFFIX)
+            .trim_end_matches(HISTORY_SUFFIX)
             .trim_end_matches(QUARANTINE_SUFFIX),
     )?;
     let has_typed_key = key_schema(&topic.name, context.schemas.as_ref()).is_some();

@@ -182,6 +182,8 @@ fn view_spec(
         replaces_complete_rows: false,
         is_renamed: false,
         outdated_topic: None,
+        starts: BTreeMap::new(),
+        is_replacement: false,
     })
 }
 

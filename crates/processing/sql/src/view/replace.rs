@@ -8,7 +8,7 @@ use super::rename::is_equal_without_names;
 use super::{StateSpec, ViewCreation, ViewSpec};
 use crate::{Engine, Error, StreamSpec};
 use millstream_schema::keyword;
-use millstream_task::{DeploymentStatus, State, Topics};
+use millstream_task::{Backfill, DeploymentStatus, Host, State, Topics};
 use millstream_types::Offset;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -54,6 +54,7 @@ impl Engine {
             && program.key == old_program.key
             && is_equal_without_names(&old_program.plan, &program.plan);
         let is_same = (has_same_plan || renames)
+            && spec.history == old.history
             && program.fingerprint() == old_program.fingerprint()
             && without_queries(spec, state) == without_queries(old, old_state);
         is_same.then(|| (definition(old, old_state), renames))
@@ -66,7 +67,7 @@ impl StreamSpec {
     ///
     /// # Errors
     /// Retention, compaction or a client has deleted records of an input that stays in use.
-    pub async fn check_history(&self, old: &Self, topics: &dyn Topics) -> Result<(), Error> {
+    pub async fn check_history(&self, old: &Self, host: &Host) -> Result<(), Error> {
         if self
             .state
             .as_ref()
@@ -74,7 +75,7 @@ impl StreamSpec {
         {
             return Ok(());
         }
-        let Some(loss) = self.missing_history(old, topics).await? else {
+        let Some(loss) = self.missing_history(old, host).await? else {
             return Ok(());
         };
         let reason = format!(
@@ -91,15 +92,13 @@ impl StreamSpec {
     ///
     /// # Errors
     /// An input cannot be read.
-    pub async fn missing_history(
-        &self,
-        old: &Self,
-        topics: &dyn Topics,
-    ) -> Result<Option<String>, Error> {
+    pub async fn missing_history(&self, old: &Self, host: &Host) -> Result<Option<String>, Error> {
         let new = if old.name == self.name { self } else { old };
+        let backfill = host.backfill(new.starts(false));
+        let topics = backfill.topics.as_ref();
         for input in new.inputs() {
             if old.inputs().contains(input)
-                && let Some(loss) = new.lost_records(input, topics).await?
+                && let Some(loss) = new.lost_records(input, topics, Some(&backfill)).await?
             {
                 return Ok(Some(loss));
             }
@@ -127,7 +126,7 @@ impl StreamSpec {
     pub async fn check_cascade(&self, table: &str, topics: &dyn Topics) -> Result<(), Error> {
         for input in self.inputs() {
             if input != table
-                && let Some(loss) = self.lost_records(input, topics).await?
+                && let Some(loss) = self.lost_records(input, topics, None).await?
             {
                 let reason = format!(
                     "dropping {table:?} would drop the materialized view {:?} with its history: {loss}, which a new view would lack. \
@@ -148,30 +147,35 @@ impl StreamSpec {
                 .state
                 .iter()
                 .any(|it| !it.record_inputs.contains(input));
-            if is_table && matches!(self.lost_records(input, topics).await, Ok(Some(_))) {
+            if is_table && matches!(self.lost_records(input, topics, None).await, Ok(Some(_))) {
                 warnings.extend(topics.topic(input).map(|it| it.truncation_warning()));
             }
         }
         warnings
     }
 
-    /// Describes the records of an input that a new computation would miss.
+    /// Describes the records of an input that a new computation would miss. Without `backfill` it
+    /// reads only the log, and needs every record.
     pub(super) async fn lost_records(
         &self,
         input: &str,
         topics: &dyn Topics,
+        backfill: Option<&Backfill>,
     ) -> Result<Option<String>, Error> {
         let (Some(state), Some(topic)) = (&self.state, topics.topic(input)) else {
             return Ok(None);
         };
         for partition in topic.topic_partitions() {
-            let mut lost_before = topics.bounds(partition).await?.log_start;
+            let (needed, mut lost_before) = match backfill {
+                Some(it) => (it.starts.offset(partition), it.earliest(partition).await?),
+                None => (Offset::ZERO, topics.bounds(partition).await?.log_start),
+            };
             if state.record_inputs.contains(&topic.name)
                 && let Some(compaction) = topics.compaction(partition).await?
             {
                 lost_before = lost_before.max(compaction.cleaned_to);
             }
-            if lost_before > Offset::ZERO {
+            if lost_before > needed {
                 return Ok(Some(format!(
                     "partition {} of {input:?} has lost records before offset {lost_before}",
                     partition.partition.0
@@ -254,11 +258,7 @@ impl StreamSpec {
 
     /// Refuses a rollback from `current` to this view that would lose history, or columns that
     /// others may read.
-    pub(crate) async fn check_rollback(
-        &self,
-        current: &Self,
-        topics: &dyn Topics,
-    ) -> Result<(), Error> {
+    pub(crate) async fn check_rollback(&self, current: &Self, host: &Host) -> Result<(), Error> {
         let identity = |spec: &Self| {
             let state = spec.state.as_ref()?;
             Some((
@@ -279,7 +279,7 @@ impl StreamSpec {
             );
             return Err(Error::Invalid { reason });
         }
-        self.check_history(current, topics).await
+        self.check_history(current, host).await
     }
 }
 

@@ -5,7 +5,7 @@ use super::options::{RecordFormat, StateOptions};
 use crate::StreamSpec;
 use millstream_schema::{Registered, SchemaLookup, SchemaType, key_subject, value_subject};
 use millstream_task::{Deployment, DeploymentKind, StatefulOutput};
-use millstream_types::TopicId;
+use millstream_types::{Offset, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,6 +54,11 @@ pub struct ViewSpec {
     /// Topic with the rows of the replaced view, if the task must create it again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outdated_topic: Option<TopicId>,
+    /// First offsets that its rows contain, by input and partition. A missing one is zero.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) starts: BTreeMap<TopicId, Vec<Offset>>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_replacement: bool,
 }
 
 /// A schema to register before a deployment starts.

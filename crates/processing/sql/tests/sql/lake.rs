@@ -364,7 +364,10 @@ async fn the_history_has_the_rows_that_the_log_has_deleted() {
     assert!(query.warnings()[0].contains("has a gap"));
     let error = pair.without.fails(&all("\"t$history\"")).await.to_string();
     assert!(error.contains("lake.enable=true"), "{error}");
-    for table in ["\"t$history\"", "read_parquet('s3://b/*')"] {
+    for table in [
+        "\"t$history\" JOIN latest(t) USING (id)",
+        "read_parquet('s3://b/*')",
+    ] {
         let sql = format!("CREATE STREAM s AS SELECT id FROM {table}");
         let error = pair.with.engine.create_stream_spec(&sql).await.unwrap_err();
         assert!(error.to_string().contains("in a stream"), "{error}");

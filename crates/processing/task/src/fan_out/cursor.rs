@@ -166,9 +166,15 @@ impl Cursor {
         } = &**lane;
         let topics = lanes.context.topics.as_ref();
         let inputs = slice::from_ref(topic);
-        start::create_topics(topics, plan.output.as_slice(), topic.partitions, inputs).await?;
+        start::create_topics(
+            &lanes.context,
+            plan.output.as_slice(),
+            topic.partitions,
+            inputs,
+        )
+        .await?;
         let dead_letters = slice::from_ref(&plan.dead_letter_topic);
-        start::create_topics(topics, dead_letters, topic.partitions, &[]).await?;
+        start::create_topics(&lanes.context, dead_letters, topic.partitions, &[]).await?;
         let stored = lanes.position(plan, partition).await?;
         let input = Input {
             topic: topic.name.clone(),

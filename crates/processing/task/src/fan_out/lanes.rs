@@ -124,10 +124,9 @@ impl Lanes {
                 // This also waits for the lane's last transaction.
                 let position = self.position(lane, partition).await?.map(|at| at.offset);
                 let epoch = topics.bounds(partition).await?.leader_epoch;
-                let offset = match to {
-                    _ if lane.end(partition) != NO_END => lane.end(partition),
-                    Some(to) => start::resolve(topics, input, to).await?,
-                    None => start::after_next_record(topics, input, position).await?,
+                let offset = match lane.end(partition) {
+                    NO_END => start::moved(&self.context, input, position, to).await?,
+                    end => end,
                 };
                 changes.extend(store::reset(&self.cursor(lane, partition), offset, epoch));
             }

@@ -15,7 +15,7 @@ use crate::stateful::changelog;
 use crate::status::StatusBoard;
 use crate::status::error_log::ErrorLog;
 use crate::status::instruments;
-use crate::{Deployment, DeploymentKey, DeploymentState, Error, Owner, State};
+use crate::{Deployment, DeploymentKey, DeploymentState, Error, Kind, Owner, State};
 use millstream_runtime::Tasks;
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
@@ -107,6 +107,12 @@ impl Entry {
     /// generation has started.
     pub fn board(&self) -> Arc<StatusBoard> {
         self.board.lock().clone()
+    }
+
+    /// Returns the context in which a generation reads its inputs.
+    pub fn context_of(&self, kind: &dyn Kind, deployment: &Deployment) -> Arc<Context> {
+        let starts = kind.starts(deployment);
+        starts.map_or_else(|| self.context.clone(), |it| self.context.with_starts(it))
     }
 
     pub fn notes(&self) -> Notes {
@@ -255,7 +261,7 @@ impl Inner {
             tasks: tasks.clone(),
         };
         let runner = Runner {
-            context: entry.context.clone(),
+            context: entry.context_of(kind.as_ref(), &deployment),
             positions: entry.positions.clone(),
             lanes: entry.lanes.clone(),
             repeats: Arc::new(RepeatFilter {

@@ -68,7 +68,18 @@ impl Host {
                 None => self.lag_of_task(task).await,
             };
             counted.insert(range, count);
-            if let Some(count) = count {
+            if let Some(mut count) = count {
+                if task
+                    .lag
+                    .as_ref()
+                    .is_none_or(|lag| lag.amount > count.records)
+                    && let Some((partition, from)) = self.place_of(task)
+                {
+                    count += self
+                        .lag_in_table(&status.key, partition, from)
+                        .await
+                        .unwrap_or_default();
+                }
                 task.set_lag(count);
             }
         }
@@ -105,12 +116,30 @@ impl Host {
         status.add_up_lags();
     }
 
-    /// Returns `None` for a source, and if the input can't be counted now.
-    async fn lag_of_task(&self, task: &TaskStatus) -> Option<RecordCount> {
+    /// Estimates the records that a backfill has yet to read from the table.
+    async fn lag_in_table(
+        &self,
+        key: &DeploymentKey,
+        partition: TopicPartition,
+        from: Offset,
+    ) -> Option<RecordCount> {
+        let backfill = self.backfill(self.kind(key.kind).ok()?.starts(&self.deployment(key)?)?);
+        let log_start = backfill.topics.bounds(partition).await.ok()?.log_start;
+        backfill.history(partition, from, log_start)?;
+        Some(RecordCount::of_offsets(from..log_start))
+    }
+
+    fn place_of(&self, task: &TaskStatus) -> Option<(TopicPartition, Offset)> {
         let committed = task.committed?;
         let (topic, index) = task.partition().rsplit_once('-')?;
         let topic = self.inner.context.topics.topic(topic)?;
         let partition = TopicPartition::new(topic.id, PartitionIndex(index.parse().ok()?));
+        Some((partition, committed))
+    }
+
+    /// Returns `None` for a source, and if the input can't be counted now.
+    async fn lag_of_task(&self, task: &TaskStatus) -> Option<RecordCount> {
+        let (partition, committed) = self.place_of(task)?;
         let end = task.limit.unwrap_or(Offset(i64::MAX));
         self.inner
             .context
@@ -136,6 +165,8 @@ impl Host {
         for (partition, offset) in partitions.into_iter().zip(committed) {
             if let Some(offset) = offset {
                 *total.get_or_insert_default() += self.records_from(partition, offset).await?;
+                let older = self.lag_in_table(key, partition, offset).await;
+                *total.get_or_insert_default() += older.unwrap_or_default();
             }
         }
         total

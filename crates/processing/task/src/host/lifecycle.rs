@@ -270,7 +270,8 @@ impl Host {
     ) -> Result<Deployment, Error> {
         let current = self.existing(key)?;
         let entry = self.entry(&current)?;
-        let topics = entry.context.topics.as_ref();
+        let context = entry.context_of(self.kind(key.kind)?.as_ref(), &current);
+        let topics = context.topics.as_ref();
         let invalid = |why: String| Error::new(ErrorKind::Invalid, format!("{:?} {why}", key.name));
         let work = self.kind(key.kind)?.work(&current).await?;
         if let Work::FanOut(plan) = &work {
@@ -293,7 +294,7 @@ impl Host {
                 plan.inputs.retain(|input| !input.is_table);
                 let names = plan.input_topics();
                 let partition = find(&start::inputs(topics, &names)?, &names)?;
-                let skip = skip_records(&entry.context, key, (topic, partition), to);
+                let skip = skip_records(&context, key, (topic, partition), to);
                 return self.restart_after(&current, skip).await;
             }
             _ => {
@@ -307,17 +308,9 @@ impl Host {
         self.restart_after(&current, async {
             topics.abort(&group).await?;
             start::adopt_target_offsets(topics, &group, &plan, &inputs).await?;
-            let offset = match to {
-                Some(to) => start::resolve(topics, (topic, partition), to).await?,
-                None => {
-                    let committed = topics
-                        .committed(&group, &[partition])
-                        .await?
-                        .pop()
-                        .flatten();
-                    start::after_next_record(topics, (topic, partition), committed).await?
-                }
-            };
+            let committed = topics.committed(&group, &[partition]).await?.pop();
+            let offset =
+                start::moved(&context, (topic, partition), committed.flatten(), to).await?;
             let epoch = topics.bounds(partition).await?.leader_epoch;
             let offsets = [start::progress(partition, offset, epoch)];
             topics.commit(&group, &offsets).await?;
@@ -340,12 +333,13 @@ impl Host {
     pub async fn reset(&self, key: &DeploymentKey, to: ResetTo) -> Result<Deployment, Error> {
         let current = self.existing(key)?;
         let entry = self.entry(&current)?;
-        let topics = entry.context.topics.as_ref();
+        let context = entry.context_of(self.kind(key.kind)?.as_ref(), &current);
+        let topics = context.topics.as_ref();
         let mut watched = Vec::new();
         let offsets = match self.kind(key.kind)?.work(&current).await? {
             Work::Operator(plan) => {
                 watched = Subscription::of(&plan, self.kind(key.kind)?.as_ref()).topics(topics)?;
-                Some(start::reset(topics, &watched, to).await?)
+                Some(start::reset(&context, &watched, to).await?)
             }
             Work::Stateful(plan) if plan.mode == StatefulMode::View && to != ResetTo::Earliest => {
                 let message = format!(
@@ -359,7 +353,10 @@ impl Host {
             {
                 plan.inputs
                     .retain(|input| plan.mode == StatefulMode::View || !input.is_table);
-                Some(start::reset(topics, &start::inputs(topics, &plan.input_topics())?, to).await?)
+                Some(
+                    start::reset(&context, &start::inputs(topics, &plan.input_topics())?, to)
+                        .await?,
+                )
             }
             Work::Source(_) if to == ResetTo::Earliest => None,
             Work::FanOut(plan) => {

@@ -2,13 +2,13 @@
 //! before it read them, or a time that a wrong clock has stored.
 
 use super::Host;
+use crate::context::Context;
 use crate::input::pattern::Subscription;
 use crate::input::start;
 use crate::notes::Note;
 use crate::stateful::{accept_loss, changelog};
 use crate::{
-    CommittedOffset, Deployment, DeploymentKey, DeploymentKind, Error, ResetTo, TopicView, Topics,
-    Work,
+    CommittedOffset, Deployment, DeploymentKey, DeploymentKind, Error, ResetTo, TopicView, Work,
 };
 
 impl Host {
@@ -34,7 +34,8 @@ impl Host {
         let current = self.existing(key)?;
         let entry = self.entry(&current)?;
         let kind = self.kind(key.kind)?;
-        let topics = entry.context.topics.as_ref();
+        let context = entry.context_of(kind.as_ref(), &current);
+        let topics = context.topics.as_ref();
         let group = key.group();
         let work = kind.work(&current).await?;
         self.restart_after(&current, async {
@@ -46,14 +47,14 @@ impl Host {
                 Work::Stateful(plan) => {
                     let inputs = start::inputs(topics, &plan.input_topics())?;
                     topics.abort(&group).await?;
-                    pass_gaps(topics, &group, &inputs).await?;
-                    accept_loss(&entry.context, key, &inputs).await
+                    pass_gaps(&context, &group, &inputs).await?;
+                    accept_loss(&context, key, &inputs).await
                 }
                 Work::Operator(plan) => {
                     let inputs = Subscription::of(plan, kind.as_ref()).topics(topics)?;
                     topics.abort(&group).await?;
                     start::adopt_target_offsets(topics, &group, plan, &inputs).await?;
-                    let offsets = pass_gaps(topics, &group, &inputs).await?;
+                    let offsets = pass_gaps(&context, &group, &inputs).await?;
                     // Offsets in a sink's target have priority over those of the group.
                     kind.release(&current).await?;
                     let is_outdated =
@@ -68,14 +69,15 @@ impl Host {
     }
 }
 
-/// Raises the offsets of a group to the starts of their logs. Returns those that have not moved.
+/// Raises the offsets of a group to the earliest records. Returns those that have not moved.
 async fn pass_gaps(
-    topics: &dyn Topics,
+    context: &Context,
     group: &str,
     inputs: &[TopicView],
 ) -> Result<Vec<CommittedOffset>, Error> {
+    let topics = &context.topics;
     let mut offsets = Vec::new();
-    for start in start::reset(topics, inputs, ResetTo::Earliest).await? {
+    for start in start::reset(context, inputs, ResetTo::Earliest).await? {
         match topics
             .committed(group, &[start.partition])
             .await?

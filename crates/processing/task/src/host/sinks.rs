@@ -43,7 +43,7 @@ impl Host {
             }
             let names = kind.empty_target(&current, request(false)).await?;
             let inputs = start::inputs(topics, &names)?;
-            let offsets = start::reset(topics, &inputs, ResetTo::Earliest).await?;
+            let offsets = start::reset(&entry.context, &inputs, ResetTo::Earliest).await?;
             if !offsets.is_empty() {
                 topics.commit(&key.group(), &offsets).await?;
             }

@@ -5,6 +5,7 @@
 //! these cases apart, because they are deleted with their topic. So the names are stored beside the
 //! positions of sources.
 
+use crate::context::Context;
 use crate::input::pattern::Subscription;
 use crate::input::start;
 use crate::source::positions::Positions;
@@ -20,11 +21,12 @@ const INPUTS: &str = "inputs";
 /// Commits the end offsets of the inputs that the deployment has never had. Afterwards, every
 /// partition without an offset is to be read from its start.
 pub(crate) async fn skip_old_records(
-    (topics, positions): (&dyn Topics, &Positions),
+    (context, positions): (&Context, &Positions),
     key: &DeploymentKey,
     inputs: &Subscription,
     now: TimestampMs,
 ) -> Result<(), Error> {
+    let topics = context.topics.as_ref();
     let owner = owner(key);
     let stored = positions.load(&owner, INPUTS).await?;
     let mut known: BTreeSet<String> = stored
@@ -42,7 +44,7 @@ pub(crate) async fn skip_old_records(
     for name in new {
         for topic in inputs.topics_of(topics, name) {
             let partitions: Vec<_> = topic.topic_partitions().collect();
-            start::positions(topics, &key.group(), &partitions, StartAt::Latest).await?;
+            start::positions(context, &key.group(), &partitions, StartAt::Latest).await?;
         }
         known.insert(name.clone());
     }

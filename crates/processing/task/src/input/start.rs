@@ -1,6 +1,8 @@
 //! Preparation of a deployment before its tasks start: creates its topics, and commits an initial
 //! offset for each partition.
 
+use super::Input;
+use crate::context::Context;
 use crate::{CommittedOffset, Error, Plan, StartAt, TopicView, Topics};
 use millstream_record::{Columns, Limits, split};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicPartition};
@@ -9,7 +11,7 @@ use std::collections::BTreeMap;
 /// New position of a deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResetTo {
-    /// Start of the log.
+    /// Start of the log, or of the history that the deployment reads.
     Earliest,
     /// End of the log.
     Latest,
@@ -73,16 +75,17 @@ pub(crate) fn refresh_topics(topics: &dyn Topics, inputs: &[TopicView]) -> Vec<T
 /// materialized views. The topics keep records at least as long as the `inputs`, whose timestamps
 /// they get.
 pub(crate) async fn create_topics(
-    topics: &dyn Topics,
+    context: &Context,
     names: &[String],
     partitions: i32,
     inputs: &[TopicView],
 ) -> Result<(), Error> {
+    let topics = context.topics.as_ref();
     names
         .iter()
         .try_for_each(|name| topics.check_writable(name))?;
     for name in names.iter().filter(|name| topics.topic(name).is_none()) {
-        create_topic(topics, name, partitions, &topics.output_configs(inputs)?).await?;
+        create_topic(topics, name, partitions, &context.output_configs(inputs)?).await?;
     }
     Ok(())
 }
@@ -110,11 +113,12 @@ pub(crate) async fn create_topic(
 /// Returns the initial offset of each partition. Partitions without a committed offset get one now,
 /// so that no later record is missed.
 pub(crate) async fn positions(
-    topics: &dyn Topics,
+    context: &Context,
     group: &str,
     partitions: &[TopicPartition],
     start_at: StartAt,
 ) -> Result<Vec<Offset>, Error> {
+    let topics = &context.topics;
     let committed = topics.committed(group, partitions).await?;
     // If the group has any committed offset, it has seen every partition that existed. A partition
     // without one was added later and is read from its start.
@@ -127,7 +131,7 @@ pub(crate) async fn positions(
             None => {
                 let bounds = topics.bounds(*partition).await?;
                 let offset = if start_at == StartAt::Earliest || begun {
-                    bounds.log_start
+                    context.backfill.earliest(*partition).await?
                 } else {
                     bounds.high_watermark
                 };
@@ -170,43 +174,81 @@ pub(crate) async fn adopt_target_offsets(
 /// Returns the offsets for a reset of all partitions. If one of them is out of range, the error
 /// contains the valid range.
 pub(crate) async fn reset(
-    topics: &dyn Topics,
+    context: &Context,
     inputs: &[TopicView],
     to: ResetTo,
 ) -> Result<Vec<CommittedOffset>, Error> {
     let mut offsets = Vec::new();
     for topic in inputs {
         for partition in topic.topic_partitions() {
-            let offset = resolve(topics, (&topic.name, partition), to).await?;
-            let epoch = topics.bounds(partition).await?.leader_epoch;
+            let offset = resolve(context, (&topic.name, partition), to).await?;
+            let epoch = context.topics.bounds(partition).await?.leader_epoch;
             offsets.push(progress(partition, offset, epoch));
         }
     }
     Ok(offsets)
 }
 
+/// Returns the new offset of one partition: `to`, or without it the offset after the next record.
+pub(crate) async fn moved(
+    context: &Context,
+    (name, partition): (&str, TopicPartition),
+    mut committed: Option<Offset>,
+    to: Option<ResetTo>,
+) -> Result<Offset, Error> {
+    if let Some(to) = to {
+        return resolve(context, (name, partition), to).await;
+    }
+    let input = Input {
+        topic: name.to_owned(),
+        partition,
+        bytes_max: 1,
+    };
+    if let Some(from) = committed
+        && let Some(batch) = context.backfill.read(&input, from).await?
+    {
+        if let Some(first) = batch.records.offsets.first() {
+            return Ok(Offset(first + 1));
+        }
+        committed = Some(batch.next);
+    }
+    after_next_record(context.topics.as_ref(), (name, partition), committed).await
+}
+
 /// Returns the offset of a position in a partition of the topic `name`.
-pub(crate) async fn resolve(
-    topics: &dyn Topics,
+async fn resolve(
+    context: &Context,
     (name, partition): (&str, TopicPartition),
     to: ResetTo,
 ) -> Result<Offset, Error> {
-    let bounds = topics.bounds(partition).await?;
+    let bounds = context.topics.bounds(partition).await?;
+    let start = context.backfill.earliest(partition).await?;
     Ok(match to {
-        ResetTo::Earliest => bounds.log_start,
+        ResetTo::Earliest => start,
         ResetTo::Latest => bounds.high_watermark,
-        ResetTo::Offset(offset) if offset < bounds.log_start || offset > bounds.high_watermark => {
+        ResetTo::Offset(offset) if offset < start || offset > bounds.high_watermark => {
             let message = format!(
                 "offset {offset} is not in {}-{}: it has {} to {}",
-                name, partition.partition, bounds.log_start, bounds.high_watermark
+                name, partition.partition, start, bounds.high_watermark
             );
             return Err(Error::new(ErrorKind::Invalid, message));
         }
         ResetTo::Offset(offset) => offset,
-        ResetTo::Time(time) => topics
-            .offset_for_time(partition, time)
-            .await?
-            .unwrap_or(bounds.high_watermark),
+        ResetTo::Time(time) => {
+            let found = context.topics.offset_for_time(partition, time).await?;
+            let offset = found.unwrap_or(bounds.high_watermark);
+            let before = bounds.log_start..offset;
+            if start < bounds.log_start
+                && context.topics.count(partition, before).await?.records == 0
+            {
+                let message = format!(
+                    "the log of {name}-{} has no record before that time, and its table is not searched by time: reset to earliest, or to an _offset of \"{name}$history\"",
+                    partition.partition
+                );
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
+            offset
+        }
     })
 }
 

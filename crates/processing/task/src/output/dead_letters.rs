@@ -98,8 +98,7 @@ impl Writer<'_> {
         topic: DeadLetterTopic<'_>,
         dead_letters: &Columns,
     ) -> Result<Option<(Columns, Error)>, Halt> {
-        let topics = self.context.topics.as_ref();
-        match start::create_topics(topics, &[name.to_owned()], topic.partitions, &[]).await {
+        match start::create_topics(self.context, &[name.to_owned()], topic.partitions, &[]).await {
             Ok(()) => {}
             Err(error) if error.kind.is_retriable() => {
                 return Ok(Some((dead_letters.clone(), error)));

@@ -300,6 +300,11 @@ pub trait Kind: Send + Sync + 'static {
         Footprint::unknown(&deployment.key.name)
     }
 
+    /// Returns the starts of a deployment, if its kind can read the tables of its inputs.
+    fn starts(&self, _deployment: &Deployment) -> Option<crate::Starts> {
+        None
+    }
+
     /// Returns whether an input with `*` in its name is a pattern, which stands for all topics
     /// that match it now or later.
     fn reads_patterns(&self) -> bool {

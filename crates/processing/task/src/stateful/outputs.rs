@@ -72,7 +72,7 @@ pub(super) async fn prepare(
                 } else {
                     streams
                 };
-                let mut configs = context.topics.output_configs(inputs)?;
+                let mut configs = context.output_configs(inputs)?;
                 configs.extend(output.configs.clone());
                 context
                     .topics

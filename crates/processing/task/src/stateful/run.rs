@@ -73,7 +73,7 @@ impl Runner {
         };
         let streams = plan.inputs.iter().filter(|input| !input.is_table);
         let inputs = Subscription::of_names(streams.map(|input| input.topic.clone()).collect());
-        let ports = (self.context.topics.as_ref(), self.positions.as_ref());
+        let ports = (self.context.as_ref(), self.positions.as_ref());
         let clock = &self.context.runtime.clock;
         self.retry(|| latest::skip_old_records(ports, &self.deployment.key, &inputs, clock.now()))
             .await
@@ -167,9 +167,14 @@ impl Runner {
         let streams = plan.streams(&inputs);
         let output = if plan.is_function() {
             let partitions = streams.iter().map(|topic| topic.partitions).max();
-            start::create_topics(topics, &job.outputs, partitions.unwrap_or(1), &streams)
-                .await
-                .map_err(halt)?;
+            start::create_topics(
+                &self.context,
+                &job.outputs,
+                partitions.unwrap_or(1),
+                &streams,
+            )
+            .await
+            .map_err(halt)?;
             None
         } else {
             if let Some(checkpoint) = &store.committed {
@@ -180,7 +185,7 @@ impl Runner {
                 .map_err(halt)?
         };
         start::create_topics(
-            topics,
+            &self.context,
             job.dead_letter_topic.as_slice(),
             job.partitions,
             &[],

@@ -38,10 +38,7 @@ pub(crate) async fn skip_records(
         );
         return Err(Error::new(ErrorKind::Conflict, message));
     };
-    let offset = match to {
-        Some(to) => start::resolve(topics, (topic, partition), to).await?,
-        None => start::after_next_record(topics, (topic, partition), Some(*position)).await?,
-    };
+    let offset = start::moved(context, (topic, partition), Some(*position), to).await?;
     if offset < *position && !may_go_back {
         let message = format!(
             "the state of function {name:?} contains the records of {place} before offset {position}, so it can't go back to {offset}: name a later position, or reset all of it, which deletes the state"
@@ -69,10 +66,10 @@ pub(crate) async fn accept_loss(
         let topic = inputs.iter().find(|topic| topic.id == *id);
         let partitions = Vec::from_iter(topic.into_iter().flat_map(TopicView::topic_partitions));
         for ((offset, epoch), partition) in offsets.iter_mut().zip(epochs).zip(partitions) {
-            let bounds = context.topics.bounds(partition).await?;
-            if *offset < bounds.log_start {
-                *offset = bounds.log_start;
-                *epoch = bounds.leader_epoch;
+            let start = context.backfill.earliest(partition).await?;
+            if *offset < start {
+                *offset = start;
+                *epoch = context.topics.bounds(partition).await?.leader_epoch;
             }
         }
     }

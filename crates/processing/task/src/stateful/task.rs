@@ -150,8 +150,8 @@ impl StatefulTask<'_> {
 
     /// Adds a cursor for each partition without one.
     async fn add_partitions(&mut self) -> Result<(), Error> {
-        let topics = self.job.context.topics.as_ref();
-        for (input, topic) in start::refresh_topics(topics, &self.inputs)
+        let context = &self.job.context;
+        for (input, topic) in start::refresh_topics(context.topics.as_ref(), &self.inputs)
             .iter()
             .enumerate()
         {
@@ -180,7 +180,7 @@ impl StatefulTask<'_> {
             let stored = match (self.stored_input(input), start_at) {
                 (Some((checkpoint, at)), _) => checkpoint.inputs[at].1.clone(),
                 (None, Some(start_at)) if !is_table => {
-                    start::positions(topics, &self.job.key.group(), &partitions, start_at).await?
+                    start::positions(context, &self.job.key.group(), &partitions, start_at).await?
                 }
                 (None, _) => Vec::new(),
             };
@@ -189,7 +189,12 @@ impl StatefulTask<'_> {
             for (index, partition) in partitions.into_iter().enumerate().skip(known) {
                 let offset = match stored.get(index) {
                     Some(offset) => *offset,
-                    None => topics.bounds(partition).await?.log_start,
+                    None => {
+                        context
+                            .backfill
+                            .required_start(&topic.name, partition)
+                            .await?
+                    }
                 };
                 let handle = self.handle(Input {
                     topic: topic.name.clone(),
@@ -197,8 +202,10 @@ impl StatefulTask<'_> {
                     bytes_max,
                 });
                 if is_table {
-                    self.warn_if_truncated(&handle, topic, index >= stored.len())
-                        .await?;
+                    let is_cut = index >= stored.len() && offset > Offset::ZERO;
+                    self.warn_if_truncated(&handle, topic, is_cut).await?;
+                } else {
+                    context.backfill.report_start(&handle, offset).await?;
                 }
                 handle.progress.update(|task| task.commit(offset));
                 let id = InputPartition {
