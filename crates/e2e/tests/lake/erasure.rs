@@ -247,7 +247,7 @@ fn only_an_administrator_erases_and_purges() {
     let owner = Curl::user(&lake.node, "owner");
     let erase = format!(
         "POST /v1/sql {}",
-        json!({"sql": r#"DELETE FROM "orders$history""#})
+        json!({"query": r#"DELETE FROM "orders$history""#})
     );
     owner.expect(403, &erase);
     owner.expect(403, "POST /v1/lake/orders/purge {}");
