@@ -61,6 +61,7 @@ pub(crate) fn footprint(name: &str, spec: &Value) -> Footprint {
     }
     footprint.behavior = Flow {
         columns: spec.columns(),
+        history: spec.history.clone(),
         read_columns: spec.read_columns.clone(),
         partial_columns: spec.partial_columns.keys().cloned().collect(),
         key: (spec.view.iter().flat_map(|view| view.key_columns.clone())).collect(),

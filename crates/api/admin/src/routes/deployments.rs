@@ -324,7 +324,7 @@ async fn run_action(
 }
 
 /// Returns the visible readers that skip the repeats of these tables of a source, or of all.
-async fn skipping(
+pub async fn skipping(
     node: &Node,
     caller: &Caller,
     key: &DeploymentKey,

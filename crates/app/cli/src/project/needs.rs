@@ -71,10 +71,13 @@ pub async fn add_options(
             .filter(|(a, b)| *a != b.as_str())
         {
             let text = format!(
-                "it has {CLEANUP_POLICY} = {stated}, but {writer} needs {needed} for a table with a primary key, whose rows would expire: remove the option"
+                "it has {CLEANUP_POLICY} = {stated}, but {writer} needs {needed} for a table with a primary key, whose rows would expire: remove the option, or keep every change with retention.ms = -1"
             );
             // Only the source's first run shows whether the table has a key.
             match has_key {
+                _ if topic.spec["configs"]["retention.ms"]
+                    .to_string()
+                    .contains("-1") => {}
                 true => step.change.error = Some(text),
                 false => step.change.effects.push(format!("warning: {text}")),
             }

@@ -57,12 +57,7 @@ impl Host {
             let mut found = Vec::from_iter(crate::is_pattern(&name).then_some(TopicFact::Written));
             found.retain(|_| flow.inputs.contains(&name));
             if let Some(topic) = self.inner.context.topics.topic(&name) {
-                let policy = topic.configs.get("cleanup.policy");
-                found.extend(
-                    policy
-                        .filter(|it| it.contains("compact"))
-                        .map(|_| TopicFact::Compacted),
-                );
+                found.extend(topic.is_compacted().then_some(TopicFact::Compacted));
                 // A partition without a leader may have records.
                 if is_change && self.add_log_facts(&topic, &mut found).await.is_err() {
                     found.push(TopicFact::Written);

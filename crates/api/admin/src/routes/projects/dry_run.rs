@@ -10,7 +10,7 @@ use crate::ports::Node;
 use crate::response::{ApiError, ApiResult, JsonBody, invalid, not_found};
 use crate::route_doc::RouteDoc;
 use crate::routes::aws::complete_queue;
-use crate::routes::deployments::add_defaults;
+use crate::routes::deployments::{add_defaults, skipping};
 use crate::routes::documents::{self, Resource};
 use crate::routes::functions::uses;
 use crate::routes::objects::graph_with_queries;
@@ -22,7 +22,7 @@ use millstream_connect::Severity;
 use millstream_metadata::topics::PARTITIONS_MAX;
 use millstream_operations::{Action, Change, Proposal};
 use millstream_secret as secret;
-use millstream_task::object::{About, texts};
+use millstream_task::object::{About, skip_notice, texts};
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error, is_pattern};
 use millstream_types::ErrorKind;
 use serde::Deserialize;
@@ -472,6 +472,15 @@ impl<'a> Trial<'a> {
             .await;
         self.change.impact.extend(impact.typed);
         self.change.recreate = impact.needs_deletion;
+        let copies_again = |path: &str| {
+            ["settings.exclude_columns", "settings.format"]
+                .iter()
+                .any(|it| path.starts_with(it))
+        };
+        if self.change.fields.iter().any(|it| copies_again(&it.path)) {
+            let readers = skipping(self.node, self.caller, &current.key, &[]).await;
+            self.change.effects.extend(skip_notice(&readers));
+        }
         let DeploymentKey { kind, name } = &current.key;
         if next.is_none() || impact.needs_deletion {
             let image = self.node.access.image();

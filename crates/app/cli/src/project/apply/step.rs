@@ -39,6 +39,17 @@ impl Runner<'_> {
         changed: &[Id],
         readers_change: bool,
     ) -> Result<Option<Change>, Error> {
+        // Its input may get a schema only with the first records. The last wait reports a failure.
+        if step
+            .change
+            .flow
+            .copies
+            .iter()
+            .any(|id| id.starts_with("schema/"))
+            && !step.is_deletion()
+        {
+            self.wait_for_inputs(step).await.ok();
+        }
         let mut made = None;
         for _ in 1..ATTEMPTS_MAX {
             match self.attempt(step, changed, &mut made).await {
@@ -106,7 +117,12 @@ impl Runner<'_> {
         let flow = &change.flow;
         let skips =
             !flow.reads_stored || step.id.kind == Kind::Rule && !flow.is_pure && !flow.sends_stored;
-        if skips && !step.is_deletion() && !flow.inputs.is_empty() {
+        // A source marks its first snapshot, which can take hours.
+        let follows_replay = step
+            .follows
+            .iter()
+            .any(|id| id.kind != Kind::Connector && !id.kind.is_storage());
+        if skips && follows_replay && !step.is_deletion() && !flow.inputs.is_empty() {
             self.wait_for_inputs(step).await?;
         }
         let requests = self.requests(step, &change).await?;

@@ -199,9 +199,9 @@ fn need_of_input(name: &String, step: &Step, writer: &Step, all: &[Step]) -> Opt
     if is_created || writer.id.kind == Kind::View || !name.starts_with("topic/") {
         return Some(Need::Required);
     }
-    let registers_schemas =
-        matches!(writer.id.kind, Kind::Function | Kind::Stream) || phase(writer) == Phase::Database;
-    registers_schemas.then_some(Need::Preferred)
+    // Rules may forward between buses in both directions.
+    let forwards = writer.id.kind == Kind::Rule && name.starts_with("topic/bus.");
+    (!forwards && phase(writer) != Phase::Source).then_some(Need::Preferred)
 }
 
 fn phase(step: &Step) -> Phase {
