@@ -215,6 +215,9 @@ fn a_replacement_reads_the_records_that_the_old_view_had_read() {
     run(node, "stream reset v --to earliest --yes");
     run(node, "wait v");
     assert_eq!(shop.rows("SELECT * FROM v"), ["145,10"]);
+    run(node, "stream restart v");
+    run(node, "wait v");
+    assert!(!run(node, "stream describe v").contains("older rows"));
     shop.sql(&format!("CREATE VIEW whole AS SELECT n FROM {HISTORY}"));
     shop.sql(&view("sum(n) AS n, count(*) AS c", "whole"));
     shop.expect("SELECT * FROM v", &["190,20"]);
@@ -222,6 +225,18 @@ fn a_replacement_reads_the_records_that_the_old_view_had_read() {
         &view("count(*) AS c", "whole JOIN events USING (n)"),
         "both",
     );
+
+    // A view with another key has no rows until it has caught up, and the log cannot stand in.
+    let aside = node.folder().join("aside");
+    let file = files(&lake).remove(0);
+    std::fs::rename(&file, &aside).unwrap();
+    std::os::unix::fs::symlink(&file, &file).unwrap();
+    let grouped = view("n < 99 AS k, sum(n) AS n", "events GROUP BY 1");
+    printed(node, &["stream", "create", "--no-wait", &grouped]);
+    until(node, ("stream", "v"), "retrying", "history of");
+    shop.refuses("SELECT * FROM v", "no result yet");
+    std::fs::rename(&aside, &file).unwrap();
+    run(node, "wait v");
 
     // The rebuild gives up a file, so the table is complete only after it.
     archive(node, 20..30);
@@ -231,7 +246,7 @@ fn a_replacement_reads_the_records_that_the_old_view_had_read() {
     run(node, "topic alter events -c lake.retention.ms=60000");
     shop.expect(&format!("SELECT count(*) FROM {HISTORY}"), &["0"]);
     shop.refuses(&view("max(n) AS n", "events"), "before offset 30");
-    shop.expect("SELECT * FROM v", &["435,30"]);
+    shop.expect("SELECT * FROM v", &["true,435"]);
 }
 
 #[test]

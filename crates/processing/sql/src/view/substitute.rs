@@ -31,9 +31,9 @@ pub(super) struct Substitute {
 
 impl Substitute {
     /// Returns whether the query of a view gives its rows. With a lateness they also depend on the
-    /// order of the records.
+    /// order of the records, and only its task reads the history.
     pub(super) fn is_possible(spec: &StreamSpec) -> bool {
-        spec.late_topic.is_none()
+        spec.late_topic.is_none() && spec.history.is_empty()
     }
 }
 
@@ -75,6 +75,18 @@ fn run(
                 registry: engine.schemas(),
                 ids: context.bindings.schema_ids.clone(),
             });
+        }
+        // The query would lack the records that the view has from before the start of the log.
+        let starts = spec.starts(false);
+        for name in spec.inputs() {
+            let Some(topic) = context.log.topic(name) else {
+                continue;
+            };
+            for partition in topic.topic_partitions() {
+                if context.log.bounds(partition).await?.log_start > starts.offset(partition) {
+                    return Err(no_result_yet(&spec.name).into());
+                }
+            }
         }
         let state = engine.session(&context)?;
         let plan = logical(&state, &spec.query, &context, true).await?;

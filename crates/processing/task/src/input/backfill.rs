@@ -78,6 +78,8 @@ pub struct Backfill {
     tables: Option<Box<dyn History>>,
     /// Partitions that were read to their ends. An outage of the store does not stop them.
     live: Mutex<BTreeSet<TopicPartition>>,
+    /// Partitions that start at [`Self::earliest`], and not at a stored position.
+    begun: Mutex<BTreeSet<TopicPartition>>,
 }
 
 impl Backfill {
@@ -91,6 +93,7 @@ impl Backfill {
             starts,
             tables,
             live: Mutex::default(),
+            begun: Mutex::default(),
         }
     }
 
@@ -100,6 +103,9 @@ impl Backfill {
     /// Those of log and table, and `Invalid` if a whole history is deleted and has no table.
     pub async fn earliest(&self, partition: TopicPartition) -> Result<Offset, Error> {
         let log_start = self.topics.bounds(partition).await?.log_start;
+        if self.tables.is_some() {
+            self.begun.lock().insert(partition);
+        }
         let wanted = self.starts.offset(partition);
         let Some(of) = self.history(partition, wanted, log_start) else {
             return Ok(log_start);
@@ -172,7 +178,8 @@ impl Backfill {
             .configs
             .get("lake.enable")
             .is_some_and(|on| on.eq_ignore_ascii_case("true"));
-        Ok((has_table && position == log_start).then(|| format!(
+        let is_earliest = position == log_start && self.begun.lock().contains(&partition);
+        Ok((has_table && is_earliest).then(|| format!(
             "{place}, where its log starts, without any older rows of its table; a view or stream of \"{name}$history\" reads those too, and so does a function with --from-history"
         )))
     }
