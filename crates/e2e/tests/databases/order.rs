@@ -95,8 +95,10 @@ impl Joins {
         output.lines().next().unwrap().unwrap();
         self.insert(800..820);
         self.ok("wait connector/shop --timeout 180");
-        self.node()
+        let refusal = self
+            .node()
             .fails(&["wait", "stream/joined", "--timeout", "1"]);
+        assert!(refusal.contains("joined"), "{refusal}");
         assert!(producer.wait().unwrap().success());
     }
 

@@ -11,7 +11,7 @@ use super::outputs::Results;
 use super::task::StatefulTask;
 use super::{ColumnNames, halt};
 use crate::context::Halt;
-use crate::{Copies, Error, TopicCopy, TopicSource, TopicView};
+use crate::{Copies, Error, REPEAT_HEADER, TopicCopy, TopicSource, TopicView};
 use millstream_local_copy::Bytes;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset};
@@ -133,8 +133,10 @@ impl StatefulTask<'_> {
             return Ok(None);
         };
         let compute = &self.job.context.runtime.compute;
+        // A row that only has other names is no new event.
+        let mark = (self.results != Results::Old).then_some(REPEAT_HEADER);
         let stepped = compute.run(async move {
-            let step = merge.step();
+            let step = merge.step(mark);
             let has_more = merge.old.peek().is_some() || merge.new.peek().is_some();
             (step, has_more.then_some(merge))
         });
@@ -285,8 +287,8 @@ impl Merge {
         Ok(Some(Self { old, new }))
     }
 
-    /// Compares the next rows.
-    fn step(&mut self) -> Result<Step, Error> {
+    /// Compares the next rows. Changed ones get the header `mark`.
+    fn step(&mut self, mark: Option<&str>) -> Result<Step, Error> {
         let mut step = Step::default();
         let mut bytes = 0;
         while bytes < STEP_BYTES {
@@ -303,8 +305,9 @@ impl Merge {
             }
             if let Some((key, value)) = &new {
                 if old != new {
+                    let header = mark.map(|name| (name, Some(&b""[..])));
                     step.changed
-                        .push(NO_TIMESTAMP, Some(&key[..]), Some(&value[..]), []);
+                        .push(NO_TIMESTAMP, Some(&key[..]), Some(&value[..]), header);
                 }
                 step.new_keys.push(key.to_vec());
             } else if let Some((key, _)) = &old {
