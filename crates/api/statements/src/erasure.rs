@@ -34,6 +34,7 @@ impl Statements {
         let host = self.streams.host.clone();
         let before = host.commit_lake_table(name).await?.content;
         let topic = self.erasable(name, &before)?;
+        let warnings = client.take_warnings();
         let mut selected = self
             .rows(client, request, &delete.positions(), Destination::Topic)
             .await?;
@@ -47,6 +48,11 @@ impl Statements {
         }
         let mut copies = self.copies(&topic, &table, last).await?;
         copies.extend(derived_copies(&client.caller, name));
+        let left_out = (selected.left_out)();
+        if !client.warnings.lock().is_empty() || left_out.iter().any(|one| one.field.is_some()) {
+            copies.push("the condition can have missed rows, as the other warnings say; follow them and repeat the statement, or use a condition on _value".to_owned());
+        }
+        copies.extend(warnings);
         let erased = client.caller.perform_steps(|steps| async move {
             // A stored request takes effect even if the wait for it fails.
             steps.done(
@@ -77,7 +83,7 @@ impl Statements {
         Ok(Outcome::Done {
             tag: format!("DELETE {count}"),
             message: format!("{name}: {count} {noun} erased from the table"),
-            left_out: (selected.left_out)(),
+            left_out,
             warning: None,
         })
     }
