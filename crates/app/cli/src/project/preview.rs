@@ -12,6 +12,7 @@ use self::history::History;
 use self::scope::{Output, Scope};
 use self::sides::{Side, Sides};
 use self::trial::Trial;
+use super::plan::Loss;
 use super::report::Report;
 use super::{Options, Project, apply, refuse};
 use crate::commands::serve::shutdown_signal;
@@ -75,7 +76,7 @@ pub async fn preview(
         biased;
         () = &mut interrupted => Err(Error::Local("the preview was interrupted".to_owned())),
         found = compare(&setup, &mut trials) => found.and_then(|found| {
-            found.print(format, &history, &preview.since).map(|()| found.failures)
+            found.print(format, &history, &preview.since, &plan.losses()).map(|()| found.failures)
         }),
     };
     if let ([before, after, ..], true) = (trials.as_slice(), preview.keep && outcome.is_ok()) {
@@ -171,7 +172,7 @@ async fn compare(setup: &Setup<'_>, trials: &mut Vec<Trial>) -> Result<Findings,
 }
 
 impl Findings {
-    fn print(&self, format: Format, history: &History, since: &str) -> Result<(), Error> {
+    fn print(&self, format: Format, history: &History, since: &str, losses: &[Loss]) -> Result<(), Error> {
         let mut lines = vec![format!("\nInputs since {since}:")];
         let mut inputs = Vec::new();
         for input in &history.inputs {
@@ -188,10 +189,19 @@ impl Findings {
         }
         lines.extend((!self.outputs.is_empty()).then(|| "Outputs:".to_owned()));
         let mut outputs = Vec::new();
+        let mut differing = 0;
         for (output, difference) in &self.outputs {
             let noun = output.content.noun();
-            lines.push(format!("  {}: {}", output.title(), difference.text(noun)));
+            let own = Vec::from_iter(losses.iter().filter(|loss| output.stands_for(&loss.object)));
+            let text = match difference.is_empty() && !own.is_empty() {
+                true => "the copy cannot show its losses".to_owned(),
+                false => difference.text(noun),
+            };
+            lines.push(format!("  {}: {text}", output.title()));
+            lines.extend(own.iter().map(|loss| format!("    ! loss: {loss}")));
+            differing += usize::from(!difference.is_empty() || !own.is_empty());
             let mut row = json!(difference);
+            row["losses"] = json!(own);
             row["output"] = json!(output.label());
             row["unit"] = json!(noun);
             outputs.push(row);
@@ -200,9 +210,7 @@ impl Findings {
         for (name, reason) in &self.left_out {
             lines.push(format!("  {name}: {reason}"));
         }
-        let differing = self.outputs.iter().filter(|(_, one)| !one.is_empty());
-        let differing = differing.count();
-        lines.extend((differing > 0).then(|| HISTORY_STAYS.to_owned()));
+        lines.extend((differing > 0 && losses.is_empty()).then(|| HISTORY_STAYS.to_owned()));
         lines.push(match self.outputs.len() {
             0 => "No output was previewed. Nothing was changed.".to_owned(),
             count => format!(
@@ -210,7 +218,7 @@ impl Findings {
                 counted(count, "previewed output")
             ),
         });
-        let answer = json!({"inputs": inputs, "outputs": outputs, "not_previewed": self.left_out});
+        let answer = json!({"inputs": inputs, "outputs": outputs, "not_previewed": self.left_out, "losses": losses});
         print_result(format, &lines.join("\n"), &answer)
     }
 }
