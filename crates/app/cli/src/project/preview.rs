@@ -172,7 +172,13 @@ async fn compare(setup: &Setup<'_>, trials: &mut Vec<Trial>) -> Result<Findings,
 }
 
 impl Findings {
-    fn print(&self, format: Format, history: &History, since: &str, losses: &[Loss]) -> Result<(), Error> {
+    fn print(
+        &self,
+        format: Format,
+        history: &History,
+        since: &str,
+        losses: &[Loss],
+    ) -> Result<(), Error> {
         let mut lines = vec![format!("\nInputs since {since}:")];
         let mut inputs = Vec::new();
         for input in &history.inputs {

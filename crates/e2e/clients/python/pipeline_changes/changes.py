@@ -18,10 +18,15 @@ def pick(trial, candidates):
     return trial.random.choice(candidates)
 
 
+def weighted(draft):
+    """Lists a step more often the more readers it has, because a change harms those."""
+    return [step for step in draft.declared() for _ in range(1 + 4 * len(draft.readers(step)))]
+
+
 def edit(trial, fields, accepts=lambda step: True):
     """Returns a draft in which one field of a step has another value, and that step."""
     draft = trial.draft()
-    step, field = pick(trial, ((step, field) for step in draft.declared() for field in step.fields if field in fields and accepts(step)))
+    step, field = pick(trial, ((step, field) for step in weighted(draft) for field in step.fields if field in fields and accepts(step)))
     setattr(step, field, pick(trial, (value for value in CHOICES[field] if value != getattr(step, field))))
     return draft, step
 
@@ -82,7 +87,7 @@ def rename_column_without_its_readers(trial):
 
 def rename_object(trial):
     draft = trial.draft()
-    step = pick(trial, draft.declared())
+    step = pick(trial, weighted(draft))
     step.name = f"{step.label}_as_{next(trial.numbers)}"
     if step.gives == "events":
         step.start = pick(trial, ["earliest", "earliest", "latest"])
@@ -93,7 +98,7 @@ def rename_object(trial):
 
 def rename_object_and_output(trial):
     draft = trial.draft()
-    step = pick(trial, draft.declared())
+    step = pick(trial, weighted(draft))
     step.name = step.target = f"{step.label}_as_{next(trial.numbers)}"
     from_the_start([step, *draft.readers(step)])
     trial.deploy(draft)
@@ -117,7 +122,7 @@ def add_step(trial):
 
 def remove_step(trial):
     draft = trial.draft()
-    pick(trial, (step for step in draft.declared() if step.gives == "events" or not draft.readers(step))).is_declared = False
+    pick(trial, (step for step in weighted(draft) if step.gives == "events" or not draft.readers(step))).is_declared = False
     trial.deploy(draft)
 
 

@@ -219,6 +219,9 @@ class UpsertSink(AppendSink):
     reads = gives = "table"
     mode = "upsert"
 
+    def query(self):
+        return f"SELECT to_jsonb(result) FROM (SELECT {', '.join(self.input.columns)} FROM input) result"
+
 
 # A template that is listed twice is chosen twice as often.
 TEMPLATES = [Stream, Stream, JoinStream, EventTotals, EventTotals, EventTotals, TableTotals, JoinView, StarView,

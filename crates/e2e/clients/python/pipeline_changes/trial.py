@@ -28,7 +28,7 @@ class Trial(contextlib.ExitStack):
         self.random = Random(seed)
         self.folder = folder
         self.numbers = itertools.count(1)
-        self.project = Project(self.random.sample(["orders", "customers"], 2), self.random.choice([None] * 4 + [ORDERS, CUSTOMERS]))
+        self.project = Project(self.random.sample(["orders", "customers"], 2), self.random.choice([None] * 6 + [ORDERS, CUSTOMERS]))
         self.earlier_projects = []
         self.rounds = []
         self.payments = []
@@ -48,6 +48,9 @@ class Trial(contextlib.ExitStack):
         self.callback(self.receiver.shutdown)
         self.node = Node(servers["binary"], self.folder, self.database.password, self.log)
         self.callback(self.node.kill)
+        # The nodes share their compiled code, which saves each seed seconds.
+        (self.folder.parent / "components").mkdir(exist_ok=True)
+        (self.folder / "data/components").symlink_to(self.folder.parent / "components")
         shutil.copy(servers["guest"], self.folder / "project/guest.wasm")
         manifest = f'name = "shop"\n[vars]\ndatabase = "{self.database.url}"\nreceiver = "{self.receiver.url}"\n'
         (self.folder / "project/project.toml").write_text(manifest)
