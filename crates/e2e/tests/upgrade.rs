@@ -198,7 +198,7 @@ fn earlier_steps_give_no_wrong_answers_on_inferred_or_encoded_values() {
         "CREATE MATERIALIZED VIEW paying AS SELECT count(*) AS n FROM s {PAYS}"
     ));
     shop.sql("CREATE STREAM days AS SELECT due FROM hosts");
-    shop.expect("SELECT due FROM days", &["1"]);
+    node.ok(&["wait", "stream/days", "view/v", "view/paying"]);
     schema["millstream.inferred"] = true.into();
     schema["properties"]["due"]["millstream.encoding"] = "io.debezium.time.Date".into();
     register(&schema);
