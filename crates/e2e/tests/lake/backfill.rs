@@ -241,7 +241,7 @@ fn a_replacement_reads_the_records_that_the_old_view_had_read() {
     // The rebuild gives up a file, so the table is complete only after it.
     archive(node, 20..30);
     std::fs::remove_file(&files(&lake)[0]).unwrap();
-    run(node, "lake rebuild events --accept-loss");
+    run(node, "lake rebuild events --accept-loss --yes");
     shop.refuses(&view("max(n) AS n", "events"), "before offset 10");
     run(node, "topic alter events -c lake.retention.ms=60000");
     shop.expect(&format!("SELECT count(*) FROM {HISTORY}"), &["0"]);
