@@ -120,7 +120,7 @@ impl Statements {
         let after =
             |ms: i64| utc_minute(TimestampMs(self.streams.clock.now().0.saturating_add(ms)));
         let mut copies = vec![format!(
-            "replaced files stay until about {} (lake.snapshot.retention.ms), and in the caches of nodes for two more hours; a bucket with versions keeps them by its own rules",
+            "replaced files stay until about {} (lake.snapshot.retention.ms, if lake.enable stays on), and in the caches of nodes for two more hours; a bucket with versions keeps them by its own rules",
             after(config.lake_snapshot_retention_ms)
         )];
         // The log can also have the records of an earlier erasure.

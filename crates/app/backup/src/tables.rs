@@ -73,8 +73,7 @@ impl Backup {
         topic: &TopicDescription,
     ) -> Result<Option<TableEnd>, Error> {
         let name = &topic.name;
-        let found = self.tier.patiently(|| self.tier.tables_named(name)).await;
-        if !found.map_err(tier_error)?.contains(&topic.id) {
+        if !self.has_table(topic).await? {
             return Ok(None);
         }
         let tables = self.tables.get().ok_or_else(|| {
@@ -84,6 +83,24 @@ impl Backup {
             Error::new(ErrorKind::Invalid, message)
         })?;
         tables.end(name, topic.id).await
+    }
+
+    /// Returns a warning if a topic returns without its table, as after a purge.
+    pub(crate) async fn missing_table(
+        &self,
+        topic: &TopicDescription,
+    ) -> Result<Option<String>, Error> {
+        let is_enabled = topic
+            .configs
+            .get(LAKE_ENABLE)
+            .is_some_and(|on| on == "true");
+        let is_missing = is_enabled && !self.has_table(topic).await?;
+        Ok(is_missing.then(|| format!("the bucket has no table of {}, so a new one gets the records of the log, also erased ones", topic.name)))
+    }
+
+    async fn has_table(&self, topic: &TopicDescription) -> Result<bool, Error> {
+        let found = self.tier.patiently(|| self.tier.tables_named(&topic.name));
+        Ok(found.await.map_err(tier_error)?.contains(&topic.id))
     }
 
     /// Finds a table whose topic is absent or being restored. `wanted` is `NAME` or `NAME/ID`.

@@ -79,6 +79,7 @@ fn no_trace_returns_with_a_rebuild_or_a_restore() {
         &lake.node,
         "CREATE STREAM copied AS SELECT name FROM orders",
     );
+    ok(&lake.node, "wait stream/copied");
     run(
         &lake.node,
         "CREATE MATERIALIZED VIEW totals AS SELECT name, count(*) AS n FROM copied GROUP BY 1",
@@ -239,11 +240,11 @@ fn replaced_files_leave_the_cache() {
 fn only_an_administrator_erases_and_purges() {
     let lake = Lake::in_folder(&[USERS]);
     lake.create("orders", &[]);
-    Curl::user(&lake.node, "root").create_user("owner", "none");
     ok(
         &lake.node,
         "acl create owner --operation all --topic orders",
     );
+    Curl::user(&lake.node, "root").create_user("owner", "none");
     let owner = Curl::user(&lake.node, "owner");
     let erase = format!(
         "POST /v1/sql {}",

@@ -63,10 +63,13 @@ impl Writer {
         {
             return false;
         }
-        let needs_schemas = image
-            .topics()
-            .any(|topic| topic.config.remote_storage_enable || topic.config.lake_enable);
-        let is_due = (needs_schemas || !node.tier.kept_tables().is_empty())
+        let needs_schemas = image.topics().any(|topic| {
+            topic.config.remote_storage_enable
+                || (topic.config.lake_enable && !topic.config.compact)
+        });
+        // An outdated checkpoint could conflict with the schemas when a deletion is undone.
+        let may_restore = self.newest.is_some() && !node.tier.kept_tables().is_empty();
+        let is_due = (needs_schemas || may_restore)
             && (self.failures > 0 || !self.has(&json!(saved_records(&image, false)), &[], &[]));
         self.compared = (!is_due).then_some(image);
         is_due

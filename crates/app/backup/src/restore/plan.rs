@@ -427,6 +427,7 @@ impl Backup {
         topic.partitions = topic.partitions.max(i32::try_from(copied).unwrap_or(0));
         let mut manifests = self.manifests(source, &topic).await?;
         let mut warnings = Vec::new();
+        warnings.extend(self.missing_table(&topic).await?);
         if let Some(table) = &table {
             let deleted = tier.patiently(|| tier.deleted_topics()).await;
             if deleted.map_err(tier_error)?.contains_key(&topic.id) {
