@@ -94,11 +94,12 @@ impl Joins {
         let output = BufReader::new(producer.stdout.take().unwrap());
         output.lines().next().unwrap().unwrap();
         self.insert(800..820);
-        self.ok("wait connector/shop --timeout 180");
+        let orders = format!(r#"SELECT count(*) FROM "{}.orders""#, self.prefix);
+        Shop(self.node()).expect(&orders, &["820"]);
         let refusal = self
             .node()
             .fails(&["wait", "stream/joined", "--timeout", "1"]);
-        assert!(refusal.contains("joined"), "{refusal}");
+        assert!(refusal.contains("not done"), "{refusal}");
         assert!(producer.wait().unwrap().success());
     }
 

@@ -206,6 +206,10 @@ impl SourceCommit {
             .has_small_commits()
             .then_some(&self.snapshots);
         let cut = (self.cut.as_ref()).map(|cut| cut.advance(&job.output_ids(), &ends, snapshots));
+        // After the last snapshot, a new base keeps its end out of all later patches.
+        if self.snapshots.values().max() == Some(&false) {
+            self.bases.clear();
+        }
         let stored = (&open.position, cut.as_ref());
         let committed = job
             .positions
