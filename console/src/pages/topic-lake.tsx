@@ -91,8 +91,8 @@ export function Lake({ topic, changed }: { topic: TopicDetail; changed: () => vo
     setCommitting(false)
   }
   const rebuild = () => confirm({
-    title: `Rebuild the table of ${topic.name}?`, typed: topic.name, label: 'Rebuild the table', action: () => act('rebuild', 'The table is being built again.'),
-    children: 'The log is copied again, and other engines miss rows meanwhile. Rows whose records have left the log stay; if they cannot, the rebuild is refused.',
+    title: `Rebuild the table of ${topic.name}?`, typed: topic.name, label: 'Rebuild the table', action: () => act('rebuild', 'The table is rebuilt.'),
+    children: 'All rows are converted to the latest schema. Other engines see the table as it was until that is complete. A rebuild that would lose rows is refused.',
   })
   const quarantine = link(['sql'], { q: `SELECT * FROM "${topic.name}$quarantine" LIMIT 100` })
   return (

@@ -57,7 +57,6 @@ def expire(topic, values=(), key=None):
 
 def rebuild(topic, options=""):
     run(f"lake rebuild {topic} --yes {options}")
-    run(f"lake commit {topic}")
 
 
 def status(topic):

@@ -150,6 +150,12 @@ impl Follower<'_> {
         let columns = self.decoding.columns();
         self.table
             .start_rebuild(columns, &ends, keeps_old_columns)?;
+        // Only a user's rebuild accepts a gap.
+        if self.notes.last_gap.is_some() {
+            for (index, position) in &mut self.table.progress.partitions {
+                position.missed = old.partitions[index].missed;
+            }
+        }
         let mut former_ends = BTreeMap::new();
         for file in &files {
             former_ends.extend(self.convert(file, &old, &ends, accepts_loss).await?);

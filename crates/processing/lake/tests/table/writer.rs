@@ -341,11 +341,11 @@ async fn the_first_records_are_committed_at_once_and_later_ones_at_the_interval(
 #[tokio::test(start_paused = true)]
 async fn retention_during_an_outage_leaves_a_lasting_report() {
     let mut node = Node::new(1, false).await;
-    node.produce(1, &[("a", "v")]).await;
+    node.produce(1, &[("a", "{}")]).await;
     node.commit().await;
     node.metadata.has_store.store(false, Ordering::Relaxed);
     node.produce(1, &[("b", "v"), ("c", "v")]).await;
-    node.produce(1, &[("d", "v")]).await;
+    node.produce(1, &[("d", "{}")]).await;
     let error = node.host().commit_lake_table(TOPIC).await.unwrap_err();
     assert_eq!(error.message, "table \"orders\": the bucket is down");
     sleep(Duration::from_secs(3600)).await;
@@ -361,6 +361,9 @@ async fn retention_during_an_outage_leaves_a_lasting_report() {
         "1 to 2 of partition 1",
         "lake rebuild orders",
     ];
+    assert_has(&node.commit().await.warnings, &gap);
+    // The first schema starts a rebuild.
+    node.register("integer");
     assert_has(&node.commit().await.warnings, &gap);
     assert_eq!(node.rebuild().await.warnings, [""; 0]);
     assert_eq!(node.keys().await, "ad");

@@ -24,8 +24,8 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType, col, lit};
 use datafusion::physical_plan::{ExecutionPlan, project_schema};
 use millstream_lake::{File, Position, Snapshot, former_rows, misfits, sources};
-use millstream_schema::layout::{METADATA, Part, Rows, TIMESTAMP, VALUE, decoder_id};
-use millstream_schema::{SchemaType, UTC};
+use millstream_schema::UTC;
+use millstream_schema::layout::{METADATA, Rows, TIMESTAMP, VALUE, decoder_id};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use std::sync::Arc;
 use tokio::sync::OnceCell;
@@ -264,25 +264,13 @@ impl LakeTable {
                 "rows of {:?} that only its table has were stored with a former schema, or without one, and can have null in place of their values. These are in the table's columns {names}, which other engines read, such as DuckDB with `FROM iceberg_scan('{}')`",
                 topic.name, snapshot.metadata_location
             )]);
-        } else if self.resolves_fields(wanted) {
+        } else if has_field {
             context.counters.warn(vec![format!(
                 "rows of {:?} that only its table has were stored with a former schema. They have null for values that did not fit it and in newer fields, also in those with a default, and keep the former names of Protobuf's field numbers",
                 topic.name
             )]);
         }
         Ok(())
-    }
-
-    /// Returns whether `wanted` has a field of a format whose readers fill in defaults, or of an
-    /// inferred schema.
-    fn resolves_fields(&self, wanted: &SchemaRef) -> bool {
-        let layout = &self.table.layout;
-        let format = layout.values.as_ref().map(|values| values.schema_type());
-        let mut columns = layout.schema.fields().iter().zip(&layout.parts);
-        format.is_some_and(|format| format != SchemaType::Json || layout.is_inferred())
-            && columns.any(|(field, part)| {
-                matches!(part, Part::Field(_)) && wanted.index_of(field.name()).is_ok()
-            })
     }
 
     /// Returns the offset below which only the table is read, and warns of records that it lacks.

@@ -426,10 +426,9 @@ async fn the_history_converts_former_types_or_warns() {
     pair.table.maintain(&retention).await.unwrap();
     assert_eq!(pair.table.snapshot().unwrap().files.len(), 1);
     assert_eq!(pair.with.rows(sql).await, expected);
-    assert_eq!(
-        pair.with.engine.query(sql).await.unwrap().warnings(),
-        [""; 0]
-    );
+    // Rows without bytes can lack fields, but no stored value is left out.
+    let warnings = pair.with.engine.query(sql).await.unwrap().warnings();
+    assert!(matches!(&warnings[..], [only] if only.contains("newer fields")));
     let filtered = r#"SELECT n FROM "t$history" WHERE "N" = '7' AND n > 4"#;
     assert_eq!(pair.with.rows(filtered).await, [json!({"n": 5.0})]);
     let odd = r#"SELECT sum(odd) FROM "t$history""#;
