@@ -267,10 +267,16 @@ impl Streams {
                 .any(|one| one.key == deployment.key && one.inputs.iter().any(is_output)),
         });
         let graph = caller.graph();
+        // The status of a reader that has just got other inputs still has the former ones.
+        let is_named = |input: &String| is_output(input) || millstream_task::is_pattern(input);
         readers.retain(|one| {
             graph
                 .find(one.key.kind.as_str(), &one.key.name)
-                .is_none_or(|one| caller.must_respect(one))
+                .is_none_or(|object| {
+                    let stays = StreamSpec::of(one).is_some()
+                        || object.footprint.inputs.iter().any(is_named);
+                    stays && caller.must_respect(object)
+                })
         });
         readers
     }

@@ -76,7 +76,7 @@ fn a_renamed_step_replays_only_as_a_named_loss() {
         assert_eq!(folder.settled("SELECT n FROM above"), ["1"]);
     }
     folder.expect(
-        "function deploy direct filter.wasm --input in --output out",
+        "function deploy direct filter.wasm --input in --to out",
         0,
         &["warning: this harms view/total"],
     );
@@ -286,6 +286,22 @@ fn apply_does_not_succeed_with_a_stopped_sink() {
                 &["the key (city), for which table report has no unique index"],
             );
     }
+}
+
+#[test]
+fn a_table_without_a_key_stays_a_topic_of_events() {
+    let shop = Shop::start();
+    shop.database.sql(
+        "shop",
+        "ALTER TABLE orders DROP CONSTRAINT orders_pkey, REPLICA IDENTITY FULL",
+    );
+    let folder = Folder::new(&shop.node, "events");
+    let tables = Shop::source("") + "[topic.'db.public.orders']\npartitions = 3";
+    // The first plan cannot know that the table has no key.
+    folder
+        .declare(&tables)
+        .expect("apply --timeout 20", 1, &["key"]);
+    folder.expect("diff", 0, &["cleanup.policy: compact -> (unset)"]);
 }
 
 #[test]

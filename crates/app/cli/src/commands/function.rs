@@ -250,13 +250,8 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
         spec["limits"][name] = json!(limit);
     }
     deploy.values.add_to(&mut spec)?;
-    let answer = client
-        .call(
-            Method::POST,
-            "/v1/functions",
-            &json!({"name": deploy.name, "spec": spec}),
-        )
-        .await?;
+    let body = json!({"name": deploy.name, "spec": spec});
+    let answer = client.call(Method::POST, "/v1/functions", &body).await?;
     warn_of_losses(&answer);
     print_result(node.output, &deployed_text(&deploy.name, &answer), &answer)?;
     let deployed = Deployed {

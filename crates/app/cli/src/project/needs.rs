@@ -7,6 +7,7 @@ use crate::error::Error;
 use millstream_operations::ExportedObject;
 use millstream_task::object::Refill;
 use serde_json::json;
+use std::collections::BTreeMap;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
@@ -16,40 +17,14 @@ pub async fn add_options(
     steps: &mut [Step],
     stored: &[ExportedObject],
 ) -> Result<(), Error> {
-    let mut writers = Vec::new();
-    for step in steps.iter() {
-        let Step {
-            id, object, change, ..
-        } = step;
-        writers.extend(object.iter().map(|one| {
-            (
-                id.to_string(),
-                one.spec.clone(),
-                change.writes.clone(),
-                change.flow.options.clone(),
-            )
-        }));
-    }
-    let foreign = stored.iter().filter(|one| {
-        !one.flow.options.is_empty() && steps.iter().all(|step| step.id.to_string() != one.id())
-    });
-    writers.extend(foreign.map(|one| {
-        (
-            one.id(),
-            one.spec.clone(),
-            one.writes.clone(),
-            one.flow.options.clone(),
-        )
-    }));
-    writers.retain(|(.., options)| !options.is_empty());
     // The topic of a table is PREFIX.SCHEMA.TABLE.
     let may_be_table = |id: &Id| id.kind == Kind::Topic && id.name.matches('.').count() > 1;
-    for step in steps.iter_mut().filter(|one| may_be_table(&one.id)) {
+    for at in 0..steps.len() {
+        let id = Some(&steps[at].id).filter(|id| may_be_table(id));
+        let needed = id.and_then(|id| needed_options(&id.to_string(), steps, stored));
+        let step = &mut steps[at];
         let name = &step.id.name;
-        let writer = writers
-            .iter()
-            .find(|(_, spec, writes, _)| fills(spec, writes, &step.id.to_string()));
-        let (Some(topic), Some((writer, .., options))) = (&mut step.object, writer) else {
+        let (Some(topic), Some((writer, options))) = (&mut step.object, &needed) else {
             continue;
         };
         let has_key = survey
@@ -96,6 +71,23 @@ pub async fn add_options(
         }
     }
     Ok(())
+}
+
+/// Returns the writer of `topic/NAME` that needs options, and those options.
+fn needed_options(
+    topic: &str,
+    steps: &[Step],
+    stored: &[ExportedObject],
+) -> Option<(String, BTreeMap<String, String>)> {
+    let declared = steps.iter().filter_map(|one| {
+        let writes = fills(&one.object.as_ref()?.spec, &one.change.writes, topic);
+        writes.then(|| (one.id.to_string(), one.change.flow.options.clone()))
+    });
+    let stored = stored
+        .iter()
+        .filter(|it| fills(&it.spec, &it.writes, topic));
+    let mut all = declared.chain(stored.map(|it| (it.id(), it.flow.options.clone())));
+    all.find(|(_, options)| !options.is_empty())
 }
 
 /// Adds a problem for each table that can't be emptied, or whose key does not fit its new topic.

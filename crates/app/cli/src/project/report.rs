@@ -89,6 +89,8 @@ impl Report {
             Action::Update | Action::None => '~',
         };
         let mut details = details(change);
+        // A probe advises the refill that the plan has already.
+        details.retain(|text| step.refills.is_empty() || !text.contains("connector snapshot"));
         if !after.is_empty() {
             let is_new = change.action == Action::Create;
             details.extend(is_new.then(|| "new".to_owned()));
