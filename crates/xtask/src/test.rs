@@ -327,6 +327,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SCALE=2 MILLSTREAM_SEEDS=6 cargo test --workspace --test e2e lake::hold::",
     ),
     Check(
+        "all-lake-rebuild",
+        "MILLSTREAM_SCALE=5 MILLSTREAM_SEEDS=4 cargo test --workspace --test e2e lake::rebuild::",
+    ),
+    Check(
         "all-lake-writer",
         "MILLSTREAM_SCALE=17 MILLSTREAM_SEEDS=50 \
          cargo test --workspace --test e2e --test table -- lake::writer:: follows_a_model",
