@@ -56,6 +56,21 @@ fn envelopes_are_compared_and_doubtful_rows_raise_a_warning() {
 
 #[test]
 fn a_repeat_counts_once_compaction_has_removed_its_original() {
+    compact_repeats();
+}
+
+#[test]
+#[ignore = "three nodes; `cargo xtask test --all` runs it"]
+fn new_replicas_know_that_repeats_were_compacted() {
+    let mut shop = compact_repeats();
+    shop.cluster.grow(3, &[]);
+    shop.cluster.nodes[0].stop();
+    shop.cluster.nodes.swap(0, 1);
+    shop.sql("CREATE MATERIALIZED VIEW moved AS SELECT sum(amount) AS n FROM TOPIC");
+    shop.assert_revenue("moved");
+}
+
+fn compact_repeats() -> Shop {
     let mut shop = Shop::start(Engine::Postgres, 1);
     shop.capture("");
     shop.sql("CREATE MATERIALIZED VIEW paused AS SELECT sum(amount) AS n FROM TOPIC");
@@ -89,6 +104,7 @@ fn a_repeat_counts_once_compaction_has_removed_its_original() {
         shop.ok(&format!("{kind} accept-loss {name}"));
         assert!(!warns(), "{name}");
     }
+    shop
 }
 
 struct Shop {

@@ -51,6 +51,7 @@ async fn download(tier: &Tier, log: &Log, manifest: &Manifest) -> Result<(), Err
         if let Some(first) = batches.first().filter(|first| first.base_offset() < start) {
             log.reset(first.base_offset()).await?;
         }
+        log.inherit_compaction(&batches, manifest.vacant_to).await?;
         log.append_replicated(&batches).await?;
     }
     log.continue_at(manifest.vacant_to, false).await?;

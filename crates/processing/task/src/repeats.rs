@@ -135,7 +135,7 @@ impl TaskHandle {
             .await;
         let compaction = compaction.map_err(|error| self.input.explain(error))?;
         let target = compaction.map_or(Offset::ZERO, |it| it.target);
-        // A replica that has copied a compacted log does not know where that compaction ended.
+        // A link does not know where the compaction of its source ended.
         let is_unknown = reading.gaps_end > target;
         let is_doubtful = (0..records.len()).any(|at| {
             let offset = Offset(records.offsets[at]);

@@ -162,7 +162,7 @@ async fn write(
     if !batches.is_empty() {
         let turn = writer::pause(partition).await;
         let appended = match check_position(partition, position) {
-            Ok(()) => append(partition, position, &batches).await,
+            Ok(()) => append(partition, position, &batches, high_watermark).await,
             Err(outdated) => Err(outdated),
         };
         turn.drain();
@@ -242,6 +242,7 @@ async fn append(
     partition: &Arc<Partition>,
     position: FetchPosition,
     batches: &[Batch],
+    high_watermark: Offset,
 ) -> Result<(), Failure> {
     let appended = async {
         if let Some(first) = batches.first()
@@ -252,6 +253,10 @@ async fn append(
             // The leader's log start offset is within this batch.
             partition.log.reset(first.base_offset()).await?;
         }
+        partition
+            .log
+            .inherit_compaction(batches, high_watermark)
+            .await?;
         let placed = partition.log.append_replicated(batches).await?;
         Written {
             batches,

@@ -136,6 +136,33 @@ impl Log {
             .unwrap_or_default()
     }
 
+    /// Prepares the append of batches from another log, which ends at `end`. If compaction has left
+    /// gaps in them, it can have reached that end.
+    ///
+    /// # Errors
+    /// I/O errors.
+    pub async fn inherit_compaction(
+        &self,
+        batches: &[millstream_record::Batch],
+        end: Offset,
+    ) -> Result<(), Error> {
+        let from = self.log_end();
+        let records: i64 = batches.iter().map(|it| i64::from(it.record_count())).sum();
+        if !self.config().compact
+            || batches
+                .last()
+                .is_none_or(|it| it.next_offset() - from <= records)
+        {
+            return Ok(());
+        }
+        let before = self.cleaner_target();
+        self.0.state.lock().cleaner_target = Some(end.max(before));
+        if before <= from {
+            self.0.store_checkpoint().await?;
+        }
+        Ok(())
+    }
+
     /// Restores the end offset of a compaction by an earlier process.
     pub fn set_cleaned_to(&self, offset: Offset) {
         self.0.state.lock().cleaned_to = Some(offset);

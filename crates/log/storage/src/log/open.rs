@@ -175,7 +175,7 @@ impl Log {
             recovery_point,
             holds: stored.holds.clone(),
             swept_at: stored.swept_at,
-            cleaner_target: stored.cleaner_target.map(|to| to.min(end)),
+            cleaner_target: stored.cleaner_target,
             sweep_end: None,
             stored,
             missing: Vec::new(),
