@@ -209,7 +209,7 @@ fn earlier_steps_give_no_wrong_answers_on_inferred_or_encoded_values() {
         let refusal = node.fails(&["sql", "-c", &format!("SELECT 1 FROM {copy} {PAYS}")]);
         assert!(refusal.contains("_value->'pod'"), "{refusal}");
     }
-    shop.expect_failure("paying", "_value->'pod'");
+    shop.expect_failure("paying", "reading pod as JSON");
     eventually("the stream stops", Duration::from_mins(1), || {
         let described = node.run(&["stream", "describe", "days", "-o", "json"]);
         String::from_utf8_lossy(&described.stdout)

@@ -31,7 +31,7 @@ FIELDS = {
     "added": NUMBER | {"millstream.decimal": [4, 2]},
 }
 MISFITS = [("id", None), ("id", 2**31), ("amount", 12.505), ("amount", 1e8), ("amount", 1e300), ("ratio", 16777217), ("ratio", 1e300),
-           ("count", 1.5), ("count", 1e19), ("wide", "0.0000000001"), ("wide", "NaN"), ("userId", "x"), ("box", {}),
+           ("count", 1.5), ("count", 1e19), ("count", 2**53 + 1), ("wide", "0.0000000001"), ("wide", "NaN"), ("userId", "x"), ("box", {}),
            ("sizes", [1, None]), ("sizes", [1, 2**31]), ("fees", {"a": 1, "b": 0.25})]
 
 

@@ -286,6 +286,10 @@ impl Cast {
             let Some((plain, is_rounded)) = fixed_point(text?, scale) else {
                 return text.filter(|_| is_float).map(str::to_owned);
             };
+            // The decoder may have rounded a JSON number with so many digits.
+            if *values.data_type() == DataType::Float64 && plain.replace('.', "").trim_matches(['-', '0']).len() > f64::DIGITS as usize {
+                return None;
+            }
             if is_rounded && may_round {
                 self.warnings.insert(format!("rounds values of column {path} to {kind}; for another type, cast it in a stream"));
             }
