@@ -71,6 +71,13 @@ impl Joins {
 
     fn run(mut self) {
         self.create("joined");
+        let prefix = self.prefix;
+        Shop(self.node()).sql(&format!(
+            r#"CREATE MATERIALIZED VIEW windows WITH (lateness = '1 hour') AS
+               SELECT date_bin(INTERVAL '1 minute', o._timestamp) AS minute, o.id, max(c.level) AS level
+               FROM "{prefix}.orders" o JOIN latest("{prefix}.customers") c ON c.id = o.customer
+               GROUP BY minute, o.id"#
+        ));
         self.assert_complete("joined", "after the snapshot");
         self.insert(500..800);
         self.assert_complete("joined", "after new commits");
@@ -78,9 +85,11 @@ impl Joins {
         self.assert_complete("joined", "after a delayed marker");
         self.hold_customers_back();
         self.assert_complete("joined", "after a second snapshot");
+        self.assert_complete("windows", "in a view whose windows close");
         self.sql("UPDATE customers SET level = 0");
         self.ok("wait --timeout 180");
         self.create("replayed");
+        self.ok("wait --timeout 180");
         let rows = |name: &str| Shop(self.node()).rows(&format!("SELECT id, level FROM {name}"));
         assert_eq!(rows("replayed"), rows("joined"), "a later change is hidden");
     }

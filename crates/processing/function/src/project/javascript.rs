@@ -64,6 +64,8 @@ fn install(folder: &Path) -> Result<(), Error> {
         .env_remove("NODE_ENV")
         .arg("install");
     if other.is_none() {
+        // npm trusts this list of the installed versions, which can be wrong. It may be missing.
+        let _ = std::fs::remove_file(folder.join("node_modules/.package-lock.json"));
         command.args(["--no-audit", "--no-fund", "--loglevel=error"]);
     }
     run(&mut command).map(drop)
