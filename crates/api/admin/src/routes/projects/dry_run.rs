@@ -99,10 +99,9 @@ async fn dry_run(
         names.sort();
         names.dedup();
     }
-    change.facts = node
-        .host
-        .topic_facts(&change.flow, change.action != Action::None)
-        .await;
+    // A plan can replace an unchanged query because of its inputs.
+    let may_change = change.action != Action::None || !change.flow.columns.is_empty();
+    change.facts = node.host.topic_facts(&change.flow, may_change).await;
     change
         .facts
         .retain(|(topic, _)| caller.may(Right::Describe(topic)));
