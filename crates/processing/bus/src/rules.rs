@@ -228,6 +228,13 @@ impl Kind for Rules {
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {
         let rule = Arc::new(Rule::parse(&deployment.key.name, &deployment.spec)?);
         self.check_references(&rule).await?;
+        for target in &rule.targets {
+            if let (Target::Topic(topic), true) = (&target.to, target.same_schema) {
+                let registry = &self.0.ports.registry;
+                let checked = registry.check_copy(&rule.input.topic(), &value_subject(topic));
+                checked.map_err(|error| TaskError::new(error.kind(), error.to_string()))?;
+            }
+        }
         // A lane is past its stored events, and only an HTTP target of their partition retries them.
         let waiting = self.0.retries.waiting(&rule.name).await?;
         let mut events = 0;

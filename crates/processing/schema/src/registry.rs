@@ -70,6 +70,24 @@ impl dyn Registry {
         }
     }
 
+    /// Checks the first version that [`Self::copy_versions`] would add, which the others follow.
+    ///
+    /// # Errors
+    /// `Incompatible`.
+    pub fn check_copy(&self, topic: &str, to: &str) -> Result<(), Error> {
+        let from = value_subject(topic);
+        for (version, _) in self.version_ids(&from) {
+            if let Some(registered) = self.by_version(&from, version)
+                && self
+                    .find_or_check(to, &Schema::of(&registered, self)?)?
+                    .is_none()
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Adds each version of a topic's value schema to the subject `to`, unless `copied` has its id.
     ///
     /// # Errors

@@ -102,12 +102,17 @@ impl Codec {
         Ok(())
     }
 
-    /// Registers the schemas of the outputs, unless a declared one is incompatible.
+    /// Registers the schemas of the outputs, unless one is incompatible.
     pub(crate) async fn register_outputs(&self) -> Result<(), Error> {
         for target in &self.outputs {
             if let Target::Declared { subject, form, .. } = target {
                 let checked = self.registry.find_or_check(subject, form.schema());
                 checked.map_err(|error| self.failure(&error))?;
+            } else if let Target::Same { subject, .. } = target {
+                for topic in &self.inputs {
+                    let checked = self.registry.check_copy(topic, subject);
+                    checked.map_err(|error| self.failure(&error))?;
+                }
             }
         }
         for target in &self.outputs {
