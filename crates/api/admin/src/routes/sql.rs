@@ -38,8 +38,8 @@ const QUARANTINED: HeaderName = HeaderName::from_static("millstream-quarantined"
 const ERROR_KIND: HeaderName = HeaderName::from_static("millstream-error");
 /// Warnings of the statements, as a JSON array of strings. Those with counts are also a trailer.
 const WARNINGS: HeaderName = HeaderName::from_static("millstream-warnings");
-/// Maximum number of warnings in a response, because clients limit the size of headers.
-const WARNINGS_MAX: usize = 3;
+/// Size after which further warnings are only counted, because clients limit the size of headers.
+const WARNINGS_BYTES_MAX: usize = 2500;
 /// Bytes of rows to buffer before the headers are sent.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Time to buffer the first rows.
@@ -292,7 +292,18 @@ fn field_warnings(skipped: &[SkippedRecords]) -> Vec<String> {
 
 /// Value of [`WARNINGS`], with JSON's escapes for all characters that a header cannot have.
 fn warnings_header(warnings: &[String]) -> Option<HeaderValue> {
-    let text = json!(warnings.chunks(WARNINGS_MAX).next()?).to_string();
+    let mut shown = vec![warnings.first()?.clone()];
+    for warning in &warnings[1..] {
+        if shown.iter().map(String::len).sum::<usize>() > WARNINGS_BYTES_MAX {
+            let count = warnings.len() - shown.len();
+            shown.push(format!(
+                "{count} more warnings are left out; a client of PostgreSQL's protocol gets all"
+            ));
+            break;
+        }
+        shown.push(warning.clone());
+    }
+    let text = json!(shown).to_string();
     let escape = |unit: u16| match u8::try_from(unit) {
         Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
         _ => format!("\\u{unit:04x}"),
