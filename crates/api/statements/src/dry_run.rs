@@ -311,7 +311,9 @@ impl Statements {
         if let Some(old) = old {
             let effect = "continues at its offsets; its earlier results stay";
             change.effects.push(effect.to_owned());
-            if old.state.is_some() && !spec.keeps_state_of(old) {
+            // A join with tables reads them again. Only one with `lateness` keeps events.
+            let gaps = old.truncation_warnings(streams.topics.as_ref()).await;
+            if (old.late_topic.is_some() || !gaps.is_empty()) && !spec.keeps_state_of(old) {
                 let loss = "the rows that its join has kept";
                 change.losses.push(loss.to_owned());
             }

@@ -90,7 +90,7 @@ fn a_renamed_column_of_a_stream_does_not_empty_the_totals() {
     let declare = |column: &str, summed: &str| {
         folder.declare("").sql(&format!(
             "CREATE TABLE sales (buyer text, amount bigint);
-             CREATE STREAM paid AS SELECT buyer, amount AS {column} FROM sales;
+             CREATE STREAM paid WITH (topic = 'paid') AS SELECT buyer, amount AS {column} FROM sales;
              CREATE MATERIALIZED VIEW sums AS SELECT buyer, sum({summed}) AS n FROM paid GROUP BY 1"
         ))
     };
@@ -112,6 +112,18 @@ fn a_renamed_column_of_a_stream_does_not_empty_the_totals() {
     assert_eq!(folder.settled("SELECT n FROM sums"), ["9"]);
     assert_eq!(declare("cents", "cents").harms(), lost);
     assert_eq!(declare("amount", "amount").harms(), lost);
+    // A stream with a new name continues the topic of the old one.
+    let renamed = |columns: &str, summed: &str| {
+        folder.sql(&format!(
+            "CREATE TABLE sales (buyer text, amount bigint);
+             CREATE STREAM heir WITH (topic = 'paid', start = 'latest') AS SELECT buyer, {columns} FROM sales;
+             CREATE MATERIALIZED VIEW sums AS SELECT buyer, sum({summed}) AS n FROM paid GROUP BY 1"
+        ))
+    };
+    assert_eq!(renamed("amount", "amount").harms(), lost);
+    renamed("amount AS cents", "coalesce(cents, amount)").converge("apply --prune --allow-loss stream/paid");
+    renamed("amount AS cents, 1 AS one", "coalesce(cents, amount)").converge("apply");
+    assert_eq!(renamed("amount AS cents, 1 AS one", "cents").harms(), lost);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use crate::http::segment;
 use crate::test_node::TestNode;
 use millstream_operations::{Action, Change, ExportedObject};
 use millstream_runtime::{Clock, SystemClock};
+use millstream_task::object::Effect;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -210,13 +211,11 @@ impl Compiler<'_> {
         stream: &Step,
         includes_stored: bool,
     ) -> Result<(), Error> {
-        let stays = stream.id.kind == Kind::Stream
-            && matches!(stream.change.action, Action::None | Action::Update);
-        let old = self
-            .stored
-            .iter()
-            .find(|one| stays && one.id() == stream.id.to_string());
-        let (Some(old), Some(topic)) = (old, stream.change.flow.outputs.first()) else {
+        let output = stream.change.flow.outputs.first();
+        let mut effects = self.steps.iter().flat_map(|one| &one.change.impact);
+        let stays = !effects.any(|one| matches!(one, Effect::NewTopic(name) if Some(name) == output));
+        let mut streams = self.stored.iter().filter(|one| stays && one.kind == "stream");
+        let (Some(old), Some(topic)) = (streams.find(|one| one.flow.outputs.first() == output), output) else {
             return Ok(());
         };
         let subject = format!("{topic}-value");

@@ -13,6 +13,7 @@ use millstream_schema::{
     keyword, value_subject,
 };
 use millstream_sql_dialect::typed_column;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Existing stream and topic with the names that a `CREATE STREAM` statement uses.
 #[derive(Debug, Clone, Default)]
@@ -84,8 +85,11 @@ pub fn decide(
         (None, Some(_)) if header.topic.is_some() => true,
         (None, Some(reason)) => return Err(conflict_error(&spec, &reason)),
     };
+    let inherited = inherited_columns(&spec, found, schemas);
+    let shares_topic = shares_topic && inherited.iter().all(|all| spec.columns().is_subset(all));
     let mut spec = StreamSpec {
         shares_topic,
+        partial_columns: partial_columns(&spec, found, inherited, schemas),
         ..spec
     };
     // A shared topic that has bytes as hexadecimal text fits only the original forms.
@@ -104,19 +108,38 @@ pub fn decide(
         }
     } else if let Some(latest) = latest {
         let has_records = found.topic.as_ref().is_some_and(|topic| topic.has_records);
-        if let Some(old) = replaced.filter(|_| has_records) {
-            let now = spec.columns();
-            let changed = &now ^ &old.columns();
-            for name in changed.iter().chain(old.partial_columns.keys()) {
-                spec.partial_columns
-                    .insert(name.clone(), now.contains(name));
-            }
-        }
         spec.schema = with_earlier_columns(&spec, &latest, has_records, schemas)?;
     }
     Ok(Creation::Deploy {
         spec: Box::new(spec),
     })
+}
+
+/// Returns the columns of a topic that has no other writer, and a schema in the form of a stream's.
+/// A renamed stream finds such a topic, and becomes its owner when it adds a column.
+fn inherited_columns(spec: &StreamSpec, found: &ExistingNames, schemas: &dyn SchemaLookup) -> Option<BTreeSet<String>> {
+    let text = schemas.latest(&spec.subject())?.text;
+    let root: serde_json::Value = serde_json::from_str(&text).ok()?;
+    let is_open = root["required"].is_null() && root["additionalProperties"].is_null();
+    (is_open && root["title"] == spec.output && found.topic.as_ref()?.writers.is_empty())
+        .then(|| keyword::view_types(&text).into_keys().collect())
+}
+
+/// Returns [`StreamSpec::partial_columns`] for the next generation.
+fn partial_columns(spec: &StreamSpec, found: &ExistingNames, inherited: Option<BTreeSet<String>>, schemas: &dyn SchemaLookup) -> BTreeMap<String, bool> {
+    let now = spec.columns();
+    let mut partial = BTreeSet::new();
+    if let Some(old) = found.stream.as_ref().filter(|old| old.output == spec.output) {
+        partial = &now ^ &old.columns();
+        partial.extend(old.partial_columns.keys().cloned());
+    } else if let Some(all) = inherited {
+        let first = schemas.version_ids(&spec.subject()).first().and_then(|(_, id)| schemas.by_id(*id));
+        let first = keyword::view_types(&first.map(|it| it.text).unwrap_or_default());
+        partial = &all | &now;
+        partial.retain(|name| !first.contains_key(name) || !now.contains(name));
+    }
+    partial.retain(|_| found.topic.iter().any(|topic| topic.has_records));
+    partial.iter().map(|name| (name.clone(), now.contains(name))).collect()
 }
 
 /// Checks that a stream's schema can still read the rows of its query. A later inference can have

@@ -152,14 +152,6 @@ impl Transition {
         }
         new
     }
-
-    /// Returns the columns that its first output gains, and those that it loses.
-    fn column_changes<'a>(&'a self, flow: &'a Flow) -> [Vec<&'a String>; 2] {
-        let is_known =
-            |old: &&Flow| !flow.columns.is_empty() && old.outputs.first() == flow.outputs.first();
-        let old = self.before.as_ref().filter(is_known).unwrap_or(flow);
-        [(flow, old), (old, flow)].map(|(a, b)| a.columns.difference(&b.columns).collect())
-    }
 }
 
 struct Changes<'a> {
@@ -279,7 +271,7 @@ impl Changes<'_> {
     }
 
     fn find_removed_columns(&self, one: &Transition, flow: &Flow, forecast: &mut Forecast) {
-        let [added, removed] = one.column_changes(flow);
+        let [added, removed] = column_changes(self.former_writer(one, flow), flow);
         let own = removed
             .into_iter()
             .filter_map(|column| Some((flow.outputs.first()?, column)));
@@ -333,7 +325,7 @@ impl Changes<'_> {
             writers.find_map(|(writer, its)| {
                 if self.keeps(input, TopicFact::Written) {
                     let old = self.predecessor(one, flow).map(|(_, old)| old);
-                    return lacking_column((writer, its), input, flow, old);
+                    return lacking_column((self.former_writer(writer, its), its), input, flow, old);
                 }
                 let was_writer = writer
                     .continued()
@@ -400,6 +392,14 @@ impl Changes<'_> {
         })
     }
 
+    /// Returns the stored query whose output a query continues, or else that query itself.
+    fn former_writer<'a>(&'a self, one: &Transition, flow: &'a Flow) -> &'a Flow {
+        let replaced = self.objects.iter().filter(|it| it.id == one.id || it.after.is_none());
+        let mut stored = replaced.filter_map(|it| it.before.as_ref());
+        let found = stored.find(|old| !old.columns.is_empty() && old.outputs.first() == flow.outputs.first());
+        found.unwrap_or(flow)
+    }
+
     fn staying(&self) -> impl Iterator<Item = (&Transition, &Flow)> {
         (self.objects.iter()).filter_map(|one| Some((one, one.after.as_ref()?)))
     }
@@ -457,13 +457,15 @@ impl Changes<'_> {
 /// Describes a column that `reader` reads, unlike its predecessor `old`, and that only some records
 /// of a stream have.
 fn lacking_column(
-    (writer, flow): (&Transition, &Flow),
+    (stored, flow): (&Flow, &Flow),
     topic: &str,
     reader: &Flow,
     old: Option<&Flow>,
 ) -> Option<String> {
-    let stored = writer.before.as_ref().filter(|_| !flow.replaces)?;
-    let changed = writer.column_changes(flow).concat();
+    if flow.replaces {
+return None;
+}
+    let changed = column_changes(stored, flow).concat();
     let partial = BTreeSet::from_iter(changed.into_iter().chain(&stored.partial_columns));
     let lacking = |query: &Flow| {
         let read = query.read_columns.get(topic);
@@ -480,6 +482,12 @@ fn lacking_column(
     Some(format!(
         "some records of topic/{topic} lack the column {column:?}; after a rename, read coalesce(NEW, OLD), or give the stream a new name"
     ))
+}
+
+/// Returns the columns that an output gains, and those that it loses, as far as they are known.
+fn column_changes<'a>(old: &'a Flow, new: &'a Flow) -> [Vec<&'a String>; 2] {
+    let new = if new.columns.is_empty() { old } else { new };
+    [(new, old), (old, new)].map(|(a, b)| a.columns.difference(&b.columns).collect())
 }
 
 fn overlaps(one: &str, other: &str) -> bool {
