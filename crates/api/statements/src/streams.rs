@@ -292,11 +292,20 @@ impl Streams {
                 schema,
                 checked_against,
             };
-            let registered = self
-                .schemas
-                .register(register)
-                .await
-                .map_err(schemas_error)?;
+            let first = self.schemas.register(register.clone()).await;
+            let mut registered = first.map_err(schemas_error)?;
+            // Sinks read with the latest version, so the schema of a reverted statement must become it.
+            if Some(registered.version) < checked_against.flatten() {
+                let deleted =
+                    self.schemas
+                        .delete_version(&subject, Some(registered.version), false);
+                deleted.await.map_err(schemas_error)?;
+                registered = self
+                    .schemas
+                    .register(register)
+                    .await
+                    .map_err(schemas_error)?;
+            }
             if let Some(view) = &mut spec.view {
                 view.schema_ids.insert(subject, registered.id);
             }

@@ -121,7 +121,8 @@ fn a_renamed_column_of_a_stream_does_not_empty_the_totals() {
         ))
     };
     assert_eq!(renamed("amount", "amount").harms(), lost);
-    renamed("amount AS cents", "coalesce(cents, amount)").converge("apply --prune --allow-loss stream/paid");
+    renamed("amount AS cents", "coalesce(cents, amount)")
+        .converge("apply --prune --allow-loss stream/paid");
     renamed("amount AS cents, 1 AS one", "coalesce(cents, amount)").converge("apply");
     assert_eq!(renamed("amount AS cents, 1 AS one", "cents").harms(), lost);
 }
@@ -131,7 +132,8 @@ fn statements_follow_the_columns_that_they_read() {
     let node = start_node();
     let folder = Folder::new(&node, "stars");
     let declare = |added: &str, unread: &str| {
-        folder.declare("").sql(&format!(
+        let rule = "[rule.copy]\ninput.topic = 'changes'\npattern.n = [8]\ntarget.topic = 'copy'\nsame_schema = true";
+        folder.declare(rule).sql(&format!(
             "CREATE TABLE items (id bigint PRIMARY KEY, n bigint{added});
              CREATE STREAM changes AS SELECT * FROM items;
              CREATE MATERIALIZED VIEW whole AS SELECT * FROM items;
@@ -152,7 +154,7 @@ fn statements_follow_the_columns_that_they_read() {
     folder.expect("stream restart top", 0, &[]);
     folder.rows("INSERT INTO items VALUES (2, 8, 'new')");
     assert_eq!(folder.settled("SELECT n FROM top"), ["8"]);
-    for reader in ["changes", "whole"] {
+    for reader in ["changes", "copy", "whole"] {
         assert_eq!(
             folder.rows(&format!("SELECT note FROM {reader} WHERE id = 2")),
             ["new"]
@@ -264,6 +266,14 @@ fn the_table_of_a_sink_follows_its_view() {
         assert_eq!(harms, ["connector/out refill connector/out"]);
         assert_eq!(folder.get("/v1/connectors/out")["warnings"], json!([]));
     }
+    shop.declare("a", &BY_BUYER.replace("AS n", "AS m"))
+        .converge("apply");
+    shop.database
+        .sql("shop", "INSERT INTO orders VALUES (4, 'bob', 'rome')");
+    shop.declare("a", BY_BUYER).converge("apply");
+    shop.database
+        .sql("shop", "ALTER TABLE report DROP COLUMN m");
+    shop.assert_report(BY_BUYER);
     // The next apply remembers a refill that has failed.
     shop.database.sql(
         "shop",

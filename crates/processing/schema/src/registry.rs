@@ -78,14 +78,28 @@ impl dyn Registry {
         let from = value_subject(topic);
         for (version, _) in self.version_ids(&from) {
             if let Some(registered) = self.by_version(&from, version)
-                && self
-                    .find_or_check(to, &Schema::of(&registered, self)?)?
-                    .is_none()
+                && (self.extended_version(&registered, to).is_some()
+                    || self
+                        .find_or_check(to, &Schema::of(&registered, self)?)?
+                        .is_none())
             {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Returns the latest version of `to` if `next` has followed it in its own subject, at the same
+    /// level, and only adds columns. A stream does so with an open schema, which the check refuses.
+    fn extended_version(&self, next: &crate::Registered, to: &str) -> Option<i32> {
+        let latest = self.latest(to)?;
+        let mut versions = self.version_ids(&next.subject).into_iter();
+        let follows = versions.any(|(version, id)| id == latest.id && version < next.version);
+        let [old, new] = [&latest.text, &next.text].map(|text| crate::keyword::view_types(text));
+        let adds = old.len() < new.len() && old.keys().all(|name| new.contains_key(name));
+        let is_json = next.schema_type == crate::SchemaType::Json;
+        (follows && adds && is_json && self.level(to) == self.level(&next.subject))
+            .then_some(latest.version)
     }
 
     /// Adds each version of a topic's value schema to the subject `to`, unless `copied` has its id.
@@ -104,7 +118,11 @@ impl dyn Registry {
                 && let Some(registered) = self.by_version(&from, version)
             {
                 let schema = Schema::of(&registered, self)?;
-                self.ensure(to, &schema, &registered.references).await?;
+                let references = &registered.references;
+                match self.extended_version(&registered, to) {
+                    None => self.ensure(to, &schema, references).await?,
+                    latest => self.append(to, &schema, references, latest).await?,
+                };
                 copied.insert(id);
             }
         }

@@ -213,9 +213,16 @@ impl Compiler<'_> {
     ) -> Result<(), Error> {
         let output = stream.change.flow.outputs.first();
         let mut effects = self.steps.iter().flat_map(|one| &one.change.impact);
-        let stays = !effects.any(|one| matches!(one, Effect::NewTopic(name) if Some(name) == output));
-        let mut streams = self.stored.iter().filter(|one| stays && one.kind == "stream");
-        let (Some(old), Some(topic)) = (streams.find(|one| one.flow.outputs.first() == output), output) else {
+        let stays =
+            !effects.any(|one| matches!(one, Effect::NewTopic(name) if Some(name) == output));
+        let mut streams = self
+            .stored
+            .iter()
+            .filter(|one| stays && one.kind == "stream");
+        let (Some(old), Some(topic)) = (
+            streams.find(|one| one.flow.outputs.first() == output),
+            output,
+        ) else {
             return Ok(());
         };
         let subject = format!("{topic}-value");

@@ -123,21 +123,6 @@ impl Codec {
         Ok(())
     }
 
-    /// Checks the first version of each input that an output with `same_schema` lacks.
-    fn check_copies(&self, subject: &str) -> Result<(), SchemaError> {
-        let registry = &self.registry;
-        for topic in &self.inputs {
-            let ids = registry.version_ids(&value_subject(topic));
-            for version in ids.into_iter().filter_map(|(_, id)| registry.by_id(id)) {
-                let schema = Schema::of(&version, registry.as_ref())?;
-                if registry.find_or_check(subject, &schema)?.is_none() {
-                    break;
-                }
-            }
-        }
-        Ok(())
-    }
-
     /// Returns the format of an output, after its schemas are registered.
     pub(super) async fn encoding(&self, target: &Target) -> Result<Encoding, SchemaError> {
         match target {

@@ -117,7 +117,11 @@ pub fn decide(
 
 /// Returns the columns of a topic that has no other writer, and a schema in the form of a stream's.
 /// A renamed stream finds such a topic, and becomes its owner when it adds a column.
-fn inherited_columns(spec: &StreamSpec, found: &ExistingNames, schemas: &dyn SchemaLookup) -> Option<BTreeSet<String>> {
+fn inherited_columns(
+    spec: &StreamSpec,
+    found: &ExistingNames,
+    schemas: &dyn SchemaLookup,
+) -> Option<BTreeSet<String>> {
     let text = schemas.latest(&spec.subject())?.text;
     let root: serde_json::Value = serde_json::from_str(&text).ok()?;
     let is_open = root["required"].is_null() && root["additionalProperties"].is_null();
@@ -126,20 +130,35 @@ fn inherited_columns(spec: &StreamSpec, found: &ExistingNames, schemas: &dyn Sch
 }
 
 /// Returns [`StreamSpec::partial_columns`] for the next generation.
-fn partial_columns(spec: &StreamSpec, found: &ExistingNames, inherited: Option<BTreeSet<String>>, schemas: &dyn SchemaLookup) -> BTreeMap<String, bool> {
+fn partial_columns(
+    spec: &StreamSpec,
+    found: &ExistingNames,
+    inherited: Option<BTreeSet<String>>,
+    schemas: &dyn SchemaLookup,
+) -> BTreeMap<String, bool> {
     let now = spec.columns();
     let mut partial = BTreeSet::new();
-    if let Some(old) = found.stream.as_ref().filter(|old| old.output == spec.output) {
+    if let Some(old) = found
+        .stream
+        .as_ref()
+        .filter(|old| old.output == spec.output)
+    {
         partial = &now ^ &old.columns();
         partial.extend(old.partial_columns.keys().cloned());
     } else if let Some(all) = inherited {
-        let first = schemas.version_ids(&spec.subject()).first().and_then(|(_, id)| schemas.by_id(*id));
+        let first = schemas
+            .version_ids(&spec.subject())
+            .first()
+            .and_then(|(_, id)| schemas.by_id(*id));
         let first = keyword::view_types(&first.map(|it| it.text).unwrap_or_default());
         partial = &all | &now;
         partial.retain(|name| !first.contains_key(name) || !now.contains(name));
     }
     partial.retain(|_| found.topic.iter().any(|topic| topic.has_records));
-    partial.iter().map(|name| (name.clone(), now.contains(name))).collect()
+    partial
+        .iter()
+        .map(|name| (name.clone(), now.contains(name)))
+        .collect()
 }
 
 /// Checks that a stream's schema can still read the rows of its query. A later inference can have

@@ -325,7 +325,12 @@ impl Changes<'_> {
             writers.find_map(|(writer, its)| {
                 if self.keeps(input, TopicFact::Written) {
                     let old = self.predecessor(one, flow).map(|(_, old)| old);
-                    return lacking_column((self.former_writer(writer, its), its), input, flow, old);
+                    return lacking_column(
+                        (self.former_writer(writer, its), its),
+                        input,
+                        flow,
+                        old,
+                    );
                 }
                 let was_writer = writer
                     .continued()
@@ -394,9 +399,13 @@ impl Changes<'_> {
 
     /// Returns the stored query whose output a query continues, or else that query itself.
     fn former_writer<'a>(&'a self, one: &Transition, flow: &'a Flow) -> &'a Flow {
-        let replaced = self.objects.iter().filter(|it| it.id == one.id || it.after.is_none());
+        let replaced = self
+            .objects
+            .iter()
+            .filter(|it| it.id == one.id || it.after.is_none());
         let mut stored = replaced.filter_map(|it| it.before.as_ref());
-        let found = stored.find(|old| !old.columns.is_empty() && old.outputs.first() == flow.outputs.first());
+        let found = stored
+            .find(|old| !old.columns.is_empty() && old.outputs.first() == flow.outputs.first());
         found.unwrap_or(flow)
     }
 
@@ -463,8 +472,8 @@ fn lacking_column(
     old: Option<&Flow>,
 ) -> Option<String> {
     if flow.replaces {
-return None;
-}
+        return None;
+    }
     let changed = column_changes(stored, flow).concat();
     let partial = BTreeSet::from_iter(changed.into_iter().chain(&stored.partial_columns));
     let lacking = |query: &Flow| {
