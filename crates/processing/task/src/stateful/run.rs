@@ -143,11 +143,7 @@ impl Runner {
         transaction: Arc<Transaction>,
     ) -> Result<Infallible, Halt> {
         let topics = self.context.topics.as_ref();
-        let names: Vec<String> = plan
-            .inputs
-            .iter()
-            .map(|input| input.topic.clone())
-            .collect();
+        let names = Vec::from_iter(plan.inputs.iter().map(|input| input.topic.clone()));
         if let Some(name) = names
             .iter()
             .find(|name| store.is_some() && topics.topic(name).is_none())
@@ -167,14 +163,9 @@ impl Runner {
         let streams = plan.streams(&inputs);
         let output = if plan.is_function() {
             let partitions = streams.iter().map(|topic| topic.partitions).max();
-            start::create_topics(
-                &self.context,
-                &job.outputs,
-                partitions.unwrap_or(1),
-                &streams,
-            )
-            .await
-            .map_err(halt)?;
+            let partitions = partitions.unwrap_or(1);
+            let created = start::create_topics(&self.context, &job.outputs, partitions, &streams);
+            created.await.map_err(halt)?;
             None
         } else {
             if let Some(checkpoint) = &store.committed {
