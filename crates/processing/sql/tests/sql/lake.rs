@@ -361,7 +361,7 @@ async fn the_history_has_the_rows_that_the_log_has_deleted() {
 
     pair.without.topics.inner.delete_before("t", 0, Offset(15));
     let query = pair.with.engine.query(&all("\"t$history\"")).await.unwrap();
-    assert!(query.warnings()[0].contains("has a gap"));
+    assert!(query.warnings().concat().contains("has a gap"));
     let error = pair.without.fails(&all("\"t$history\"")).await.to_string();
     assert!(error.contains("lake.enable=true"), "{error}");
     for table in [
