@@ -372,6 +372,7 @@ def check_and_continue():
     assert (found := read("linked")) == ["copied", "written"], found
     # The first row is only in the table, and lacks its bytes if release 0.1.0 wrote it.
     wider = json.dumps({"type": "object", "properties": {"round": {"type": "number"}}})
+    call("PUT", "/config/history-value", {"compatibility": "NONE"})
     call("POST", "/subjects/history-value/versions", {"schemaType": "JSON", "schema": wider})
     run("lake rebuild history --yes")
     until_rows('SELECT "round" + 0.5 FROM "history$history" ORDER BY 1', ["1.5", "2.5"])
