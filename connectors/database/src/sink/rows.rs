@@ -1,6 +1,7 @@
 //! Converts changes to the values of a table's columns, and groups them into statements.
 
 use super::mapping::{Layout, Source};
+use super::target::Mapped;
 use super::{Column, Table};
 use millstream_connect::Failure;
 use millstream_connect::changes::{
@@ -121,13 +122,10 @@ struct Slot<'a> {
 
 impl<'a> Rows<'a> {
     /// Converts changes. Adds a failure for each one that has no row. Appends leave out deletes.
-    pub fn new(
-        changes: &Changes<'_>,
-        layout: &Layout<'_>,
-        table: &'a Table,
-        skips_repeats: bool,
-        failures: &mut Vec<Failure>,
-    ) -> Self {
+    pub fn new(mapped: &'a Mapped<'_>, skips_repeats: bool, failures: &mut Vec<Failure>) -> Self {
+        let changes = mapped.changes;
+        let layout = &mapped.layout;
+        let table: &Table = &mapped.table;
         let (slots, columns) = slots(layout, table);
         let is_in_key = |at: &usize| slots[*at].source.is_some_and(|it| it.in_key.is_some());
         let mut record_key = Vec::from_iter((0..slots.len()).filter(is_in_key));

@@ -464,14 +464,7 @@ impl<S: Session> Writer<S> {
         failures: &mut Vec<Failure>,
     ) -> Result<Option<Attempt>, Refusal> {
         let mut misfits = Vec::new();
-        let skips_repeats = self.target.context.skips_repeats;
-        let rows = Rows::new(
-            mapped.changes,
-            &mapped.layout,
-            &mapped.table,
-            skips_repeats,
-            &mut misfits,
-        );
+        let rows = Rows::new(mapped, self.target.context.skips_repeats, &mut misfits);
         for column in &rows.rounded {
             self.target.notes.warn_of_rounding(column).await?;
         }

@@ -314,7 +314,10 @@ async fn only_the_table_that_cannot_go_on_is_held_back() {
         shop.latest("times")
     })
     .await;
-    assert_eq!(shop.progress().warnings, [""; 0]);
+    // The new type hides whether the row has changed while its table was held back.
+    let warnings = shop.progress().warnings;
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert_has(&warnings[0], &["times could not tell"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -303,9 +303,8 @@ async fn run_action(
                 false => parse(body)?,
             };
             if verb == "snapshot" {
-                result["notice"] = json!(skip_notice(
-                    &skipping(node, caller, &key, &request.tables).await
-                ));
+                let readers = skipping(node, caller, &key, &request.tables).await;
+                result["notice"] = json!(skip_notice(&readers));
             }
             snapshot_or_accept(node, &key, verb == "snapshot", request).await?;
         }

@@ -190,12 +190,8 @@ impl Header {
                     Some(partitions.ok_or_else(|| invalid("a number from 1 to 10000"))?);
             }
             "on_error" => {
-                self.on_error = match value {
-                    "fail" => ErrorPolicy::Fail,
-                    "skip" => ErrorPolicy::Skip,
-                    "dead-letter" => ErrorPolicy::DeadLetter,
-                    _ => return Err(invalid("'fail', 'skip' or 'dead-letter'")),
-                };
+                self.on_error = serde_json::from_value(value.into())
+                    .map_err(|_| invalid("'fail', 'skip' or 'dead-letter'"))?;
             }
             "format" if self.is_view => {
                 self.format = serde_json::from_value(value.into())

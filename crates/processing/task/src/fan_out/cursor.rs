@@ -200,14 +200,7 @@ impl Cursor {
         }
         let watch = lanes.tombstones(plan, partition).await;
         let watch = watch.map_err(|error| input.explain(error))?;
-        let warnings = Note::Warnings(partition).name(&topic.name);
-        if topic.is_compacted()
-            && let Some(stored) = lane.repeats.notes.load::<Vec<String>>(&warnings).await?
-        {
-            for warning in stored {
-                progress.show_warning(warning, lanes.context.runtime.clock.now());
-            }
-        }
+        Self::show_warnings(lane, partition, progress).await?;
         let shared = &lanes.shared;
         let ports = (shared.context.clone(), shared.store.clone());
         let start = || Feed::start(ports, lane.filters.clone(), input, bounds);
@@ -234,6 +227,24 @@ impl Cursor {
             wake,
             watch,
         }))
+    }
+
+    /// Shows the stored warnings, which only compaction can cause.
+    async fn show_warnings(
+        lane: &RunningLane,
+        partition: TopicPartition,
+        progress: &Progress,
+    ) -> Result<(), Error> {
+        let RunningLane { lanes, topic, .. } = lane;
+        let warnings = Note::Warnings(partition).name(&topic.name);
+        if topic.is_compacted()
+            && let Some(stored) = lane.repeats.notes.load::<Vec<String>>(&warnings).await?
+        {
+            for warning in stored {
+                progress.show_warning(warning, lanes.context.runtime.clock.now());
+            }
+        }
+        Ok(())
     }
 
     fn feed(&self) -> &Feed {
