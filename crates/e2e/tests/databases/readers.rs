@@ -22,6 +22,8 @@ fn readers_of_debezium_envelopes_notice_a_renamed_column() {
     shop.sql("CREATE STREAM whole AS SELECT after FROM TOPIC");
     shop.until("SELECT sum(after.price) FROM latest(TOPIC)", "30");
     shop.change("ALTER TABLE items RENAME COLUMN price TO amount");
+    // A stream skips the repeated rows, and stops at the next event.
+    shop.change("UPDATE items SET body = 'new' WHERE id = 1");
     shop.until_stopped("prices", "dropped or renamed");
     shop.until_stopped("whole", "dropped or renamed");
     for statement in [
@@ -147,6 +149,8 @@ impl Shop {
 
     fn readers_of_a_renamed_column_stop(&self) {
         self.change("ALTER TABLE items RENAME COLUMN price TO amount");
+        // A stream skips the repeated rows, and stops at the next event.
+        self.change("UPDATE items SET body = 'new' WHERE id = 1");
         self.until_stopped("total", "dropped or renamed");
         self.until_stopped("prices", "dropped or renamed");
         self.until("SELECT count(*) FROM prices WHERE price IS NULL", "0");
