@@ -4,13 +4,13 @@ use crate::buffer::Buffer;
 use crate::catalog::RestTable;
 use crate::client::Client;
 use crate::settings::Settings;
-use crate::writer::Writer;
+use crate::writer::{Writer, needs_schema};
 use async_trait::async_trait;
 use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, Operator, SetupContext, Sink, SinkContext,
 };
 use millstream_lake::{Catalog, Decimals, TableId, outside_schema};
-use millstream_schema::layout::{Layout, Rows};
+use millstream_schema::layout::{Layout, Rows, VALUE};
 use millstream_types::{ErrorKind, TopicId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -101,10 +101,9 @@ impl Connector for IcebergSink {
                 findings.push(Finding::error(format!(
                     "the topics {other:?} and {topic:?} would both go to table {name}: use {{topic}} in `table`, or one connector for each"
                 )));
-            } else if tables.len() <= PROBED_TABLES_MAX
-                && let Err(error) = check_table(&table, topic, context).await
-            {
-                findings.push(Finding::error(error.to_string()));
+            } else if tables.len() <= PROBED_TABLES_MAX {
+                let checked = check_table(&table, topic, context).await;
+                findings.extend(checked.unwrap_or_else(|it| Some(Finding::error(it.to_string()))));
             }
         }
         findings
@@ -137,23 +136,30 @@ impl Sink for IcebergSink {
     }
 }
 
-/// Checks that an existing table can take the columns of its topic, if that has a schema yet.
+/// Checks that an existing table can take the columns of its topic.
 async fn check_table(
     table: &RestTable,
     topic: &str,
     context: &SetupContext,
-) -> Result<(), millstream_lake::Error> {
+) -> Result<Option<Finding>, millstream_lake::Error> {
     if let Some(loaded) = table.load().await?
         && let Ok(layout) = Layout::of(topic, Rows::Valid, context.schemas.as_ref())
-        && layout.values.is_some()
     {
+        if layout.values.is_none() {
+            let waits = loaded
+                .metadata
+                .current_schema()
+                .field_by_name(VALUE)
+                .is_none();
+            return Ok(waits.then(|| Finding::warning(needs_schema(topic))));
+        }
         outside_schema(
             &table.full_name(),
             &loaded.metadata,
             &Decimals::schema(&layout.schema),
         )?;
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Returns whether a compacted topic keeps every change for as long as the default retention would,

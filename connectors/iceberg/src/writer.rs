@@ -12,7 +12,7 @@ use millstream_connect::{
 };
 use millstream_lake::{Cast, Position};
 use millstream_record::Columns;
-use millstream_schema::layout::{Layout, OFFSET};
+use millstream_schema::layout::{Layout, OFFSET, VALUE};
 use millstream_schema::rows::{ConvertedRows, RowBuilder};
 use millstream_schema::{BadRow, SchemaLookup};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
@@ -150,6 +150,10 @@ impl Operator for Writer {
         let mut buffer = self.buffer.lock().await;
         let layout = buffer.prepared_layout().await?;
         let stored = buffer.columns.clone();
+        if layout.values.is_none() && stored.column_with_name(VALUE).is_none() {
+            let message = needs_schema(&layout.topic);
+            return Err(OperatorError::new(ErrorKind::Unavailable, message));
+        }
         let cast = Cast::new(buffer.own.clone());
         drop(buffer);
         let all: Vec<usize> = (0..layout.parts.len()).collect();
@@ -247,6 +251,12 @@ async fn start(
         "ends before offset {next} of {name}, so the sink continues there and not at {committed}"
     );
     Ok((start, (next < committed).then_some(notice)))
+}
+
+pub(crate) fn needs_schema(topic: &str) -> String {
+    format!(
+        "the sink waits for a schema of topic {topic}, without which the columns of its table would be null; run `millstream schema infer {topic} --register`, or add a string column {VALUE} to the table for the whole records"
+    )
 }
 
 /// Returns the error that sends a task back to the table's offset.

@@ -106,3 +106,15 @@ columns = table.schema().fields[:len(COLUMNS)]
 expected = [{name.replace("added", "former"): value for name, value in row.items()} for row in expected] + [{"id": 2**31, "added": "text"}]
 run("connector restart orders")
 check()
+
+# Records without a schema wait, because they would leave the owner's columns null.
+table = catalog.create_table(("shop", "early"), pa.schema([COLUMNS.field("amount")]))
+EARLY = SINK.replace("orders", "early")
+run("topic create early --partitions 1")
+run("topic produce early", stdin='{"amount": 12.5}\n')
+assert "waits for a schema" in printed(f"connector validate {EARLY}")[1]
+run(f"connector create {EARLY} --no-wait")
+eventually(lambda: "waits for a schema" in printed("connector describe early -o json")[1])
+equal(table.refresh().schema().column_names, ["amount"])
+run("schema infer early --register")
+eventually(lambda: table.refresh().scan().to_arrow()["amount"].to_pylist() == [Decimal("12.50")])

@@ -8,6 +8,7 @@ use crate::{Cast, Error};
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Fields, SchemaRef};
 use iceberg::spec::{NestedFieldRef, Schema, StructType, TableMetadata, Type};
+use millstream_schema::layout::VALUE;
 use std::sync::Arc;
 
 const PROPERTY: &str = "millstream.columns";
@@ -54,6 +55,10 @@ pub fn outside_schema(
         problem,
     };
     let old = table.current_schema().as_ref();
+    if topic.column_with_name(VALUE).is_some() && old.field_by_name(VALUE).is_none() {
+        // The sink waits until the topic has a schema.
+        return Ok(None);
+    }
     let own = OwnColumns::of(table);
     let mut evolution = Evolution {
         last_id: table.last_column_id(),
