@@ -219,6 +219,13 @@ fn earlier_steps_give_no_wrong_answers_on_inferred_or_encoded_values() {
     shop.sql("INSERT INTO hosts (due) VALUES (2)");
     shop.sql("CREATE OR REPLACE STREAM days AS SELECT due::bigint AS due FROM hosts");
     shop.expect("SELECT due FROM days", &["1", "2"]);
+
+    // A struct that the stream builds from plain fields has all of its members.
+    node.ok(&["topic", "create", "apps"]);
+    schema["properties"] = serde_json::json!({"app": {"type": "string"}});
+    shop.register("apps-value", &schema);
+    shop.sql("CREATE OR REPLACE STREAM s AS SELECT named_struct('app', app) AS pod FROM apps");
+    shop.expect(&format!("SELECT count(*) FROM s {PAYS}"), &["0"]);
 }
 
 #[test]

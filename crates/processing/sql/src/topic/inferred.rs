@@ -25,12 +25,7 @@ pub(crate) struct SampledTypes(HashSet<DataType>);
 impl Context {
     /// Notes the inferred structs among the columns of a topic.
     pub(crate) fn note_sampled(&self, layout: &Layout) -> Result<(), Error> {
-        let mut structs = SampledTypes::default();
-        for (field, part) in layout.schema.fields().iter().zip(&layout.parts) {
-            if matches!(part, Part::Field(_)) {
-                structs.add_type(field.data_type());
-            }
-        }
+        let structs = SampledTypes::of(layout);
         if !structs.0.is_empty() && (is_sampled(layout) || self.is_unmarked_copy(&layout.topic)?) {
             self.bindings.sampled_types.lock().0.extend(structs.0);
         }
@@ -38,7 +33,7 @@ impl Context {
     }
 
     /// Returns whether streams or views of version 0.1.0, whose schemas do not say so, fill a topic
-    /// from one with an inferred schema.
+    /// from one with inferred structs.
     pub(crate) fn is_unmarked_copy(&self, topic: &str) -> Result<bool, Error> {
         if let Some(node) = self.materialized.node.get() {
             return node.is_unmarked_copy(topic);
@@ -51,7 +46,7 @@ impl Context {
         let mut open = vec![topic.to_owned()];
         while let Some(topic) = open.pop() {
             if Layout::of(&topic, Rows::Valid, self.schemas.as_ref())
-                .is_ok_and(|it| is_sampled(&it))
+                .is_ok_and(|it| is_sampled(&it) && !SampledTypes::of(&it).0.is_empty())
             {
                 return Ok(true);
             }
@@ -64,6 +59,16 @@ impl Context {
 }
 
 impl SampledTypes {
+    fn of(layout: &Layout) -> Self {
+        let mut structs = Self::default();
+        for (field, part) in layout.schema.fields().iter().zip(&layout.parts) {
+            if matches!(part, Part::Field(_)) {
+                structs.add_type(field.data_type());
+            }
+        }
+        structs
+    }
+
     /// Returns whether a column or member has one of these types.
     pub(crate) fn are_in(&self, columns: &DFSchema) -> bool {
         let fields = columns.as_arrow().flattened_fields();
