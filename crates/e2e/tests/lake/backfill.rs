@@ -225,6 +225,9 @@ fn a_replacement_reads_the_records_that_the_old_view_had_read() {
         &view("count(*) AS c", "whole JOIN events USING (n)"),
         "both",
     );
+    shop.refuses(&format!("SELECT n FROM latest({HISTORY})"), "row_number()");
+    let refusal = node.fails(&["sql", "--follow", "-c", "SELECT n FROM whole"]);
+    assert!(refusal.contains("cannot be followed"), "{refusal}");
 
     // A view with another key has no rows until it has caught up, and the log cannot stand in.
     let aside = node.folder().join("aside");
@@ -316,4 +319,15 @@ fn a_project_starts_in_history_and_changes_its_view_without_a_loss() {
         Shop(node).expect("SELECT * FROM v", &[row]);
     }
     Shop(node).expect("SELECT count(*) FROM copy", &["10"]);
+
+    // Another name makes a new view, which does not inherit the starts.
+    let [_, renamed] = [("v", "apply"), ("w", "diff")].map(|(name, verb)| {
+        let sql = format!(
+            "CREATE MATERIALIZED VIEW {name} AS SELECT sum(n) AS n, count(*) AS c FROM events"
+        );
+        std::fs::write(folder.join("sql/v.sql"), sql).unwrap();
+        format!("{:?}", node.run(&[verb, "-C", folder.to_str().unwrap()]))
+    });
+    assert!(renamed.contains("reads only the log"), "{renamed}");
+    Shop(node).expect("SELECT * FROM v", &["45,10"]);
 }

@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use datafusion::catalog::{CatalogProvider, SchemaProvider, TableProvider};
 use datafusion::error::DataFusionError;
 use millstream_schema::FormerValues;
-use millstream_sql_dialect::{LATEST_SUFFIX, PARQUET_SUFFIX};
+use millstream_sql_dialect::{LATEST_SUFFIX, PARQUET_SUFFIX, unsupported};
 use millstream_types::internal_topics::is_hidden;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -72,6 +72,10 @@ impl SchemaProvider for PublicSchema {
             return Ok(Some(Arc::new(UrlTable::open(&self.0, url).await?)));
         }
         let (topic, rows) = Self::split(name);
+        if name.ends_with(LATEST_SUFFIX) && topic.ends_with(HISTORY_SUFFIX) {
+            let instead = "keep the rows with row_number() OVER (PARTITION BY _key ORDER BY _offset DESC) = 1";
+            return Err(unsupported("latest() of a history", instead).into());
+        }
         let Some(view) = self.0.log.topic(topic) else {
             return Ok(None);
         };

@@ -240,11 +240,7 @@ impl Input {
     /// Adds the task's context to an error of the port.
     pub fn explain(&self, error: Error) -> Error {
         if error.kind == ErrorKind::NotFound {
-            let message = format!(
-                "the input topic {:?} was deleted while it was read: create it, then reset and resume (to keep the state of a function, only resume)",
-                self.topic
-            );
-            return Error::new(ErrorKind::NotFound, message);
+            return deleted(&self.topic);
         }
         Error::new(
             error.kind,
@@ -276,4 +272,12 @@ impl Input {
         );
         Error::new(ErrorKind::Corrupt, message)
     }
+}
+
+/// Returns the error of a deployment whose input is deleted.
+pub(crate) fn deleted(topic: &str) -> Error {
+    let message = format!(
+        "the input topic {topic:?} was deleted while it was read. If it had an Iceberg table, run `millstream tier restore {topic}`; otherwise create it, then reset and resume, which deletes the rows of a view (to keep the state of a function, only resume)"
+    );
+    Error::new(ErrorKind::NotFound, message)
 }

@@ -154,11 +154,17 @@ pub(crate) async fn program(
     query: &str,
     context: &Arc<Context>,
 ) -> Result<Program, Error> {
-    chain(
-        state,
-        &logical(state, query, context, false).await?,
-        context,
-    )
+    let plan = logical(state, query, context, false).await?;
+    // Only the tasks of a deployment read a table as records.
+    if !context.bindings.is_stored
+        && let Some(topic) = history_inputs(&plan)?.first()
+    {
+        let reason = format!(
+            "the history of {topic:?} cannot be followed; follow the topic itself, or a stream or materialized view of its history"
+        );
+        return Err(Error::Invalid { reason });
+    }
+    chain(state, &plan, context)
 }
 
 /// Parses and plans a continuous query, without optimizing it.

@@ -258,7 +258,7 @@ impl TaskHandle {
         self.job.instruments.records_failed.inc();
         self.progress.update(|task| task.counts.records_failed += 1);
         let message = format!(
-            "{} can't be processed: {message}; no later record is processed. Correct {:?}, or set its error policy (on_error) to skip or dead-letter",
+            "{} can't be processed: {message}; no later record is processed. Correct {:?}, or set its error policy (on_error) to skip or dead-letter; in SQL, that is WITH (on_error = 'skip') before AS",
             self.input.describe(input, at),
             self.job.key.name
         );

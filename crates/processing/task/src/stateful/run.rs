@@ -148,10 +148,7 @@ impl Runner {
             .iter()
             .find(|name| store.is_some() && topics.topic(name).is_none())
         {
-            let message = format!(
-                "the input topic {name:?} was deleted while it was read: create it, then reset (to keep the state of a function, only resume)"
-            );
-            return Err(Error::new(ErrorKind::NotFound, message).into());
+            return Err(crate::input::deleted(name).into());
         }
         let inputs = start::inputs(topics, &names).map_err(halt)?;
         let ids: Vec<_> = inputs.iter().map(|topic| topic.id).collect();
