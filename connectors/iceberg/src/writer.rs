@@ -150,7 +150,9 @@ impl Operator for Writer {
         let mut buffer = self.buffer.lock().await;
         let layout = buffer.prepared_layout().await?;
         let stored = buffer.columns.clone();
-        if layout.values.is_none() && stored.column_with_name(VALUE).is_none() {
+        if layout.schema.column_with_name(VALUE).is_some()
+            && stored.column_with_name(VALUE).is_none()
+        {
             let message = needs_schema(&layout.topic);
             return Err(OperatorError::new(ErrorKind::Unavailable, message));
         }

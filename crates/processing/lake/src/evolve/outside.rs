@@ -8,7 +8,7 @@ use crate::{Cast, Error};
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Fields, SchemaRef};
 use iceberg::spec::{NestedFieldRef, Schema, StructType, TableMetadata, Type};
-use millstream_schema::layout::VALUE;
+use millstream_schema::layout::{PARTITION, VALUE};
 use std::sync::Arc;
 
 const PROPERTY: &str = "millstream.columns";
@@ -55,7 +55,9 @@ pub fn outside_schema(
         problem,
     };
     let old = table.current_schema().as_ref();
-    if topic.column_with_name(VALUE).is_some() && old.field_by_name(VALUE).is_none() {
+    let names = topic.fields().iter().map(|it| it.name().as_str());
+    let has_only_value = names.take_while(|it| *it != PARTITION).eq([VALUE]);
+    if has_only_value && old.field_by_name(VALUE).is_none() {
         // The sink waits until the topic has a schema.
         return Ok(None);
     }
