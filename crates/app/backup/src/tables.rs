@@ -23,6 +23,7 @@ pub struct TableEnd {
     pub location: String,
     pub is_upsert: bool,
     pub has_schema: bool,
+    pub rows: u64,
     /// Next offset of each partition.
     pub offsets: Vec<Offset>,
     /// Highest epoch of all partitions.
@@ -32,12 +33,12 @@ pub struct TableEnd {
 }
 
 impl TableEnd {
-    /// Lets the partitions without segments start at the table's end. Returns a warning if it does.
+    /// Lets the partitions without segments start at the table's end. Returns warnings.
     pub(crate) fn adopt(
         &self,
         name: &str,
         manifests: &mut [Manifest],
-    ) -> Result<Option<String>, Error> {
+    ) -> Result<Vec<String>, Error> {
         let has_log = manifests.iter().any(|one| !one.segments.is_empty());
         if self.is_upsert && !has_log {
             let message = format!(
@@ -47,6 +48,7 @@ impl TableEnd {
             return Err(Error::new(ErrorKind::Invalid, message));
         }
         let mut is_adopted = false;
+        let mut is_ahead = false;
         for (manifest, end) in manifests.iter_mut().zip(&self.offsets) {
             manifest.leader_epoch = manifest.leader_epoch.max(self.leader_epoch);
             if manifest.segments.is_empty() && !self.is_upsert {
@@ -55,10 +57,16 @@ impl TableEnd {
                 manifest.open.clear();
                 is_adopted = true;
             }
+            is_ahead |= manifest.vacant_to < *end;
         }
-        Ok(is_adopted.then(|| format!(
-            "{name} continues after the rows of its table, which \"{name}$history\" reads; consumers do not get them, and records after the table's last commit are lost"
-        )))
+        let adopted = is_adopted.then(|| format!(
+            "{name} continues after its table, whose rows ({}) are in \"{name}$history\"; consumers do not get them, and records after the table's last commit are lost",
+            self.rows
+        ));
+        let ahead = is_ahead.then(|| format!(
+            "{name} continues after its cold segments, so the later rows of its table move to a snapshot, which `millstream lake status {name}` names"
+        ));
+        Ok(adopted.into_iter().chain(ahead).collect())
     }
 }
 

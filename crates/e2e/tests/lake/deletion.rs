@@ -161,3 +161,31 @@ fn tables_of_one_name_stay_until_their_date_or_a_purge() {
     let sql = r#"SELECT _offset, _value FROM "t$history" ORDER BY 1"#;
     assert_eq!(query(node, sql), "0,remote.storage.enable=true 1,new");
 }
+
+#[test]
+fn a_restored_topic_outlasts_a_lost_disk_beside_a_newer_deleted_one() {
+    let mut lake = Lake::in_folder(&[FAST]);
+    lake.create("cold", &["-c", "remote.storage.enable=true"]);
+    lake.produce_with("cold", &[], "offloaded");
+    ok(&lake.node, "tier offload cold");
+    lake.produce_with("cold", &[], "only in the table");
+    commit(&lake.node, "cold");
+    lake.create("t", &[]);
+    lake.produce_with("t", &[], "old");
+    commit(&lake.node, "t");
+    let old = format!("t/{}", folder(&lake.node, "t").file_name().unwrap().display());
+    ok(&lake.node, "topic delete t");
+    lake.create("t", &[]);
+    commit(&lake.node, "t");
+    let restore = ["tier", "restore", &old, "-y"];
+    assert!(lake.node.fails(&restore).contains("and delete it"));
+    ok(&lake.node, "topic delete t");
+    until_listed(&lake.node, 2);
+    lake.node.ok(&restore);
+    lake.node.kill();
+    std::fs::remove_dir_all(lake.node.data()).unwrap();
+    lake.node.restart();
+    let plan = ok(&lake.node, "tier restore -y -o json");
+    assert_eq!(query(&lake.node, r#"SELECT _value FROM "t$history""#), "old");
+    assert!(plan.contains("cold continues after its cold segments"), "{plan}");
+}

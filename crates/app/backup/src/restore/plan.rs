@@ -155,7 +155,10 @@ impl Source {
             })?);
         }
         if !request.topics.is_empty() {
-            return Ok(());
+            let taken = topics.iter().find(|one| image.topic_named(&one.name).is_some());
+            return taken.map_or(Ok(()), |TopicDescription { name, .. }| Err(refused(format!(
+                "topic {name:?} already exists; to restore an earlier topic of this name, copy the records that you need from the present one, and delete it"
+            ))));
         }
         if let Some(name) = self.outdated_topic(image) {
             return Err(refused(format!(
@@ -358,6 +361,14 @@ impl Backup {
                 Err(error) => return Err(tier_error(error)),
             };
             if names.is_empty() {
+                // A restore can have brought back an older topic of this name.
+                let tables = tier.patiently(|| tier.tables_named(&name)).await;
+                let mut ids = tables.map_err(tier_error)?;
+                ids.retain(|id| !deleted.contains_key(id));
+                for id in ids {
+                    let stored = tier.patiently(|| tier.description(&name, id)).await;
+                    found.extend(stored.map_err(tier_error)?);
+                }
                 continue;
             }
             // A checkpoint has the log too, so the table alone must be asked for by its id.

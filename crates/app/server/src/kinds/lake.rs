@@ -88,6 +88,7 @@ impl Tables for LakeCatalog {
             location: self.lake.location(&table),
             is_upsert: snapshot.progress.is_upsert(),
             has_schema: snapshot.progress.has_schema(),
+            rows: snapshot.rows(),
             offsets: positions().map(|one| one.next).collect(),
             leader_epoch: epochs.max().unwrap_or(LeaderEpoch::NONE),
             fork: forks().flatten().max().map(|(time, _)| Fork {
