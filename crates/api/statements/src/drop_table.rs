@@ -63,6 +63,7 @@ impl Statements {
                 streams.drop_view(&caller, view).await?;
                 steps.done("DROP MATERIALIZED VIEW", &format!("stream:{}", view.name));
             }
+            streams.host.commit_before_deletion(&topic.name).await;
             streams.delete_topic(&topic.name).await?;
             steps.done(tag, &format!("topic:{}", topic.name));
             Ok(())

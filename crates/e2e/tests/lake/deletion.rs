@@ -189,3 +189,17 @@ fn a_restored_topic_outlasts_a_lost_disk_beside_a_newer_deleted_one() {
     assert_eq!(query(&lake.node, r#"SELECT _value FROM "t$history""#), "old");
     assert!(plan.contains("cold continues after its cold segments"), "{plan}");
 }
+
+#[test]
+fn a_deletion_commits_the_last_records() {
+    let lake = Lake::in_folder(&[FAST]);
+    lake.create("t", &[]);
+    lake.produce_with("t", &[], "first");
+    for deletion in [&["topic", "delete", "t"], &["sql", "-c", "DROP TOPIC t"]] {
+        commit(&lake.node, "t");
+        lake.produce_with("t", &[], "last");
+        lake.node.ok(deletion);
+        ok(&lake.node, "tier restore t -y");
+    }
+    assert_eq!(query(&lake.node, r#"SELECT count(*) FROM "t$history""#), "3");
+}

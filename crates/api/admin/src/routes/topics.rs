@@ -186,6 +186,7 @@ async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> ApiR
         node.topics.check_writable(&name)?;
     }
     super::queues::check_not_of_queue(&node, &name)?;
+    node.host.commit_before_deletion(&name).await;
     node.cluster.delete_topic(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -89,7 +89,7 @@ pub async fn run(command: Lake) -> Result<(), Error> {
             };
             if tables.is_empty() && output == Format::Table {
                 println!(
-                    "no topic that you may see has a table; `millstream topic alter TOPIC --config lake.enable=true` adds one"
+                    "no topic that you may see has a table; `millstream topic alter TOPIC --config lake.enable=true` adds one, and `millstream cluster status` lists those of deleted topics"
                 );
                 return Ok(());
             }

@@ -168,17 +168,17 @@ pub async fn run(command: Topic) -> Result<(), Error> {
             print_result(node.output, &format!("{}: altered", alter.name), &answer)
         }
         Verb::Delete { name, yes } => {
-            if !yes
-                && backend
-                    .topic(&name)
-                    .await
-                    .is_ok_and(|topic| has_history(&topic))
-            {
+            let topic = backend.topic(&name).await.unwrap_or_default();
+            let mut partitions = topic["partition_details"].as_array().into_iter().flatten();
+            if !yes && has_append_table(&topic) && partitions.any(|one| one["log_start"] != 0) {
                 let what =
                     format!("{name}, whose Iceberg table is the only copy of its older rows");
                 confirm(&format!("Delete {what}?"), &format!("delete {what}"))?;
             }
             backend.delete_topic(&name).await?;
+            if has_append_table(&topic) {
+                eprintln!("note: its table stays until the date in `millstream cluster status`; `millstream tier restore {name}` brings it back");
+            }
             print_result(node.output, &format!("{name}: deleted"), &Value::Null)
         }
         Verb::Empty(args) => empty(node, backend.node("empty")?, &args).await,
@@ -205,15 +205,12 @@ async fn empty(node: &Node, client: &Client, args: &Empty) -> Result<(), Error> 
     print_result(node.output, &sentence, &client.delete(&path).await?)
 }
 
-/// Returns whether a topic has an append table, and its log has deleted records.
-fn has_history(topic: &Value) -> bool {
-    let list = |field: &str| topic[field].as_array().into_iter().flatten();
+fn has_append_table(topic: &Value) -> bool {
     let is_set = |name: &str, value: &str| {
-        list("options").any(|one| one["name"] == name && one["value"] == value)
+        let mut options = topic["options"].as_array().into_iter().flatten();
+        options.any(|one| one["name"] == name && one["value"] == value)
     };
-    is_set("lake.enable", "true")
-        && is_set("cleanup.policy", "delete")
-        && list("partition_details").any(|one| one["log_start"].as_i64() != Some(0))
+    is_set("lake.enable", "true") && is_set("cleanup.policy", "delete")
 }
 
 fn parse_replicas(text: &str) -> Result<i16, &'static str> {

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// Longest wait of an operation. It is below the usual timeouts of HTTP proxies.
 const WAIT_MAX: Duration = Duration::from_secs(50);
+/// Longest time for which a table delays the deletion of its topic.
+const LAST_COMMIT_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Host {
@@ -60,6 +62,19 @@ impl Host {
             }
         };
         self.in_time(topic, committed).await
+    }
+
+    /// Tries to commit the last records of a topic before its deletion, so that a restore has them.
+    /// A failing table must not prevent the deletion; the restore warns of the records that it lacks.
+    pub async fn commit_before_deletion(&self, topic: &str) {
+        let table = self.lake_table(topic).await;
+        if table.is_ok_and(|table| table.error.is_none() && !table.content.is_upsert) {
+            tokio::select! {
+                biased;
+                _ = self.commit_lake_table(topic) => {}
+                () = self.inner.context.runtime.clock.sleep(LAST_COMMIT_MAX) => {}
+            }
+        }
     }
 
     /// Has the table of a topic written again, and returns when the new rows are
@@ -211,7 +226,7 @@ impl Host {
         let message = match self.inner.context.topics.topic(name) {
             Some(topic) if has_table(&topic) => return Ok(topic),
             Some(_) => format!(
-                "topic {name:?} has no table: `millstream topic alter {name} --config {LAKE_ENABLE}=true` creates one"
+                "topic {name:?} has no table: `millstream topic alter {name} --config {LAKE_ENABLE}=true` creates one, or continues an earlier one"
             ),
             None => format!("topic {name:?} does not exist: `millstream topic list` shows all"),
         };
