@@ -254,3 +254,27 @@ fn only_an_administrator_erases_and_purges() {
     owner.expect(403, "POST /v1/lake/orders/purge {}");
     Curl::user(&lake.node, "root").expect(200, &erase);
 }
+
+#[test]
+fn rows_that_compaction_took_from_the_log_are_kept_and_erased() {
+    let lake = Lake::in_folder(&["log.cleaner.backoff.ms=100"]);
+    let node = &lake.node;
+    lake.create("orders", &["-c", "segment.ms=1", "-c", "min.cleanable.dirty.ratio=0"]);
+    lake.produce_with("orders", &["-k", "a"], "old");
+    commit(node, "orders");
+    ok(node, "topic empty orders -y");
+    lake.produce_with("orders", &["-k", "a"], &format!("ada\n{PERSON}\nbob\n"));
+    commit(node, "orders");
+    ok(node, "topic alter orders -c cleanup.policy=compact");
+    eventually("the log is compacted", TIMEOUT, || {
+        lake.produce_with("orders", &["-k", "b"], "other");
+        (query(node, "SELECT _value FROM orders WHERE _key = 'a'") == "bob").then_some(())
+    });
+    ok(node, "topic alter orders -c cleanup.policy=delete");
+    commit(node, "orders");
+    let printed = run(node, &ERASE.replace("name", "_value"));
+    assert!(printed.contains("1 row erased"), "{printed}");
+    ok(node, "lake rebuild orders -y");
+    let sql = r#"SELECT _value FROM "orders$history" WHERE _key = 'a' ORDER BY _offset"#;
+    assert_eq!(query(node, sql), "old ada bob");
+}

@@ -33,7 +33,8 @@ pub struct Position {
     pub leader_epoch: Option<LeaderEpoch>,
     /// Below this offset the rows can differ from those that the decoder gives for the log.
     pub exact_from: Offset,
-    /// The log can have the records of erased rows below this offset, so only the files count there.
+    /// Below this offset only the files count, because the log can have the records of erased rows,
+    /// or lack records after a compaction.
     #[serde(default)]
     pub erased_to: Offset,
     /// The table has lost no record from this offset on, other than by an erasure.

@@ -221,6 +221,7 @@ impl<'a> Follower<'a> {
         }
         self.decoding.keeps_bytes = self.config.lake_raw_enable && !self.config.compact;
         self.note_former_rows();
+        self.note_compaction();
         let has_history = self.has_history();
         let form = self.notes.form.as_ref();
         match form.map_or(Change::Keep, |old| old.change_to(&self.form(), has_history)) {
@@ -249,6 +250,18 @@ impl<'a> Follower<'a> {
         for (index, position) in &self.table.progress().partitions {
             if let Some(notes) = self.notes.partitions.get_mut(&index.0) {
                 notes.former_end = position.next;
+            }
+        }
+    }
+
+    /// Lets only the files of an append table count if its log was compacted for a while. Otherwise
+    /// a rebuild would lose the rows of the removed records, and an erasure would miss them.
+    pub fn note_compaction(&mut self) {
+        let is_appended = !self.config.compact && !self.table.progress.is_upsert();
+        if is_appended && self.notes.policy_changes != self.policy_changes {
+            for position in self.table.progress.partitions.values_mut() {
+                position.erased_to = position.next;
+                position.exact_from = position.next;
             }
         }
     }

@@ -26,6 +26,7 @@ impl Follower<'_> {
     pub async fn rebuild(&mut self, accepts_loss: bool) -> Result<(), Error> {
         self.look().await?;
         self.note_former_rows();
+        self.note_compaction();
         let was_upsert = self.notes.form.as_ref().is_some_and(|form| form.is_upsert);
         let keeps_history = !was_upsert && !self.decoding.is_upsert;
         if !accepts_loss && !was_upsert && !keeps_history && self.has_history() {

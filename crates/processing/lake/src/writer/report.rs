@@ -78,7 +78,7 @@ impl Report<'_> {
             ));
         } else if self.has_former_rows && !is_explained {
             notices.push(format!(
-                "older rows were converted with a former schema, or before a change of cleanup.policy, so SQL reads their records from the log; {rebuild} converts them again"
+                "older rows were converted with a former schema, so SQL reads their records from the log; {rebuild} converts them again"
             ));
         }
         if notes.is_partial || notes.form.is_none() {
