@@ -109,11 +109,8 @@ impl Follower<'_> {
         Err(Error::new(ErrorKind::Invalid, message))
     }
 
-    /// Removes the files of earlier attempts, and holds the whole log until the next report.
+    /// Holds the whole log until the next report, and removes the files of earlier attempts.
     async fn prepare(&mut self) -> Result<(), Error> {
-        if !self.table.is_moved() {
-            self.maintain().await?;
-        }
         self.report()?;
         for (index, log) in &self.logs {
             self.task
@@ -123,6 +120,9 @@ impl Follower<'_> {
             "the table is being rebuilt; other engines see it as it was until that is complete";
         self.task
             .update(|status| status.notices.push(notice.to_owned()));
+        if !self.table.is_moved() {
+            self.maintain().await?;
+        }
         Ok(())
     }
 
