@@ -11,7 +11,7 @@ use millstream_access::{Caller, Right};
 use millstream_operations::utc_minute;
 use millstream_sql::{Error, Modify, Outcome, Request, Rows};
 use millstream_task::{
-    DeploymentKind, Error as TaskError, LakeContent, LakeErasure, TopicView, matches_pattern,
+    DeploymentKind, Error as TaskError, LakeContent, LakeErasure, LakeTable, TopicView, matches_pattern,
 };
 use millstream_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ impl Statements {
     ) -> Result<Outcome, Error> {
         client.caller.require(Right::Admin)?;
         let host = self.streams.host.clone();
-        let before = host.commit_lake_table(name).await?.content;
+        let before = host.commit_lake_table(name).await.map_err(not_begun)?.content;
         let topic = self.erasable(name, &before)?;
         let warnings = client.take_warnings();
         let mut selected = self
@@ -42,11 +42,12 @@ impl Statements {
         let count = rows.len();
         let last: BTreeMap<PartitionIndex, Offset> = rows.iter().copied().collect();
         // The query has also read the newest records of the log.
-        let mut table = host.commit_lake_table(name).await?.content;
-        if delete.table.ends_with("$quarantine") {
-            table.bad_records = table.bad_records.saturating_sub(count as u64);
+        let table = host.commit_lake_table(name).await.map_err(not_begun)?;
+        let mut copies = self.copies(&topic, &table.content, last).await?;
+        if !delete.table.ends_with("$quarantine") {
+            copies.extend(missed_rows(&table));
         }
-        let mut copies = self.copies(&topic, &table, last).await?;
+        copies.extend((count == 0).then(|| "no row matches the condition".to_owned()));
         copies.extend(derived_copies(&client.caller, name));
         let left_out = (selected.left_out)();
         if !client.warnings.lock().is_empty() || left_out.iter().any(|one| one.field.is_some()) {
@@ -156,11 +157,26 @@ impl Statements {
         if let Some(database) = &config.lake_glue_database {
             copies.push(format!("the snapshot in the Glue database {database:?} stays until Glue has accepted a newer one"));
         }
-        if table.bad_records > 0 {
-            copies.push(format!("{} records that do not fit the schema stay, and conditions on fields miss them: use DELETE FROM \"{name}$quarantine\" WHERE _value LIKE ...", table.bad_records));
-        }
         Ok(copies)
     }
+}
+
+fn not_begun(mut error: TaskError) -> TaskError {
+    error.message.insert_str(0, "nothing was erased: ");
+    error
+}
+
+/// Describes the values of a table that no condition on its fields can find.
+fn missed_rows(table: &LakeTable) -> Vec<String> {
+    let name = &table.topic;
+    let mut missed = Vec::new();
+    if table.content.bad_records > 0 {
+        missed.push(format!("records that do not fit the schema stay: use DELETE FROM \"{name}$quarantine\" WHERE _value LIKE ..."));
+    }
+    if !table.warnings.is_empty() {
+        missed.push(format!("`millstream lake status {name}` has warnings; only a condition on _value finds values that have no column"));
+    }
+    missed
 }
 
 /// Returns the selected rows in the order of their offsets, so that a request touches few files.

@@ -278,3 +278,33 @@ fn rows_that_compaction_took_from_the_log_are_kept_and_erased() {
     let sql = r#"SELECT _value FROM "orders$history" WHERE _key = 'a' ORDER BY _offset"#;
     assert_eq!(query(node, sql), "old ada bob");
 }
+
+#[test]
+fn an_erasure_warns_of_values_that_its_condition_can_miss() {
+    let lake = Lake::in_folder(&[]);
+    let node = &lake.node;
+    let warns = |condition: &str, part: &str| {
+        let printed = run(node, &format!(r#"DELETE FROM "orders$history" WHERE {condition}"#));
+        assert!(printed.contains(part), "{part}: {printed}");
+    };
+    let archive = |lines: &str| {
+        lake.produce_with("orders", &["--raw"], lines);
+        commit(node, "orders");
+        ok(node, "topic empty orders -y");
+    };
+    lake.create("orders", &[]);
+    lake.produce("orders", &[json!({"id": 1})]);
+    ok(node, "schema infer orders --register");
+    archive(r#"{"user":2}"#);
+    warns("id = 1", "values that have no column");
+    // That erasure has removed the field's name from the status.
+    warns("id = 2", "values that have no column");
+    archive("{\"id\":\"2\"}\nbroken\n");
+    warns("id = 2", "can have missed rows");
+    lake.produce_with("orders", &["--raw"], r#"{"user":3}"#);
+    ok(node, "schema infer orders --register");
+    warns(r#""user" = 2"#, "can have missed rows");
+    warns("_value LIKE '%2%'", "2 rows erased");
+    ok(node, "topic alter orders -c lake.enable=false");
+    assert_eq!(query(node, r#"SELECT _value FROM "orders$quarantine""#), "broken");
+}

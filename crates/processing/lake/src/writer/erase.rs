@@ -44,7 +44,7 @@ impl Writer {
             return Err(Error::new(ErrorKind::Invalid, message));
         }
         // The names of unknown fields come from the records, and can be a person's values.
-        notes.unknown_fields.clear();
+        notes.has_unnamed_fields |= !std::mem::take(&mut notes.unknown_fields).is_empty();
         table.set_notes(serde_json::to_string(&notes).map_err(internal)?);
         table.erase(request.rows.iter().copied().collect()).await?;
         // Old metadata files, which have former notes, go only when newer ones replace them.

@@ -246,6 +246,7 @@ impl<'a> Follower<'a> {
         }
         self.notes.has_new_schema = true;
         self.notes.unknown_fields.clear();
+        self.notes.has_unnamed_fields = false;
         self.notes.misfits.clear();
         for (index, position) in &self.table.progress().partitions {
             if let Some(notes) = self.notes.partitions.get_mut(&index.0) {

@@ -35,6 +35,8 @@ pub(super) struct Notes {
     pub last_bad_record: Option<(TimestampMs, String)>,
     /// Some fields of records that the present schema lacks.
     pub unknown_fields: BTreeSet<String>,
+    /// Set if an erasure has removed the names of such fields.
+    pub has_unnamed_fields: bool,
     /// Values that the present schema, which is inferred, has read as null.
     pub misfits: MisfitCounts,
     /// Columns of [`crate::Decimals`] with rounded values.

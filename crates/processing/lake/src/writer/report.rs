@@ -57,7 +57,7 @@ impl Report<'_> {
                 "no row"
             };
             let message = format!(
-                "{count} records do not fit the schema and have {row}, last {last}. The SQL table \"{topic}$quarantine\" has them with the reasons; after a schema that fits, {rebuild} adds them"
+                "records that do not fit the schema have {row}: {count}, last {last}. The SQL table \"{topic}$quarantine\" has them with the reasons; after a schema that fits, {rebuild} adds them"
             );
             match self.now.0.saturating_sub(time.0) < BAD_RECORD_WARNING_MS {
                 true => warnings.push(message),
@@ -68,6 +68,12 @@ impl Report<'_> {
         for (field, count) in &notes.misfits {
             let warning = millstream_schema::misfit_warning(topic, field, *count);
             warnings.push(format!("{warning}; then run {rebuild}"));
+        }
+        let needs_schema = !notes.misfits.is_empty() || self.unknown_fields().is_some();
+        if needs_schema && self.logs.values().any(|log| log.log_start.0 > 0) {
+            notices.push(format!(
+                "`schema infer` reads only the log. For older records, edit the output of `millstream schema show {topic}-value`, and pass it to `millstream schema register`"
+            ));
         }
         self.add_numbers(&mut warnings, &mut notices);
         let is_explained = self.add_former_rows(&mut warnings, &mut notices);
@@ -144,8 +150,13 @@ impl Report<'_> {
             true => "has them only in _raw_value. For columns",
             false => "does not keep them. Before retention deletes these records",
         };
-        (!names.is_empty()).then(|| format!(
-            "records have fields that the schema lacks, such as {names}, and the table {fate}, run `millstream schema infer {topic} --register` or register your own schema with the fields, then `millstream lake rebuild {topic}`"
+        let which = match names.as_str() {
+            "" if self.notes.has_unnamed_fields => "unless all of them were erased".to_owned(),
+            "" => return None,
+            names => format!("such as {names}"),
+        };
+        Some(format!(
+            "records have fields that the schema lacks, {which}, and the table {fate}, run `millstream schema infer {topic} --register` or register your own schema with the fields, then `millstream lake rebuild {topic}`"
         ))
     }
 

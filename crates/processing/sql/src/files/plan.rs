@@ -38,7 +38,7 @@ pub(crate) fn with_tables(plan: LogicalPlan) -> Result<LogicalPlan> {
             if let Some(table) = provider.downcast_ref::<TopicTable>()
                 && !table.layout.has_added_value()
                 && table.topic.id != EXCLUDED
-                && has_table(&table.topic) == Some(true)
+                && has_table(&table.topic).is_some_and(|is_on| is_on || is_kept_quarantine(table))
             {
                 let key = (table.topic.id, table.layout.schema.clone());
                 let is_history = table.layout.rows == Rows::Quarantined;
@@ -152,6 +152,11 @@ pub(super) fn physical_filters(
 fn has_table(topic: &TopicView) -> Option<bool> {
     let config = TopicConfig::parse(&topic.configs).ok()?;
     (!config.compact).then_some(config.lake_enable)
+}
+
+/// Returns whether this is the quarantine of a topic whose table was switched off, and stays.
+fn is_kept_quarantine(table: &TopicTable) -> bool {
+    table.layout.rows == Rows::Quarantined && table.topic.configs.contains_key(millstream_types::LAKE_ENABLE)
 }
 
 fn combines_rows(plan: &LogicalPlan) -> Result<bool> {
