@@ -11,7 +11,8 @@ use millstream_access::{Caller, Right};
 use millstream_operations::utc_minute;
 use millstream_sql::{Error, Modify, Outcome, Request, Rows};
 use millstream_task::{
-    DeploymentKind, Error as TaskError, LakeContent, LakeErasure, LakeTable, TopicView, matches_pattern,
+    DeploymentKind, Error as TaskError, LakeContent, LakeErasure, LakeTable, TopicView,
+    matches_pattern,
 };
 use millstream_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +33,11 @@ impl Statements {
     ) -> Result<Outcome, Error> {
         client.caller.require(Right::Admin)?;
         let host = self.streams.host.clone();
-        let before = host.commit_lake_table(name).await.map_err(not_begun)?.content;
+        let before = host
+            .commit_lake_table(name)
+            .await
+            .map_err(not_begun)?
+            .content;
         let topic = self.erasable(name, &before)?;
         let warnings = client.take_warnings();
         let mut selected = self

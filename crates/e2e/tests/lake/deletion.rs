@@ -173,7 +173,10 @@ fn a_restored_topic_outlasts_a_lost_disk_beside_a_newer_deleted_one() {
     lake.create("t", &[]);
     lake.produce_with("t", &[], "old");
     commit(&lake.node, "t");
-    let old = format!("t/{}", folder(&lake.node, "t").file_name().unwrap().display());
+    let old = format!(
+        "t/{}",
+        folder(&lake.node, "t").file_name().unwrap().display()
+    );
     ok(&lake.node, "topic delete t");
     lake.create("t", &[]);
     commit(&lake.node, "t");
@@ -186,8 +189,14 @@ fn a_restored_topic_outlasts_a_lost_disk_beside_a_newer_deleted_one() {
     std::fs::remove_dir_all(lake.node.data()).unwrap();
     lake.node.restart();
     let plan = ok(&lake.node, "tier restore -y -o json");
-    assert_eq!(query(&lake.node, r#"SELECT _value FROM "t$history""#), "old");
-    assert!(plan.contains("cold continues after its cold segments"), "{plan}");
+    assert_eq!(
+        query(&lake.node, r#"SELECT _value FROM "t$history""#),
+        "old"
+    );
+    assert!(
+        plan.contains("cold continues after its cold segments"),
+        "{plan}"
+    );
 }
 
 #[test]
@@ -201,5 +210,8 @@ fn a_deletion_commits_the_last_records() {
         lake.node.ok(deletion);
         ok(&lake.node, "tier restore t -y");
     }
-    assert_eq!(query(&lake.node, r#"SELECT count(*) FROM "t$history""#), "3");
+    assert_eq!(
+        query(&lake.node, r#"SELECT count(*) FROM "t$history""#),
+        "3"
+    );
 }

@@ -259,7 +259,10 @@ fn only_an_administrator_erases_and_purges() {
 fn rows_that_compaction_took_from_the_log_are_kept_and_erased() {
     let lake = Lake::in_folder(&["log.cleaner.backoff.ms=100"]);
     let node = &lake.node;
-    lake.create("orders", &["-c", "segment.ms=1", "-c", "min.cleanable.dirty.ratio=0"]);
+    lake.create(
+        "orders",
+        &["-c", "segment.ms=1", "-c", "min.cleanable.dirty.ratio=0"],
+    );
     lake.produce_with("orders", &["-k", "a"], "old");
     commit(node, "orders");
     ok(node, "topic empty orders -y");
@@ -284,7 +287,10 @@ fn an_erasure_warns_of_values_that_its_condition_can_miss() {
     let lake = Lake::in_folder(&[]);
     let node = &lake.node;
     let warns = |condition: &str, part: &str| {
-        let printed = run(node, &format!(r#"DELETE FROM "orders$history" WHERE {condition}"#));
+        let printed = run(
+            node,
+            &format!(r#"DELETE FROM "orders$history" WHERE {condition}"#),
+        );
         assert!(printed.contains(part), "{part}: {printed}");
     };
     let archive = |lines: &str| {
@@ -306,5 +312,8 @@ fn an_erasure_warns_of_values_that_its_condition_can_miss() {
     warns(r#""user" = 2"#, "can have missed rows");
     warns("_value LIKE '%2%'", "2 rows erased");
     ok(node, "topic alter orders -c lake.enable=false");
-    assert_eq!(query(node, r#"SELECT _value FROM "orders$quarantine""#), "broken");
+    assert_eq!(
+        query(node, r#"SELECT _value FROM "orders$quarantine""#),
+        "broken"
+    );
 }

@@ -43,9 +43,8 @@ pub(super) fn hold_users(
         };
         let mut value = deployment.value.to_value();
         if let Some(topics) = used_among(kinds, &deployment, &value["spec"], deleted) {
-            let cause = format!(
-                "is paused by the restore of {topics}, which can lack the last records"
-            );
+            let cause =
+                format!("is paused by the restore of {topics}, which can lack the last records");
             let reason = add_hold(&mut deployment, &mut value, &cause);
             held.push((deployment, reason));
         }

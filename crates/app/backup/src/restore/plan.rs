@@ -155,7 +155,9 @@ impl Source {
             })?);
         }
         if !request.topics.is_empty() {
-            let taken = topics.iter().find(|one| image.topic_named(&one.name).is_some());
+            let taken = topics
+                .iter()
+                .find(|one| image.topic_named(&one.name).is_some());
             return taken.map_or(Ok(()), |TopicDescription { name, .. }| Err(refused(format!(
                 "topic {name:?} already exists; to restore an earlier topic of this name, copy the records that you need from the present one, and delete it"
             ))));

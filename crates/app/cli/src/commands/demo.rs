@@ -58,10 +58,9 @@ pub async fn run(command: Demo) -> Result<(), Error> {
     let files = data::files(command.flights.as_deref())?;
     // Dropping the value removes the folder, also after an error.
     let temporary = TemporaryFolder::create()?;
-    let folder = command
-        .data_dir
-        .clone()
-        .unwrap_or_else(|| temporary.path().to_owned());
+    // The connectors of the demo need absolute paths.
+    let folder = std::path::absolute(command.data_dir.as_deref().unwrap_or(temporary.path()))
+        .map_err(|error| Error::Usage(format!("--data-dir: {error}")))?;
     let mut report = Report::start();
     if let Some(count) = command.nodes {
         unless_interrupted(run_on_cluster(

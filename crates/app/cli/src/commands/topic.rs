@@ -177,7 +177,9 @@ pub async fn run(command: Topic) -> Result<(), Error> {
             }
             backend.delete_topic(&name).await?;
             if has_append_table(&topic) {
-                eprintln!("note: its table stays until the date in `millstream cluster status`; `millstream tier restore {name}` brings it back");
+                eprintln!(
+                    "note: its table stays until the date in `millstream cluster status`; `millstream tier restore {name}` brings it back"
+                );
             }
             print_result(node.output, &format!("{name}: deleted"), &Value::Null)
         }

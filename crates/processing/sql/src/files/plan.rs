@@ -156,7 +156,11 @@ fn has_table(topic: &TopicView) -> Option<bool> {
 
 /// Returns whether this is the quarantine of a topic whose table was switched off, and stays.
 fn is_kept_quarantine(table: &TopicTable) -> bool {
-    table.layout.rows == Rows::Quarantined && table.topic.configs.contains_key(millstream_types::LAKE_ENABLE)
+    table.layout.rows == Rows::Quarantined
+        && table
+            .topic
+            .configs
+            .contains_key(millstream_types::LAKE_ENABLE)
 }
 
 fn combines_rows(plan: &LogicalPlan) -> Result<bool> {
