@@ -174,9 +174,16 @@ impl Capture {
         let revision = (table.storage, std::mem::take(&mut table.revision));
         let is_new = self.position.shape == 0;
         let table_id = table.id;
+        let is_upgraded = !is_new && self.position.key_shape == 0;
         let is_stale = self.adopt::<D>(context, scope, table).await?;
         let position = &mut self.position;
         let mut doubts = position.outline.update(&parts);
+        // A position of 0.1.0 has neither field. The same shape implies the same table.
+        let has_all = position.stage == Stage::Done && position.doubts.is_empty();
+        if is_upgraded && !is_stale && has_all && context.policy == ErrorPolicy::Fail {
+            position.table_id = table_id;
+            position.coverage = Coverage::Complete;
+        }
         let is_replaced = std::mem::replace(&mut position.table_id, table_id) != table_id;
         if !is_new && (is_replaced || !doubts.is_empty()) {
             position.coverage = Coverage::Unknown;
@@ -283,6 +290,11 @@ impl Capture {
             }
             None => self.position.shape != shape,
         };
+        let key = Vec::from_iter(table.key_columns().map(|it| (&it.name, &it.native)));
+        let key_shape = hash(&format!("{} {key:?}", self.format.name()));
+        self.position.is_rekeyed |=
+            self.position.shape != 0 && self.position.key_shape != key_shape;
+        self.position.key_shape = key_shape;
         self.position.shape = shape;
         self.position.is_limited = table.is_limited;
         self.position

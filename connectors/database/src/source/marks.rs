@@ -2,13 +2,17 @@
 
 use super::capture::Capture;
 use super::layout::Layout;
+use super::outline::hash;
 use super::position::Coverage;
-use super::{Format, Row};
+use super::{Format, Operation, Row};
 use millstream_connect::changes::{MISSED_HEADER, UNAVAILABLE};
 use millstream_connect::{OperatorError, SourceContext};
 use millstream_task::{INITIAL_HEADER, REPEAT_HEADER};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
+
+/// Maximum number of left-out keys in the position of a table.
+const LEFT_OUT_MAX: usize = 500;
 
 /// The header that a row gets, or `None` if the row cannot be compared with its topic.
 pub(super) type Mark = Option<&'static str>;
@@ -33,7 +37,8 @@ impl Capture {
         let Some(layout) = self.catalog.as_ref().filter(|it| !it.is_keyless) else {
             return Ok(vec![new; rows.len()]);
         };
-        if is_complete && !position.is_first {
+        let only_repeats = is_complete && !position.is_first;
+        if only_repeats && (position.is_rekeyed || context.is_transformed) {
             return Ok(vec![Some(REPEAT_HEADER); rows.len()]);
         }
         let mut keys = vec![Vec::new(); rows.len()];
@@ -47,20 +52,34 @@ impl Capture {
         }
         let found = context
             .handle
-            .last_values(&self.topic, &mut self.copy, keys);
-        let (values, is_truncated) = match found.await {
+            .last_values(&self.topic, &mut self.copy, keys.clone());
+        let found = match found.await {
             Ok(found) => found,
             Err(error) if error.kind.is_retriable() => return Err(error),
             Err(error) => {
                 self.remove_copy().await;
                 self.position.uncompared = Some(error.message);
-                return Ok(vec![None; rows.len()]);
+                return Ok(vec![only_repeats.then_some(REPEAT_HEADER); rows.len()]);
             }
         };
-        let mut reason = None;
-        let marks = Vec::from_iter(rows.iter().zip(values).map(|(row, last)| {
+        // These rows keep their marks, because events would double nearly all of them.
+        let mut reason =
+            (found.has_moved && !is_complete).then_some("the topic has gained partitions");
+        let is_left_out = |key: &[u8]| {
+            position
+                .left_out
+                .contains(&hash(&String::from_utf8_lossy(key)))
+        };
+        let rows = rows.iter().zip(&keys).zip(found.values);
+        let marks = Vec::from_iter(rows.map(|((row, key), last)| {
             let is_equal = match last {
-                None if is_truncated => Err("the topic has lost its first records"),
+                None if found.is_truncated && only_repeats => Ok(true),
+                None if found.is_truncated => Err("the topic has lost its first records"),
+                None if is_left_out(key) => Ok(false),
+                None if position.is_rekeyed && position.is_reshaped => {
+                    reason = Some("the columns of the key have changed");
+                    return new;
+                }
                 None => return new,
                 Some(_) if is_complete => Ok(true),
                 Some(_) if context.is_transformed => Err("a function transforms them"),
@@ -79,6 +98,30 @@ impl Capture {
             self.position.uncompared = Some(reason.to_owned());
         }
         Ok(marks)
+    }
+
+    /// Returns the key that a change writes during the first snapshot. An unusable key is empty.
+    pub fn key_in_first_snapshot(&self, operation: &Operation) -> Option<Vec<u8>> {
+        let is_first = self.position.is_first && self.position.can_copy();
+        let layout = self.logged.as_ref().filter(|_| is_first)?;
+        let (Operation::Insert(after) | Operation::Update { after, .. }) = operation else {
+            return None;
+        };
+        let mut key = Vec::new();
+        let is_usable = layout.has_key() && layout.key(after, &mut key).is_ok();
+        Some(if is_usable { key } else { Vec::new() })
+    }
+
+    /// Keeps a row whose change was left out from counting as initial.
+    pub fn note_left_out(&mut self, key: &[u8]) {
+        let position = &mut self.position;
+        if key.is_empty() || position.left_out.len() >= LEFT_OUT_MAX {
+            position.uncompared = Some("it was held back during its first snapshot".to_owned());
+        } else {
+            position
+                .left_out
+                .insert(hash(&String::from_utf8_lossy(key)));
+        }
     }
 
     pub async fn remove_copy(&mut self) {

@@ -52,7 +52,14 @@ pub(super) struct TablePosition {
     pub is_first: bool,
     /// Set if the columns have changed since a snapshot last read all rows.
     pub is_reshaped: bool,
-    /// Reason why a snapshot has written rows without a mark, until a user accepts it.
+    /// Hash of all that determines the keys of records. A position of 0.1.0 has 0.
+    pub key_shape: u64,
+    /// Like `is_reshaped`, for `key_shape`.
+    pub is_rekeyed: bool,
+    /// Hashes of the keys whose changes a hold has left out during the first snapshot.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub left_out: BTreeSet<u64>,
+    /// Reason why the marks of a snapshot can be wrong or missing, until a user accepts it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uncompared: Option<String>,
     /// Set if a sweep has written tombstones after the rows of a snapshot.
@@ -196,7 +203,7 @@ impl TablePosition {
             ));
         }
         warnings.extend(self.uncompared.iter().map(|reason| format!(
-            "a snapshot of table {table} could not tell whether rows had changed ({reason}), so readers of events can have got them twice; {} ends this warning",
+            "a snapshot of table {table} could not tell whether rows had changed ({reason}), so readers of events can have got them twice or never; {} ends this warning",
             accept()
         )));
         let gaps = self.gaps.iter().filter(|gap| !self.accepted.contains(gap));
@@ -208,6 +215,8 @@ impl TablePosition {
     pub fn finish_rows(&mut self) {
         self.is_first = false;
         self.is_reshaped = false;
+        self.is_rekeyed = false;
+        self.left_out.clear();
         if self.coverage == Coverage::Filling {
             self.coverage = Coverage::Complete;
         }

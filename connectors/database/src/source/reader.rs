@@ -320,6 +320,7 @@ impl<D: Database> Session<D> {
         };
         let now_ms = self.context.runtime.clock.now().0;
         self.behind_ms = Some(u64::try_from(now_ms - change.time_ms).unwrap_or(0));
+        let new_key = self.captures[index].key_in_first_snapshot(&change.operation);
         let operation = match self.takes_change(index) {
             true => self.complete(index, change.operation).await?,
             false => None,
@@ -359,6 +360,9 @@ impl<D: Database> Session<D> {
                     }
                 }
             }
+        }
+        if let Some(key) = new_key.filter(|_| self.captures[index].position.hold.is_some()) {
+            self.captures[index].note_left_out(&key);
         }
         self.changes = change.ordinal + 1;
         Ok(Continue(()))

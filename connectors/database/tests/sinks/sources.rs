@@ -207,15 +207,23 @@ async fn snapshots_append_no_row_twice() {
         .await;
     assert_eq!(shop.records("t").len(), 3, "{}", shop.log("t"));
 
-    // Only the snapshot has row 4. The new column keeps the others from being compared.
+    // In MySQL, only the snapshot has row 4.
     shop.offline(either(
-        "ALTER TABLE t RENAME TO old; CREATE TABLE t (LIKE old INCLUDING ALL);
-        ALTER TABLE t ADD w int DEFAULT 0; INSERT INTO t (id, v) VALUES (1, 0), (2, 0), (3, 0), (4, 0)",
-        "CREATE TABLE fresh LIKE t; ALTER TABLE fresh ADD w int DEFAULT 0;
-        INSERT INTO fresh (id, v) VALUES (1, 0), (2, 0), (3, 0), (4, 0); RENAME TABLE t TO old, fresh TO t",
+        "INSERT INTO t VALUES (4, 0); ALTER TABLE t ADD u int DEFAULT 0",
+        "SET sql_log_bin = 0; INSERT INTO t VALUES (4, 0); SET sql_log_bin = 1; ALTER TABLE t ADD u int DEFAULT 0",
     ))
     .await;
     shop.until_history("1 2 3 4").await;
+
+    // Only the snapshot has row 5. The new column keeps the others from being compared.
+    shop.offline(either(
+        "ALTER TABLE t RENAME TO old; CREATE TABLE t (LIKE old INCLUDING ALL);
+        ALTER TABLE t ADD w int DEFAULT 0; INSERT INTO t (id, v) VALUES (1, 0), (2, 0), (3, 0), (4, 0), (5, 0)",
+        "CREATE TABLE fresh LIKE t; ALTER TABLE fresh ADD w int DEFAULT 0;
+        INSERT INTO fresh (id, v) VALUES (1, 0), (2, 0), (3, 0), (4, 0), (5, 0); RENAME TABLE t TO old, fresh TO t",
+    ))
+    .await;
+    shop.until_history("1 2 3 4 5").await;
     shop.until("a warning", || {
         shop.0
             .notices()
@@ -223,7 +231,7 @@ async fn snapshots_append_no_row_twice() {
     })
     .await;
     shop.0.sql("UPDATE t SET v = 1 WHERE id = 2");
-    shop.until_history("1 2 2 3 4").await;
+    shop.until_history("1 2 2 3 4 5").await;
 }
 
 /// Appends the row 1 as a first snapshot does, and waits for the sink.

@@ -55,6 +55,107 @@ fn envelopes_are_compared_and_doubtful_rows_raise_a_warning() {
 }
 
 #[test]
+#[ignore = "a second database; `cargo xtask test --all` runs it"]
+fn mysql_row_that_was_not_logged_is_no_repeat() {
+    let shop = Shop::start(Engine::Mysql, 1);
+    shop.capture("");
+    shop.sql("CREATE MATERIALIZED VIEW revenue AS SELECT sum(amount) AS n FROM TOPIC");
+    shop.assert_revenue("revenue");
+    shop.write(
+        "SET sql_log_bin = 0; INSERT INTO orders (id, amount) VALUES (100, 7)",
+        100,
+    );
+    shop.source("ALTER TABLE orders ADD fee int DEFAULT 3");
+    shop.assert_revenue("revenue");
+}
+
+#[test]
+fn rows_with_other_keys_or_partitions_are_repeats() {
+    let mut shop = Shop::start(Engine::Postgres, 1);
+    shop.capture("");
+    shop.sql("CREATE MATERIALIZED VIEW revenue AS SELECT sum(amount) AS n FROM TOPIC");
+    shop.assert_revenue("revenue");
+    shop.cluster.nodes[0].kill_and_restart();
+    shop.assert_revenue("revenue");
+    for change in ["ADD fee int DEFAULT 3", "RENAME id TO number"] {
+        shop.source(&format!("ALTER TABLE orders {change}"));
+        shop.assert_revenue("revenue");
+    }
+    let described = shop.ok("connector describe shop");
+    assert!(!described.contains("could not tell"), "{described}");
+
+    shop.ok("topic alter TOPIC --partitions 5");
+    shop.lose_log(|_| {});
+    shop.assert_revenue("revenue");
+    let described = shop.ok("connector describe shop");
+    assert!(described.contains("has gained partitions"), "{described}");
+}
+
+#[test]
+fn changes_during_a_hold_of_the_first_snapshot_are_new_events() {
+    let mut shop = Shop::start(Engine::Postgres, 1);
+    let (url, requests) = receiver();
+    shop.source("ALTER TABLE orders ADD day date NOT NULL DEFAULT '2024-01-31'; UPDATE orders SET day = 'infinity' WHERE id = 2; CREATE TABLE other (id int PRIMARY KEY)");
+    shop.ok("topic create TOPIC --config cleanup.policy=compact");
+    shop.ok(&format!(
+        r#"rule create hook --topic TOPIC --pattern {{"kind":["order"]}} --to-url {url}"#
+    ));
+    shop.ok(&format!("connector create shop --type postgres-cdc --no-wait --set tables=orders,other --set url={}", shop.database.url("shop")));
+    eventually("the table is held back", TIMEOUT, || {
+        shop.ok("connector describe shop")
+            .contains("is held back")
+            .then_some(())
+    });
+    shop.insert(100);
+    shop.source("INSERT INTO other VALUES (1)");
+    eventually("the insert is left out", TIMEOUT, || {
+        (shop.sql(r#"SELECT count(*) FROM "shop.public.other""#) != "0").then_some(())
+    });
+    shop.cluster.nodes[0].kill_and_restart();
+    shop.source("DELETE FROM orders WHERE id = 2");
+    eventually("the table is copied", TIMEOUT, || {
+        (shop.sql("SELECT count(amount) FROM TOPIC") != "0").then_some(())
+    });
+    shop.ok("wait");
+    assert_eq!(Vec::from_iter(requests.try_iter()), [100]);
+}
+
+#[test]
+#[ignore = "two clusters; `cargo xtask test --all` runs it"]
+fn gaps_of_a_linked_copy_are_known_after_a_restart() {
+    let shop = compact_repeats();
+    let mut copy = Node::start(&[]);
+    let ok = |node: &Node, line: &str| {
+        let line = line.replace("TOPIC", shop.topic);
+        node.ok(&Vec::from_iter(line.split_whitespace()))
+    };
+    let until_warning = |node: &Node| {
+        eventually("the rule warns", TIMEOUT, || {
+            ok(node, "rule describe routed")
+                .contains("twice or never")
+                .then_some(())
+        });
+    };
+    ok(
+        &copy,
+        &format!("link create old --url {} --topics TOPIC", shop.node().kafka),
+    );
+    ok(
+        &copy,
+        r#"rule create routed --topic TOPIC --pattern {"kind":["order"]} --to-topic routed"#,
+    );
+    until_warning(&copy);
+    ok(&copy, "wait");
+    ok(&copy, "rule accept-loss routed");
+    copy.stop();
+    copy.restart();
+    ok(&copy, "wait");
+    assert!(!ok(&copy, "rule describe routed").contains("twice or never"));
+    shop.ok("connector snapshot shop");
+    until_warning(&copy);
+}
+
+#[test]
 fn a_repeat_counts_once_compaction_has_removed_its_original() {
     compact_repeats();
 }

@@ -109,6 +109,7 @@ impl Host {
             author_rights: Arc::default(),
         });
         let footprints = Arc::new(Footprints {
+            gapless: Mutex::default(),
             kinds: Arc::default(),
             cache: Mutex::new((store.watch(), Vec::new())),
         });

@@ -77,4 +77,4 @@ pub use status::error_log::LoggedError;
 pub use status::report::Report;
 pub use status::{Counts, DeploymentStatus, LastError, Notice, State, TaskStatus};
 pub use test_clock::{Round, TestClock};
-pub use topic_copy::{SortedRows, TopicCopy, TopicSource};
+pub use topic_copy::{LastValues, SortedRows, TopicCopy, TopicSource};

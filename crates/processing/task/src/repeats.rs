@@ -10,11 +10,12 @@ use crate::object::{Footprint, RepeatFlow, Repeats};
 use crate::output::handle::TaskHandle;
 use crate::{Deployment, DeploymentKind, Error, Kind, Output, Report};
 use millstream_record::Columns;
-use millstream_types::Offset;
+use millstream_types::{Offset, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::sync::{Mutex as AsyncMutex, watch};
 
 /// Header of a snapshot's row whose last change the topic already has.
 pub const REPEAT_HEADER: &str = "millstream.repeat";
@@ -25,6 +26,8 @@ pub const INITIAL_HEADER: &str = "millstream.initial";
 pub(crate) struct Footprints {
     pub kinds: Arc<Mutex<BTreeMap<DeploymentKind, Arc<dyn Kind>>>>,
     pub cache: Mutex<(watch::Receiver<Vec<Deployment>>, Vec<Footprint>)>,
+    /// For each partition, the offsets from its last gap to the end of the search for gaps.
+    pub gapless: Mutex<BTreeMap<TopicPartition, Arc<AsyncMutex<Range<Offset>>>>>,
 }
 
 /// The handling of marked records in one deployment.
@@ -127,16 +130,12 @@ impl TaskHandle {
         records: &Columns,
         reading: &Reading<'_>,
     ) -> Result<Offset, Error> {
-        let compaction = self
-            .job
-            .context
-            .topics
-            .compaction(self.input.partition)
-            .await;
-        let compaction = compaction.map_err(|error| self.input.explain(error))?;
-        let target = compaction.map_or(Offset::ZERO, |it| it.target);
+        let gaps_end = Box::pin(self.gaps_before(records))
+            .await?
+            .max(reading.gaps_end);
+        let target = self.cleaner_target().await?.unwrap_or_default();
         // A link does not know where the compaction of its source ended.
-        let is_unknown = reading.gaps_end > target;
+        let is_unknown = gaps_end > target;
         let is_doubtful = (0..records.len()).any(|at| {
             let offset = Offset(records.offsets[at]);
             (is_unknown || (reading.watch.compacted_at_start..target).contains(&offset))
@@ -159,7 +158,36 @@ impl TaskHandle {
             );
             self.lasting_report().warn(message).await?;
         }
-        Ok(target.max(reading.gaps_end))
+        Ok(target.max(gaps_end))
+    }
+
+    /// Returns the end of the last gap that a reader of repeats can have passed before a restart.
+    /// The readers of a node share one search of the offsets above the cleaner's target.
+    async fn gaps_before(&self, records: &Columns) -> Result<Offset, Error> {
+        let Self { input, job, .. } = self;
+        let target = self.cleaner_target().await?;
+        let Some(target) = target.filter(|_| has_any(records, REPEAT_HEADER)) else {
+            return Ok(Offset::ZERO);
+        };
+        let all = &job.repeats.all.gapless;
+        let shared = all.lock().entry(input.partition).or_default().clone();
+        let mut gapless = shared.lock().await;
+        while gapless.end.max(target).0 < records.offsets[0] {
+            let bounds = job.context.topics.bounds(input.partition).await?;
+            let from = gapless.end.max(target).max(bounds.log_start);
+            let batch = input.read(&job.context, from).await?;
+            *gapless = batch.gaps_end.unwrap_or(gapless.start)..batch.next;
+            if batch.next <= from {
+                break;
+            }
+        }
+        Ok(gapless.start)
+    }
+
+    async fn cleaner_target(&self) -> Result<Option<Offset>, Error> {
+        let Self { input, job, .. } = self;
+        let found = job.context.topics.compaction(input.partition).await;
+        Ok(found.map_err(|it| input.explain(it))?.map(|it| it.target))
     }
 
     fn passed_to(&self) -> Vec<String> {

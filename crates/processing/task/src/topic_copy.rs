@@ -47,6 +47,16 @@ impl TopicSource {
     }
 }
 
+/// The last values of some keys in a topic.
+pub struct LastValues {
+    /// The value of each key, if it has one.
+    pub values: Vec<Option<Vec<u8>>>,
+    /// Set if a value is from a former partition of its key, so a later change can be elsewhere.
+    pub has_moved: bool,
+    /// Set if the topic has lost its first records.
+    pub is_truncated: bool,
+}
+
 /// The newest committed record of each key of a topic, on disk.
 pub struct TopicCopy {
     topic: String,
@@ -115,22 +125,33 @@ impl TopicCopy {
     }
 
     /// Returns the value of each key. A topic that has grown can still have it in another partition.
-    pub(crate) async fn values(&self, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Vec<u8>>>, Error> {
+    pub(crate) async fn values(
+        &self,
+        keys: Vec<Vec<u8>>,
+        is_truncated: bool,
+    ) -> Result<LastValues, Error> {
         let count = self.partitions.len() as i32;
-        let mut found: Vec<(_, Option<Vec<u8>>)> =
-            keys.into_iter().map(|key| (key, None)).collect();
+        let mut found = Vec::from_iter(keys.into_iter().map(|key| (key, None::<Vec<u8>>, false)));
         for (partition, index) in self.partitions.iter().zip(0..count) {
             let read = partition.read(move |copy| {
-                for (key, value) in &mut found {
-                    if value.is_none() || crate::partition_of(key, count) == index {
-                        *value = copy.get(key)?.map(|it| it.to_vec()).or(value.take());
+                for (key, value, has_moved) in &mut found {
+                    let is_own = crate::partition_of(key, count) == index;
+                    if (value.is_none() || is_own)
+                        && let Some(last) = copy.get(key)?
+                    {
+                        *value = Some(last.to_vec());
+                        *has_moved = !is_own;
                     }
                 }
                 Ok::<_, Error>(found)
             });
             found = read.await??;
         }
-        Ok(found.into_iter().map(|(_, value)| value).collect())
+        Ok(LastValues {
+            has_moved: found.iter().any(|(_, _, has_moved)| *has_moved),
+            values: found.into_iter().map(|(_, value, _)| value).collect(),
+            is_truncated,
+        })
     }
 
     /// Writes the buffers, so that the next holder need not read their records again.

@@ -191,8 +191,8 @@ impl SourceHandle {
         Ok((name, reader))
     }
 
-    /// Returns the last value of each key in an output topic, and whether the topic has lost its
-    /// first records. The caller keeps `copy` for the next call, and removes it after the last one.
+    /// Returns the last value of each key in an output topic. The caller keeps `copy` for the next
+    /// call, and removes it after the last one.
     ///
     /// # Errors
     /// Those of [`Self::read`] and [`TopicCopy::open`].
@@ -201,7 +201,7 @@ impl SourceHandle {
         name: &str,
         copy: &mut Option<TopicCopy>,
         keys: Vec<Vec<u8>>,
-    ) -> Result<(Vec<Option<Vec<u8>>>, bool), OperatorError> {
+    ) -> Result<crate::LastValues, OperatorError> {
         let OutputReader { context, unread } = self.read_named(name).await?;
         let ends = Vec::from_iter(unread.iter().map(|(_, offsets)| offsets.end));
         let open = match copy.take().filter(|it| it.partitions.len() == ends.len()) {
@@ -220,7 +220,7 @@ impl SourceHandle {
         let copy = copy.insert(open);
         copy.catch_up(&ends, |_| {}).await?;
         let is_truncated = unread.iter().any(|(_, it)| it.start > Offset::ZERO);
-        Ok((copy.values(keys).await?, is_truncated))
+        Ok(copy.values(keys, is_truncated).await?)
     }
 
     /// Returns the keys of an output topic whose last record is not a tombstone.
