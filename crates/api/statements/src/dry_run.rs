@@ -224,6 +224,13 @@ impl Statements {
             .reads
             .iter()
             .filter_map(|id| id.strip_prefix("topic/"));
+        let compact = sql
+            .replace(|it: char| it.is_whitespace() || it == '"', "")
+            .to_lowercase();
+        let is_table =
+            |topic: &&str| compact.contains(&format!("latest({})", topic.to_lowercase()));
+        let tables = topics.clone().filter(is_table).map(str::to_owned);
+        change.flow.by_key.extend(tables);
         change.flow = Flow {
             inputs: topics.map(str::to_owned).collect(),
             by_key: std::mem::take(&mut change.flow.by_key),
@@ -309,7 +316,10 @@ impl Statements {
         let old = existing.stream.as_ref();
         change.impact = streams.host.resumed_inputs(&key, spec.inputs()).await;
         if let Some(old) = old {
-            let effect = "continues at its offsets; its earlier results stay";
+            let effect = match old.input == spec.input {
+                true => "continues at its offsets; its earlier results stay",
+                false => "reads another input; its earlier results stay",
+            };
             change.effects.push(effect.to_owned());
             // A join with tables reads them again. Only one with `lateness` keeps events.
             let gaps = old.truncation_warnings(streams.topics.as_ref()).await;
@@ -448,6 +458,7 @@ impl Statements {
         if drops_topic {
             change.losses.push(self.parts_of_topic(&old.output));
             change.impact.push(Effect::NewTopic(old.output.clone()));
+            change.owns.push(topic_id(&old.output));
             let readers = self.streams.readers(&client.caller, old, &[]).await;
             change.blockers = readers.iter().map(id_of).collect();
         }

@@ -72,9 +72,16 @@ fn a_renamed_step_replays_only_as_a_named_loss() {
         );
         let apply = format!("apply --prune --allow-loss {old}");
         folder.expect(&apply, 1, &["from = \"latest\"", "nothing was changed"]);
-        declare(new, "from = 'latest'").converge(&apply);
+        declare(new, "from = 'latest'").expect(
+            "apply",
+            1,
+            &["view/total: each new record can count twice"],
+        );
+        folder.converge(&apply);
         assert_eq!(folder.settled("SELECT n FROM above"), ["1"]);
     }
+    let added = "from = 'earliest'\ntargets = [{ id = 'more', topic = 'out' }]";
+    declare("rule/c", added).expect("apply", 1, &["loss: view/total: old rows"]);
     folder.expect(
         "function deploy direct filter.wasm --input in --to out",
         0,
@@ -187,6 +194,23 @@ fn a_new_name_does_not_hide_lost_history() {
 }
 
 #[test]
+fn a_queue_follows_a_renamed_stream() {
+    let node = start_node();
+    let folder = Folder::new(&node, "queue");
+    let declare = |name: &str| {
+        folder
+            .declare(&format!("[queue.jobs]\ntopic = '{name}'"))
+            .sql(&format!(
+                "CREATE TABLE sales (n bigint); CREATE STREAM {name} AS SELECT n FROM sales"
+            ))
+    };
+    declare("a").converge("apply");
+    folder.rows("INSERT INTO sales VALUES (7)");
+    assert_eq!(declare("b").harms(), ["queue/jobs duplicates queue/jobs"]);
+    folder.converge(&folder.accepting());
+}
+
+#[test]
 fn replicas_need_their_nodes() {
     let node = start_node();
     Folder::new(&node, "replicas")
@@ -288,6 +312,56 @@ fn the_table_of_a_sink_follows_its_view() {
 }
 
 #[test]
+fn a_sink_is_judged_by_its_topics_and_tables() {
+    let shop = Shop::start();
+    let folder = Folder::new(&shop.node, "sinks");
+    let declare = |name: &str, topic: &str, table: &str| {
+        folder.sql("CREATE TABLE sales (n bigint)").declare(&format!(
+            "[connector.{name}]\ntype = 'postgres'\ntopics = ['{topic}']\nsettings = {{ {URL}{table} }}"
+        ))
+    };
+    declare("a", "sales", "").converge("apply");
+    folder.rows("INSERT INTO sales VALUES (7)");
+    assert_eq!(declare("a", "sal*", "").harms(), [""; 0]);
+    assert_eq!(
+        declare("b", "sal*", "").harms(),
+        ["connector/b duplicates connector/b"]
+    );
+    assert_eq!(
+        declare("a", "sales", ", table = 'other'").harms(),
+        ["connector/a history connector/a"]
+    );
+}
+
+#[test]
+fn a_stream_follows_a_widened_column_and_a_renamed_table() {
+    let shop = Shop::start();
+    let run = |sql: &str| shop.database.sql("shop", sql);
+    run("ALTER TABLE orders ADD price numeric(6, 2) DEFAULT 1.25");
+    let sums = "SELECT buyer, sum(price) AS n FROM orders GROUP BY 1";
+    let view = sums.replace("orders", "sales");
+    let statements = format!(
+        "CREATE STREAM sales AS SELECT buyer, price FROM \"db.public.orders\"; CREATE MATERIALIZED VIEW a AS {view}"
+    );
+    let folder = shop.declare("a", &view);
+    folder.sql(&statements).converge("apply");
+    run("ALTER TABLE orders ALTER price TYPE numeric(9, 3)");
+    run("INSERT INTO orders VALUES (4, 'bob', 'rome', 0.125)");
+    folder.expect("wait connector/db", 0, &[]);
+    folder.expect("wait", 1, &["sales"]);
+    folder.command("stream resume sales").output().unwrap();
+    folder.expect("wait stream/sales", 1, &["no longer fits"]);
+    folder.converge(&folder.accepting());
+    shop.assert_report(sums);
+
+    run("ALTER TABLE orders RENAME TO purchases");
+    let [source, statements] =
+        [Shop::source(""), statements].map(|it| it.replace("orders", "purchases"));
+    let harmed = ["topic/sales", "view/a"].map(|it| format!("stream/sales duplicates {it}"));
+    assert_eq!(folder.declare(&source).sql(&statements).harms(), harmed);
+}
+
+#[test]
 fn apply_does_not_succeed_with_a_stopped_sink() {
     let shop = Shop::start();
     shop.database.sql(
@@ -298,6 +372,7 @@ fn apply_does_not_succeed_with_a_stopped_sink() {
     let folder = shop.declare("a", &BY_BUYER.replace("count(*)", "count(*) * 10"));
     folder.expect("apply", 1, &["all changes are made", "report_n_check"]);
     folder.expect("apply", 1, &["connector/out has failed"]);
+    folder.expect("diff", 0, &["warning: connector/out has failed"]);
     folder.expect("connector pause out", 0, &[]);
     folder.converge("apply");
     for view in ["a", "b"] {
@@ -319,11 +394,11 @@ fn a_table_without_a_key_stays_a_topic_of_events() {
     );
     let folder = Folder::new(&shop.node, "events");
     let tables = Shop::source("") + "[topic.'db.public.orders']\npartitions = 3";
-    // The first plan cannot know that the table has no key.
-    folder
-        .declare(&tables)
-        .expect("apply --timeout 20", 1, &["key"]);
-    folder.expect("diff", 0, &["cleanup.policy: compact -> (unset)"]);
+    folder.declare(&tables).converge("apply");
+    assert_eq!(
+        folder.get("/v1/topics/db.public.orders")["cleanup_policy"],
+        "delete"
+    );
 }
 
 #[test]

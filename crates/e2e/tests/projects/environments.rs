@@ -28,6 +28,9 @@ fn another_environment_needs_adopt() {
     let adopted = ["changes its environment", "no changes"];
     folder.expect("apply --vars live.toml --adopt", 0, &adopted);
     assert_eq!(folder.document()["environment"], "live");
+    folder.write("a/vars.toml", "").write("b/vars.toml", "");
+    folder.expect("apply --vars a/vars.toml --adopt", 0, &[]);
+    folder.expect("apply --vars b/vars.toml", 1, &["with --vars a/vars.toml"]);
     folder.converge("apply --adopt");
     folder.expect("apply --vars prod.toml", 1, &["run it without --vars"]);
 }

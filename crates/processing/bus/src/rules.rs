@@ -23,7 +23,7 @@ use millstream_runtime::Runtime;
 use millstream_schema::{Registry, SchemaCache, value_subject};
 use millstream_secret::Environment;
 use millstream_sender::Sender;
-use millstream_task::object::{Footprint, ObjectKind};
+use millstream_task::object::{Effect, Footprint, ObjectKind};
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, Error as TaskError, FanOutPlan, FunctionRunner,
     FunctionUse, Impact, Kind, Lane, Operator, Plan, Span, StartAt, TopicView, Topics, Work,
@@ -275,10 +275,16 @@ impl Kind for Rules {
                 let kept = new.all_targets();
                 let mut removed = old.all_targets();
                 removed.retain(|target| kept.iter().all(|one| one.id != target.id));
-                // A renamed target gets the stored events again.
-                let has_new = kept.len() + removed.len() > old.all_targets().len();
-                if has_new && !removed.is_empty() && new.from == Some(StartAt::Earliest) {
-                    typed.push(millstream_task::object::Effect::Restart);
+                let known = old.all_targets();
+                let added = kept
+                    .iter()
+                    .filter(|one| known.iter().all(|it| it.id != one.id));
+                for target in added.filter(|_| new.from == Some(StartAt::Earliest)) {
+                    typed.extend(match target.receivers().iter().find_map(Target::topic) {
+                        Some(topic) => Some(Effect::Replay(topic)),
+                        // A renamed target sends the stored events again.
+                        None => (!removed.is_empty()).then_some(Effect::Restart),
+                    });
                 }
                 let progress = |id: &str| format!("the progress of its target {id}");
                 lost.extend(removed.iter().map(|target| progress(&target.id)));

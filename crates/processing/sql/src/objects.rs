@@ -2,12 +2,15 @@
 
 use crate::StreamSpec;
 use crate::stream::header::Header;
+use millstream_schema::Forms;
+use millstream_schema::keyword::view_types;
 use millstream_task::object::Flow;
 use millstream_task::object::{
     About, Finding, FindingKind, Footprint, ObjectId, ObjectKind, Registry, Repeats,
 };
 use millstream_task::{DeploymentKind, DeploymentStatus};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 const VIEW: &str = "view";
 const SQL_FUNCTION: &str = "sql-function";
@@ -61,6 +64,11 @@ pub(crate) fn footprint(name: &str, spec: &Value) -> Footprint {
     }
     footprint.behavior = Flow {
         columns: spec.columns(),
+        // Only a view in today's forms can be compared with a new one.
+        types: match spec.view.is_some() && spec.forms == Forms::Row {
+            true => view_types(&spec.schema),
+            false => BTreeMap::new(),
+        },
         history: spec.history.clone(),
         read_columns: spec.read_columns.clone(),
         partial_columns: spec.partial_columns.keys().cloned().collect(),

@@ -40,6 +40,23 @@ impl Folder {
         Project::load(&self.project, self.vars.as_deref())
     }
 
+    /// Names the `--vars` file with its folders in the project, because `prod/vars.toml` and
+    /// `staging/vars.toml` are two environments.
+    fn environment(&self) -> Option<String> {
+        let given = self.vars.as_deref()?;
+        let inside = || {
+            let [file, project] = [given, self.project.as_path()].map(Path::canonicalize);
+            Some(
+                file.ok()?
+                    .strip_prefix(project.ok()?)
+                    .ok()?
+                    .with_extension(""),
+            )
+        };
+        let name = inside().or_else(|| given.file_stem().map(PathBuf::from))?;
+        Some(name.to_string_lossy().into_owned())
+    }
+
     /// Like [`Self::load`]. An error also has the problems that the node finds in the other objects.
     async fn load_for(&self, client: &Client) -> Result<Project, Error> {
         let (part, mut problems) = Project::load_partly(&self.project, self.vars.as_deref())?;
@@ -72,9 +89,8 @@ struct Scope {
 
 impl Scope {
     fn options(self, node: &Node, folder: &Folder) -> Options {
-        let stem = folder.vars.as_deref().and_then(Path::file_stem);
         Options {
-            environment: stem.unwrap_or_default().to_string_lossy().into_owned(),
+            environment: folder.environment().unwrap_or_default(),
             prune: self.prune,
             adopt: self.adopt,
             allow_loss: self.allow_loss,

@@ -24,7 +24,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Options {
     /// Delete the members that are no longer declared.
     pub prune: bool,
-    /// Stem of the `--vars` file, or empty.
+    /// Name of the `--vars` file, or empty.
     pub environment: String,
     /// Take objects of other projects, overwrite those of none, and change the environment.
     pub adopt: bool,
@@ -42,6 +42,9 @@ pub async fn diff(client: &Client, project: &Project, options: &Options) -> Resu
     let plan = checked_plan(client, project, options).await?;
     for refusal in plan.refusals() {
         eprintln!("warning: you can't apply this, so it is checked only in part: {refusal}");
+    }
+    for failure in wait::failures(client, &plan, &[]).await? {
+        eprintln!("warning: {failure}");
     }
     if let Some(format) = options.report {
         Report::new(format, &plan).plan(&plan, &options.allow_loss)?;
@@ -129,7 +132,13 @@ pub async fn apply(client: &Client, project: &Project, options: &Options) -> Res
     let Some(report) = report else {
         return Ok(());
     };
-    wait::check_running(client, &plan, &changed).await?;
+    let failures = wait::failures(client, &plan, &changed).await?;
+    if !failures.is_empty() {
+        return Err(Error::Node(format!(
+            "the cluster equals the project, but not all of the pipeline runs; repair or pause:\n  {}",
+            failures.join("\n  ")
+        )));
+    }
     wait::print_warnings(client, &changed).await;
     let summary = match changed.len() {
         0 => format!("{}: no changes", project.name),
@@ -188,7 +197,9 @@ async fn prepare(
     }
     // An apply without a report is itself on a new node, where a failure costs nothing.
     let compiles = options.report.is_some() && problems.is_empty();
-    let mut plan = Box::pin(whole_plan(survey, steps, &stored.members, compiles)).await?;
+    let all = survey.stored_objects().await?;
+    needs::add_options(survey, &mut steps, &all, work == Components::Upload).await?;
+    let mut plan = Box::pin(whole_plan(survey, steps, &all, &stored.members, compiles)).await?;
     members.extend(refill_markers(&plan));
     plan.check_owners(&project.name, projects, options.adopt);
     plan.problems.extend(problems);
@@ -230,19 +241,18 @@ fn check_environment(stored: &Stored, options: &Options) -> Result<(), Error> {
 /// Orders the steps, and follows their effects. `members` are those of the last apply.
 async fn whole_plan(
     survey: &Survey<'_>,
-    mut steps: Vec<Step>,
+    steps: Vec<Step>,
+    stored: &[ExportedObject],
     members: &BTreeSet<String>,
     compiles: bool,
 ) -> Result<Plan, Error> {
-    let stored = survey.stored_objects().await?;
-    needs::add_options(survey, &mut steps, &stored).await?;
-    let mut plan = ordered(survey, steps, &stored, compiles).await?;
-    if plan.is_possible() && plan.add_late_blockers(&stored) {
-        plan = ordered(survey, plan.steps, &stored, compiles).await?;
+    let mut plan = ordered(survey, steps, stored, compiles).await?;
+    if plan.is_possible() && plan.add_late_blockers(stored) {
+        plan = ordered(survey, plan.steps, stored, compiles).await?;
     }
     if plan.is_possible() {
-        add_orphans(&mut plan.steps, &stored);
-        let refills = plan.add_effects(&stored, members);
+        add_orphans(&mut plan.steps, stored);
+        let refills = plan.add_effects(stored, members);
         needs::check_refills(survey, &mut plan, &refills).await?;
     }
     Ok(plan)
@@ -258,7 +268,10 @@ async fn ordered(
     let mut at = 0;
     while at < steps.len() {
         for reader in displaced_readers(&steps[at], &steps) {
-            let change = survey.deletion(&reader).await?;
+            let mut change = survey.deletion(&reader).await?;
+            change
+                .effects
+                .push(format!("until {} has changed", steps[at].id));
             steps.push(Step::deletion(reader, change));
         }
         at += 1;

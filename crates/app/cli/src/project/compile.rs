@@ -53,7 +53,9 @@ pub async fn check(
                 error: Some(error), ..
             }) => plan.problems.push(step.problem(&error)),
             Some(Change { flow, .. }) if step.id.kind.is_sql() => {
-                if flow.columns != step.change.flow.columns && step.pending.is_empty() {
+                let known = &step.change.flow;
+                if (flow.columns != known.columns || flow.retypes(known)) && step.pending.is_empty()
+                {
                     step.pending.extend(causes);
                     step.expect_replacement();
                     step.change

@@ -6,40 +6,36 @@ use super::{Id, Kind};
 use crate::error::Error;
 use millstream_operations::ExportedObject;
 use millstream_task::object::Refill;
+use reqwest::Method;
 use serde_json::json;
 use std::collections::BTreeMap;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
-/// Adds the options that their writers need to the declared topics.
+/// Adds the options that their writers need to the declared topics. With `may_probe`, the
+/// node may connect to the addresses of sources that are not stored yet.
 pub async fn add_options(
     survey: &Survey<'_>,
     steps: &mut [Step],
     stored: &[ExportedObject],
+    may_probe: bool,
 ) -> Result<(), Error> {
     // The topic of a table is PREFIX.SCHEMA.TABLE.
     let may_be_table = |id: &Id| id.kind == Kind::Topic && id.name.matches('.').count() > 1;
     for at in 0..steps.len() {
         let id = Some(&steps[at].id).filter(|id| may_be_table(id));
         let needed = id.and_then(|id| needed_options(&id.to_string(), steps, stored));
-        let step = &mut steps[at];
-        let name = &step.id.name;
-        let (Some(topic), Some((writer, options))) = (&mut step.object, &needed) else {
+        let Some((writer, options)) = needed.filter(|_| steps[at].change.error.is_none()) else {
             continue;
         };
-        let has_key = survey
-            .latest_schema(&format!("{name}-key"))
-            .await?
-            .is_some();
-        if step.change.error.is_some()
-            || !has_key
-                && survey
-                    .latest_schema(&format!("{name}-value"))
-                    .await?
-                    .is_some()
-        {
+        let source = steps
+            .iter()
+            .find(|one| may_probe && one.id.to_string() == writer);
+        let has_key = has_key(survey, &steps[at].id.name, source).await?;
+        let step = &mut steps[at];
+        let Some(topic) = step.object.as_mut().filter(|_| has_key != Some(false)) else {
             continue;
-        }
+        };
         let stated = topic.spec["configs"][CLEANUP_POLICY].as_str();
         if let Some((stated, needed)) = stated
             .zip(options.get(CLEANUP_POLICY))
@@ -48,17 +44,16 @@ pub async fn add_options(
             let text = format!(
                 "it has {CLEANUP_POLICY} = {stated}, but {writer} needs {needed} for a table with a primary key, whose rows would expire: remove the option, or keep every change with retention.ms = -1"
             );
-            // Only the source's first run shows whether the table has a key.
             match has_key {
                 _ if topic.spec["configs"]["retention.ms"]
                     .to_string()
                     .contains("-1") => {}
-                true => step.change.error = Some(text),
-                false => step.change.effects.push(format!("warning: {text}")),
+                Some(_) => step.change.error = Some(text),
+                None => step.change.effects.push(format!("warning: {text}")),
             }
             continue;
         }
-        for (option, value) in options {
+        for (option, value) in &options {
             if topic.spec["configs"][option].is_null() {
                 topic.spec["configs"][option] = json!(value);
             }
@@ -71,6 +66,37 @@ pub async fn add_options(
         }
     }
     Ok(())
+}
+
+/// Returns whether the table of a topic has a primary key, if its schemas or its source tell that.
+async fn has_key(
+    survey: &Survey<'_>,
+    topic: &str,
+    source: Option<&Step>,
+) -> Result<Option<bool>, Error> {
+    for (part, has_key) in [("key", true), ("value", false)] {
+        if survey
+            .latest_schema(&format!("{topic}-{part}"))
+            .await?
+            .is_some()
+        {
+            return Ok(Some(has_key));
+        }
+    }
+    let Some(source) = source.and_then(|step| step.object.as_ref()) else {
+        return Ok(None);
+    };
+    let mut spec = source.spec.clone();
+    spec["name"] = json!(source.id.name);
+    let probed = survey
+        .client
+        .call(Method::POST, "/v1/connectors/validate", &spec)
+        .await;
+    let parts = Vec::from_iter(topic.rsplit('.'));
+    let finding = format!("table {}.{} has no primary key", parts[1], parts[0]);
+    Ok(probed
+        .is_ok_and(|answer| answer.to_string().contains(&finding))
+        .then_some(false))
 }
 
 /// Returns the writer of `topic/NAME` that needs options, and those options.

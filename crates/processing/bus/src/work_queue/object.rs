@@ -67,6 +67,8 @@ impl ObjectKind for QueueObjects {
         let other = spec["topic"].as_str();
         let mut footprint = Footprint::named(&own);
         footprint.inputs.push(other.unwrap_or(&own).to_owned());
+        footprint.behavior.reads_stored = other.is_some() && spec["from"] != "latest";
+        footprint.behavior.sends_stored = true;
         if other.is_none() {
             let of_delay = Delay.footprint(&own, &Value::Null);
             footprint.owned = [vec![own], of_delay.owned, of_delay.dead_letters].concat();

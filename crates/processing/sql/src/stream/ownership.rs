@@ -161,15 +161,18 @@ fn partial_columns(
         .collect()
 }
 
-/// Checks that a stream's schema can still read the rows of its query. A later inference can have
-/// widened a field of its input.
+/// Checks that a stream's schema can still read the rows of its query. A later inference or a
+/// database can have widened a field of its input.
 pub(super) fn check_output(
     spec: &StreamSpec,
     program: &Program,
     schemas: &dyn SchemaLookup,
 ) -> Result<(), Error> {
     let is_inferred = program.layout.is_inferred();
-    if !is_inferred && !spec.schema.contains(Comparison::Canonical.name()) {
+    if !is_inferred
+        && !spec.schema.contains(super::spec::DECIMAL)
+        && !spec.schema.contains(Comparison::Canonical.name())
+    {
         return Ok(());
     }
     let mut schema = output_schema(spec);
@@ -186,9 +189,10 @@ pub(super) fn check_output(
     for now in columns(&schema, &spec.output, schemas)? {
         let old = declared.iter().find(|old| old.name == now.name);
         old.map_or(Ok(()), |old| check_digits(spec, old, &now))?;
-        if let Some(old) = old.filter(|old| is_inferred && !can_read(&old.shape, &now.shape)) {
+        let may_widen = is_inferred || matches!(now.shape, Shape::Decimal(..));
+        if let Some(old) = old.filter(|old| may_widen && !can_read(&old.shape, &now.shape)) {
             let reason = format!(
-                "the inferred schema of {:?} no longer fits the topic {:?}: {}; repeat the stream's statement with OR REPLACE",
+                "the schema of {:?} no longer fits the topic {:?}: {}; repeat the stream's statement with OR REPLACE, or apply its project",
                 spec.input,
                 spec.output,
                 describe_change(old, &old.shape, &now.shape)

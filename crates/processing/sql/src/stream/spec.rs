@@ -10,6 +10,9 @@ use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Keyword of a JSON Schema with the precision and the scale of a column.
+pub(super) const DECIMAL: &str = "millstream.decimal";
+
 /// Content of a `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement. Stored as the spec of its
 /// deployment: fields are only ever added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,11 +132,24 @@ impl StreamSpec {
             let is_retyped =
                 |(name, kind): (&String, &String)| self.source_columns.get(name) != Some(kind);
             return !self.columns().is_subset(&old.columns())
+                || self.widens(old)
                 || old.source_columns.iter().any(is_retyped);
         };
         let mut ids = state.schema_ids.iter();
         ids.any(|(subject, id)| stored.schema_ids.get(subject).is_some_and(|it| it != id))
             && view_types(&self.schema) != view_types(&old.schema)
+    }
+
+    /// Returns whether a decimal column has more digits than in `old`.
+    fn widens(&self, old: &Self) -> bool {
+        let stored = view_types(&old.schema);
+        view_types(&self.schema).iter().any(|(name, [new, _])| {
+            let is_wider = |at: usize| {
+                let digits = stored.get(name)?[0][DECIMAL][at].as_i64()?;
+                Some(new[DECIMAL][at].as_i64()? > digits)
+            };
+            [0, 1].map(is_wider).contains(&Some(true))
+        })
     }
 
     /// Returns the way of records through the query.

@@ -20,7 +20,7 @@ pub struct Transition {
     pub id: String,
     /// `None` for a new object.
     pub before: Option<Flow>,
-    /// `None` for an object that is deleted or no longer declared.
+    /// `None` for an object that is deleted.
     pub after: Option<Flow>,
     /// Effects of its own change.
     pub effects: Vec<Effect>,
@@ -107,10 +107,11 @@ pub struct Refill {
 pub fn carry(objects: &[Transition], facts: &TopicFacts) -> Forecast {
     let graph = Changes { objects, facts };
     let mut forecast = Forecast::default();
-    for (one, flow) in graph.staying() {
+    for (one, flow) in graph.staying().filter(|(one, _)| !one.is_retired()) {
         if one.before != one.after || !one.effects.is_empty() {
             let refills = graph.find_refills(one, flow, &mut forecast);
             graph.find_duplicates(one, flow, &mut forecast);
+            graph.find_twins(one, flow, &mut forecast);
             graph.find_gaps(one, flow, refills, &mut forecast);
             graph.find_removed_columns(one, flow, &mut forecast);
         }
@@ -133,6 +134,10 @@ impl Transition {
         }
     }
 
+    fn is_retired(&self) -> bool {
+        self.effects.contains(&Effect::Retire)
+    }
+
     /// Returns the stored generation if its progress stays.
     fn continued(&self) -> Option<&Flow> {
         let restarts = |one: &Effect| matches!(one, Effect::Restart | Effect::Recompute);
@@ -142,7 +147,7 @@ impl Transition {
     /// Returns the inputs that it replays. The table of a join causes no results by itself.
     fn replayed<'a>(&self, flow: &'a Flow) -> Vec<&'a String> {
         let known = self.continued().map_or(&[][..], |old| &old.inputs);
-        let joins = !flow.replaces && flow.by_key.len() < flow.inputs.len();
+        let joins = !flow.replaces && flow.inputs.iter().any(|it| !flow.by_key.contains(it));
         let inputs = flow.inputs.iter();
         let inputs = inputs.filter(|input| !(joins && flow.by_key.contains(input)));
         let (kept, mut new): (Vec<_>, Vec<_>) = inputs.partition(|input| known.contains(input));
@@ -174,7 +179,21 @@ impl Changes<'_> {
         }
         let count = forecast.refills.len();
         for (topic, table) in &flow.targets {
-            if !tables.contains(table) || !self.is_copied(flow, topic) {
+            if !tables.contains(table) {
+                continue;
+            }
+            if !self.is_copied(flow, topic) {
+                if left.contains_key(topic)
+                    && sink.continued().is_some()
+                    && self.keeps(topic, TopicFact::Written)
+                {
+                    let text = format!(
+                        "{table:?} gets only the new records of topic/{topic}; a sink with a new name writes all"
+                    );
+                    forecast
+                        .losses
+                        .insert(Loss::new([&sink.id, &sink.id], Harm::History, text));
+                }
                 continue;
             }
             let loss = |text: String| Loss::new([&sink.id, &sink.id], Harm::Refill, text);
@@ -184,7 +203,7 @@ impl Changes<'_> {
                 )));
             }
             forecast.losses.insert(loss(format!(
-                "the rows of its table, which is emptied and filled from topic/{topic}. If the sink has created it and its key or types change, it is dropped with its indexes and grants"
+                "the rows of {table:?}, which is emptied and filled from topic/{topic}. If the sink has created it and its key or types change, it is dropped with its indexes and grants"
             )));
             let is_stored = !topic.contains('*') && old.targets.values().any(|one| one == table);
             forecast.refills.push(Refill {
@@ -202,9 +221,11 @@ impl Changes<'_> {
         replayed.retain(|input| self.gets_old_rows(input));
         let is_fresh = one.continued().is_none();
         let rereads = flow.inputs.is_empty() && flow.reads_stored && is_fresh && old.is_some();
-        if replayed.is_empty() && !rereads {
-            return;
-        }
+        let is_repeated = |topic: &&String| {
+            let has_new_target = one.effects.contains(&Effect::Replay((*topic).clone()));
+            (rereads || has_new_target || !replayed.is_empty())
+                && self.keeps(topic, TopicFact::Written)
+        };
         let loss =
             |object: &str, text: String| Loss::new([&one.id, object], Harm::Duplicates, text);
         let advice = if flow.reads_stored && !rereads {
@@ -212,11 +233,7 @@ impl Changes<'_> {
         } else {
             "another output avoids that"
         };
-        for topic in flow
-            .outputs
-            .iter()
-            .filter(|it| self.keeps(it, TopicFact::Written))
-        {
+        for topic in flow.outputs.iter().filter(is_repeated) {
             if !flow.replaces && !self.has(topic, TopicFact::Compacted) {
                 let text =
                     format!("it has records, and gets the results of old ones again; {advice}");
@@ -243,6 +260,30 @@ impl Changes<'_> {
         if old.is_some_and(repeats) {
             let text = format!("it sends old records again; {advice}");
             forecast.losses.insert(loss(&one.id, text));
+        }
+    }
+
+    /// Finds the old copy of a renamed object that is not deleted.
+    fn find_twins(&self, one: &Transition, flow: &Flow, forecast: &mut Forecast) {
+        // Schedules, webhooks and alerts share their buses.
+        if one.before.is_some() || flow.inputs.is_empty() && !flow.reads_stored {
+            return;
+        }
+        for (twin, its) in self.staying().filter(|(it, _)| it.is_retired()) {
+            let mut harmed = BTreeSet::from_iter(sends_alike(its, flow).then(|| one.id.clone()));
+            for topic in flow.outputs.iter().filter(|it| its.outputs.contains(it)) {
+                harmed.insert(format!("topic/{topic}"));
+                harmed.extend(self.downstream(topic, false));
+            }
+            let text = format!(
+                "each new record can count twice, because {} still runs; --prune deletes it",
+                twin.id
+            );
+            for object in harmed {
+                forecast
+                    .losses
+                    .insert(Loss::new([&one.id, &object], Harm::Duplicates, &text));
+            }
         }
     }
 
@@ -378,23 +419,21 @@ impl Changes<'_> {
         one: &'a Transition,
         flow: &Flow,
     ) -> Option<(&'a Transition, &'a Flow)> {
-        let is_retired = |other: &&Transition| {
-            other.after.is_none() && other.id.split('/').next() == one.id.split('/').next()
+        if let Some(stored) = &one.before {
+            return Some((one, stored));
+        }
+        let is_alike = |(other, old): &(&Transition, &Flow)| {
+            let has_same_kind = other.id.split('/').next() == one.id.split('/').next();
+            sends_alike(old, flow)
+                || has_same_kind
+                    && old.inputs.is_empty() == flow.inputs.is_empty()
+                    && shares_table(old, flow)
         };
-        let is_alike = |old: &Flow| {
-            let shares_table = old
-                .targets
-                .values()
-                .any(|table| flow.targets.values().any(|it| it == table));
-            old.inputs.is_empty() == flow.inputs.is_empty()
-                && (shares_table || old.targets.is_empty() && flow.targets.is_empty())
-        };
-        let mut retired = self.objects.iter().filter(is_retired);
-        let stored = one.before.as_ref().map(|old| (one, old));
-        stored.or_else(|| {
-            retired
-                .find_map(|other| Some((other, other.before.as_ref().filter(|old| is_alike(old))?)))
-        })
+        let retired = self.objects.iter().filter(|it| it.is_retired());
+        retired
+            .filter_map(|it| Some((it, it.before.as_ref()?)))
+            .filter(is_alike)
+            .max_by_key(|(_, old)| old.inputs == flow.inputs)
     }
 
     /// Returns the stored query whose output a query continues, or else that query itself.
@@ -402,7 +441,7 @@ impl Changes<'_> {
         let replaced = self
             .objects
             .iter()
-            .filter(|it| it.id == one.id || it.after.is_none());
+            .filter(|it| it.id == one.id || it.is_retired());
         let mut stored = replaced.filter_map(|it| it.before.as_ref());
         let found = stored
             .find(|old| !old.columns.is_empty() && old.outputs.first() == flow.outputs.first());
@@ -440,8 +479,10 @@ impl Changes<'_> {
 
     fn gets_old_rows(&self, topic: &str) -> bool {
         let fills = |(one, flow): (&Transition, &Flow)| {
-            let is_new_source =
-                flow.inputs.is_empty() && one.before.iter().all(|old| old.outputs != flow.outputs);
+            // The pattern of a source stays the same when it gets another table.
+            let is_new_table = !flow.options.is_empty() && !self.has(topic, TopicFact::Compacted);
+            let is_new_source = flow.inputs.is_empty()
+                && (is_new_table || one.before.iter().all(|old| old.outputs != flow.outputs));
             flow.outputs.iter().any(|it| overlaps(it, topic))
                 && (is_new_source || !one.replayed(flow).is_empty())
         };
@@ -497,6 +538,21 @@ fn lacking_column(
 fn column_changes<'a>(old: &'a Flow, new: &'a Flow) -> [Vec<&'a String>; 2] {
     let new = if new.columns.is_empty() { old } else { new };
     [(new, old), (old, new)].map(|(a, b)| a.columns.difference(&b.columns).collect())
+}
+
+/// Returns whether two objects can send the same records to the same external system.
+fn sends_alike(old: &Flow, new: &Flow) -> bool {
+    let has_same_input = old.inputs.iter().any(|it| new.inputs.contains(it));
+    old.outputs.is_empty()
+        && new.outputs.is_empty()
+        && shares_table(old, new)
+        && (has_same_input || !new.targets.is_empty())
+}
+
+/// Returns whether two objects write to the same table, or both to none.
+fn shares_table(old: &Flow, new: &Flow) -> bool {
+    let [old, new] = [old, new].map(|it| BTreeSet::from_iter(it.targets.values()));
+    old == new || !old.is_disjoint(&new)
 }
 
 fn overlaps(one: &str, other: &str) -> bool {

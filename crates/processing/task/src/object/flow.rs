@@ -21,6 +21,8 @@ pub struct Flow {
     pub columns: BTreeSet<String>,
     /// Columns that only some records of that output have.
     pub partial_columns: BTreeSet<String>,
+    /// Types of a view's columns, as its schema spells them.
+    pub types: BTreeMap<String, [serde_json::Value; 2]>,
     /// Key columns of that output.
     pub key: Vec<String>,
     /// Table of each input, for a sink that can empty its tables.
@@ -41,12 +43,24 @@ pub struct Flow {
     pub is_pure: bool,
 }
 
+impl Flow {
+    /// Returns whether a column of `old` has another type.
+    #[must_use]
+    pub fn retypes(&self, old: &Self) -> bool {
+        (self.types.iter()).any(|(name, new)| old.types.get(name).is_some_and(|it| it != new))
+    }
+}
+
 /// An effect of a change that a comparison of the two [`Flow`]s does not show.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Effect {
     /// The object starts again like a new one.
     Restart,
+    /// The project no longer declares the object. It may still run.
+    Retire,
+    /// A new target of a rule writes the stored events to this topic.
+    Replay(String),
     /// A view is computed again. The node checks the history of the inputs that it keeps.
     Recompute,
     /// That check has found this gap, which the statement allows.

@@ -218,7 +218,13 @@ impl<'a> Trial<'a> {
         let target = caller.target(intent, kind.noun, name);
         let stored = objects::stored(node, kind, &proposal.name);
         let described = proposal.spec.clone().or_else(|| stored.clone());
-        let object = objects::object(node, kind, &proposal.name, described.unwrap_or_default());
+        let object = objects::object(
+            node,
+            caller,
+            kind,
+            &proposal.name,
+            described.unwrap_or_default(),
+        );
         let change = Change {
             action: match (&stored, &proposal.spec) {
                 (None, None) => Action::None,

@@ -59,7 +59,7 @@ async fn export(
         let Some(spec) = stored.filter(|_| objects::is_declared(kind) && !is_implied) else {
             continue;
         };
-        let mut object = objects::object(&node, kind, &one.id.name, spec);
+        let mut object = objects::object(&node, &caller, kind, &one.id.name, spec);
         if object.kind == links::KIND {
             object.writes.extend(copied_subjects(&image, &object.name));
         }

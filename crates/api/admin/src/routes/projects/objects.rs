@@ -4,13 +4,14 @@
 use crate::ports::Node;
 use crate::routes::connections;
 use crate::routes::queues::Queue;
-use millstream_access::{Caller, Intent};
+use millstream_access::{Caller, Intent, Right};
 use millstream_bus::{Buses, QueueSpec};
 use millstream_operations::ExportedObject;
 use millstream_secret::mask_field;
 use millstream_task::object::{About, Footprint, ObjectId};
-use millstream_task::{DeploymentKey, DeploymentKind, is_pattern};
+use millstream_task::{DeploymentKey, DeploymentKind, is_pattern, matches_pattern};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// Returns whether `project.toml` has a kind. Statements and options of topics create the others.
 pub fn is_declared(kind: &About) -> bool {
@@ -36,19 +37,41 @@ pub fn masked(node: &Node, kind: &About, spec: &Value) -> Value {
 }
 
 /// Returns an object with the names in its spec, which need not be valid.
-pub fn object(node: &Node, kind: &About, name: &str, spec: Value) -> ExportedObject {
+pub fn object(
+    node: &Node,
+    caller: &Caller,
+    kind: &About,
+    name: &str,
+    spec: Value,
+) -> ExportedObject {
     let footprint = node.access.kinds().footprint(kind.stored_as, name, &spec);
     let used = Vec::from_iter(footprint.uses.iter().map(name_in_plan));
     let topics = footprint.writes().chain(&footprint.chosen);
     let mut writes = Vec::from_iter(topics.chain(&footprint.owned).map(topic_id));
     writes.retain(|topic| !used.contains(topic));
     writes.extend(kind.is_referenced.then(|| format!("{}/{name}", kind.noun)));
+    let mut flow = footprint.flow();
+    // The harm of a change differs between the topics that the pattern of a sink matches.
+    if spec.is_object() && flow.inputs.iter().any(|it| is_pattern(it)) {
+        let mut all = Vec::from_iter(node.topics.topics().into_iter().map(|topic| topic.name));
+        all.retain(|it| caller.may(Right::Describe(it)) && !footprint.dead_letters.contains(it));
+        let mut named = spec.clone();
+        named["topics"] = json!(BTreeSet::from_iter(flow.inputs.iter().flat_map(|input| {
+            let found = Vec::from_iter(all.iter().filter(|it| matches_pattern(input, it)));
+            if found.is_empty() { vec![input] } else { found }
+        })));
+        flow = node
+            .access
+            .kinds()
+            .footprint(kind.stored_as, name, &named)
+            .flow();
+    }
     ExportedObject {
         kind: kind.noun.to_owned(),
         name: name.to_owned(),
         spec,
         reads: reads(&footprint),
-        flow: footprint.flow(),
+        flow,
         writes,
         owns: footprint.owned.iter().map(topic_id).collect(),
     }

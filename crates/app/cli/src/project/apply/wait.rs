@@ -48,9 +48,9 @@ pub async fn with_readers(
     .await
 }
 
-/// Fails if a deployment of the project, or a reader of its results, has stopped by itself. The
-/// state of a changed one can be that of its last generation, and the wait has checked it.
-pub async fn check_running(client: &Client, plan: &Plan, changed: &[Id]) -> Result<(), Error> {
+/// Describes the deployments of the project and behind it that have stopped by themselves, and
+/// prints the warnings of the others. The state of a changed one can be that of its last generation.
+pub async fn failures(client: &Client, plan: &Plan, changed: &[Id]) -> Result<Vec<String>, Error> {
     let own = Vec::from_iter(plan.steps.iter().map(|step| step.id.clone()));
     let reached = downstream(client, plan, &own).await?;
     let mut stopped = Vec::new();
@@ -63,16 +63,12 @@ pub async fn check_running(client: &Client, plan: &Plan, changed: &[Id]) -> Resu
                 (row["state"] == "failed").then(|| row["error"].as_str().unwrap_or("see its log"));
             if let Some(((id, _), reason)) = found.zip(error.or(row["pause_reason"].as_str())) {
                 stopped.push(format!("{id} has failed: {reason}"));
+            } else if let Some(((id, _), warning)) = found.zip(row["warnings"][0].as_str()) {
+                eprintln!("warning: {id}: {warning}");
             }
         }
     }
-    if stopped.is_empty() {
-        return Ok(());
-    }
-    Err(Error::Node(format!(
-        "the cluster equals the project, but not all of the pipeline runs; repair or pause:\n  {}",
-        stopped.join("\n  ")
-    )))
+    Ok(stopped)
 }
 
 /// Returns the deployments among `start` and behind them, each with the path of its list.

@@ -80,10 +80,11 @@ impl Plan {
             let Some(old) = old.filter(|_| is_late && change.impact == [Effect::Recompute]) else {
                 continue;
             };
-            let is_renewed = new.key.is_empty() || new.key != old.flow.key;
+            let is_renewed =
+                new.key.is_empty() || new.key != old.flow.key || new.retypes(&old.flow);
             if is_renewed {
                 change.impact.push(Effect::NewTopic(id.name.clone()));
-                change.losses.push(format!("the topic {} with its records, because no key stays by which to replace its rows", id.name));
+                change.losses.push(format!("the topic {} with its records, because its key or a type changes, or it has no key", id.name));
             }
             let removed = &old.flow.columns - &new.columns;
             for reader in stored
@@ -109,9 +110,14 @@ fn transitions(
     let mut all = BTreeMap::new();
     for one in stored {
         let mut transition = Transition::unchanged(one.id(), one.flow.clone());
-        // A member stays only if a step declares it.
-        transition.after.take_if(|_| members.contains(&one.id()));
-        all.insert(one.id(), transition);
+        let id = one.id();
+        let declares = |step: &Step| {
+            !step.is_deletion() && step.id.name == one.name && step.id.to_string() == id
+        };
+        if members.contains(&id) && !steps.iter().any(declares) {
+            transition.effects.push(Effect::Retire);
+        }
+        all.insert(id, transition);
     }
     for step in steps {
         let one = all.entry(step.id.to_string()).or_default();
@@ -120,9 +126,7 @@ fn transitions(
         if step.is_deletion() || step.change.recreate {
             one.effects.push(Effect::Restart);
         }
-        if !step.is_deletion() {
-            one.after = Some(step.change.flow.clone());
-        }
+        one.after = (!step.is_deletion()).then(|| step.change.flow.clone());
     }
     all.into_values().collect()
 }

@@ -257,6 +257,9 @@ fn own_obstacle(step: &Part) -> Option<&'static str> {
             "its settings have a secret, which only the cluster knows"
         }
         _ if has_word("lateness") => "it has a lateness, and the late rows depend on timing",
+        _ if spec["from"] == "history" || spec.to_string().contains("$history") => {
+            "it reads an Iceberg table"
+        }
         _ if has_word("read_parquet") => "it reads files",
         _ => return None,
     })
