@@ -4,7 +4,7 @@ import json
 
 from node import eventually
 from project import CHOICES
-from steps import CUSTOMERS, ORDERS, JoinStream, Statement, Webhook
+from steps import CUSTOMERS, ORDERS, Statement, Webhook
 
 
 class Inapplicable(Exception):
@@ -63,7 +63,7 @@ def reorder_tables(trial):
 
 def edit_clause(trial):
     draft, step = edit(trial, ["minimum", "factor", "masks"])
-    trial.deploy(draft, is_harmless=step.gives == "events" and not isinstance(step, JoinStream))
+    trial.deploy(draft, is_harmless=step.gives == "events")
 
 
 def change_columns(trial):
