@@ -33,6 +33,31 @@ fn mysql_customers_are_copied_before_their_orders() {
 }
 
 #[test]
+fn orders_wait_for_split_transactions_append_times_and_compacted_rows() {
+    let joins = Joins::start(Engine::Postgres, "orders,customers", 1);
+    joins.create("joined");
+    joins.assert_complete("joined", "after the snapshot");
+    // The source commits before it reads the keys of a truncated table.
+    joins.sql("BEGIN; INSERT INTO orders VALUES (500, 500); TRUNCATE customers;
+               INSERT INTO customers SELECT id, id + 1 FROM orders; COMMIT");
+    joins.assert_complete("joined", "after a split transaction");
+
+    let alter = "topic alter shop.public.customers --config";
+    joins.ok(&format!("{alter} min.compaction.lag.ms=0 --config max.compaction.lag.ms=100 --config segment.ms=100"));
+    let first = r#"SELECT count(*) FROM "shop.public.customers" WHERE _offset < 100"#;
+    eventually("the first rows are removed", TIMEOUT, || {
+        joins.sql("UPDATE customers SET note = 'a' WHERE id < 20");
+        (Shop(joins.node()).rows(first) == ["0"]).then_some(())
+    });
+    joins.create("replayed");
+    joins.assert_complete("replayed", "after compaction");
+
+    joins.ok(&format!("{alter} message.timestamp.type=LogAppendTime"));
+    joins.insert(501..600);
+    joins.assert_complete("joined", "with the times of appends");
+}
+
+#[test]
 #[ignore = "three nodes; `cargo xtask test --all` runs it"]
 fn the_other_table_orders_on_three_nodes() {
     Joins::start(Engine::Postgres, "customers,orders", 3).run();
@@ -53,7 +78,7 @@ impl Joins {
         };
         let joins = Self {
             database: Database::start(engine),
-            cluster: Cluster::start(size, &[]),
+            cluster: Cluster::start(size, &["log.cleaner.backoff.ms=100"]),
             prefix,
         };
         joins.database.create_database("shop");

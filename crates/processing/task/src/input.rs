@@ -11,7 +11,7 @@ mod whole;
 use crate::commit::pending::InputPosition;
 use crate::context::Context;
 use crate::{Bounds, Error, Fetched};
-use millstream_record::{Columns, split};
+use millstream_record::{TimestampType, Columns, split};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use std::ops::Range;
 
@@ -43,6 +43,8 @@ pub(crate) struct Batch {
     pub gaps_end: Option<Offset>,
     /// Set if the read has transactional batches or markers.
     pub has_transactions: bool,
+    /// Set if the leader has replaced timestamps with the time of their append.
+    pub has_append_times: bool,
     /// Start of the transactional batches after the last marker, if the read ends with any.
     pub open_from: Option<Offset>,
 }
@@ -57,7 +59,7 @@ impl Batch {
             bounds,
             damage: None,
             gaps_end: None,
-            has_transactions: false,
+            has_transactions: false, has_append_times: false,
             open_from: None,
         }
     }
@@ -167,12 +169,12 @@ impl Input {
         let mut records = Columns::default();
         let mut next = from;
         let mut epoch = LeaderEpoch::NONE;
-        let mut has_transactions = false;
+        let mut has_transactions = false; let mut has_append_times = false;
         let mut open_from = None;
         'read: for bytes in fetched.batches {
             let batches = split(bytes).map_err(|error| self.corrupt(next, &error))?;
             for batch in batches.iter().filter(|batch| batch.next_offset() > from) {
-                has_transactions |= batch.is_transactional();
+                has_transactions |= batch.is_transactional(); has_append_times |= batch.timestamp_type() == TimestampType::LogAppendTime;
                 if batch.is_control() {
                     open_from = None;
                 } else {
@@ -194,7 +196,7 @@ impl Input {
             bounds: fetched.bounds,
             damage: None,
             gaps_end,
-            has_transactions,
+            has_transactions, has_append_times,
             open_from,
         })
     }

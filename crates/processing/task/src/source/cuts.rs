@@ -35,6 +35,9 @@ pub(crate) struct Cut {
     /// while it runs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     snapshots: BTreeMap<TopicId, [Option<Ends>; 2]>,
+    /// Set if the commit ends inside a transaction of the database.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_split: bool,
 }
 
 /// Offsets that a partition of a table must reach before records are joined with it.
@@ -47,11 +50,11 @@ pub(crate) struct TableOffsets {
 }
 
 impl TableOffsets {
-    /// Value of `applied` while the end of the snapshot is unknown.
-    const COPYING: Offset = Offset(i64::MAX);
+    /// Value of an offset while the end of its snapshot or transaction is unknown.
+    const OPEN: Offset = Offset(i64::MAX);
 
-    pub fn is_copying(self) -> bool {
-        self.applied == Self::COPYING
+    pub fn is_open(self) -> bool {
+        self.applied.max(self.readable) == Self::OPEN
     }
 }
 
@@ -90,6 +93,7 @@ impl Cut {
         Self {
             ends: next,
             snapshots,
+            is_split: false,
         }
     }
 
@@ -157,15 +161,17 @@ impl Cuts {
         self.raise_to(&cuts, &mut ends).await?;
         let offsets = |(partition, readable): (TopicPartition, Offset)| {
             let covering = cuts.iter().filter(|(_, cut)| cut.end(partition).is_some());
+            let is_split = covering.clone().any(|(_, cut)| cut.is_split);
             let applied = covering.map(|(_, cut)| {
                 let both = cut.snapshots.get(&partition.topic);
                 match both.map(|both| &both[usize::from(are_new)]) {
                     Some(Some(ends)) => end_of(ends, partition).min(readable),
-                    Some(None) => TableOffsets::COPYING,
+                    Some(None) => TableOffsets::OPEN,
                     None => Offset::ZERO,
                 }
             });
             let applied = applied.max()?;
+            let readable = if is_split { TableOffsets::OPEN } else { readable };
             Some((partition, TableOffsets { applied, readable }))
         };
         Ok(ends.into_iter().filter_map(offsets).collect())

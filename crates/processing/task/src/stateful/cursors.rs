@@ -149,6 +149,10 @@ impl Cursor {
         both.min().map_or(i64::MAX, |offset| offset.0)
     }
 
+    pub fn has_append_times(&self) -> bool {
+        self.buffer.as_ref().is_some_and(|it| it.has_append_times)
+    }
+
     pub fn is_behind(&self) -> bool {
         self.position.offset < self.end
     }

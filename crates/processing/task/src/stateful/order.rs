@@ -19,10 +19,10 @@ impl StatefulTask<'_> {
         let corrects = self.plan.mode == StatefulMode::View && self.plan.outputs.len() == 1;
         let streams = self.cursors.iter().filter(|cursor| !cursor.is_table);
         let read_to: i64 = streams.map(|cursor| cursor.end.0).sum();
-        let is_copying = self.cursors.iter().any(|one| one.required.is_copying());
+        let is_open = self.cursors.iter().any(|one| one.required.is_open());
         let tables = self.cursors.iter_mut().filter(|cursor| cursor.is_table);
         let tables = Vec::from_iter(tables);
-        if corrects || tables.is_empty() || (read_to == self.required_for && !is_copying) {
+        if corrects || tables.is_empty() || (read_to == self.required_for && !is_open) {
             return Ok(());
         }
         let cuts = &self.job.context.cuts;
@@ -35,13 +35,13 @@ impl StatefulTask<'_> {
             let input = &table.handle.input;
             table.required = offsets.get(&input.partition).copied().unwrap_or_default();
             let warning = format!(
-                "its records wait until the source of the table {:?} has copied all rows; `millstream connector describe` shows the progress of that source, or why it is held back",
+                "its records wait until the source of the table {:?} has copied all rows of a snapshot or of a large transaction; `millstream connector describe` shows the progress of that source, or why it is held back",
                 input.topic
             );
             table.handle.progress.update(|task| {
                 task.warnings.retain(|other| *other != warning);
                 task.warnings
-                    .extend(table.required.is_copying().then_some(warning));
+                    .extend(table.required.is_open().then_some(warning));
             });
         }
         Ok(())
@@ -50,11 +50,15 @@ impl StatefulTask<'_> {
     /// Stops all cursors except those of tables that have not reached their required offsets.
     pub(super) async fn limit_cursors(&mut self) -> Result<(), Error> {
         for cursor in &mut self.cursors {
+            let has_append_times = cursor.has_append_times();
             let TableOffsets { applied, readable } = &mut cursor.required;
-            if cursor.position.offset < *readable
+            if has_append_times {
+                // These timestamps do not show the order of the commits.
+                *applied = (*readable).max(*applied);
+            } else if cursor.position.offset < *readable
                 && let Some(compaction) = cursor.tombstones.compaction(&cursor.handle).await?
             {
-                *applied = compaction.cleaned_to.min(*readable).max(*applied);
+                *applied = compaction.target.min(*readable).max(*applied);
             }
         }
         if self.cursors.iter().all(|one| one.awaited().is_none()) {
