@@ -38,12 +38,16 @@ fn orders_wait_for_split_transactions_append_times_and_compacted_rows() {
     joins.create("joined");
     joins.assert_complete("joined", "after the snapshot");
     // The source commits before it reads the keys of a truncated table.
-    joins.sql("BEGIN; INSERT INTO orders VALUES (500, 500); TRUNCATE customers;
-               INSERT INTO customers SELECT id, id + 1 FROM orders; COMMIT");
+    joins.sql(
+        "BEGIN; INSERT INTO orders VALUES (500, 500); TRUNCATE customers;
+               INSERT INTO customers SELECT id, id + 1 FROM orders; COMMIT",
+    );
     joins.assert_complete("joined", "after a split transaction");
 
     let alter = "topic alter shop.public.customers --config";
-    joins.ok(&format!("{alter} min.compaction.lag.ms=0 --config max.compaction.lag.ms=100 --config segment.ms=100"));
+    joins.ok(&format!(
+        "{alter} min.compaction.lag.ms=0 --config max.compaction.lag.ms=100 --config segment.ms=100"
+    ));
     let first = r#"SELECT count(*) FROM "shop.public.customers" WHERE _offset < 100"#;
     eventually("the first rows are removed", TIMEOUT, || {
         joins.sql("UPDATE customers SET note = 'a' WHERE id < 20");

@@ -156,6 +156,43 @@ fn gaps_of_a_linked_copy_are_known_after_a_restart() {
 }
 
 #[test]
+fn views_that_are_created_after_a_repeat_agree_with_the_database() {
+    let shop = Shop::start(Engine::Postgres, 1);
+    shop.capture("");
+    for column in [
+        "twice int GENERATED ALWAYS AS (2 * id) STORED",
+        "fee int DEFAULT 3",
+    ] {
+        shop.source(&format!("ALTER TABLE orders ADD {column}"));
+        shop.ok("wait");
+    }
+    shop.sql(
+        "CREATE MATERIALIZED VIEW revenue WITH (repeats = 'process') AS SELECT sum(amount) AS n FROM TOPIC;
+         CREATE MATERIALIZED VIEW diamond AS SELECT max(n) AS n FROM revenue JOIN latest(TOPIC) ON id = n % 2;
+         CREATE STREAM fees AS SELECT id, fee FROM TOPIC",
+    );
+    shop.ok("wait");
+    assert_eq!(
+        shop.sql("SELECT n FROM diamond"),
+        shop.sql("SELECT sum(amount) FROM TOPIC")
+    );
+    shop.sql("CREATE OR REPLACE MATERIALIZED VIEW revenue AS SELECT sum(amount) AS n FROM TOPIC");
+    shop.assert_revenue("revenue");
+
+    let warns = || shop.ok("stream describe fees").contains("reader by key");
+    assert!(!warns());
+    shop.sql("CREATE MATERIALIZED VIEW paid AS SELECT sum(fee) AS n FROM latest(fees)");
+    eventually("the stream warns", TIMEOUT, || warns().then_some(()));
+    shop.ok("connector snapshot shop");
+    shop.ok("wait");
+    assert!(!warns());
+    assert_eq!(
+        shop.sql("SELECT n FROM paid"),
+        shop.source("SELECT sum(fee) FROM orders")
+    );
+}
+
+#[test]
 fn a_repeat_counts_once_compaction_has_removed_its_original() {
     compact_repeats();
 }

@@ -26,6 +26,8 @@ pub(crate) struct Log {
     bounds: Arc<Mutex<HashMap<TopicPartition, Bounds>>>,
     /// Changes of the query's transaction, which only the scans of topics see.
     pub(crate) uncommitted: Option<Arc<Overlay>>,
+    /// Topics whose scans fail at a repeat, because the query stands in for a view that skips it.
+    pub(crate) event_inputs: Arc<[String]>,
     /// Permissions of the caller; `None` for the node itself.
     access: Option<Arc<dyn Access>>,
     /// Topics that were found by name. Every kind of table over a topic begins with that lookup.
@@ -43,6 +45,7 @@ impl Log {
             compute,
             bounds: Arc::default(),
             uncommitted: None,
+            event_inputs: Arc::default(),
             access: None,
             referenced: Arc::default(),
             refused: Arc::default(),

@@ -11,7 +11,7 @@ mod whole;
 use crate::commit::pending::InputPosition;
 use crate::context::Context;
 use crate::{Bounds, Error, Fetched};
-use millstream_record::{TimestampType, Columns, split};
+use millstream_record::{Columns, TimestampType, split};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use std::ops::Range;
 
@@ -59,7 +59,8 @@ impl Batch {
             bounds,
             damage: None,
             gaps_end: None,
-            has_transactions: false, has_append_times: false,
+            has_transactions: false,
+            has_append_times: false,
             open_from: None,
         }
     }
@@ -169,12 +170,14 @@ impl Input {
         let mut records = Columns::default();
         let mut next = from;
         let mut epoch = LeaderEpoch::NONE;
-        let mut has_transactions = false; let mut has_append_times = false;
+        let mut has_transactions = false;
+        let mut has_append_times = false;
         let mut open_from = None;
         'read: for bytes in fetched.batches {
             let batches = split(bytes).map_err(|error| self.corrupt(next, &error))?;
             for batch in batches.iter().filter(|batch| batch.next_offset() > from) {
-                has_transactions |= batch.is_transactional(); has_append_times |= batch.timestamp_type() == TimestampType::LogAppendTime;
+                has_transactions |= batch.is_transactional();
+                has_append_times |= batch.timestamp_type() == TimestampType::LogAppendTime;
                 if batch.is_control() {
                     open_from = None;
                 } else {
@@ -196,7 +199,8 @@ impl Input {
             bounds: fetched.bounds,
             damage: None,
             gaps_end,
-            has_transactions, has_append_times,
+            has_transactions,
+            has_append_times,
             open_from,
         })
     }

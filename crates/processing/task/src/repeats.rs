@@ -22,6 +22,9 @@ pub const REPEAT_HEADER: &str = "millstream.repeat";
 /// Header of a row that the first snapshot of its table has added.
 pub const INITIAL_HEADER: &str = "millstream.initial";
 
+/// Follows the name of an output in the note with the time at which it last missed a repeat.
+pub(crate) const STALE_NOTE: &str = "/stale/warnings";
+
 /// The footprints of all stored deployments, which are parsed only while a snapshot needs them.
 pub(crate) struct Footprints {
     pub kinds: Arc<Mutex<BTreeMap<DeploymentKind, Arc<dyn Kind>>>>,
@@ -64,11 +67,18 @@ impl TaskHandle {
             return Ok(());
         }
         let compacted_to = self.compacted_to(records, &reading).await?;
+        let passed_to = self.passed_to();
         let keeps = own.repeats == Repeats::Apply
-            || self
-                .passed_to()
-                .iter()
-                .any(|it| reading.outputs.contains(it));
+            || passed_to.iter().any(|it| reading.outputs.contains(it));
+        let last = (0..records.len()).rfind(|at| mark_of(records, *at) == Some(REPEAT_HEADER));
+        if let Some(at) =
+            last.filter(|at| own.repeats == Repeats::Pass && records.offsets[*at] >= compacted_to.0)
+        {
+            for topic in reading.outputs {
+                self.note_repeat(topic, records.timestamps[at], passed_to.contains(topic))
+                    .await?;
+            }
+        }
         let all = std::mem::take(records);
         for (at, offset) in all.offsets.iter().copied().map(Offset).enumerate() {
             match mark_of(&all, at) {
@@ -190,10 +200,35 @@ impl TaskHandle {
         Ok(found.map_err(|it| input.explain(it))?.map(|it| it.target))
     }
 
+    /// Remembers that an output has missed repeats until it gets later ones, because a reader by
+    /// key can be added afterwards.
+    async fn note_repeat(&self, topic: &str, time: i64, is_passed: bool) -> Result<(), Error> {
+        let notes = &self.job.repeats.notes;
+        let name = format!("{topic}{STALE_NOTE}");
+        if notes
+            .load::<i64>(&name)
+            .await?
+            .map_or(!is_passed, |missed| missed < time)
+        {
+            let now = self.job.context.runtime.clock.now().0;
+            notes
+                .store(&name, (!is_passed).then_some(now.max(time)))
+                .await?;
+        }
+        Ok(())
+    }
+
     fn passed_to(&self) -> Vec<String> {
         let RepeatFilter { own, all, .. } = &*self.job.repeats;
-        let kinds = all.kinds.lock().clone();
-        let mut cache = all.cache.lock();
+        all.passed_to(own, self.job.context.topics.as_ref())
+    }
+}
+
+impl Footprints {
+    /// Returns the outputs to which a step passes repeats.
+    pub fn passed_to(&self, own: &Footprint, topics: &dyn crate::Topics) -> Vec<String> {
+        let kinds = self.kinds.lock().clone();
+        let mut cache = self.cache.lock();
         let (stored, footprints) = &mut *cache;
         let stored = stored.borrow_and_update();
         if stored.has_changed() || footprints.is_empty() {
@@ -201,7 +236,6 @@ impl TaskHandle {
             *footprints = stored.iter().filter_map(of).collect();
         }
         drop(stored);
-        let topics = &self.job.context.topics;
         let flow = RepeatFlow {
             footprints: footprints.iter().collect(),
             is_compacted: &|name| topics.topic(name).is_some_and(|it| it.is_compacted()),

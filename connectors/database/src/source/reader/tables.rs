@@ -228,7 +228,14 @@ impl<D: Database> Session<D> {
         match described {
             Ok(Outcome::Stale) => self.reshape(index),
             Ok(Outcome::Replaced) => self.invalidate(index, "its identity has changed"),
-            Ok(Outcome::Doubts(doubts)) => doubts.iter().for_each(|it| self.doubt(index, it)),
+            Ok(Outcome::Doubts(doubts)) => {
+                // `describe` has judged the coverage: a rewrite for a column loses no change.
+                let coverage = capture.position.coverage;
+                doubts.iter().for_each(|it| self.doubt(index, it));
+                if coverage == Coverage::Complete {
+                    self.captures[index].position.coverage = coverage;
+                }
+            }
             Err(error) if error.kind == ErrorKind::Invalid && can_copy => {
                 self.hold(index, Hold::Definition(error.message));
             }

@@ -70,6 +70,9 @@ impl LakeTable {
         scans: &[Scan],
     ) -> Result<Option<FileExec>, Error> {
         let TopicTable { context, topic, .. } = &self.table;
+        if context.log.event_inputs.contains(&topic.name) {
+            return Ok(None);
+        }
         let open = || context.files.open_table(&topic.name, topic.id);
         let Some(open) = self
             .open

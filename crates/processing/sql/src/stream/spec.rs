@@ -107,6 +107,10 @@ impl StreamSpec {
         (self.on_error == ErrorPolicy::DeadLetter).then(|| format!("{}-dead-letters", self.name))
     }
 
+    pub(crate) fn processes_repeats(&self) -> bool {
+        self.repeats == Some(RepeatPolicy::Process)
+    }
+
     /// Returns the columns that new records get.
     pub(crate) fn columns(&self) -> BTreeSet<String> {
         let all = view_types(&self.schema).into_keys();

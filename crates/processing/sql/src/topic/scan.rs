@@ -19,6 +19,7 @@ use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use millstream_record::{Batch, Columns, Limits, TimestampType, split};
 use millstream_schema::SchemaLookup;
+use millstream_task::REPEAT_HEADER;
 use millstream_types::{Offset, TimestampMs, TopicPartition};
 use std::ops::Range;
 use std::sync::Arc;
@@ -97,7 +98,9 @@ impl Scan {
         let row_builder = RowBuilder::new(&self.layout, &self.projection, self.schemas.clone())
             .with_null_misfits(&[]);
         let state = ScanState {
-            only_counts: row_builder.only_counts() && self.scope == Scope::ALL,
+            only_counts: row_builder.only_counts()
+                && self.scope == Scope::ALL
+                && self.log.event_inputs.is_empty(),
             row_builder,
             scan: self.clone(),
             dynamic_filters,
@@ -213,6 +216,13 @@ impl ScanState {
     }
 
     fn build(&mut self, records: &Columns) -> Result<RecordBatch, Error> {
+        let is_repeat = |name: Option<&[u8]>| name == Some(REPEAT_HEADER.as_bytes());
+        if self.scan.log.event_inputs.contains(&self.scan.layout.topic)
+            && records.headers.names().iter().any(is_repeat)
+        {
+            let reason = "the topic has rows that a snapshot has repeated".to_owned();
+            return Err(Error::Invalid { reason });
+        }
         // The last batch can contain records beyond the end of the range.
         let converted = self.row_builder.build_where(
             records,

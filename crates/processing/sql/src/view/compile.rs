@@ -234,7 +234,7 @@ pub(super) fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::V
         return earlier.clone();
     }
     let options = &stored.options;
-    serde_json::json!([
+    let parts = serde_json::json!([
         spec.query,
         options.lateness_ms,
         options.retention_ms,
@@ -243,7 +243,11 @@ pub(super) fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::V
         stored.plain_views,
         spec.semantics,
         spec.functions
-    ])
+    ]);
+    match spec.view.is_some() && spec.processes_repeats() {
+        true => serde_json::json!([parts, spec.repeats]),
+        false => parts,
+    }
 }
 
 /// Returns whether a query in a [`definition`] has a natural join.

@@ -169,6 +169,7 @@ impl StreamSpec {
                     && other.key.is_empty()
                     && other.state_bytes <= own.state_bytes
                     && input.functions.is_empty()
+                    && input.processes_repeats() == self.processes_repeats()
                     && input.semantics == self.semantics
             })
     }

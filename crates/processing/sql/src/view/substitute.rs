@@ -71,6 +71,9 @@ fn run(
         let mut context = engine.stored_context(&spec);
         if let Some(context) = Arc::get_mut(&mut context) {
             context.counters = reader.counters.clone();
+            if let Some(state) = spec.state.as_ref().filter(|_| !spec.processes_repeats()) {
+                context.log.event_inputs = state.record_inputs.as_slice().into();
+            }
             context.schemas = Arc::new(PinnedSchemas {
                 registry: engine.schemas(),
                 ids: context.bindings.schema_ids.clone(),

@@ -2,6 +2,7 @@
 //! long ago if it is paused, failed or retrying.
 
 use super::Host;
+use crate::repeats::STALE_NOTE;
 use crate::status::hidden::Ends;
 use crate::{
     DeploymentKey, DeploymentKind, DeploymentStatus, Lag, RecordCount, State, TaskStatus, Work,
@@ -22,9 +23,12 @@ impl Host {
         let counted = async {
             let mut counted = Counted::new();
             let mut readable = Ends::new();
-            for status in all {
+            for status in &mut *all {
                 self.count_lag(status, &mut counted).await;
                 self.add_hidden_outputs(status, &mut readable).await;
+            }
+            for note in self.inner.positions.known_keys(STALE_NOTE).await {
+                self.warn_of_stale_output(&note, all);
             }
         };
         tokio::select! {
@@ -49,6 +53,30 @@ impl Host {
             () = counted => {}
             () = self.inner.context.runtime.clock.sleep(COUNT_TIME_MAX) => {}
         }
+    }
+
+    /// Warns if the output in this key of a [`STALE_NOTE`] has got a reader that needs repeats.
+    fn warn_of_stale_output(&self, note: &str, all: &mut [DeploymentStatus]) -> Option<()> {
+        let [_, kind, name, topic, ..] = Vec::from_iter(note.split([':', '/']))[..] else {
+            return None;
+        };
+        let status = all
+            .iter_mut()
+            .find(|it| it.key.name == name && it.key.kind.as_str() == kind)?;
+        let step = self
+            .kind(status.key.kind)
+            .ok()?
+            .footprint(&self.deployment(&status.key)?);
+        let needed = self
+            .inner
+            .footprints
+            .passed_to(&step, self.inner.context.topics.as_ref());
+        if needed.iter().any(|it| it == topic) {
+            status.tasks.first_mut()?.warnings.push(format!(
+                "topic {topic} did not get the rows that a snapshot repeated before it had a reader by key, so its old rows can lack the values of new columns; `millstream connector snapshot SOURCE` writes them, and `millstream {kind} accept-loss {name}` ends this warning without that"
+            ));
+        }
+        Some(())
     }
 
     async fn count_group_lag(&self, status: &mut DeploymentStatus) {

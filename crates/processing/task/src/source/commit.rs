@@ -135,7 +135,8 @@ impl SourceCommit {
         self.snapshots
             .extend(batch.snapshots.iter().map(|one| (*one, true)));
         // Joins depend on the start and the end of a snapshot, and on the end of a split transaction.
-        let is_urgent = self.snapshots.len() > known.min(batch.snapshots.len()) || self.cut.as_ref().is_some_and(|cut| cut.is_split);
+        let is_urgent = self.snapshots.len() > known.min(batch.snapshots.len())
+            || self.cut.as_ref().is_some_and(|cut| cut.is_split);
         let has_records = adds_records || is_urgent || self.has_records();
         let is_new = has_records || self.committed.borrow().as_ref() != Some(&position);
         let now = self.job.context.runtime.clock.elapsed();
@@ -205,7 +206,8 @@ impl SourceCommit {
             .topics
             .has_small_commits()
             .then_some(&self.snapshots);
-        let mut cut = (self.cut.as_ref()).map(|cut| cut.advance(&job.output_ids(), &ends, snapshots));
+        let mut cut =
+            (self.cut.as_ref()).map(|cut| cut.advance(&job.output_ids(), &ends, snapshots));
         if let Some(cut) = &mut cut {
             cut.is_split = open.inside_since.is_some() && snapshots.is_some();
         }

@@ -171,7 +171,11 @@ impl Cuts {
                 }
             });
             let applied = applied.max()?;
-            let readable = if is_split { TableOffsets::OPEN } else { readable };
+            let readable = if is_split {
+                TableOffsets::OPEN
+            } else {
+                readable
+            };
             Some((partition, TableOffsets { applied, readable }))
         };
         Ok(ends.into_iter().filter_map(offsets).collect())

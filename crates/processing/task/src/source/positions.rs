@@ -84,13 +84,25 @@ impl Positions {
     /// Returns the cuts that are readable without a wait, with the names of their sources. While
     /// the topic is unavailable no source commits, and the last known cuts remain.
     pub async fn known_cuts(&self) -> Vec<(String, Cut)> {
+        self.known().await.cuts()
+    }
+
+    /// Returns the keys with this suffix and a value that are readable without a wait.
+    pub async fn known_keys(&self, suffix: &str) -> Vec<String> {
+        let cache = self.known().await;
+        let all = cache.positions.iter();
+        let found = all.filter(|(key, value)| key.ends_with(suffix) && !value.is_null());
+        found.map(|(key, _)| key.clone()).collect()
+    }
+
+    async fn known(&self) -> MutexGuard<'_, PositionCache> {
         let mut cache = self.cache.lock().await;
         if let Some(partition) = self.existing_partition()
             && let Err(error) = self.read_new(&mut cache, partition).await
         {
             tracing::debug!(%error, "the cuts of sources could not be read");
         }
-        cache.cuts()
+        cache
     }
 
     /// Returns the cuts of all commits that began before the call.
