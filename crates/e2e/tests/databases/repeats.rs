@@ -179,6 +179,16 @@ fn views_that_are_created_after_a_repeat_agree_with_the_database() {
     shop.sql("CREATE OR REPLACE MATERIALIZED VIEW revenue AS SELECT sum(amount) AS n FROM TOPIC");
     shop.assert_revenue("revenue");
 
+    // This view never commits, so its query stands in for it.
+    let view = format!(
+        "CREATE MATERIALIZED VIEW slow WITH (commit_interval_ms = 60000) AS SELECT count(*) AS n FROM {:?}",
+        shop.topic
+    );
+    shop.node().ok(&["stream", "create", "--no-wait", &view]);
+    let refusal = shop.node().fails(&["sql", "-c", "SELECT n FROM slow"]);
+    assert!(refusal.contains("has no result yet"), "{refusal}");
+    shop.sql("DROP MATERIALIZED VIEW slow");
+
     let warns = || shop.ok("stream describe fees").contains("reader by key");
     assert!(!warns());
     shop.sql("CREATE MATERIALIZED VIEW paid AS SELECT sum(fee) AS n FROM latest(fees)");
