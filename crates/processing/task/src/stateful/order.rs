@@ -81,6 +81,7 @@ impl Cursor {
         if offset < applied {
             return Some(applied);
         }
-        (offset < readable && self.head().is_none() && !self.is_at_target()).then_some(readable)
+        let is_whole = self.is_at_target() && !self.required.is_open();
+        (offset < readable && self.head().is_none() && !is_whole).then_some(readable)
     }
 }
