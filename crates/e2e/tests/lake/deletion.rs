@@ -201,7 +201,7 @@ fn a_restored_topic_outlasts_a_lost_disk_beside_a_newer_deleted_one() {
 
 #[test]
 fn a_deletion_commits_the_last_records() {
-    let lake = Lake::in_folder(&[FAST]);
+    let lake = Lake::on_s3(&[FAST]);
     lake.create("t", &[]);
     lake.produce_with("t", &[], "first");
     for deletion in [&["topic", "delete", "t"], &["sql", "-c", "DROP TOPIC t"]] {

@@ -148,6 +148,7 @@ fn large_erasures_run_on_three_nodes_at_once() {
         for (node, part) in nodes.into_iter().zip(["n < 9", "n = 9", "n > 9"]) {
             scope.spawn(move || run(node, &format!("{ERASE} AND {part}")));
         }
+        ok(nodes[1], "lake rebuild orders -y");
     });
     ok(&lake.node, NO_SNAPSHOTS);
     check_erased(&lake, 10_200);
