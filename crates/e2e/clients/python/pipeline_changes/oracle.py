@@ -19,6 +19,8 @@ class State:
         # The events that each view has counted, and the input of each step at the last check, by their ids.
         self.counted = {}
         self.inputs = {}
+        # The events since a step has last read a topic. If it returns to that input, it continues with them.
+        self.unread = {}
 
 
 class Oracle:
@@ -68,6 +70,8 @@ class Oracle:
                 state.versions[topic].update(row["version"] for row in rows)
             results[step.id] = rows
         state.inputs = {step.id: step.input for step in project.declared()}
+        state.unread = {(id, topic): events + new[topic] for (id, topic), events in state.unread.items() if id in state.inputs}
+        state.unread |= {(id, shape.topic): [] for id, shape in state.inputs.items()}
         return results
 
     def new_events(self, state, step, new, effects, found):
@@ -76,7 +80,11 @@ class Oracle:
             return self.database.run_step(step, new[topic])
         if step.start == "latest":
             return []
-        replayed = self.database.run_step(step, state.kept[topic])
+        events = state.kept[topic]
+        if (step.id, topic) in state.unread:
+            kept = {event["version"] for event in events}
+            events = [event for event in state.unread[step.id, topic] + new[topic] if event["version"] in kept]
+        replayed = self.database.run_step(step, events)
         known = state.versions[step.target]
         repeated = {row["version"] for row in found} if "duplicates" in effects else set()
         return [row for row in replayed if row["version"] not in known - repeated]
