@@ -42,20 +42,17 @@ fn javascript_gets_the_version_of_a_pulled_lock_file() {
 
 #[test]
 #[ignore = "installs packages; `cargo xtask test --all` runs it"]
-fn python_gets_the_locked_version_and_no_package_of_the_machine() {
+fn python_gets_the_locked_version() {
     let folder = tempfile::tempdir().unwrap();
     run_program(&mut function(folder.path(), "new f --language python"), "");
     let path = |name: &str| folder.path().join("f").join(name);
     // The top level runs during the build, which ends with this error.
-    let app = "import six, importlib.util as u\nraise Exception(f'six {six.__version__}, pip {u.find_spec(\"pip\")}')";
+    let app = "import six\nraise Exception(f'six {six.__version__}')";
     write(path("app.py"), app).unwrap();
     let assert_version = |version: &str| {
         let built = function(folder.path(), "build f").output().unwrap();
         let error = String::from_utf8_lossy(&built.stderr);
-        assert!(
-            error.contains(&format!("six {version}, pip None")),
-            "{error}"
-        );
+        assert!(error.contains(&format!("six {version}")), "{error}");
     };
     write(path("requirements.txt"), "-r base.txt").unwrap();
     write(path("base.txt"), "six<1.17").unwrap();

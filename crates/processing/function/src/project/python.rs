@@ -28,14 +28,12 @@ pub(super) fn python(folder: &Path, cache: &Path) -> Result<Built, Error> {
     let tool = install_tool(cache)?;
     install_packages(folder)?;
     write(&folder.join("target/wit/transform.wit"), WIT)?;
-    // Without an empty environment, the tool would add the packages of this machine.
-    let environment = absolute(&folder.join("target/environment"))?;
-    write(&environment.join("lib/site-packages/empty"), "")?;
     let path = component_path(folder)?;
     run(Command::new("python3")
         .current_dir(folder)
         .env("PYTHONPATH", &tool)
-        .env("VIRTUAL_ENV", environment)
+        // The tool would add the packages of this environment, which may have native code.
+        .env_remove("VIRTUAL_ENV")
         .arg(tool.join("bin/componentize-py"))
         .args([
             "-d",
