@@ -16,7 +16,7 @@ use millstream_sql::{
     StreamOutline, StreamSpec, ViewCreation, Words, decide_stream, has_same_tokens, quoted,
     split_statements, table_schema, with_or_replace,
 };
-use millstream_task::object::{Effect, Flow};
+use millstream_task::object::{Effect, Flow, TopicFact};
 use millstream_task::{DeploymentKey, DeploymentKind, Error};
 use millstream_types::{ErrorKind, TopicConfig};
 
@@ -200,6 +200,14 @@ impl Statements {
         if let Some(old) = self.stored_stream(name) {
             self.compare_continuous(&old, sql, change)?;
             change.flow = old.flow();
+            if outline.is_view
+                && !sql.to_lowercase().contains("allow_history_loss")
+                && let Ok(Some(_)) = old.missing_history(&old, &self.streams.host).await
+            {
+                change
+                    .facts
+                    .insert((name.clone(), TopicFact::Irreplaceable));
+            }
             if change.action == Action::None
                 && compiled
                     .as_ref()

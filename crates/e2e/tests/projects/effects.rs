@@ -211,6 +211,29 @@ fn a_queue_follows_a_renamed_stream() {
 }
 
 #[test]
+fn a_change_reaches_the_readers_behind_another_view() {
+    let node = start_node();
+    let folder = Folder::new(&node, "above");
+    let declare = |factor: u8, key: &str| {
+        folder.declare("").sql(&format!(
+            "CREATE TABLE sales (a text, b text, n bigint);
+             CREATE VIEW plain AS SELECT a, b, n * {factor} AS n FROM sales;
+             CREATE MATERIALIZED VIEW sums AS SELECT {key}, sum(n) AS n FROM plain GROUP BY {key};
+             CREATE MATERIALIZED VIEW top AS SELECT a, max(n) AS n FROM sums GROUP BY 1;
+             CREATE STREAM log AS SELECT * FROM top"
+        ))
+    };
+    declare(1, "a").converge("apply");
+    folder.rows("INSERT INTO sales VALUES ('a', 'x', 1), ('a', 'y', 2)");
+    assert_eq!(folder.settled("SELECT n FROM top"), ["3"]);
+    declare(2, "a").expect("diff", 0, &["loss: stream/log: old rows"]);
+    declare(1, "a, b").converge(&folder.accepting());
+    assert_eq!(folder.settled("SELECT n FROM top"), ["2"]);
+    folder.expect("topic empty sales --yes", 0, &[]);
+    declare(2, "a").expect("diff", 1, &["view/sums", "allow_history_loss"]);
+}
+
+#[test]
 fn replicas_need_their_nodes() {
     let node = start_node();
     Folder::new(&node, "replicas")

@@ -267,6 +267,7 @@ async fn ordered(
 ) -> Result<Plan, Error> {
     let mut at = 0;
     while at < steps.len() {
+        steps[at].keep_direct_blockers(stored);
         for reader in displaced_readers(&steps[at], &steps) {
             let mut change = survey.deletion(&reader).await?;
             change

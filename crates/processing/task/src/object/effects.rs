@@ -218,6 +218,14 @@ impl Changes<'_> {
     fn find_duplicates(&self, one: &Transition, flow: &Flow, forecast: &mut Forecast) {
         let old = self.predecessor(one, flow).map(|(_, old)| old);
         let mut replayed = one.replayed(flow);
+        // Only a rule that starts at new records skips a snapshot that is yet to come.
+        let mut early = Vec::from_iter(flow.inputs.iter().filter(|it| self.awaits_snapshot(it)));
+        early.retain(|it| {
+            old.is_some_and(|old| !old.inputs.contains(it))
+                && !flow.by_key.contains(it)
+                && !one.id.starts_with("rule/")
+        });
+        replayed.extend(early.iter().copied());
         replayed.retain(|input| self.gets_old_rows(input));
         let is_fresh = one.continued().is_none();
         let rereads = flow.inputs.is_empty() && flow.reads_stored && is_fresh && old.is_some();
@@ -228,7 +236,9 @@ impl Changes<'_> {
         };
         let loss =
             |object: &str, text: String| Loss::new([&one.id, object], Harm::Duplicates, text);
-        let advice = if flow.reads_stored && !rereads {
+        let advice = if !early.is_empty() {
+            "to avoid that, apply the change of the source first, and then start at the latest records"
+        } else if flow.reads_stored && !rereads {
             START_LATER
         } else {
             "another output avoids that"
@@ -395,13 +405,17 @@ impl Changes<'_> {
         let mut harmed = BTreeSet::new();
         let mut seen = BTreeSet::new();
         let mut open = vec![(topic, is_wrong)];
+        // The new rows of a view differ from the old ones, so the views above it write theirs too.
+        let is_view =
+            (self.staying()).any(|(_, it)| it.replaces && it.outputs.iter().any(|it| it == topic));
         while let Some((topic, is_wrong)) = open.pop() {
             for (reader, flow, _) in self.readers(topic) {
-                if !is_wrong && self.is_by_key(flow, topic) || !seen.insert((&reader.id, is_wrong))
-                {
+                let absorbs = !is_wrong && self.is_by_key(flow, topic);
+                let passes = !absorbs || is_view && flow.replaces;
+                if !passes || !seen.insert((&reader.id, is_wrong, absorbs)) {
                     continue;
                 }
-                let is_wrong = is_wrong || !flow.is_pure;
+                let is_wrong = is_wrong || !flow.is_pure && !absorbs;
                 harmed.extend(is_wrong.then(|| reader.id.clone()));
                 for output in &flow.outputs {
                     if !flow.replaces && (is_wrong || !self.has(output, TopicFact::Compacted)) {
@@ -479,14 +493,21 @@ impl Changes<'_> {
 
     fn gets_old_rows(&self, topic: &str) -> bool {
         let fills = |(one, flow): (&Transition, &Flow)| {
-            // The pattern of a source stays the same when it gets another table.
-            let is_new_table = !flow.options.is_empty() && !self.has(topic, TopicFact::Compacted);
-            let is_new_source = flow.inputs.is_empty()
-                && (is_new_table || one.before.iter().all(|old| old.outputs != flow.outputs));
+            let is_new_source =
+                flow.inputs.is_empty() && one.before.iter().all(|old| old.outputs != flow.outputs);
             flow.outputs.iter().any(|it| overlaps(it, topic))
                 && (is_new_source || !one.replayed(flow).is_empty())
         };
-        self.has(topic, TopicFact::Written) || self.staying().any(fills)
+        self.has(topic, TopicFact::Written)
+            || self.awaits_snapshot(topic)
+            || self.staying().any(fills)
+    }
+
+    /// Returns whether a topic without records is that of a table in a database source.
+    fn awaits_snapshot(&self, topic: &str) -> bool {
+        let mut sources = self.staying().filter(|(_, flow)| !flow.options.is_empty());
+        !self.has(topic, TopicFact::Written)
+            && sources.any(|(_, flow)| flow.outputs.iter().any(|it| overlaps(it, topic)))
     }
 
     fn has(&self, topic: &str, fact: TopicFact) -> bool {

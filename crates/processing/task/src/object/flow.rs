@@ -90,6 +90,8 @@ pub enum TopicFact {
     Truncated,
     /// Compaction has run on it.
     Cleaned,
+    /// The node would refuse to compute its view again, because an input has lost records.
+    Irreplaceable,
 }
 
 /// Names of topics, each with a fact that holds for it.

@@ -101,7 +101,8 @@ async fn dry_run(
     }
     // A plan can replace an unchanged query because of its inputs.
     let may_change = change.action != Action::None || !change.flow.columns.is_empty();
-    change.facts = node.host.topic_facts(&change.flow, may_change).await;
+    let facts = node.host.topic_facts(&change.flow, may_change).await;
+    change.facts.extend(facts);
     change
         .facts
         .retain(|(topic, _)| caller.may(Right::Describe(topic)));

@@ -1,8 +1,8 @@
 //! Adds the harm that the steps do downstream to a plan, and the work that avoids it.
 
-use super::{Plan, Step};
+use super::{Plan, Step, meet};
 use millstream_operations::{Action, ExportedObject};
-use millstream_task::object::{Effect, Refill, TopicFacts, Transition, carry};
+use millstream_task::object::{Effect, Refill, TopicFact, TopicFacts, Transition, carry};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the member of a project that stands for a refill until that is done. Without it, the
@@ -82,6 +82,15 @@ impl Plan {
             };
             let is_renewed =
                 new.key.is_empty() || new.key != old.flow.key || new.retypes(&old.flow);
+            if is_renewed
+                && new.inputs == old.flow.inputs
+                && change
+                    .facts
+                    .contains(&(id.name.clone(), TopicFact::Irreplaceable))
+            {
+                self.problems.push(format!("{id} must be computed again, but an input has lost records: accept that with WITH (allow_history_loss = true), or declare a view with another name"));
+                return false;
+            }
             if is_renewed {
                 change.impact.push(Effect::NewTopic(id.name.clone()));
                 change.losses.push(format!("the topic {} with its records, because its key or a type changes, or it has no key", id.name));
@@ -99,6 +108,31 @@ impl Plan {
             }
         }
         has_found
+    }
+}
+
+impl Step {
+    /// Replaces the blockers that read a view only through other views by the views directly above
+    /// it. The deletions of those find the rest again, each in its order.
+    pub fn keep_direct_blockers(&mut self, stored: &[ExportedObject]) {
+        let name = &self.id.name;
+        if self.is_deletion() || !self.change.impact.contains(&Effect::NewTopic(name.clone())) {
+            return;
+        }
+        let (direct, others): (Vec<_>, Vec<_>) = stored.iter().partition(|one| {
+            meet(&one.reads, &self.change.writes) || one.flow.inputs.contains(name)
+        });
+        let blockers = &mut self.change.blockers;
+        let count = blockers.len();
+        blockers.retain(|id| others.iter().all(|one| one.id() != *id));
+        if blockers.len() < count {
+            blockers.extend(
+                direct
+                    .iter()
+                    .filter(|one| one.flow.replaces)
+                    .map(|one| one.id()),
+            );
+        }
     }
 }
 
