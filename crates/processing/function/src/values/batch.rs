@@ -174,7 +174,15 @@ impl<'a> Batch<'a> {
         {
             return Ok(reader.with_prefix(&payload));
         }
-        writer.rewrite(framed, json)
+        // A captured row names no schema, and can have a column that was added since the deploy.
+        let is_bare_json = framed.id.is_none() && writer.schema().schema_type() == SchemaType::Json;
+        match writer.rewrite(framed, json) {
+            Err(error) if is_bare_json => {
+                let latest = self.writers.form(None)?.ok_or(error)?;
+                latest.rewrite(wire::split(stored), json)
+            }
+            encoded => encoded,
+        }
     }
 
     fn writer<'v>(&mut self, value: &'v [u8]) -> Result<(Writer, Framed<'v>), Error> {
