@@ -461,8 +461,6 @@ impl Statements {
             Some(_) => "its state and progress".to_owned(),
             None => "its progress".to_owned(),
         });
-        let history = old.loss_by_drop(self.streams.topics.as_ref()).await;
-        change.losses.extend(history);
         if drops_topic {
             change.losses.push(self.parts_of_topic(&old.output));
             change.impact.push(Effect::NewTopic(old.output.clone()));

@@ -226,7 +226,7 @@ fn a_replacement_reads_the_records_that_the_old_view_had_read() {
         "both",
     );
     shop.refuses(&format!("SELECT n FROM latest({HISTORY})"), "row_number()");
-    let refusal = node.fails(&["sql", "--follow", "-c", "SELECT n FROM whole"]);
+    let refusal = node.fails(&["sql", "--follow", "-c", &format!("SELECT n FROM {HISTORY}")]);
     assert!(refusal.contains("cannot be followed"), "{refusal}");
 
     // A view with another key has no rows until it has caught up, and the log cannot stand in.
@@ -328,6 +328,6 @@ fn a_project_starts_in_history_and_changes_its_view_without_a_loss() {
         std::fs::write(folder.join("sql/v.sql"), sql).unwrap();
         format!("{:?}", node.run(&[verb, "-C", folder.to_str().unwrap()]))
     });
-    assert!(renamed.contains("reads only the log"), "{renamed}");
+    assert!(renamed.contains("events has lost records"), "{renamed}");
     Shop(node).expect("SELECT * FROM v", &["45,10"]);
 }

@@ -139,22 +139,6 @@ impl StreamSpec {
         Ok(())
     }
 
-    /// Describes the records that this view would miss if it were dropped and created again, which
-    /// forgets its starts.
-    pub async fn loss_by_drop(&self, topics: &dyn Topics) -> Option<String> {
-        self.view.as_ref()?;
-        for input in self.inputs() {
-            if !self.history.contains(input)
-                && let Ok(Some(gap)) = self.lost_records(input, topics, None).await
-            {
-                return Some(format!(
-                    "its history, since a new view reads only the log ({gap})"
-                ));
-            }
-        }
-        None
-    }
-
     /// Returns a warning for each table of a new computation whose topic has lost its start.
     pub async fn truncation_warnings(&self, topics: &dyn Topics) -> Vec<String> {
         let mut warnings = Vec::new();
