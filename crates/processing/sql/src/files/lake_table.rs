@@ -70,9 +70,6 @@ impl LakeTable {
         scans: &[Scan],
     ) -> Result<Option<FileExec>, Error> {
         let TopicTable { context, topic, .. } = &self.table;
-        if context.log.event_inputs.contains(&topic.name) {
-            return Ok(None);
-        }
         let open = || context.files.open_table(&topic.name, topic.id);
         let Some(open) = self
             .open
@@ -322,8 +319,9 @@ impl TableProvider for LakeTable {
         let scans = self.table.scans(projection, filters, limit).await?;
         // A few records cost less than a row group.
         let is_small = filters.is_empty() && limit.is_some_and(|rows| rows <= BATCH_ROWS_MAX);
-        if self.is_history || !(is_small || scans.is_empty()) {
-            let TopicTable { context, topic, .. } = &self.table;
+        let TopicTable { context, topic, .. } = &self.table;
+        let needs_headers = context.log.event_inputs.contains(&topic.name);
+        if self.is_history || !(is_small || needs_headers || scans.is_empty()) {
             match self.plan(state, schema.clone(), filters, &scans).await {
                 Ok(Some(exec)) => return Ok(Arc::new(exec)),
                 Ok(None) => {}
