@@ -70,17 +70,15 @@ fn mysql_row_that_was_not_logged_is_no_repeat() {
 }
 
 #[test]
-fn rows_with_other_keys_or_partitions_are_repeats() {
+fn rows_with_other_keys_or_partitions_raise_a_warning() {
     let mut shop = Shop::start(Engine::Postgres, 1);
     shop.capture("");
     shop.sql("CREATE MATERIALIZED VIEW revenue AS SELECT sum(amount) AS n FROM TOPIC");
     shop.assert_revenue("revenue");
     shop.cluster.nodes[0].kill_and_restart();
     shop.assert_revenue("revenue");
-    for change in ["ADD fee int DEFAULT 3", "RENAME id TO number"] {
-        shop.source(&format!("ALTER TABLE orders {change}"));
-        shop.assert_revenue("revenue");
-    }
+    shop.source("ALTER TABLE orders ADD fee int DEFAULT 3");
+    shop.assert_revenue("revenue");
     let described = shop.ok("connector describe shop");
     assert!(!described.contains("could not tell"), "{described}");
 
@@ -89,6 +87,18 @@ fn rows_with_other_keys_or_partitions_are_repeats() {
     shop.assert_revenue("revenue");
     let described = shop.ok("connector describe shop");
     assert!(described.contains("has gained partitions"), "{described}");
+
+    let until_warning = |part: &str| {
+        eventually(part, TIMEOUT, || {
+            shop.ok("connector describe shop")
+                .contains(part)
+                .then_some(())
+        });
+    };
+    shop.source("ALTER TABLE orders RENAME id TO number");
+    until_warning("is held back");
+    shop.ok("schema delete TOPIC-key");
+    until_warning("the columns of the key have changed");
 }
 
 #[test]
