@@ -41,11 +41,7 @@ impl Capture {
         if only_repeats && (position.is_rekeyed || context.is_transformed) {
             return Ok(vec![Some(REPEAT_HEADER); rows.len()]);
         }
-        let mut keys = vec![Vec::new(); rows.len()];
-        for (row, key) in rows.iter().zip(&mut keys) {
-            // A row without a key gets no record.
-            let _ = layout.key(row, key);
-        }
+        let keys = keys_of(layout, rows);
         if let Some(written) = &self.written {
             let mark = |key: &Vec<u8>| written.contains(&key[..]).then_some(REPEAT_HEADER).or(new);
             return Ok(keys.iter().map(mark).collect());
@@ -129,6 +125,15 @@ impl Capture {
             copy.remove().await;
         }
     }
+}
+
+fn keys_of(layout: &Layout, rows: &[Row]) -> Vec<Vec<u8>> {
+    let mut keys = vec![Vec::new(); rows.len()];
+    for (row, key) in rows.iter().zip(&mut keys) {
+        // A row without a key gets no record.
+        let _ = layout.key(row, key);
+    }
+    keys
 }
 
 /// Returns whether a record has all values of a row, or `None` if it only lacks some. The texts are
