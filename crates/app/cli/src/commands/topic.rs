@@ -8,6 +8,7 @@ mod sender;
 mod template;
 
 use crate::args::Node;
+use crate::backend::Backend;
 use crate::error::Error;
 use crate::http::{Client, segment};
 use crate::output::{Format, confirm, counted, print, print_result};
@@ -168,19 +169,7 @@ pub async fn run(command: Topic) -> Result<(), Error> {
             print_result(node.output, &format!("{}: altered", alter.name), &answer)
         }
         Verb::Delete { name, yes } => {
-            let topic = backend.topic(&name).await.unwrap_or_default();
-            let mut partitions = topic["partition_details"].as_array().into_iter().flatten();
-            if !yes && has_append_table(&topic) && partitions.any(|one| one["log_start"] != 0) {
-                let what =
-                    format!("{name}, whose Iceberg table is the only copy of its older rows");
-                confirm(&format!("Delete {what}?"), &format!("delete {what}"))?;
-            }
-            backend.delete_topic(&name).await?;
-            if has_append_table(&topic) {
-                eprintln!(
-                    "note: its table stays until the date in `millstream cluster status`; `millstream tier restore {name}` brings it back"
-                );
-            }
+            delete(&backend, &name, yes).await?;
             print_result(node.output, &format!("{name}: deleted"), &Value::Null)
         }
         Verb::Empty(args) => empty(node, backend.node("empty")?, &args).await,
@@ -205,6 +194,22 @@ async fn empty(node: &Node, client: &Client, args: &Empty) -> Result<(), Error> 
         confirm(&format!("{question}?"), "delete the records")?;
     }
     print_result(node.output, &sentence, &client.delete(&path).await?)
+}
+
+async fn delete(backend: &Backend, name: &str, yes: bool) -> Result<(), Error> {
+    let topic = backend.topic(name).await.unwrap_or_default();
+    let mut partitions = topic["partition_details"].as_array().into_iter().flatten();
+    if !yes && has_append_table(&topic) && partitions.any(|one| one["log_start"] != 0) {
+        let what = format!("{name}, whose Iceberg table is the only copy of its older rows");
+        confirm(&format!("Delete {what}?"), &format!("delete {what}"))?;
+    }
+    backend.delete_topic(name).await?;
+    if has_append_table(&topic) {
+        eprintln!(
+            "note: its table stays until the date in `millstream cluster status`; `millstream tier restore {name}` brings it back"
+        );
+    }
+    Ok(())
 }
 
 fn has_append_table(topic: &Value) -> bool {

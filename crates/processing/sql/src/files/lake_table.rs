@@ -71,13 +71,8 @@ impl LakeTable {
     ) -> Result<Option<FileExec>, Error> {
         let TopicTable { context, topic, .. } = &self.table;
         let open = || context.files.open_table(&topic.name, topic.id);
-        let Some(open) = self
-            .open
-            .get_or_init(open)
-            .await
-            .as_ref()
-            .map_err(Error::clone)?
-        else {
+        let opened = self.open.get_or_init(open).await;
+        let Some(open) = opened.as_ref().map_err(Error::clone)? else {
             return self.without_table().map(|()| None);
         };
         let split = self.split(open, scans).await?;
