@@ -20,6 +20,8 @@ pub(super) struct Batch<'a> {
     /// Schema of the topic at the deploy, which the guest expects.
     reader: Option<&'a Version>,
     writers: SubjectReader,
+    /// Schema of JSON that names none, such as a captured row: the topic's latest.
+    bare_id: Option<i32>,
     /// Relation of other schemas to `reader`, by id.
     changes: BTreeMap<i32, Change>,
 }
@@ -35,11 +37,23 @@ enum Change {
 
 impl<'a> Batch<'a> {
     pub(super) fn new(codec: &'a Codec, topic: &'a str) -> Self {
+        let subject = value_subject(topic);
+        let reader = codec.deployed.get(topic);
+        let bare_id = reader
+            .filter(|reader| reader.form.schema().schema_type() == SchemaType::Json)
+            .and_then(|_| {
+                codec
+                    .registry
+                    .version_ids(&subject)
+                    .last()
+                    .map(|(_, id)| *id)
+            });
         Self {
             codec,
             topic,
-            reader: codec.deployed.get(topic),
-            writers: codec.cache.reader(&value_subject(topic)),
+            reader,
+            writers: codec.cache.reader(&subject),
+            bare_id,
             changes: BTreeMap::new(),
         }
     }
@@ -96,7 +110,7 @@ impl<'a> Batch<'a> {
         output: Option<&[u8]>,
     ) -> Result<(), OperatorError> {
         let framed = wire::split(stored);
-        let Some((id, reader)) = framed.id.zip(self.reader) else {
+        let Some((id, reader)) = framed.id.or(self.bare_id).zip(self.reader) else {
             return Ok(());
         };
         if id == reader.id || output == Some(seen) {

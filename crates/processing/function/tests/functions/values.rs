@@ -124,3 +124,29 @@ async fn a_new_field_stops_a_mask_until_the_next_deploy() {
         assert_eq!(node.values("out"), ["\0\0\0\0\x02\x06***\x06JPY"]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_field_of_json_without_a_schema_id_is_not_dropped() {
+    let node = Node::start();
+    node.topic("in", 1).await;
+    let register = |properties: Value| {
+        let text =
+            json!({"type": "object", "properties": properties, "additionalProperties": false});
+        let registered =
+            node.schemas
+                .register("in-value", SchemaType::Json, &text.to_string(), &[]);
+        registered.unwrap();
+    };
+    register(json!({"id": {"type": "integer"}}));
+    // The outputs of this mode have no field of the input.
+    let spec = json!({"inputs": ["in"], "outputs": ["out"], "settings": {"mode": "context"},
+        "values": "decoded", "same_schema": true, "on_error": "skip"});
+    deploy(&node, spec).await;
+    register(json!({"id": {"type": "integer"}, "currency": {"type": "string"}}));
+    node.produce("in", 0, &[r#"{"id":1,"currency":"JPY"}"#])
+        .await;
+    let error = || node.host.deployment_status(&key("f"))?.error;
+    until("the function fails", || error().is_some()).await;
+    let message = error().unwrap().message;
+    assert!(message.contains(r#"field "currency""#), "{message}");
+}
