@@ -38,9 +38,11 @@ impl StatefulTask<'_> {
         // A wait for a marker does not count, so only a backlog splits a transaction.
         let mut worked = Duration::ZERO;
         let mut stop_at = None;
-        while !self.cursors.iter().all(Cursor::is_at_target) {
+        let is_short = |one: &Cursor| one.target.is_some_and(|end| one.position.offset < end);
+        let mut is_blocked = false;
+        while self.cursors.iter().any(is_short) {
             let bytes: usize = self.cursors.iter().map(|one| one.taken_bytes).sum();
-            if bytes > WHOLE_BYTES_MAX || worked > WHOLE_TIME_MAX {
+            if is_blocked || bytes > WHOLE_BYTES_MAX || worked > WHOLE_TIME_MAX {
                 let board = &self.runner.board;
                 board.update(|head| head.counts.split_commits += 1);
                 break;
@@ -53,6 +55,9 @@ impl StatefulTask<'_> {
             self.fill().await?;
             if self.process_buffers().await? {
                 worked += clock.elapsed().saturating_sub(began);
+            } else if self.cursors.iter().all(Cursor::is_at_target) {
+                // The records wait for rows of a table beyond the target, as in a snapshot.
+                is_blocked = true;
             } else if is_stopping {
                 return Err(self.abort_at_stop().await);
             } else {
