@@ -50,20 +50,25 @@ pub(super) fn javascript(folder: &Path) -> Result<Built, Error> {
 /// Makes the installed packages equal to the lock file, with the tool that has written it. That
 /// needs no network if they are equal already.
 fn install(folder: &Path) -> Result<(), Error> {
-    let mut others = [
+    let tools = [
         ("pnpm-lock.yaml", "pnpm"),
         ("yarn.lock", "yarn"),
         ("bun.lock", "bun"),
-    ]
-    .into_iter();
-    let other = others.find(|(lock, _)| folder.join(lock).is_file());
-    let mut command = Command::new(other.map_or("npm", |(_, tool)| tool));
+        ("package-lock.json", "npm"),
+    ];
+    // The lock file of a workspace is above the folder.
+    let real = folder.canonicalize().unwrap_or_default();
+    let tool = real
+        .ancestors()
+        .find_map(|above| tools.iter().find(|(lock, _)| above.join(lock).is_file()))
+        .map_or("npm", |(_, tool)| *tool);
+    let mut command = Command::new(tool);
     // The compiler is a development dependency, which NODE_ENV=production would remove.
     command
         .current_dir(folder)
         .env_remove("NODE_ENV")
         .arg("install");
-    if other.is_none() {
+    if tool == "npm" {
         // npm trusts this list of the installed versions, which can be wrong. It may be missing.
         let _ = std::fs::remove_file(folder.join("node_modules/.package-lock.json"));
         command.args(["--no-audit", "--no-fund", "--loglevel=error"]);
