@@ -228,25 +228,7 @@ impl Statements {
         }
         change.may_resolve = true;
         // These assumptions remain if the query needs an earlier step of a plan.
-        let topics = change
-            .reads
-            .iter()
-            .filter_map(|id| id.strip_prefix("topic/"));
-        let compact = sql
-            .replace(|it: char| it.is_whitespace() || it == '"', "")
-            .to_lowercase();
-        let is_table =
-            |topic: &&str| compact.contains(&format!("latest({})", topic.to_lowercase()));
-        let tables = topics.clone().filter(is_table).map(str::to_owned);
-        change.flow.by_key.extend(tables);
-        change.flow = Flow {
-            inputs: topics.map(str::to_owned).collect(),
-            by_key: std::mem::take(&mut change.flow.by_key),
-            outputs: outline.outputs.clone(),
-            reads_stored: true,
-            replaces: outline.is_view,
-            ..Flow::default()
-        };
+        assume_flow(change, sql, &outline);
         change
             .impact
             .extend(outline.is_view.then_some(Effect::Recompute));
@@ -483,6 +465,28 @@ impl Statements {
     pub(crate) fn stored_stream(&self, name: &str) -> Option<StreamSpec> {
         StreamSpec::of(&self.streams.host.deployment(&stream_key(name))?)
     }
+}
+
+/// Sets the flow of a statement from its text, before its query is compiled.
+fn assume_flow(change: &mut Change, sql: &str, outline: &StreamOutline) {
+    let topics = change
+        .reads
+        .iter()
+        .filter_map(|id| id.strip_prefix("topic/"));
+    let compact = sql
+        .replace(|it: char| it.is_whitespace() || it == '"', "")
+        .to_lowercase();
+    let is_table = |topic: &&str| compact.contains(&format!("latest({})", topic.to_lowercase()));
+    let tables = topics.clone().filter(is_table).map(str::to_owned);
+    change.flow.by_key.extend(tables);
+    change.flow = Flow {
+        inputs: topics.map(str::to_owned).collect(),
+        by_key: std::mem::take(&mut change.flow.by_key),
+        outputs: outline.outputs.clone(),
+        reads_stored: true,
+        replaces: outline.is_view,
+        ..Flow::default()
+    };
 }
 
 fn identify(change: &mut Change, kind: &str, name: &str) {
