@@ -144,8 +144,13 @@ impl TaskHandle {
             .await?
             .max(reading.gaps_end);
         let target = self.cleaner_target().await?.unwrap_or_default();
-        // A link does not know where the compaction of its source ended.
-        let is_unknown = gaps_end > target;
+        // A link does not know where the compaction of its source ended, and the compaction of the
+        // copy hides the gaps that would show it.
+        let context = &self.job.context;
+        let is_unknown = gaps_end > target
+            || (target > Offset::ZERO
+                && context.topics.is_copy(&self.input.topic)
+                && !(context.cuts.sources().await).contains_key(&self.input.partition.topic));
         let is_doubtful = (0..records.len()).any(|at| {
             let offset = Offset(records.offsets[at]);
             (is_unknown || (reading.watch.compacted_at_start..target).contains(&offset))
