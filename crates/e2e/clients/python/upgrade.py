@@ -127,11 +127,11 @@ SCHEMAS = {
 session = requests.Session()
 
 
-def run(line, *more, stdin="", runner=()):
+def run(line, *more, stdin="", runner=(), refusal=""):
     """Runs a command of the binary, and returns the lines of its output."""
     variables = {**os.environ, "MILLSTREAM_HTTP": HTTP, "MILLSTREAM_USER": ROOT[0], "MILLSTREAM_PASSWORD": ROOT[1]}
     done = subprocess.run([*runner, BINARY, *line.split(), *more], input=stdin, env=variables, cwd=FOLDER, capture_output=True, text=True)
-    assert done.returncode == 0, f"{line}: {done.stdout}{done.stderr}"
+    assert done.returncode == bool(refusal) and refusal in done.stderr, f"{line}: {done.stdout}{done.stderr}"
     return done.stdout.splitlines()
 
 
@@ -359,6 +359,11 @@ def check_and_continue():
     status = lambda user, topic: requests.get(f"http://{HTTP}/v1/topics/{topic}", auth=(user, f"{user}-password")).status_code
     assert (found := [status("ann", "ledger"), status("bob", "cold"), status("bob", "ledger")]) == [200, 200, 403], found
     run("diff --prune --exit-code -C project")
+    added = FOLDER / "project/sql/added.sql"
+    added.write_text("CREATE VIEW added AS SELECT 1 AS one;")
+    (FOLDER / "other.toml").touch()
+    run("apply -C project --vars other.toml", refusal="with --adopt")
+    added.unlink()
     for kind, name in PAUSED:
         run(f"{kind} resume {name}")
     check_rounds(1)

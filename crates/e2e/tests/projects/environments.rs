@@ -31,6 +31,14 @@ fn another_environment_needs_adopt() {
     folder.write("a/vars.toml", "").write("b/vars.toml", "");
     folder.expect("apply --vars a/vars.toml --adopt", 0, &[]);
     folder.expect("apply --vars b/vars.toml", 1, &["with --vars a/vars.toml"]);
+    let outside = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [one, other] = outside.each_ref().map(|above| {
+        let file = above.path().join("vars.toml");
+        std::fs::write(&file, "").unwrap();
+        format!("apply --vars {}", file.display())
+    });
+    folder.expect(&format!("{one} --adopt"), 0, &[]);
+    folder.expect(&other, 1, &["run it with --vars ../"]);
     folder.converge("apply --adopt");
     folder.expect("apply --vars prod.toml", 1, &["run it without --vars"]);
 }

@@ -40,20 +40,15 @@ impl Folder {
         Project::load(&self.project, self.vars.as_deref())
     }
 
-    /// Names the `--vars` file with its folders in the project, because `prod/vars.toml` and
+    /// Names the `--vars` file by its path from the project, because `prod/vars.toml` and
     /// `staging/vars.toml` are two environments.
     fn environment(&self) -> Option<String> {
-        let given = self.vars.as_deref()?;
-        let inside = || {
-            let [file, project] = [given, self.project.as_path()].map(Path::canonicalize);
-            Some(
-                file.ok()?
-                    .strip_prefix(project.ok()?)
-                    .ok()?
-                    .with_extension(""),
-            )
-        };
-        let name = inside().or_else(|| given.file_stem().map(PathBuf::from))?;
+        let paths = [self.vars.as_deref()?, self.project.as_path()];
+        let [file, project] = paths.map(|path| path.canonicalize().unwrap_or_else(|_| path.into()));
+        let name = project.ancestors().enumerate().find_map(|(levels, above)| {
+            Some(Path::new(&"../".repeat(levels)).join(file.strip_prefix(above).ok()?))
+        });
+        let name = name.unwrap_or(file).with_extension("");
         Some(name.to_string_lossy().into_owned())
     }
 
