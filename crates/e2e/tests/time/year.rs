@@ -259,20 +259,24 @@ impl Year {
         assert_eq!(sql(node, latest), balances.trim());
     }
 
+    /// The view finds its deleted records in the table. The stream reads only the log, so it stops.
     fn outlast_a_hold(&mut self) {
-        let before = self.totals();
+        let before = self.events.to_string();
+        pause(&self.node, ("stream", "copied"));
         pause(&self.node, ("stream", "total"));
         self.write();
         ok(&self.node, "lake commit events");
         self.jump(JUMP_DAYS_MIN, false);
-        until_problems(&self.node, "records_held", "stream total");
+        until_problems(&self.node, "records_held", "stream copied\nstream total");
         self.jump(HOLD_DAYS + 1, true);
         until_empty(&self.node, "events");
         ok(&self.node, "stream resume total");
-        until_problems(&self.node, "deployment_blocked", "stream total");
-        ok(&self.node, "stream accept-loss total");
+        ok(&self.node, "stream resume copied");
+        until_problems(&self.node, "deployment_blocked", "stream copied");
+        ok(&self.node, "stream accept-loss copied");
         ok(&self.node, "wait --timeout 120");
-        assert_eq!(sql(&self.node, "SELECT * FROM total"), before);
+        assert_eq!(sql(&self.node, "SELECT * FROM all_copied"), before);
+        assert_eq!(sql(&self.node, "SELECT * FROM total"), self.totals());
         assert_eq!(sql(&self.node, TABLE_TOTALS), self.totals());
     }
 }
