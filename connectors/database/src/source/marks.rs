@@ -5,9 +5,9 @@ use super::layout::Layout;
 use super::outline::hash;
 use super::position::Coverage;
 use super::{Format, Operation, Row};
-use millstream_connect::changes::{MISSED_HEADER, UNAVAILABLE};
+use millstream_connect::changes::UNAVAILABLE;
 use millstream_connect::{OperatorError, SourceContext};
-use millstream_task::{INITIAL_HEADER, REPEAT_HEADER};
+use millstream_task::{INITIAL_HEADER, MISSED_HEADER, REPEAT_HEADER};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 

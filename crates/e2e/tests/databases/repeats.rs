@@ -214,7 +214,17 @@ fn views_that_are_created_after_a_repeat_agree_with_the_database() {
 
 #[test]
 fn a_repeat_counts_once_compaction_has_removed_its_original() {
-    compact_repeats();
+    let shop = compact_repeats();
+    let foreign = "CREATE TABLE shared (id int, amount int); INSERT INTO shared VALUES (1, 0)";
+    shop.database.sql("reports", foreign);
+    let url = shop.database.url("reports");
+    shop.ok(&format!("connector create shared --type postgres --topic TOPIC --set url={url} --set table=shared --set mode=append"));
+    shop.ok("wait");
+    assert_eq!(
+        shop.database
+            .sql("reports", "SELECT sum(amount) FROM shared"),
+        shop.source("SELECT sum(amount) FROM versions")
+    );
 }
 
 #[test]

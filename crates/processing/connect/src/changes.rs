@@ -41,8 +41,6 @@ pub const OPERATION_HEADER: &str = "millstream.op";
 /// Header with the id of a snapshot that must find the keys that it has not written. Every row of
 /// a snapshot whose key the topic may have already has it, if necessary with an empty value.
 pub const SNAPSHOT_HEADER: &str = "millstream.snapshot";
-/// Header of a snapshot's row with a change that its topic lacked.
-pub const MISSED_HEADER: &str = "millstream.missed";
 /// Debezium's replacement for a value that has not changed: as text, as bytes, and in an array.
 pub const UNAVAILABLE: [&[u8]; 3] = [
     br#""__debezium_unavailable_value""#,

@@ -60,7 +60,7 @@ pub use ports::topics::{
     Bounds, CommittedOffset, Compaction, Fetched, Fork, RecordCount, TopicView, Topics,
     check_not_internal,
 };
-pub use repeats::{INITIAL_HEADER, REPEAT_HEADER};
+pub use repeats::{INITIAL_HEADER, MISSED_HEADER, REPEAT_HEADER};
 pub use source::barriers::Barrier;
 pub use source::handle::{OutputReader, SourceHandle};
 pub use source::progress::{Phase, SourceProgress, TableProgress};

@@ -21,6 +21,8 @@ use tokio::sync::{Mutex as AsyncMutex, watch};
 pub const REPEAT_HEADER: &str = "millstream.repeat";
 /// Header of a row that the first snapshot of its table has added.
 pub const INITIAL_HEADER: &str = "millstream.initial";
+/// Header of a snapshot's row with a change that its topic, or its reader, lacked.
+pub const MISSED_HEADER: &str = "millstream.missed";
 
 /// Follows the name of an output in the note with the time at which it last missed a repeat.
 pub(crate) const STALE_NOTE: &str = "/stale/warnings";
@@ -82,7 +84,11 @@ impl TaskHandle {
         let all = std::mem::take(records);
         for (at, offset) in all.offsets.iter().copied().map(Offset).enumerate() {
             match mark_of(&all, at) {
-                Some(REPEAT_HEADER) if offset < compacted_to => push(records, &all, at, None),
+                Some(REPEAT_HEADER) if offset < compacted_to => {
+                    // Without a mark, a sink would leave the row out if its table has an equal key.
+                    let is_new = offset < reading.watch.compacted_at_start;
+                    push(records, &all, at, is_new.then_some(MISSED_HEADER));
+                }
                 Some(REPEAT_HEADER) if !keeps => {}
                 Some(INITIAL_HEADER) if initial_from.is_some_and(|from| offset >= from) => {}
                 _ => records.push_from(&all, at),

@@ -2,14 +2,14 @@
 
 use super::document::Documents;
 use super::members::{is_json, members};
-use super::{Changes, Entry, KEY, MISSED_HEADER, OPERATION_HEADER, RecordSchema, SNAPSHOT_HEADER};
+use super::{Changes, Entry, KEY, OPERATION_HEADER, RecordSchema, SNAPSHOT_HEADER};
 use crate::Failure;
 use millstream_record::{BinaryColumn, Columns};
 use millstream_schema::{
     Error, IdHeader, JsonForm, SchemaCache, SchemaLookup, SchemaType, SubjectReader, TableSchema,
     key_subject, value_subject, wire,
 };
-use millstream_task::{INITIAL_HEADER, REPEAT_HEADER};
+use millstream_task::{INITIAL_HEADER, MISSED_HEADER, REPEAT_HEADER};
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
