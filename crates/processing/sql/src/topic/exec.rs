@@ -4,8 +4,9 @@ use super::dynamic_filter::filters_positions;
 use super::scan::Scan;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::internal_err;
+use datafusion::common::stats::Precision;
 use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::{Statistics, internal_err};
 use datafusion::error::DataFusionError;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
@@ -16,7 +17,7 @@ use datafusion::physical_plan::filter_pushdown::{
     ChildPushdownResult, FilterPushdownPhase, FilterPushdownPropagation,
 };
 use datafusion::physical_plan::{
-    DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties,
+    DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, StatisticsArgs,
 };
 use std::fmt;
 use std::sync::Arc;
@@ -139,6 +140,21 @@ impl ExecutionPlan for TopicExec {
             dynamic_filters,
             ..self.clone()
         })))
+    }
+
+    /// Lets a join keep its smaller input in memory.
+    fn statistics_from_inputs(
+        &self,
+        _inputs: &[Arc<Statistics>],
+        args: &StatisticsArgs,
+    ) -> Result<Arc<Statistics>, DataFusionError> {
+        let rows: u64 = match args.partition() {
+            Some(partition) => self.scans.get(partition).map_or(0, Scan::records_max),
+            None => self.scans.iter().map(Scan::records_max).sum(),
+        };
+        let mut statistics = Statistics::new_unknown(&self.schema());
+        statistics.num_rows = Precision::Inexact(rows as usize);
+        Ok(Arc::new(statistics))
     }
 
     fn execute(

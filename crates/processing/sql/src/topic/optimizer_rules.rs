@@ -1,5 +1,6 @@
 //! Exceptions to DataFusion's physical optimizer rules.
 
+use super::exec::TopicExec;
 use crate::files::exec::FileExec;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::TreeNode;
@@ -40,7 +41,7 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
         // A filter such as `a = 1` claims one distinct value, also if its estimated rows are none.
         "aggregate_statistics" => Arc::new(ConditionalRule {
             rule,
-            skips: |node| node.is::<FileExec>(),
+            skips: |node| node.is::<FileExec>() || node.is::<TopicExec>(),
         }),
         "LimitAggregation" => Arc::new(ConditionalRule {
             rule,
