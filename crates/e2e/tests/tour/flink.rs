@@ -1,4 +1,4 @@
-//! Runs the job of "Outgrow one core" in Apache Flink. `MILLSTREAM_TEST_FLINK` names the folder with
+//! Runs the job of "Scale" in Apache Flink. `MILLSTREAM_TEST_FLINK` names the folder with
 //! its `libs` and `classes`.
 
 use super::markdown::{blocks, read};
@@ -7,7 +7,7 @@ use super::terminal::Terminal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const GUIDE: &str = "docs/guides/outgrow-one-core.md";
+const GUIDE: &str = "docs/guides/scale.md";
 const PSQL: &str = "psql postgres://app@localhost:5433/shop -v ON_ERROR_STOP=1 -q --csv -c";
 const REVENUE: &str = "SELECT country, sum(amount) AS amount \
     FROM orders o JOIN customers c ON c.id = o.customer_id GROUP BY 1 ORDER BY 1";
