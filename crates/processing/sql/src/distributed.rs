@@ -18,6 +18,7 @@ mod planner;
 mod portable;
 mod wire;
 
+pub(crate) use codec::Codec;
 pub(crate) use coordinator::execute;
 pub use node::{NodeStream, Nodes};
 pub(crate) use node::{serve_placement, serve_tunnel};

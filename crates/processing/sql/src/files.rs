@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The node opens a set of files after it has checked the caller's right. A worker then reads them
-//! by their numbers, so it can name no other object.
+//! by their numbers, so it can name no other object. The part of a distributed query has no caller:
+//! it names the files that its coordinator has opened.
 
 mod bucket;
 mod columns;
@@ -18,6 +19,7 @@ pub(crate) mod plan;
 mod prune;
 mod raw;
 mod row_group;
+pub(crate) mod saved;
 mod scan;
 pub(crate) mod url_table;
 
@@ -27,7 +29,7 @@ pub(crate) use open::{OpenFiles, Stores};
 use crate::Error;
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_lake::Snapshot;
+use millstream_lake::{Snapshot, TableId};
 use millstream_types::TopicId;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -47,11 +49,16 @@ pub(crate) trait Files: Send + Sync + 'static {
     async fn read(&self, file: FileId, range: Range<u64>) -> Result<Bytes, Error>;
 }
 
-/// A file among those that a query has opened.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct FileId {
-    set: usize,
-    index: usize,
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum FileId {
+    /// A file among those that a query has opened on this node.
+    Opened { set: usize, index: usize },
+    /// A file of a table that the coordinator of a distributed query has opened.
+    Named {
+        table: TableId,
+        name: String,
+        bytes: u64,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -100,12 +107,12 @@ impl DataFile {
             return Ok(Bytes::new());
         }
         if range.end - range.start <= READ_BYTES_MAX {
-            return files.read(self.id, range).await;
+            return files.read(self.id.clone(), range).await;
         }
         let mut whole = Vec::with_capacity((range.end - range.start) as usize);
         for start in range.clone().step_by(READ_BYTES_MAX as usize) {
             let end = range.end.min(start + READ_BYTES_MAX);
-            whole.extend_from_slice(&files.read(self.id, start..end).await?);
+            whole.extend_from_slice(&files.read(self.id.clone(), start..end).await?);
         }
         Ok(whole.into())
     }

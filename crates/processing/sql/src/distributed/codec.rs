@@ -1,5 +1,7 @@
 //! Encoding of our scans and functions in plans that travel to other nodes.
 
+use crate::files::exec::FileExec;
+use crate::files::saved::SavedTable;
 use crate::query::Context;
 use crate::topic::exec::TopicExec;
 use crate::topic::saved_scan::SavedScan;
@@ -24,9 +26,16 @@ type Plan = Arc<dyn ExecutionPlan>;
 /// Marks an aggregate in its form for window frames.
 const IN_WINDOW: &[u8] = b"window";
 
+/// A scan in an encoded plan.
+#[derive(serde::Serialize, serde::Deserialize)]
+enum Leaf {
+    Topic(Box<SavedScan>),
+    Table(Box<SavedTable>),
+}
+
 /// Refuses to encode a function that would be decoded as another one.
 #[derive(Debug, Clone)]
-pub(super) struct Codec {
+pub(crate) struct Codec {
     pub context: Arc<Context>,
     /// The functions that every worker has.
     pub functions: Arc<TaskContext>,
@@ -65,8 +74,10 @@ impl PhysicalExtensionCodec for Codec {
         _: &TaskContext,
         _: &dyn PhysicalProtoConverterExtension,
     ) -> Result<Plan> {
-        let saved: SavedScan = serde_json::from_slice(bytes).map_err(malformed)?;
-        Ok(Arc::new(saved.load(&self.context)?))
+        match serde_json::from_slice::<Leaf>(bytes).map_err(malformed)? {
+            Leaf::Topic(saved) => Ok(Arc::new(saved.load(&self.context)?.1)),
+            Leaf::Table(saved) => Ok(Arc::new(saved.load(self)?)),
+        }
     }
 
     fn try_encode(
@@ -75,10 +86,14 @@ impl PhysicalExtensionCodec for Codec {
         bytes: &mut Vec<u8>,
         _: &dyn PhysicalProtoConverterExtension,
     ) -> Result<()> {
-        match plan.downcast_ref::<TopicExec>().and_then(SavedScan::of) {
-            Some(saved) => serde_json::to_writer(bytes, &saved).map_err(malformed),
-            None => local_only(plan.name()),
-        }
+        let leaf = if let Some(exec) = plan.downcast_ref::<FileExec>() {
+            Leaf::Table(Box::new(SavedTable::of(exec, self)?))
+        } else if let Some(saved) = plan.downcast_ref::<TopicExec>().and_then(SavedScan::of) {
+            Leaf::Topic(Box::new(saved))
+        } else {
+            return local_only(plan.name());
+        };
+        serde_json::to_writer(bytes, &leaf).map_err(malformed)
     }
 
     fn try_decode_udf(&self, name: &str, bytes: &[u8]) -> Result<Arc<ScalarUDF>> {

@@ -1,6 +1,7 @@
 //! Decides whether a plan is distributed, and which node reads each partition.
 
 use super::connections::url_of;
+use crate::files::exec::{FileExec, Task};
 use crate::topic::exec::TopicExec;
 use async_trait::async_trait;
 use datafusion::catalog::Session;
@@ -43,7 +44,10 @@ pub(super) fn large_scans(plan: &Plan, records_min: u64) -> Result<Option<Vec<To
     let mut records = 0_u64;
     let mut is_two_ended = false;
     plan.apply(|node| {
-        if let Some(exec) = node.downcast_ref::<TopicExec>() {
+        if let Some(exec) = node.downcast_ref::<FileExec>() {
+            is_two_ended |= exec.is_two_ended();
+            records = records.saturating_add(exec.records_max());
+        } else if let Some(exec) = node.downcast_ref::<TopicExec>() {
             is_two_ended |= exec.is_two_ended();
             for scan in exec.scans.iter().filter(|_| exec.scans.len() > 1) {
                 partitions.push(scan.partition);
@@ -113,8 +117,9 @@ impl DesiredTaskCountHandler for Placement {
         event: DesiredTaskCountEvent<'_>,
     ) -> Option<Result<DesiredTaskCountEventResponse>> {
         // The operators above a single partition rely on getting all rows, so it keeps one task.
-        let exec = event.plan.downcast_ref::<TopicExec>()?;
-        (exec.scans.len() > 1).then(|| Ok(DesiredTaskCountEventResponse::desired(self.nodes.len())))
+        let is_scan = event.plan.is::<TopicExec>() || event.plan.is::<FileExec>();
+        (is_scan && event.plan.properties().partitioning.partition_count() > 1)
+            .then(|| Ok(DesiredTaskCountEventResponse::desired(self.nodes.len())))
     }
 }
 
@@ -123,6 +128,12 @@ impl ScaleUpLeafNodeHandler for Placement {
         &self,
         event: ScaleUpLeafNodeEvent<'_>,
     ) -> Option<Result<ScaleUpLeafNodeEventResponse>> {
+        if let Some(exec) = event.plan.downcast_ref::<FileExec>() {
+            let share = |index, count| Arc::new(exec.for_task(Task { index, count })) as Plan;
+            let shares = (0..event.task_count).map(|index| share(index, event.task_count));
+            let leaf = DistributedLeafExec::try_new(share(0, 1), shares);
+            return Some(leaf.map(|leaf| ScaleUpLeafNodeEventResponse::new(Arc::new(leaf))));
+        }
         let exec = event
             .plan
             .downcast_ref::<TopicExec>()

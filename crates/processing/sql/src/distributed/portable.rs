@@ -2,6 +2,7 @@
 //! plan without an error, and most of them do not show in the plan's text.
 
 use super::codec::{Codec, local_only};
+use crate::files::exec::FileExec;
 use crate::user_function::values::is_json;
 use arrow::datatypes::Schema;
 use datafusion::common::Result;
@@ -75,6 +76,10 @@ fn check_expression(expression: &Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecurs
 }
 
 fn check_equal(original: &Plan, decoded: &Plan) -> Result<()> {
+    // The text of this scan has conditions that only save work, and need not travel.
+    if original.is::<FileExec>() && original.schema() == decoded.schema() {
+        return Ok(());
+    }
     let [before, after] = [original, decoded]
         .map(|node| std::fmt::from_fn(|f| node.fmt_as(DisplayFormatType::Verbose, f)).to_string());
     if before != after {

@@ -1,11 +1,13 @@
 //! Physical operator that reads Parquet files, and the records of the log that they lack.
 
+use super::OpenTable;
 use super::columns::Origin;
 use super::prune::Filter;
 use super::scan::{FileScan, Share};
 use crate::counters::Source;
 use crate::topic::dynamic_filter::filters_positions;
 use crate::topic::scan::Scan;
+use crate::topic::table::TopicTable;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::stats::Precision;
 use datafusion::common::tree_node::{TreeNodeIterator, TreeNodeRecursion};
@@ -23,6 +25,7 @@ use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, StatisticsArgs,
 };
 use futures::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 use std::task::Poll;
@@ -30,7 +33,10 @@ use std::task::Poll;
 /// With one stream, the rows of each partition come in the order of their offsets.
 #[derive(Debug, Clone)]
 pub(crate) struct FileExec {
-    scan: Arc<FileScan>,
+    pub(super) scan: Arc<FileScan>,
+    /// Set for a topic's table, in the worker that has planned the scan.
+    pub(super) table: Option<(TopicTable, Arc<OpenTable>)>,
+    pub(super) task: Task,
     /// Ranges of the log before and after those of the files.
     pub(super) log: Vec<Scan>,
     pub(super) estimate: Estimate,
@@ -38,8 +44,15 @@ pub(crate) struct FileExec {
     properties: Arc<PlanProperties>,
 }
 
+/// One of the tasks of a distributed query that share a scan.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Task {
+    pub(crate) index: usize,
+    pub(crate) count: usize,
+}
+
 /// Figures for the planner and for `EXPLAIN`.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Estimate {
     /// Number of files before those without needed rows were left out.
     pub(super) files: usize,
@@ -60,11 +73,32 @@ impl FileExec {
         );
         Self {
             scan: Arc::new(scan),
+            table: None,
+            task: Task { index: 0, count: 1 },
             log,
             estimate,
             dynamic_filters: Vec::new(),
             properties: Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative)),
         }
+    }
+
+    /// Returns the share of the scan that one task reads.
+    pub(crate) fn for_task(&self, task: Task) -> Self {
+        Self {
+            task,
+            dynamic_filters: Vec::new(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns an estimate of the records that all tasks read at most.
+    pub(crate) fn records_max(&self) -> u64 {
+        self.estimate.rows + self.log.iter().map(Scan::records_max).sum::<u64>()
+    }
+
+    /// Returns whether the oldest and the newest rows can make the others unnecessary.
+    pub(crate) fn is_two_ended(&self) -> bool {
+        self.dynamic_filters.iter().any(filters_positions)
     }
 }
 
@@ -139,7 +173,7 @@ impl ExecutionPlan for FileExec {
         _inputs: &[Arc<Statistics>],
         args: &StatisticsArgs,
     ) -> Result<Arc<Statistics>> {
-        let mut rows = self.estimate.rows + self.log.iter().map(Scan::records_max).sum::<u64>();
+        let mut rows = self.records_max();
         if args.partition().is_some() {
             rows /= self.properties.partitioning.partition_count() as u64;
         }
@@ -155,10 +189,13 @@ impl ExecutionPlan for FileExec {
     }
 
     fn execute(&self, stream: usize, task: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let streams = self.properties.partitioning.partition_count();
+        // The streams are numbered across all tasks, so that one of them reads each row group and
+        // each range of the log, and one counts the bad rows.
+        let stream = stream * self.task.count + self.task.index;
+        let streams = self.properties.partitioning.partition_count() * self.task.count;
         let mut positions = self.dynamic_filters.clone();
         positions.retain(filters_positions);
-        let is_two_ended = !positions.is_empty();
+        let is_two_ended = self.is_two_ended();
         let share = Share {
             scan: self.scan.clone(),
             stream,

@@ -38,7 +38,7 @@ pub(crate) struct LakeTable {
     table: TopicTable,
     is_history: bool,
     /// The snapshot of all scans of this table.
-    open: OnceCell<Result<Option<OpenTable>, Error>>,
+    open: OnceCell<Result<Option<Arc<OpenTable>>, Error>>,
 }
 
 /// The records of a scan by their source.
@@ -70,7 +70,10 @@ impl LakeTable {
         scans: &[Scan],
     ) -> Result<Option<FileExec>, Error> {
         let TopicTable { context, topic, .. } = &self.table;
-        let open = || context.files.open_table(&topic.name, topic.id);
+        let open = || async {
+            let opened = context.files.open_table(&topic.name, topic.id).await;
+            opened.map(|table| table.map(Arc::new))
+        };
         let opened = self.open.get_or_init(open).await;
         let Some(open) = opened.as_ref().map_err(Error::clone)? else {
             return self.without_table().map(|()| None);
@@ -107,7 +110,7 @@ impl LakeTable {
             if scan.may_need(file) && (file.bad_rows > 0 || !self.is_quarantine()) {
                 needed.push(file);
                 scan.files.push(DataFile {
-                    id: FileId {
+                    id: FileId::Opened {
                         set: open.set,
                         index,
                     },
@@ -130,7 +133,9 @@ impl LakeTable {
             distinct: columns.map(|one| distinct(&needed, one.name())).collect(),
         };
         let streams = state.config().target_partitions();
-        Ok(Some(FileExec::new(scan, split.log, estimate, streams)))
+        let mut exec = FileExec::new(scan, split.log, estimate, streams);
+        exec.table = Some((self.table.clone(), open.clone()));
+        Ok(Some(exec))
     }
 
     /// Reports the misfits that the whole table has in the columns `wanted`.

@@ -136,7 +136,7 @@ impl Files for OpenFiles {
         let (bucket, objects) = self.stores.buckets.list(url, self.access.clone()).await?;
         let set = self.add(FileSet::Objects(bucket.clone(), objects.clone()));
         let file = |(index, object): (usize, &ObjectMeta)| DataFile {
-            id: FileId { set, index },
+            id: FileId::Opened { set, index },
             name: bucket.url_of(&object.location),
             version: format!(
                 "{} {:?} {}",
@@ -154,16 +154,27 @@ impl Files for OpenFiles {
         let refused = || Error::Internal {
             reason: format!("the query may not read {range:?} of {file:?}"),
         };
-        let set = self.sets.lock().get(file.set).cloned();
         let is_allowed = !range.is_empty() && range.end - range.start <= READ_BYTES_MAX;
+        let (set, index) = match &file {
+            FileId::Opened { set, index } => (self.sets.lock().get(*set).cloned(), *index),
+            FileId::Named { table, name, bytes } => {
+                let lake = self.stores.lake.get();
+                let lake = lake.filter(|_| is_allowed && self.access.is_none());
+                let read = lake.ok_or_else(refused)?.read(table, name, *bytes, range);
+                return read.await.map_err(|error| Error::Service {
+                    kind: ErrorKind::Unavailable,
+                    message: format!("{error}; check that all nodes have the same tier.url"),
+                });
+            }
+        };
         match &*set.filter(|_| is_allowed).ok_or_else(refused)? {
             FileSet::Table(lake, table, snapshot) => {
-                let file = snapshot.files.get(file.index).ok_or_else(refused)?;
+                let file = snapshot.files.get(index).ok_or_else(refused)?;
                 let read = lake.read(table, &file.name, file.bytes, range).await;
                 read.map_err(lake_error)
             }
             FileSet::Objects(bucket, objects) => {
-                let object = objects.get(file.index).ok_or_else(refused)?;
+                let object = objects.get(index).ok_or_else(refused)?;
                 bucket.read(object, range).await
             }
         }

@@ -140,7 +140,7 @@ fn keeps_order(from: &DataType, to: &DataType) -> bool {
 }
 
 /// The offsets that a query takes from a table's files. The index is the partition.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub(super) struct Offsets(pub(super) Vec<Vec<Range<i64>>>);
 
 /// Share of some rows that are within [`Offsets`].

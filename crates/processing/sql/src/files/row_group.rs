@@ -78,7 +78,7 @@ impl RowGroup {
         memory.try_grow(bytes)?;
         let read = |range| file.read(scan.context.files.as_ref(), range);
         let fetched = object_store::coalesce_ranges(&ranges, read, 0).await;
-        let fetched = fetched.map_err(|error| scan.origin.explain(error))?;
+        let fetched = fetched.map_err(|error| scan.failed(error))?;
         scan.context.counters.add_read(bytes);
         let rows_max = self.share.task.session_config().batch_size();
         let rows = (BATCH_BYTES_MAX / row_bytes(self.metadata(), &mask).max(1)).clamp(1, rows_max);
@@ -170,8 +170,7 @@ impl RowGroup {
     }
 
     fn damaged(&self, cause: impl std::fmt::Display) -> Error {
-        let origin = &self.share.scan.origin;
-        origin.explain(self.data_file().damaged(cause))
+        self.share.scan.failed(self.data_file().damaged(cause))
     }
 }
 

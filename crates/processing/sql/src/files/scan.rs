@@ -56,6 +56,13 @@ pub(super) struct Share {
 }
 
 impl FileScan {
+    /// Explains the error of a read, and keeps it for the coordinator of a distributed query.
+    pub(super) fn failed(&self, error: Error) -> Error {
+        let error = self.origin.explain(error);
+        *self.context.counters.scan_error.lock() = Some(error.clone());
+        error
+    }
+
     pub(super) async fn footer(&self, file: &DataFile) -> Result<Footer, Error> {
         let footers = &self.context.stores.footers;
         footers.get(self.context.files.as_ref(), file).await
@@ -81,7 +88,7 @@ impl Share {
 
     async fn row_groups(self: Arc<Self>, file: usize) -> Result<Vec<RowGroup>> {
         let footer = self.scan.footer(&self.scan.files[file]).await;
-        let footer = footer.map_err(|error| self.scan.origin.explain(error))?;
+        let footer = footer.map_err(|error| self.scan.failed(error))?;
         let mut groups = self.in_order(footer.metadata().num_row_groups());
         groups.retain(|index| (file + index) % self.streams == self.stream);
         let group = |index| RowGroup {

@@ -32,30 +32,41 @@ struct SavedPartition {
     partition: TopicPartition,
     range: (Offset, Offset),
     skipped: Vec<Range<Offset>>,
+    source: Source,
 }
 
 impl SavedScan {
     pub(crate) fn of(exec: &TopicExec) -> Option<Self> {
         let first = exec.scans.first()?;
+        Some(Self::new(
+            &first.layout,
+            first.projection.clone(),
+            &exec.scans,
+        ))
+    }
+
+    /// The `scans` may differ only in their partitions and offsets.
+    pub(crate) fn new(layout: &Layout, projection: Vec<usize>, scans: &[Scan]) -> Self {
         let save = |scan: &Scan| SavedPartition {
             partition: scan.partition,
             range: scan.range,
             skipped: scan.skipped.to_vec(),
+            source: scan.source,
         };
-        Some(Self {
-            topic: first.layout.topic.clone(),
-            rows: first.layout.rows,
-            value_schema: first.layout.values.as_ref().map(|schema| schema.id()),
-            key_schema: first.layout.keys.as_ref().map(|schema| schema.id()),
-            former_values: first.layout.former_values,
-            projection: first.projection.clone(),
-            scope: first.scope.clone(),
-            rows_max: first.rows_max,
-            partitions: exec.scans.iter().map(save).collect(),
-        })
+        Self {
+            topic: layout.topic.clone(),
+            rows: layout.rows,
+            value_schema: layout.values.as_ref().map(|schema| schema.id()),
+            key_schema: layout.keys.as_ref().map(|schema| schema.id()),
+            former_values: layout.former_values,
+            projection,
+            scope: scans.first().map_or(Scope::ALL, |scan| scan.scope.clone()),
+            rows_max: scans.first().and_then(|scan| scan.rows_max),
+            partitions: scans.iter().map(save).collect(),
+        }
     }
 
-    pub(crate) fn load(&self, context: &Context) -> Result<TopicExec> {
+    pub(crate) fn load(&self, context: &Context) -> Result<(Arc<Layout>, TopicExec)> {
         let values = self
             .value_schema
             .map(|id| self.schema(id, context))
@@ -83,13 +94,11 @@ impl SavedScan {
             range: saved.range,
             skipped: saved.skipped.clone().into(),
             rows_max: self.rows_max,
-            source: Source::Log,
+            source: saved.source,
             read_bytes_max: context.limits.read_bytes_max,
         };
-        Ok(TopicExec::new(
-            schema.clone(),
-            self.partitions.iter().map(load).collect(),
-        ))
+        let scans = self.partitions.iter().map(load).collect();
+        Ok((layout, TopicExec::new(schema, scans)))
     }
 
     fn schema(&self, id: i32, context: &Context) -> Result<Arc<TableSchema>, Error> {
