@@ -345,7 +345,7 @@ impl Image {
         self.owners.values().any(|owner| owner.node == id)
     }
 
-    /// Returns whether the cluster has ever had a second node. Until then, deployments have no
+    /// Returns whether the cluster has ever had a second node. Until then, only shards have
     /// stored owners, and no topic has a fixed replication factor.
     #[must_use]
     pub const fn is_spread(&self) -> bool {
@@ -547,7 +547,7 @@ impl Image {
     /// Node that runs a deployment. A single node runs them all.
     #[must_use]
     pub fn owner(&self, key: &DeploymentKey) -> Option<Owner> {
-        if self.is_spread() {
+        if self.is_spread() || self.owners.get(key).is_some() {
             return self.owners.get(key).copied();
         }
         self.deployments.get(key).filter(|_| has_tasks(&key.kind))?;

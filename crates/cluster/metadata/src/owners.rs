@@ -13,8 +13,7 @@ pub mod shards;
 
 use crate::deployments::{Content, has_tasks};
 use crate::{Decision, DeploymentKey, Image, Record, balancer};
-use millstream_types::internal_topics::changelog_topic;
-use millstream_types::{BrokerId, PartitionIndex};
+use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -207,11 +206,9 @@ impl Placement {
         key: &DeploymentKey,
         deployment: &Content,
     ) -> Option<Record> {
-        let changelog = image.topic_named(&changelog_topic(&key.kind, &key.name));
-        let changelog = changelog.and_then(|topic| topic.partition(PartitionIndex(0)));
-        let lacks_state = |node: &BrokerId| changelog.is_none_or(|one| !one.isr.contains(node));
         let nodes = self.counts.iter();
-        let (least_loaded, _) = nodes.min_by_key(|(node, count)| (lacks_state(node), **count))?;
+        let (least_loaded, _) =
+            nodes.min_by_key(|(node, count)| (shards::lacks_state(image, key, **node), **count))?;
         let input = shared_input(key, deployment);
         let reader = input.and_then(|input| self.readers.get(input).copied());
         let node = reader

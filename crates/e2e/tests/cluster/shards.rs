@@ -118,9 +118,9 @@ fn shards_are_one_deployment_and_exact_when_their_number_changes() {
     assert!(cluster.status(1).iter().all(|row| row["deployments"] == 0));
 
     let refusal = node.fails(&[
-        "function", "deploy", "f", FILTER, "--input", "input", "--state", "--shards", "2",
+        "function", "deploy", "f", FILTER, "--input", "input", "--state", "--shards", "4",
     ]);
-    assert!(refusal.contains("without state"), "{refusal}");
+    assert!(refusal.contains("need a multiple of 4"), "{refusal}");
     let refusal = node.fails(&[
         "sql",
         "-c",

@@ -9,8 +9,9 @@ use millstream_record::{Columns, Failure, Outcome, Output};
 use millstream_secret as secret;
 use millstream_task::object::{Footprint, ObjectKind};
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, ErrorPolicy, Impact, InputPartition, Kind,
-    MergedBatch, MergedResult, MergedStop, Operator, Plan, StatefulOperator, Work,
+    Deployment, DeploymentKind, ErrorPolicy, Impact, InputPartition, Kind, MergedBatch,
+    MergedResult, MergedStop, Operator, Plan, StatefulOperator, Work, check_partitions,
+    stored_shards,
 };
 use millstream_telemetry::Metrics;
 use serde::Deserialize;
@@ -76,6 +77,7 @@ impl Functions {
         let caller = Arc::new(caller);
         caller.prepare().await?;
         spec.inputs = vec![topic.to_owned()];
+        spec.shards = None;
         let mut operator = StatefulFunction::new(&ports, draft, spec, caller.clone());
         let from = InputPartition {
             input: 0,
@@ -162,6 +164,21 @@ impl Functions {
     async fn try_open(&self, deployment: &Deployment, is_dry_run: bool) -> Result<(), Error> {
         let function = &deployment.key.name;
         let spec = FunctionSpec::of(deployment, self.0.engine.limits())?;
+        let shards = spec.shards.unwrap_or(1);
+        if shards > 1 && spec.is_stateful() && !self.0.topics.has_small_commits() {
+            return Err(Error::Field {
+                function: function.clone(),
+                field: "shards",
+                found: shards.to_string(),
+                expected: "1 with state or tables, until all nodes are upgraded".to_owned(),
+            });
+        }
+        // A project can add partitions in the same apply, so its plan checks them itself.
+        if spec.has_state() && !is_dry_run {
+            for input in spec.inputs.iter().filter_map(|it| self.0.topics.topic(it)) {
+                check_partitions(&input.name, input.partitions, shards)?;
+            }
+        }
         // The function validates its own settings before the deployment is stored.
         // If a first deploy is refused, its lines must not remain for the next user of the name.
         let logs = if deployment.generation == 1 || is_dry_run {
@@ -269,13 +286,17 @@ impl Kind for Functions {
         if old.component != new.component {
             impact.effects.push("new code".to_owned());
         }
-        let keying = |spec: &FunctionSpec| {
-            let state = spec.state.clone().unwrap_or_default();
-            spec.has_state().then_some((state.key_by, state.time))
-        };
-        if keying(&old) != keying(&new) {
-            let topics = self.0.topics.as_ref();
-            let keys = stateful::unusable_keys(topics, &current.key, keying(&new)).await?;
+        let topics = self.0.topics.as_ref();
+        let stored = stored_shards(topics, &current.key);
+        let shards = new.shards.unwrap_or(1);
+        if new.is_stateful() && stored > 0 && stored != shards {
+            impact.needs_deletion = true;
+            impact.losses.push(format!(
+                "its state, which can't move from shards = {stored} to shards = {shards}, and its progress; it starts again like a new function"
+            ));
+        } else if old.keying() != new.keying() {
+            let unusable = stateful::unusable_keys(topics, &current.key, &new).await?;
+            let keys = unusable.map_or(0, |(keys, _)| keys);
             impact.needs_deletion = keys > 0;
             impact.losses.extend((keys > 0).then(|| format!(
                 "the state of {keys} keys, which does not fit the new `state`, and its progress; it starts again like a new function"
@@ -293,7 +314,7 @@ impl Kind for Functions {
             secret::resolve(&spec.settings, &[], &self.0.environment)?;
             return Ok(Work::OnDemand);
         }
-        if !spec.has_state() && spec.tables.is_empty() {
+        if !spec.is_stateful() {
             return Ok(Work::Operator(self.plan(deployment).await?));
         }
         let caller = Arc::new(Caller::open(&self.0, &deployment.key.name, &spec, None).await?);
@@ -302,11 +323,11 @@ impl Kind for Functions {
         )))
     }
 
-    async fn check_state_unneeded(
-        &self,
-        key: &DeploymentKey,
-    ) -> Result<(), millstream_task::Error> {
-        stateful::check_empty(self.0.topics.as_ref(), key).await
+    async fn check_state(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {
+        let spec = FunctionSpec::of(deployment, self.0.engine.limits())?;
+        let topics = self.0.topics.as_ref();
+        let unusable = stateful::unusable_keys(topics, &deployment.key, &spec).await?;
+        unusable.map_or(Ok(()), |(_, error)| Err(error))
     }
 
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, millstream_task::Error> {

@@ -39,6 +39,10 @@ impl ObjectKind for FunctionObjects {
         flow.reads_stored = spec["from"] != "latest";
         flow.sends_stored = has_http;
         flow.is_pure = !has_http && spec["state"].is_null();
+        if let Some(count @ 2..) = spec["shards"].as_u64().filter(|_| !spec["state"].is_null()) {
+            let inputs = texts(&spec["inputs"]).into_iter();
+            flow.shards = inputs.map(|input| (input, count as u32)).collect();
+        }
         if spec["from"] == "history" {
             flow.history.clone_from(&footprint.inputs);
         }

@@ -72,8 +72,8 @@ pub struct FunctionSpec {
     /// `task.commit.interval.ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit_interval_ms: Option<u64>,
-    /// Number of shards, which divide the input partitions and run on several nodes. The default is
-    /// 1, and more are only possible without state.
+    /// Number of shards, which divide the input partitions and run on several cores and nodes. The
+    /// default is 1. With state, it must divide the partition count of each input.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
     /// Resource limits.
@@ -177,7 +177,7 @@ pub struct LimitsSpec {
     pub cpu_ms: u64,
     /// Maximum number of log bytes per batch.
     pub batch_bytes: u64,
-    /// Maximum memory of state and tables together, in bytes. Beyond it they move to disk.
+    /// Maximum memory of a shard's state and tables, in bytes. Beyond it they move to disk.
     pub state_bytes: u64,
 }
 
@@ -223,6 +223,17 @@ impl FunctionSpec {
     #[must_use]
     pub fn has_state(&self) -> bool {
         self.state.is_some() || self.is_source()
+    }
+
+    /// Returns whether the function keeps state or tables in a changelog.
+    pub(crate) fn is_stateful(&self) -> bool {
+        self.has_state() || !self.tables.is_empty()
+    }
+
+    /// Returns the key field and the time of the state, if the function has one.
+    pub(crate) fn keying(&self) -> Option<(Option<String>, Time)> {
+        let state = self.state.clone().unwrap_or_default();
+        self.has_state().then_some((state.key_by, state.time))
     }
 
     /// Returns whether the function runs by itself, and not only when another feature calls it.
@@ -281,7 +292,7 @@ impl FunctionSpec {
 
     fn check_combinations(&self, function: &str) -> Result<(), Error> {
         let state = self.state.clone().unwrap_or_default();
-        let is_stateful = self.has_state() || !self.tables.is_empty();
+        let is_stateful = self.is_stateful();
         let (field, found, expected) = if is_stateful && !self.has_task() {
             (
                 "inputs",
@@ -294,11 +305,11 @@ impl FunctionSpec {
                 "at-least-once",
                 "exactly-once, because state and tables are committed in transactions",
             )
-        } else if self.shards > Some(1) && (is_stateful || !self.has_task()) {
+        } else if self.shards > Some(1) && self.inputs.is_empty() {
             (
                 "shards",
                 "more than 1",
-                "1, because only a function with inputs and without state and tables can have shards",
+                "1, because only a function with inputs can have shards",
             )
         } else if self.is_source() && (state.time == Time::Event || state.key_by.is_some()) {
             (

@@ -23,7 +23,7 @@ use clock::Clock;
 use millstream_task::keyed::unreadable;
 use millstream_task::{
     Deployment, DeploymentKey, Error, StatefulInput, StatefulMode, StatefulOutput, StatefulPlan,
-    Topics, committed_state,
+    Topics, committed_state, partition_of, stored_shards,
 };
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
@@ -159,32 +159,28 @@ pub(crate) async fn read(
     function: &DeploymentKey,
     key: &[u8],
 ) -> Result<Option<KeyState>, Error> {
-    let stored = committed_state(topics, function, &[STATE, key].concat()).await?;
+    let shards = stored_shards(topics, function).cast_signed();
+    let shard = function.shard(partition_of(key, shards).unsigned_abs());
+    let stored = committed_state(topics, &shard, &[STATE, key].concat()).await?;
     stored.as_deref().map(KeyState::decode).transpose()
 }
 
-/// Fails if some key has a state, so that a deploy without its options does not delete it.
-pub(crate) async fn check_empty(
-    topics: &dyn Topics,
-    function: &DeploymentKey,
-) -> Result<(), Error> {
-    let stored = committed_state(topics, function, SUMMARY).await?;
-    match stored.as_deref().map(Summary::decode).transpose()? {
-        Some(summary) if summary.keys > 0 => Err(summary.mismatch(&function.name)),
-        _ => Ok(()),
-    }
-}
-
-/// Returns the number of stored keys that a generation with this `key_by` and time cannot use, or
-/// one without state.
+/// Returns the number of stored keys of all shards that a generation with this spec cannot use,
+/// with the error of that generation; `None` without such keys.
 pub(crate) async fn unusable_keys(
     topics: &dyn Topics,
     function: &DeploymentKey,
-    keying: Option<(Option<String>, Time)>,
-) -> Result<usize, Error> {
-    let stored = committed_state(topics, function, SUMMARY).await?;
-    let summary = stored.as_deref().map(Summary::decode).transpose()?;
-    let summary = summary.unwrap_or_default();
-    let fits = keying == Some((summary.key_by, summary.time));
-    Ok(if fits { 0 } else { summary.keys })
+    spec: &FunctionSpec,
+) -> Result<Option<(usize, Error)>, Error> {
+    let mut all = Summary::default();
+    for index in 0..stored_shards(topics, function) {
+        let stored = committed_state(topics, &function.shard(index), SUMMARY).await?;
+        let summary = stored.as_deref().map(Summary::decode).transpose()?;
+        let mut summary = summary.unwrap_or_default();
+        if summary.keys > 0 && spec.keying() != Some((summary.key_by.clone(), summary.time)) {
+            summary.keys += all.keys;
+            all = summary;
+        }
+    }
+    Ok((all.keys > 0).then(|| (all.keys, all.mismatch(&function.name))))
 }

@@ -219,13 +219,10 @@ impl Host {
         self.inner.stored(key).filter(|stored| stored.key == *key)
     }
 
-    /// Returns the status of every deployment that this node owns, sorted by key.
+    /// Returns the status of every deployment from its shards on this node, sorted by key.
     #[must_use]
     pub fn status(&self) -> Vec<DeploymentStatus> {
-        self.keys()
-            .iter()
-            .filter_map(|key| self.deployment_status(key))
-            .collect()
+        DeploymentStatus::merge_shards(self.shard_status())
     }
 
     /// Returns the status of every shard that this node owns, under the key of the shard.

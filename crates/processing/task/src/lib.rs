@@ -33,7 +33,7 @@ mod topic_copy;
 
 pub use config::Config;
 pub use copies::{Copies, CopySource, PartitionCopy};
-pub use deployment::shards::{SHARDS_MAX, ShardCounts};
+pub use deployment::shards::{SHARDS_MAX, ShardCounts, check_partitions};
 pub use deployment::{
     Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, DeploymentStore,
 };
@@ -72,6 +72,7 @@ pub use stateful::{
     ColumnNames, DiskUsage, InputPartition, MergedBatch, MergedResult, MergedStop, MissingRows,
     QueryStatus, Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator,
     StatefulOutput, StatefulPlan, Waiting, WithTimers, committed_state, committed_waiting,
+    stored_shards,
 };
 pub use status::error_log::LoggedError;
 pub use status::report::Report;

@@ -107,7 +107,9 @@ impl Runner {
         let version = self.kind.secrets_version(&self.deployment).await;
         *self.board.secrets_version.lock() = version;
         let work = Box::pin(self.retry(|| self.kind.work(&self.deployment))).await?;
-        if !matches!(work, Work::Operator(_)) {
+        let has_shards = matches!(&work, Work::Stateful(plan) if plan.is_function())
+            && self.deployment.shards() > 1;
+        if !has_shards && !matches!(work, Work::Operator(_)) {
             if !self.shard.is_first() {
                 // The generation that had this shard was replaced.
                 return Err(Halt::Stopped);
@@ -183,7 +185,7 @@ impl Runner {
             plan.outputs.iter().chain(&plan.dead_letter_topic),
         )?;
         if self.shard.is_first() {
-            self.retry(|| self.kind.check_state_unneeded(&self.deployment.key))
+            self.retry(|| self.kind.check_state(&self.deployment))
                 .await?;
             // The state of an earlier generation would be outdated after a rollback.
             self.retry(|| changelog::delete(self.context.topics.as_ref(), &self.deployment.key))
@@ -356,11 +358,6 @@ impl Runner {
                     .iter()
                     .for_each(|task| self.board.task(task).state(State::Starting));
                 return Err(Halt::Aborted(error));
-            }
-            if self.shard.is_first() && self.shard.count(&self.deployment) != operation.shards {
-                self.board.remove_tasks();
-                let message = "the tasks start again, as shards on several nodes";
-                return Err(Halt::Aborted(Error::new(ErrorKind::Unavailable, message)));
             }
             contained = failed;
             inputs = start::refresh_topics(self.context.topics.as_ref(), &inputs);

@@ -1,4 +1,5 @@
-//! Stateful tasks: one operator reads all partitions of several topics and keeps state.
+//! Stateful tasks: one operator reads all partitions of several topics, or those of its shard, and
+//! keeps state.
 //!
 //! Changed state entries go to a compacted changelog topic, in one transaction with the outputs and
 //! the input offsets. After an aborted transaction the operator returns to its last commit. Only a
@@ -18,6 +19,7 @@ mod on_disk;
 mod order;
 mod outputs;
 mod run;
+mod shards;
 mod skip;
 mod staging;
 mod store;
@@ -25,7 +27,7 @@ mod task;
 mod waiting;
 mod whole;
 
-pub use changelog::{MissingRows, committed_state};
+pub use changelog::{MissingRows, committed_state, stored_shards};
 pub use column_names::ColumnNames;
 pub use merged::{MergedBatch, MergedResult, MergedStop, WithTimers};
 pub(crate) use skip::{accept_loss, skip_records};

@@ -140,7 +140,8 @@ impl Counts {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskStatus {
     /// Name of the task: its input partition ("flights-0"), or a name that the source chooses. With
-    /// several lanes, the name of the lane and a slash come first.
+    /// several lanes, the name of the lane and a slash come first. The same holds for a shard that
+    /// reads a partition of a table or has timers besides another shard.
     pub task: String,
     /// Current state.
     pub state: State,
@@ -348,6 +349,13 @@ impl DeploymentStatus {
         self.error = latest([self.error.take(), shard.error]);
         self.last_error = latest([self.last_error.take(), shard.last_error]);
         self.counts.add(&shard.counts);
+        let sum = |both: [Option<u64>; 2]| both.into_iter().flatten().reduce(u64::saturating_add);
+        self.state_bytes = sum([self.state_bytes, shard.state_bytes]);
+        self.disk_bytes = sum([self.disk_bytes, shard.disk_bytes]);
+        self.disk_reads = sum([self.disk_reads, shard.disk_reads]);
+        self.stored_time = self.stored_time.max(shard.stored_time);
+        let restores = [self.restore_percent, shard.restore_percent];
+        self.restore_percent = restores.into_iter().flatten().min();
         // There can be more shards than partitions.
         self.caught_up &=
             shard.caught_up || shard.state == State::Running && shard.tasks.is_empty();
@@ -617,10 +625,6 @@ impl StatusBoard {
 
     pub fn existing_task(&self, name: &str) -> Option<Arc<Progress>> {
         self.tasks.lock().get(name).cloned()
-    }
-
-    pub fn remove_tasks(&self) {
-        self.tasks.lock().clear();
     }
 
     /// Removes the status of a task that has ended for good.

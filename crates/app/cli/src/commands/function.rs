@@ -112,8 +112,8 @@ struct Deploy {
     /// task.commit.interval.ms].
     #[arg(long, value_name = "MS")]
     commit_interval_ms: Option<u64>,
-    /// Number of shards, which divide the input partitions and run on several nodes. Only for
-    /// functions without state and tables [default: 1].
+    /// Number of shards, which divide the input partitions and run on several cores and nodes. With
+    /// state, it must divide the partition count of each input [default: 1].
     #[arg(long, value_name = "N")]
     shards: Option<u32>,
     /// CPU time limit for one batch, in milliseconds [default: 2000].

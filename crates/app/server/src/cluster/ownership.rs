@@ -158,13 +158,13 @@ impl Owners for NodeOwners {
         state.is_some_and(|state| state.replicas.contains(&self.node()))
     }
 
-    fn shards(&self, key: &DeploymentKey) -> Option<ShardCounts> {
+    fn shards(&self, key: &DeploymentKey) -> ShardCounts {
         let image = self.router.quorum.image();
         let key = stored_key(key);
-        image.is_spread().then(|| ShardCounts {
+        ShardCounts {
             active: shards::active(&image, &key).fold(1, |count, _| count + 1),
             known: shards::known(&image, &key).fold(1, |count, _| count + 1),
-        })
+        }
     }
 
     async fn set_shards(

@@ -7,7 +7,8 @@
 
 use super::{Owner, Ownership, Placement};
 use crate::{Decision, DeploymentKey, Image, Record};
-use millstream_types::BrokerId;
+use millstream_types::internal_topics::changelog_topic;
+use millstream_types::{BrokerId, PartitionIndex};
 use serde::{Deserialize, Serialize};
 
 /// Request of a deployment's owner to run `count` shards, including its own.
@@ -75,20 +76,33 @@ pub(crate) fn set(image: &Image, request: &SetShards) -> Decision<bool> {
         return Decision::unchanged(running == request.count as usize);
     }
     let loads = Placement::of(image).counts;
-    let mut nodes: Vec<BrokerId> = loads.keys().copied().collect();
-    nodes.sort_by_key(|node| (*node == owner.node, loads[node]));
-    let assign = |(index, node): (u32, &BrokerId)| Record::Owner {
-        key: shard(key, index),
-        owner: Owner {
-            node: *node,
-            epoch: image.owner_epoch() + u64::from(index),
-        },
-    };
-    let records: Vec<_> = (1..request.count)
-        .zip(nodes.iter().cycle())
-        .map(assign)
-        .collect();
-    Decision::new(records, !nodes.is_empty())
+    let mut used = vec![owner.node];
+    let mut records = Vec::new();
+    for index in 1..request.count {
+        let key = shard(key, index);
+        let best = loads.keys().copied().min_by_key(|node| {
+            let siblings = used.iter().filter(|other| *other == node).count();
+            (lacks_state(image, &key, *node), siblings, loads[node])
+        });
+        let Some(node) = best else {
+            return Decision::unchanged(false);
+        };
+        used.push(node);
+        let epoch = image.owner_epoch() + u64::from(index);
+        let owner = Owner { node, epoch };
+        records.push(Record::Owner { key, owner });
+    }
+    Decision::new(records, true)
+}
+
+/// Returns whether a node has no in-sync replica of a shard's partition of the changelog.
+pub(super) fn lacks_state(image: &Image, shard: &DeploymentKey, node: BrokerId) -> bool {
+    let name = shard.name.as_str();
+    let (name, index) = name.split_once('#').unwrap_or((name, "0"));
+    image
+        .topic_named(&changelog_topic(&shard.kind, name))
+        .and_then(|topic| topic.partition(PartitionIndex(index.parse().ok()?)))
+        .is_none_or(|partition| !partition.isr.contains(&node))
 }
 
 fn shard(key: &DeploymentKey, index: u32) -> DeploymentKey {

@@ -147,11 +147,13 @@ impl StatefulFunction {
         Ok(())
     }
 
-    /// Returns the memory for the state. Its default follows the node's memory.
+    /// Returns the memory for the state. Its default follows the node's memory, because one node
+    /// may run all shards.
     fn limit(&self) -> usize {
+        let shards = self.spec.shards.unwrap_or(1) as usize;
         let bytes = usize::try_from(self.spec.limits.state_bytes).unwrap_or(usize::MAX);
         match self.spec.limits.state_bytes == crate::spec::LimitsSpec::default().state_bytes {
-            true => bytes.min(self.ports.engine.limits().memory_bytes_total / 8),
+            true => bytes.min(self.ports.engine.limits().memory_bytes_total / 8 / shards),
             false => bytes,
         }
     }

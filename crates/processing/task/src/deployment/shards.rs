@@ -1,4 +1,4 @@
-//! Shards of a deployment without state. Of `n` shards, shard `i` reads the partitions whose index
+//! Shards of a deployment. Of `n` shards, shard `i` reads the partitions whose index
 //! is `i` modulo `n`. Each has its own owner and transactional id, and all commit to one group.
 //!
 //! Shard 0 has the key of the deployment. It prepares the topics and offsets, fences the ids of
@@ -22,6 +22,21 @@ pub struct ShardCounts {
     pub known: u32,
 }
 
+/// Checks that each key of an input belongs to one of `shards` shards with state.
+///
+/// # Errors
+/// `Invalid` unless the partition count is a multiple of `shards`.
+pub fn check_partitions(topic: &str, partitions: i32, shards: u32) -> Result<(), Error> {
+    let next = partitions.unsigned_abs().next_multiple_of(shards.max(1));
+    if next == partitions.unsigned_abs() {
+        return Ok(());
+    }
+    let message = format!(
+        "topic {topic:?} has {partitions} partitions, but {shards} shards with state need a multiple of {shards}, so that each key has one shard: choose a number of shards that divides {partitions}, or use an input with {next} partitions"
+    );
+    Err(Error::new(ErrorKind::Invalid, message))
+}
+
 impl DeploymentKey {
     /// Returns the key of the deployment, if this is the key of one of its shards.
     #[must_use]
@@ -32,7 +47,9 @@ impl DeploymentKey {
         }
     }
 
-    pub(crate) fn shard(&self, index: u32) -> Self {
+    /// Returns the key of a shard of this deployment.
+    #[must_use]
+    pub fn shard(&self, index: u32) -> Self {
         let name = match index {
             0 => self.name.clone(),
             _ => format!("{}#{index}", self.name),
@@ -90,7 +107,7 @@ impl Shard {
         partition.partition.0.unsigned_abs() % count == self.key.shard_index()
     }
 
-    /// Returns the number of shards to run. It grows when a single node becomes a cluster.
+    /// Returns the number of shards to run. A host without owners runs one.
     pub fn count(&self, deployment: &Deployment) -> u32 {
         match self.counts() {
             None => 1,
@@ -119,11 +136,12 @@ impl Shard {
         self.fence_retired().await
     }
 
-    fn counts(&self) -> Option<ShardCounts> {
-        self.owners.as_ref()?.shards(&self.key.deployment())
+    pub fn counts(&self) -> Option<ShardCounts> {
+        Some(self.owners.as_ref()?.shards(&self.key.deployment()))
     }
 
-    async fn fence_retired(&self) -> Result<(), Error> {
+    /// Aborts the open transactions of retired shards.
+    pub async fn fence_retired(&self) -> Result<(), Error> {
         let Some(counts) = self.counts().filter(|counts| counts.active == 1) else {
             return Ok(());
         };

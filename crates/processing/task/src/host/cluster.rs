@@ -197,7 +197,7 @@ impl Host {
 
 impl Inner {
     pub(super) fn shard_counts(&self, key: &DeploymentKey) -> ShardCounts {
-        let counts = self.owners.get().and_then(|owners| owners.shards(key));
+        let counts = self.owners.get().map(|owners| owners.shards(key));
         counts.unwrap_or(ShardCounts {
             active: 1,
             known: 1,

@@ -58,6 +58,9 @@ impl Host {
             found.retain(|_| flow.inputs.contains(&name));
             if let Some(topic) = self.inner.context.topics.topic(&name) {
                 found.extend(topic.is_compacted().then_some(TopicFact::Compacted));
+                if flow.shards.contains_key(&name) {
+                    found.push(TopicFact::Partitions(topic.partitions));
+                }
                 // A partition without a leader may have records.
                 if is_change && self.add_log_facts(&topic, &mut found).await.is_err() {
                     found.push(TopicFact::Written);

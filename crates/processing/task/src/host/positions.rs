@@ -25,7 +25,7 @@ impl Host {
         } else if !deployment.spans.is_empty() {
             Some(self.inner.fan_out.position(&deployment, input).await?)
         } else {
-            match changelog::position(topics, key, input).await? {
+            match changelog::position(topics, key, input, is_table).await? {
                 None if !is_table || key.kind == crate::DeploymentKind::Connector => topics
                     .committed(&key.group(), &[input])
                     .await?

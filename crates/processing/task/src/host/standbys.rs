@@ -6,7 +6,7 @@ use crate::stateful::changelog;
 use crate::{DeploymentKey, DeploymentKind, Error, PartitionCopy};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
+use millstream_types::{BrokerId, ErrorKind, TopicPartition};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -26,7 +26,7 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(600);
 /// The relation of this node to the state of a deployment.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
-    /// Also if the owner is unknown.
+    /// Also if the owner is unknown, or if a shard has none during a restart.
     Owner,
     Standby,
     Unrelated,
@@ -70,17 +70,20 @@ impl Host {
         keys.filter(|key| matches!(key.kind, DeploymentKind::Stream | DeploymentKind::Function))
             .filter_map(|key| {
                 let topic = self.context().topics.topic(&changelog::topic_name(key))?;
-                Some((
-                    key.clone(),
-                    TopicPartition::new(topic.id, PartitionIndex(0)),
-                ))
+                let shards = (0..topic.partitions.unsigned_abs()).map(move |index| {
+                    let shard = key.shard(index);
+                    let partition = changelog::partition(&topic, &shard);
+                    (shard, partition)
+                });
+                Some(shards)
             })
+            .flatten()
             .collect()
     }
 
     fn role(&self, key: &DeploymentKey, changelog: TopicPartition) -> Role {
         match self.inner.owners.get() {
-            Some(owners) if self.inner.node_of(key) != owners.node() => {
+            Some(owners) if ![owners.node(), BrokerId::NONE].contains(&self.inner.node_of(key)) => {
                 if owners.is_replica(changelog) {
                     Role::Standby
                 } else {

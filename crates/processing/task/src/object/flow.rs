@@ -11,6 +11,9 @@ pub struct Flow {
     pub inputs: Vec<String>,
     /// Inputs of which only the newest record of each key counts.
     pub by_key: Vec<String>,
+    /// Number of shards with state that divide each input, if there are several.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub shards: BTreeMap<String, u32>,
     /// Inputs whose deleted records it reads from their Iceberg tables.
     pub history: Vec<String>,
     /// Names and patterns of the topics that get its results.
@@ -92,6 +95,8 @@ pub enum TopicFact {
     Cleaned,
     /// The node would refuse to compute its view again, because an input has lost records.
     Irreplaceable,
+    /// Its partition count, if shards with state read it.
+    Partitions(i32),
 }
 
 /// Names of topics, each with a fact that holds for it.

@@ -335,10 +335,10 @@ pub trait Kind: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Called before a generation without state deletes the state of an earlier one. An error stops
-    /// the deployment and keeps the state.
-    async fn check_state_unneeded(&self, key: &DeploymentKey) -> Result<(), Error> {
-        let _ = key;
+    /// Checks that a generation fits the stored state, before its shards start or, if it has no
+    /// state, before it deletes that state. An error stops the deployment and keeps the state.
+    async fn check_state(&self, deployment: &Deployment) -> Result<(), Error> {
+        let _ = deployment;
         Ok(())
     }
 

@@ -65,8 +65,8 @@ pub trait Owners: Send + Sync + 'static {
     /// Returns whether this node has a replica of a partition.
     fn is_replica(&self, partition: TopicPartition) -> bool;
 
-    /// Returns the numbers of a deployment's shards, or `None` on a single node.
-    fn shards(&self, key: &DeploymentKey) -> Option<ShardCounts>;
+    /// Returns the numbers of a deployment's shards.
+    fn shards(&self, key: &DeploymentKey) -> ShardCounts;
 
     /// Has the controller assign the shards from 1 on, or retire them for a `count` of 1.
     async fn set_shards(

@@ -1,5 +1,5 @@
-//! Changelog of a stateful task: a compacted internal topic with one partition. Compaction makes it
-//! its own snapshot.
+//! Changelog of a stateful task: a compacted internal topic with one partition for each shard.
+//! Compaction makes it its own snapshot. The key of a shard selects its partition.
 //!
 //! | key | value | written |
 //! |---|---|---|
@@ -9,11 +9,12 @@
 //! | `c` | [`Checkpoint`] as JSON | last in every transaction, and when records are skipped |
 //! | `b` | empty | outside of transactions, before the changelog is read |
 
+use super::shards::Assignment;
 use crate::context::Context;
 use crate::copies::STATE_PURPOSE;
 use crate::input::tombstones::TombstoneWatch;
 use crate::input::{Batch, Input};
-use crate::{CopySource, DeploymentKey, Error, Topics, Waiting};
+use crate::{CopySource, DeploymentKey, Error, TopicView, Topics, Waiting};
 use millstream_record::{Columns, Limits, split};
 use millstream_types::internal_topics::changelog_topic;
 use millstream_types::{
@@ -58,7 +59,7 @@ pub(super) struct Header {
 pub(super) struct Checkpoint {
     /// Random number that identifies the transaction.
     pub id: u64,
-    /// Topic of each input, with the next offset of each partition.
+    /// Topic of each input, with the next offset of each partition that the shard reads.
     pub inputs: Vec<(TopicId, Vec<Offset>)>,
     /// For each of these offsets, a leader epoch in which the log reached it.
     pub epochs: Vec<Vec<LeaderEpoch>>,
@@ -127,7 +128,19 @@ impl Checkpoint {
 }
 
 pub(crate) fn topic_name(key: &DeploymentKey) -> String {
-    changelog_topic(key.kind.as_str(), &key.name)
+    changelog_topic(key.kind.as_str(), &key.deployment().name)
+}
+
+/// Returns the partition of a shard in its changelog.
+pub(crate) fn partition(topic: &TopicView, shard: &DeploymentKey) -> TopicPartition {
+    TopicPartition::new(topic.id, PartitionIndex(shard.shard_index().cast_signed()))
+}
+
+/// Returns the number of shards that the state of a deployment has, or 0 without a changelog.
+#[must_use]
+pub fn stored_shards(topics: &dyn Topics, key: &DeploymentKey) -> u32 {
+    let topic = topics.topic(&topic_name(key));
+    topic.map_or(0, |topic| topic.partitions.unsigned_abs())
 }
 
 /// Deletes the state of a stopped deployment, if it has any.
@@ -138,7 +151,7 @@ pub(crate) async fn delete(topics: &dyn Topics, key: &DeploymentKey) -> Result<(
     }
 }
 
-/// Returns the committed value of one state entry of a deployment. It searches the changelog, so it
+/// Returns the committed value of one state entry of a shard. It searches the changelog, so it
 /// works on every node, and also while the deployment is paused or failed.
 ///
 /// # Errors
@@ -166,17 +179,29 @@ pub(crate) async fn missing_rows(
     })
 }
 
-/// Returns the lowest offset of an input in the last checkpoint, which can have it twice.
+/// Returns the lowest offset of an input in the last checkpoints of the shards that read it, or
+/// `None` if one of them has none. A checkpoint can have an input twice.
 pub(crate) async fn position(
     topics: &dyn Topics,
     key: &DeploymentKey,
     input: TopicPartition,
+    is_table: bool,
 ) -> Result<Option<Offset>, Error> {
-    let last = search_checkpoint(topics, key).await?;
-    let index = input.partition.0.unsigned_abs() as usize;
-    let inputs = last.into_iter().flat_map(|last| last.inputs);
-    let own = inputs.filter(|(topic, _)| *topic == input.topic);
-    Ok(own.filter_map(|(_, next)| next.get(index).copied()).min())
+    let count = stored_shards(topics, key);
+    let mut lowest = Vec::new();
+    for index in 0..count {
+        let slot = |is_table: bool| Assignment { index, count }.slot(input.partition.0, is_table);
+        if slot(is_table).is_none() {
+            continue;
+        }
+        let Some(last) = search_checkpoint(topics, &key.shard(index)).await? else {
+            return Ok(None);
+        };
+        let own = (0..last.inputs.len()).filter(|at| last.inputs[*at].0 == input.topic);
+        let offsets = own.filter_map(|at| last.inputs[at].1.get(slot(last.tables.contains(&at))?));
+        lowest.push(offsets.min().copied());
+    }
+    Ok(lowest.into_iter().min().flatten())
 }
 
 /// Returns whether the state of a deployment was on disk at its last commit.
@@ -240,8 +265,7 @@ pub(super) async fn settled_checkpoint(
     key: &DeploymentKey,
 ) -> Result<Option<Checkpoint>, Error> {
     if let Some(topic) = topics.topic(&topic_name(key)) {
-        let partition = TopicPartition::new(topic.id, PartitionIndex(0));
-        topics.settled_offsets(partition).await?;
+        topics.settled_offsets(partition(&topic, key)).await?;
     }
     search_checkpoint(topics, key).await
 }
@@ -256,7 +280,7 @@ async fn search(
     let Some(topic) = topics.topic(&topic_name(deployment)) else {
         return Ok(None);
     };
-    let partition = TopicPartition::new(topic.id, PartitionIndex(0));
+    let partition = partition(&topic, deployment);
     let bounds = topics.bounds(partition).await?;
     let mut end = bounds.high_watermark;
     while end > bounds.log_start {
@@ -313,19 +337,35 @@ async fn last_value(
 /// therefore ends at a barrier record, which is readable only when all earlier transactions are
 /// decided.
 pub(super) async fn open(context: &Context, key: &DeploymentKey) -> Result<RangeReader, Error> {
-    let name = topic_name(key);
-    let configs = CONFIGS
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .into();
-    let topic = match context.topics.topic(&name) {
-        Some(topic) => topic,
-        None => context.topics.create(&name, 1, &configs).await?,
-    };
-    let partition = TopicPartition::new(topic.id, PartitionIndex(0));
+    let topic = create(context, key, 1).await?;
+    let partition = partition(&topic, key);
     let mut barrier = Columns::default();
     barrier.push(context.runtime.clock.now().0, Some(BARRIER), Some(&[]), []);
     let end = context.topics.append(partition, &barrier).await? + 1;
-    Ok(RangeReader::new(name, partition, Offset::ZERO..end))
+    Ok(RangeReader::new(topic.name, partition, Offset::ZERO..end))
+}
+
+/// Returns the changelog. If it is missing, shard 0 creates it with a partition for each shard.
+pub(super) async fn create(
+    context: &Context,
+    shard: &DeploymentKey,
+    shards: u32,
+) -> Result<TopicView, Error> {
+    let name = topic_name(shard);
+    let topics = &context.topics;
+    let configs = CONFIGS
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .into();
+    match topics.topic(&name) {
+        Some(topic) => Ok(topic),
+        None if shard.shard_index() == 0 => {
+            topics.create(&name, shards.cast_signed(), &configs).await
+        }
+        None => {
+            let message = format!("the first shard has not created the topic {name} yet");
+            Err(Error::new(ErrorKind::Unavailable, message))
+        }
+    }
 }
 
 /// Reader of all committed records in a range of offsets.

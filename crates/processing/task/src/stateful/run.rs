@@ -53,7 +53,11 @@ impl Runner {
             head.outputs.clone_from(&job.outputs);
             head.dead_letter_topic.clone_from(&job.dead_letter_topic);
         });
-        self.skip_old_records(&plan).await?;
+        if self.shard.is_first() {
+            self.retry(|| self.shard.fence_retired()).await?;
+            self.skip_old_records(&plan).await?;
+            self.retry(|| self.start_shards(&plan, &job)).await?;
+        }
         let mut store = None;
         let Err(ended) = self.run_attempts(&plan, &job, &mut store).await;
         if let Some(store) = store {
@@ -91,7 +95,7 @@ impl Runner {
             let begin = || {
                 Transaction::begin(
                     job,
-                    job.key.group(),
+                    self.shard.transactional_id(),
                     Arc::default(),
                     TRANSACTION_TIMEOUT_MIN,
                 )
@@ -152,17 +156,17 @@ impl Runner {
         }
         let inputs = start::inputs(topics, &names).map_err(halt)?;
         let ids: Vec<_> = inputs.iter().map(|topic| topic.id).collect();
+        let streams = plan.streams(&inputs);
+        if plan.is_function() {
+            let prepared = self.prepare_function(plan, job, &streams).await;
+            prepared.map_err(halt)?;
+        }
         let store = self.recover(store, job, plan, &ids).await?;
         let now = self.context.runtime.clock.now();
         let started = store.call(move |operator| operator.start(now)).await?;
         started.map_err(operator_halt)?;
         let results = self.report_results(plan, store).await.map_err(halt)?;
-        let streams = plan.streams(&inputs);
         let output = if plan.is_function() {
-            let partitions = streams.iter().map(|topic| topic.partitions).max();
-            let partitions = partitions.unwrap_or(1);
-            let created = start::create_topics(&self.context, &job.outputs, partitions, &streams);
-            created.await.map_err(halt)?;
             None
         } else {
             if let Some(checkpoint) = &store.committed {
@@ -183,6 +187,7 @@ impl Runner {
         let holds_records = store.waiting().await.is_some();
         StatefulTask {
             runner: self,
+            assignment: self.assignment(plan),
             plan,
             job,
             transaction,
@@ -217,6 +222,7 @@ impl Runner {
             plan,
             inputs,
             board: &self.board,
+            shard: &self.shard.key,
         };
         let store = tokio::select! {
             biased;

@@ -1,6 +1,7 @@
 //! Moves the positions of a stopped deployment, and keeps its state.
 
 use super::changelog::{self, CHECKPOINT, Changes, Checkpoint};
+use super::shards::Assignment;
 use crate::context::Context;
 use crate::input::start::{self, ResetTo};
 use crate::{DeploymentKey, Error, TopicView};
@@ -14,10 +15,23 @@ pub(crate) async fn skip_records(
     to: Option<ResetTo>,
 ) -> Result<(), Error> {
     let topics = context.topics.as_ref();
-    let group = key.group();
-    topics.abort(&group).await?;
-    let (changelog, mut checkpoint) = changelog::last_checkpoint(context, key).await?;
-    let index = usize::try_from(partition.partition.0).unwrap_or(usize::MAX);
+    let kind = key.kind.as_str();
+    let name = &key.name;
+    let place = format!("{topic}-{}", partition.partition);
+    let unread = || {
+        let message = format!(
+            "{kind} {name:?} has not read {place} yet, so its state has no position there: resume it first"
+        );
+        Error::new(ErrorKind::Conflict, message)
+    };
+    let count = changelog::stored_shards(topics, key);
+    let reader = (0..count).find_map(|index| {
+        let slot = Assignment { index, count }.slot(partition.partition.0, false)?;
+        Some((key.shard(index), slot))
+    });
+    let (shard, index) = reader.ok_or_else(unread)?;
+    topics.abort(&shard.group()).await?;
+    let (changelog, mut checkpoint) = changelog::last_checkpoint(context, &shard).await?;
     // A held record that is read again replaces itself.
     let may_go_back = checkpoint
         .as_ref()
@@ -29,15 +43,7 @@ pub(crate) async fn skip_records(
         let offset = checkpoint.inputs[input].1.get_mut(index)?;
         Some((offset, checkpoint.epochs.get_mut(input)?.get_mut(index)?))
     });
-    let kind = key.kind.as_str();
-    let name = &key.name;
-    let place = format!("{topic}-{}", partition.partition);
-    let Some((position, epoch)) = stored else {
-        let message = format!(
-            "{kind} {name:?} has not read {place} yet, so its state has no position there: resume it first"
-        );
-        return Err(Error::new(ErrorKind::Conflict, message));
-    };
+    let (position, epoch) = stored.ok_or_else(unread)?;
     let offset = start::moved(context, (topic, partition), Some(*position), to).await?;
     if offset < *position && !may_go_back {
         let message = format!(
@@ -49,33 +55,43 @@ pub(crate) async fn skip_records(
     *epoch = topics.bounds(partition).await?.leader_epoch;
     let progress = [start::progress(partition, offset, *epoch)];
     store(context, changelog, checkpoint).await?;
-    topics.commit(&group, &progress).await
+    topics.commit(&key.group(), &progress).await
 }
 
-/// Moves the positions in the checkpoint past deleted records, and forgets its tombstone watches
-/// and its time. No transaction may be open.
+/// Moves the positions in the checkpoints past deleted records, and forgets their tombstone watches
+/// and their times. No transaction may be open.
 pub(crate) async fn accept_loss(
     context: &Context,
     key: &DeploymentKey,
     inputs: &[TopicView],
 ) -> Result<(), Error> {
-    let (changelog, Some(mut checkpoint)) = changelog::last_checkpoint(context, key).await? else {
-        return Ok(());
-    };
-    for ((id, offsets), epochs) in checkpoint.inputs.iter_mut().zip(&mut checkpoint.epochs) {
-        let topic = inputs.iter().find(|topic| topic.id == *id);
-        let partitions = Vec::from_iter(topic.into_iter().flat_map(TopicView::topic_partitions));
-        for ((offset, epoch), partition) in offsets.iter_mut().zip(epochs).zip(partitions) {
-            let start = context.backfill.earliest(partition).await?;
-            if *offset < start {
-                *offset = start;
-                *epoch = context.topics.bounds(partition).await?.leader_epoch;
+    let count = changelog::stored_shards(context.topics.as_ref(), key);
+    for index in 0..count {
+        let last = changelog::last_checkpoint(context, &key.shard(index)).await?;
+        let (changelog, Some(mut checkpoint)) = last else {
+            continue;
+        };
+        let assignment = Assignment { index, count };
+        for (at, epochs) in checkpoint.epochs.iter_mut().enumerate() {
+            let (id, offsets) = &mut checkpoint.inputs[at];
+            let is_table = checkpoint.tables.contains(&at);
+            let topic = inputs.iter().find(|topic| topic.id == *id);
+            let mut partitions =
+                Vec::from_iter(topic.into_iter().flat_map(TopicView::topic_partitions));
+            partitions.retain(|one| assignment.slot(one.partition.0, is_table).is_some());
+            for ((offset, epoch), partition) in offsets.iter_mut().zip(epochs).zip(partitions) {
+                let start = context.backfill.earliest(partition).await?;
+                if *offset < start {
+                    *offset = start;
+                    *epoch = context.topics.bounds(partition).await?.leader_epoch;
+                }
             }
         }
+        checkpoint.tombstones.clear();
+        checkpoint.stored_time = None;
+        store(context, changelog, Some(checkpoint)).await?;
     }
-    checkpoint.tombstones.clear();
-    checkpoint.stored_time = None;
-    store(context, changelog, Some(checkpoint)).await
+    Ok(())
 }
 
 async fn store(

@@ -12,7 +12,7 @@ use crate::commit::transaction::Transaction;
 use crate::context::{Context, Halt};
 use crate::output::handle::Job;
 use crate::status::StatusBoard;
-use crate::{CommittedOffset, Copies, Error, ErrorPolicy};
+use crate::{CommittedOffset, Copies, DeploymentKey, Error, ErrorPolicy};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicId, TopicPartition};
 use std::sync::Arc;
@@ -44,6 +44,7 @@ pub(super) struct Store {
 /// The run whose state is restored.
 pub(super) struct Restore<'a> {
     pub job: &'a Job,
+    pub shard: &'a DeploymentKey,
     pub plan: &'a StatefulPlan,
     /// Topic of each input.
     pub inputs: &'a [TopicId],
@@ -74,7 +75,7 @@ impl Store {
             is_current = !needs_disk
                 && !is_lost
                 && store.inputs == restore.inputs
-                && store.resolve(job).await?;
+                && store.resolve(restore).await?;
         }
         match slot.take() {
             Some(store) if is_current => return Ok(slot.insert(store)),
@@ -82,7 +83,7 @@ impl Store {
             None => {}
         }
         loop {
-            let reader = changelog::open(&job.context, &job.key).await;
+            let reader = changelog::open(&job.context, restore.shard).await;
             let reader = reader.map_err(halt)?;
             let mut store = Self::new(restore, &reader)?;
             let restored = store.restore(restore, reader, needs_disk).await;
@@ -359,9 +360,10 @@ impl Store {
 
     /// Commits or aborts the operator's changes, as the changelog says. Returns false if another
     /// run has written to it, or if it has lost records.
-    async fn resolve(&mut self, job: &Job) -> Result<bool, Halt> {
+    async fn resolve(&mut self, restore: &Restore<'_>) -> Result<bool, Halt> {
+        let job = restore.job;
         let started = self.context.runtime.clock.now();
-        let mut reader = changelog::open(&job.context, &job.key)
+        let mut reader = changelog::open(&job.context, restore.shard)
             .await
             .map_err(halt)?;
         let end = reader.range.end;
@@ -398,7 +400,7 @@ impl Store {
         if !self.can_move() {
             return self.replay(restore, reader).await;
         }
-        let last = changelog::checkpoint_before_barrier(context, key, &reader).await;
+        let last = changelog::checkpoint_before_barrier(context, restore.shard, &reader).await;
         let last = last.map_err(halt)?;
         if !needs_disk && !last.as_ref().is_some_and(|last| last.is_on_disk) {
             return self.replay(restore, reader).await;

@@ -5,6 +5,7 @@ use super::bisect::BatchResult;
 use super::changelog::{Changes, Checkpoint};
 use super::cursors::{Cursor, oldest, reset_idle_timers, take_oldest};
 use super::outputs::{Results, check_results};
+use super::shards::Assignment;
 use super::store::Store;
 use super::waiting::Horizon;
 use super::{InputPartition, StatefulMode, StatefulPlan, Waiting, halt, staging};
@@ -22,7 +23,7 @@ use futures::StreamExt;
 use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use millstream_record::Columns;
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicId};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +43,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct StatefulTask<'a> {
     pub runner: &'a Runner,
+    pub assignment: Assignment,
     pub plan: &'a StatefulPlan,
     pub job: &'a Arc<Job>,
     pub transaction: Arc<Transaction>,
@@ -50,7 +52,7 @@ pub(super) struct StatefulTask<'a> {
     pub inputs: Vec<TopicView>,
     /// Topic of the first output of a view or stream.
     pub output: Option<TopicId>,
-    /// Cursors of all partitions. Those of one input are in the order of their partitions.
+    /// Cursors of the shard's partitions. Those of one input are in the order of their partitions.
     pub cursors: Vec<Cursor>,
     /// Handle for the results of timers, if the operator has any.
     pub timers: Option<TaskHandle>,
@@ -160,7 +162,7 @@ impl StatefulTask<'_> {
                 .iter()
                 .filter(|cursor| cursor.id.input == input)
                 .count();
-            let partitions: Vec<_> = topic.topic_partitions().collect();
+            let partitions = self.partitions(input, topic)?;
             if known == partitions.len() {
                 continue;
             }
@@ -221,6 +223,21 @@ impl StatefulTask<'_> {
         Ok(())
     }
 
+    /// Returns the partitions that this shard reads of an input.
+    fn partitions(&self, input: usize, topic: &TopicView) -> Result<Vec<TopicPartition>, Error> {
+        let mut all = Vec::from_iter(topic.topic_partitions());
+        if !self.plan.inputs[input].is_table {
+            self.assignment.check(self.plan, topic)?;
+            all.retain(|one| self.runner.shard.reads(*one, self.assignment.count));
+        }
+        Ok(all)
+    }
+
+    fn slot(&self, id: InputPartition) -> Option<usize> {
+        let is_table = self.plan.inputs[id.input].is_table;
+        self.assignment.slot(id.partition, is_table)
+    }
+
     /// Returns the last checkpoint with the index that an input has in it.
     fn stored_input(&self, input: usize) -> Option<(&Checkpoint, usize)> {
         let checkpoint = self.store.committed.as_ref()?;
@@ -237,13 +254,13 @@ impl StatefulTask<'_> {
     fn stored_epoch(&self, id: InputPartition) -> Option<LeaderEpoch> {
         let (checkpoint, at) = self.stored_input(id.input)?;
         let of_input = checkpoint.epochs.get(at)?;
-        of_input.get(usize::try_from(id.partition).ok()?).copied()
+        of_input.get(self.slot(id)?).copied()
     }
 
     fn stored_watch(&self, id: InputPartition) -> Option<TombstoneWatch> {
         let (checkpoint, at) = self.stored_input(id.input)?;
         let of_input = checkpoint.tombstones.get(at)?;
-        of_input.get(usize::try_from(id.partition).ok()?).copied()
+        of_input.get(self.slot(id)?).copied()
     }
 
     /// Returns whether a checkpoint is due without input, to record that a compacted table is still
@@ -253,7 +270,13 @@ impl StatefulTask<'_> {
     }
 
     fn handle(&self, input: Input) -> TaskHandle {
-        let progress = self.runner.board.task(&input.name());
+        // All shards have timers and read the tables, but the names of their tasks must differ.
+        let Assignment { index, count } = self.assignment;
+        let name = match self.runner.shard.reads(input.partition, count) {
+            true => input.name(),
+            false => format!("shard{index}/{}", input.name()),
+        };
+        let progress = self.runner.board.task(&name);
         progress.state(State::Running);
         let shutdown = self.runner.shutdown.clone();
         let transaction = Some(self.transaction.clone());

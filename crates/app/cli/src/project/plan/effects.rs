@@ -1,7 +1,8 @@
 //! Adds the harm that the steps do downstream to a plan, and the work that avoids it.
 
-use super::{Plan, Step, meet};
+use super::{Id, Kind, Plan, Step, meet};
 use millstream_operations::{Action, ExportedObject};
+use millstream_task::check_partitions;
 use millstream_task::object::{Effect, Refill, TopicFact, TopicFacts, Transition, carry};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +22,11 @@ impl Plan {
     ) -> Vec<Refill> {
         let facts =
             TopicFacts::from_iter(self.steps.iter().flat_map(|one| one.change.facts.clone()));
-        let forecast = carry(&transitions(&self.steps, stored, members), &facts);
+        let transitions = transitions(&self.steps, stored, members);
+        for one in &transitions {
+            self.check_shards(one, &facts);
+        }
+        let forecast = carry(&transitions, &facts);
         for step in self.steps.iter_mut().filter(|one| !one.is_deletion()) {
             let id = step.id.to_string();
             for (found, texts) in [
@@ -108,6 +113,24 @@ impl Plan {
             }
         }
         has_found
+    }
+
+    /// Adds a problem for each input whose partitions will not fit the shards of its reader.
+    fn check_shards(&mut self, reader: &Transition, facts: &TopicFacts) {
+        for (topic, shards) in reader.after.iter().flat_map(|flow| &flow.shards) {
+            let id = Id::new(Kind::Topic, topic);
+            let mut steps = self.steps.iter().filter(|step| step.id == id);
+            let declared = steps.find_map(|step| step.object.as_ref()?.spec["partitions"].as_i64());
+            let stored = facts.iter().find_map(|(name, fact)| match fact {
+                TopicFact::Partitions(count) if name == topic => Some(*count),
+                _ => None,
+            });
+            if let Some(count) = declared.and_then(|it| i32::try_from(it).ok()).or(stored)
+                && let Err(error) = check_partitions(topic, count, *shards)
+            {
+                self.problems.push(format!("{}: {error}", reader.id));
+            }
+        }
     }
 }
 

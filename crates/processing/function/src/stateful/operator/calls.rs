@@ -8,8 +8,10 @@ use crate::stateful::{KeyState, state_key};
 use crate::{Input, caller};
 use millstream_record::{Columns, Failure, Outcome};
 use millstream_task::keyed::Index;
-use millstream_task::{Error, ErrorPolicy, MergedBatch, MergedResult, MergedStop, Rejection};
-use millstream_types::{PartitionIndex, TimestampMs, TopicPartition};
+use millstream_task::{
+    Error, ErrorPolicy, MergedBatch, MergedResult, MergedStop, Rejection, partition_of,
+};
+use millstream_types::{ErrorKind, PartitionIndex, TimestampMs, TopicPartition};
 use millstream_wasm::{Call, NO_STATE, Processed, State, StateChange};
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
@@ -94,6 +96,7 @@ impl StatefulFunction {
             let failed = MergedStop::Record(first.message.clone());
             return Err(Setback::Stop(first.input as usize, failed));
         }
+        self.check_shard(batch, &keys)?;
         let bytes_max = (self.limit() / LOAD_SHARES).max(LOAD_BYTES_MIN);
         let loading = self.store.load(&keys.distinct[1..], bytes_max);
         let loaded = loading.await.map_err(unread)?;
@@ -121,6 +124,32 @@ impl StatefulFunction {
         }
         self.summary.has_deadlines |= result.with_timers.is_some();
         Ok(result)
+    }
+
+    /// Stops before a record whose key belongs to another shard, where it would get a second state.
+    fn check_shard(&self, batch: &MergedBatch, keys: &Keys<'_>) -> Result<(), Setback> {
+        let shards = self.spec.shards.unwrap_or(1).cast_signed();
+        if shards == 1 {
+            return Ok(());
+        }
+        let keyed = keys.of_records.iter().enumerate();
+        for (at, key) in keyed.filter(|(_, key)| ![STATELESS, EXCLUDED].contains(*key)) {
+            let key = &keys.distinct[*key as usize];
+            let expected = partition_of(key, shards);
+            let partition = batch.partition(at).partition;
+            if partition % shards != expected {
+                let topic = &self.spec.inputs[batch.partition(at).input];
+                let message = format!(
+                    "the key \"{:.200}\" at offset {} of {topic}-{partition} is in the wrong partition: its state belongs to shard {expected} of {shards}, which does not read it. Read a stream with PARTITION BY that key, or produce with that record key and Kafka's default partitioner (in librdkafka: partitioner=murmur2_random), or give up this record: millstream function reset {} --partition {topic}:{partition} --to skip",
+                    String::from_utf8_lossy(key),
+                    batch.records.offsets[at],
+                    self.name
+                );
+                let error = Error::new(ErrorKind::Invalid, message);
+                return Err(Setback::Stop(at, MergedStop::Fatal(error)));
+            }
+        }
+        Ok(())
     }
 
     fn stops_at_failures(&self) -> bool {
