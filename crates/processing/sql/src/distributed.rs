@@ -16,10 +16,11 @@ mod node;
 mod part;
 mod planner;
 mod portable;
+mod subqueries;
 mod wire;
 
 pub(crate) use codec::Codec;
-pub(crate) use coordinator::execute;
+pub(crate) use coordinator::{execute, runs_again_locally};
 pub use node::{NodeStream, Nodes};
 pub(crate) use node::{serve_placement, serve_tunnel};
 pub(crate) use part::{serve_connection, serve_part};

@@ -33,5 +33,6 @@ pub(crate) use message::Message;
 pub(crate) use pool::{Worker, Workers};
 pub use process::WORKER_COMMAND;
 pub(crate) use proxy::Proxy;
+pub(crate) use serve::check_no_panic;
 pub use serve::run_worker;
 pub use spool::Spool;

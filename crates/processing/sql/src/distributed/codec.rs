@@ -1,5 +1,6 @@
 //! Encoding of our scans and functions in plans that travel to other nodes.
 
+use super::subqueries::WithValues;
 use crate::files::exec::FileExec;
 use crate::files::saved::SavedTable;
 use crate::query::Context;
@@ -43,11 +44,7 @@ pub(crate) struct Codec {
 
 impl Codec {
     pub fn encode(&self, plan: Plan) -> Result<Vec<u8>> {
-        let converter = DeduplicatingProtoConverter::default();
-        Ok(
-            physical_plan_to_bytes_with_proto_converter(plan, &self.composed(), &converter)?
-                .to_vec(),
-        )
+        physical_plan_to_bytes_with_proto_converter(plan, &self.composed(), &WithValues).map(Vec::from)
     }
 
     pub fn decode(&self, bytes: &[u8]) -> Result<Plan> {

@@ -23,6 +23,9 @@ use tonic::codegen::http::HeaderMap;
 use tonic::transport::{Endpoint, Uri};
 use url::Url;
 
+/// Rows of one stream from another task that a task buffers, in bytes. HTTP/2 buffers as many again.
+pub(super) const EXCHANGE_BUFFER_BYTES: u32 = 512 << 10;
+
 /// Opens streams to the parts of one query. They close when `tasks` stop.
 #[derive(Clone)]
 pub(super) struct Connections {
@@ -63,7 +66,10 @@ impl ChannelResolver for Connections {
             let stream = TokioIo::new(this.open(node, Purpose::Grpc));
             std::future::ready(Ok::<_, std::io::Error>(stream))
         });
-        let channel = Endpoint::from_static("http://node").connect_with_connector_lazy(connector);
+        let channel = Endpoint::from_static("http://node")
+            .initial_stream_window_size(EXCHANGE_BUFFER_BYTES)
+            .initial_connection_window_size(u32::MAX / 2)
+            .max_frame_size(EXCHANGE_BUFFER_BYTES).connect_with_connector_lazy(connector);
         Ok(Box::new(Client {
             inner: create_worker_client(BoxCloneSyncChannel::new(channel)),
             codec: self.codec.clone(),
@@ -96,6 +102,8 @@ impl WorkerChannel for Client {
             .await
     }
 
+    /// Requests each partition separately. The partitions of one request share a buffer, which one
+    /// of them could fill while a merge waits forever for another.
     async fn execute_task(
         &mut self,
         headers: HeaderMap,
@@ -103,9 +111,18 @@ impl WorkerChannel for Client {
         metrics: ExecutionPlanMetricsSet,
         context: &Arc<TaskContext>,
     ) -> Result<Vec<BoxStream<'static, Result<RecordBatch>>>> {
-        self.inner
-            .execute_task(headers, request, metrics, context)
-            .await
+        let mut streams = Vec::new();
+        for partition in request.target_partition_start..request.target_partition_end {
+            let one = ExecuteTaskRequest {
+                task_key: request.task_key,
+                target_partition_start: partition,
+                target_partition_end: partition + 1,
+                producer_head: request.producer_head.clone(),
+            };
+            let started = self.inner.execute_task(headers.clone(), one, metrics.clone(), context);
+            streams.extend(started.await?);
+        }
+        Ok(streams)
     }
 
     async fn get_worker_info(

@@ -4,15 +4,14 @@ use super::OnDrop;
 use super::codec::Codec;
 use super::connections::Connections;
 use super::planner::{Placement, large_scans};
-use super::portable::check_portable;
 use super::wire::{Purpose, read_frame, unavailable, write_frame};
 use crate::counters::PartReport;
 use crate::engine::base_session;
 use crate::query::Context;
-use crate::worker::{Link, Message};
+use crate::worker::{Link, Message, check_no_panic};
 use crate::{Error, Stats};
 use arrow::record_batch::RecordBatch;
-use datafusion::common::Result;
+use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::{SendableRecordBatchStream, SessionState};
 use datafusion::logical_expr::{LogicalPlan, PlanType, StringifiedPlan};
 use datafusion::physical_plan::explain::ExplainExec;
@@ -35,6 +34,14 @@ type Plan = Arc<dyn ExecutionPlan>;
 const START_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time without rows after which the parts are asked for their statistics.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+/// Context of the errors of a distributed query.
+const ON_SEVERAL_NODES: &str = "on several nodes";
+
+/// Returns whether this is the error of a distributed query. One node is then worth a try whatever
+/// the cause, because an exchange keeps only the text of an error.
+pub(crate) fn runs_again_locally(_: &Context, error: &DataFusionError) -> bool {
+    matches!(error, DataFusionError::Context(text, _) if text == ON_SEVERAL_NODES)
+}
 
 /// Starts `plan`, the physical form of `logical`: on all nodes if it is large, and otherwise here.
 pub(crate) async fn execute(
@@ -101,10 +108,10 @@ impl Coordinator<'_> {
         let Some((placement, codec)) = self.place(&plan).await? else {
             return Ok(None);
         };
-        if let Err(error) = check_portable(&plan, &codec) {
-            return Ok(Some(format!("Runs on one node: {}", error.message())));
-        }
-        let (_, plan) = placement.distribute(self.state, plan).await?;
+        let plan = match placement.distribute(self.state, &plan, &codec).await {
+            Ok((_, plan)) => plan,
+            Err(error) => return Ok(Some(format!("Runs on one node: {}", error.message()))),
+        };
         let nodes: Vec<_> = placement.nodes.iter().map(ToString::to_string).collect();
         let stages = display_plan_ascii(plan.as_ref(), false);
         Ok(Some(format!(
@@ -114,12 +121,13 @@ impl Coordinator<'_> {
     }
 
     async fn start(&self, plan: &Plan) -> Result<Option<SendableRecordBatchStream>> {
-        let placed = self.place(plan).await?;
-        let Some((mut placement, codec)) =
-            placed.filter(|(_, codec)| check_portable(plan, codec).is_ok())
-        else {
+        let Some((mut placement, codec)) = self.place(plan).await? else {
             return Ok(None);
         };
+        let mut staged = placement.distribute(self.state, plan, &codec).await;
+        if staged.is_err() {
+            return Ok(None);
+        }
         let tasks = Tasks::new();
         let connections = Connections {
             link: self.link.clone(),
@@ -133,11 +141,14 @@ impl Coordinator<'_> {
             starts.push(self.start_part(&connections, *node));
         }
         let parts: Vec<Part> = join_all(starts).await.into_iter().flatten().collect();
-        placement.nodes = parts.iter().map(|part| part.node).collect();
         if parts.len() < 2 {
             return Ok(None);
         }
-        let Ok((mut state, plan)) = placement.distribute(self.state, plan.clone()).await else {
+        if parts.len() < placement.nodes.len() {
+            placement.nodes = parts.iter().map(|part| part.node).collect();
+            staged = placement.distribute(self.state, plan, &connections.codec).await;
+        }
+        let Ok((mut state, plan)) = staged else {
             return Ok(None);
         };
         state
@@ -147,10 +158,12 @@ impl Coordinator<'_> {
         let running = Running {
             rows: execute_stream(plan, state.task_ctx())?,
             parts,
+            has_rows: false,
             context: self.context.clone(),
         };
         let rows = futures::stream::try_unfold((running, open), |(mut running, open)| async move {
             let batch = running.next().await;
+            let batch = batch.map_err(|error| error.context(ON_SEVERAL_NODES));
             batch.map(|batch| batch.map(|batch| (batch, (running, open))))
         });
         Ok(Some(Box::pin(RecordBatchStreamAdapter::new(schema, rows))))
@@ -234,15 +247,16 @@ impl Part {
 struct Running {
     rows: SendableRecordBatchStream,
     parts: Vec<Part>,
+    has_rows: bool,
     context: Arc<Context>,
 }
 
 impl Running {
-    /// Returns the next rows. The result ends only after every part has confirmed that it is intact.
+    /// Returns the next rows. Every part confirms that it is intact before the first and after the last.
     async fn next(&mut self) -> Result<Option<RecordBatch>> {
         loop {
             let next = timeout(REPORT_INTERVAL, self.rows.next()).await;
-            if let Ok(Some(Ok(batch))) = next {
+            if self.has_rows && let Ok(Some(Ok(batch))) = next {
                 return Ok(Some(batch));
             }
             // The error of a part says more than the broken exchange that it causes.
@@ -251,7 +265,9 @@ impl Running {
                 reports.push(part.report(Vec::new(), &self.context));
             }
             try_join_all(reports).await?;
+            check_no_panic()?;
             if let Ok(last) = next {
+                self.has_rows = true;
                 return last.transpose();
             }
         }

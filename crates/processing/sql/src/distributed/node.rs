@@ -74,7 +74,7 @@ impl Engine {
         let nodes = self.nodes()?;
         match hello.purpose {
             Purpose::Control => tokio::select! {
-                ended = self.run_part(hello.query, stream) => ended,
+                ended = self.run_part(hello.query, hello.user, stream) => ended,
                 () = nodes.fenced(hello.from) => Ok(()),
             },
             Purpose::Grpc => {
@@ -86,11 +86,11 @@ impl Engine {
     }
 
     /// Never waits for a slot, because two queries could then wait for each other.
-    async fn run_part(&self, query: u64, mut stream: Box<dyn NodeStream>) -> Result<(), Error> {
+    async fn run_part(&self, query: u64, user: Option<String>, mut stream: Box<dyn NodeStream>) -> Result<(), Error> {
         self.nodes()?.catch_up().await.map_err(unavailable)?;
         let workers = self.workers().ok_or(Error::Stopping)?;
         let _slot = workers.parts.try_acquire().map_err(unavailable)?;
-        let worker = workers.lease(self, None)?;
+        let worker = workers.lease_for(self, None, user)?;
         let parts = &self.distribution.parts;
         parts.lock().insert(query, worker.link().clone());
         let _registered = OnDrop(|| drop(parts.lock().remove(&query)));
@@ -141,6 +141,7 @@ pub(crate) async fn serve_placement(
 /// Connects a channel of a worker to a node.
 pub(crate) async fn serve_tunnel(
     engine: &Engine,
+    user: Option<String>,
     request: Message,
     channel: &Channel,
 ) -> Result<(), Error> {
@@ -150,6 +151,7 @@ pub(crate) async fn serve_tunnel(
         version: version(),
         from: nodes.local(),
         query,
+        user,
         purpose,
     };
     if node == hello.from {
@@ -169,9 +171,10 @@ pub(crate) async fn serve_tunnel(
     }
 }
 
+/// Raise the revision when plans or messages change between releases.
 fn version() -> String {
     format!(
-        "{} {} {}",
+        "{} revision 2 {} {}",
         env!("CARGO_PKG_VERSION"),
         datafusion::DATAFUSION_VERSION,
         std::env::consts::ARCH

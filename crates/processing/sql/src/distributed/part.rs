@@ -4,7 +4,7 @@ use super::OnDrop;
 use super::codec::Codec;
 use super::connections::Connections;
 use super::wire::{BUFFER_BYTES, relay, unavailable};
-use crate::worker::{Channel, Message};
+use crate::worker::{Channel, Message, check_no_panic};
 use crate::{Engine, Error};
 use async_trait::async_trait;
 use datafusion::error::DataFusionError;
@@ -52,6 +52,7 @@ pub(crate) async fn serve_part(
         tasks.stop();
     });
     loop {
+        check_no_panic()?;
         let report = Message::new(&context.counters.part_report()?);
         channel.ask(report).await?;
     }

@@ -1,6 +1,9 @@
 //! Decides whether a plan is distributed, and which node reads each partition.
 
-use super::connections::url_of;
+use super::codec::Codec;
+use super::connections::{EXCHANGE_BUFFER_BYTES, url_of};
+use super::portable::{check_portable, check_stages};
+use super::subqueries::hoist;
 use crate::files::exec::{FileExec, Task};
 use crate::topic::exec::TopicExec;
 use async_trait::async_trait;
@@ -10,7 +13,8 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::execution::context::QueryPlanner;
 use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::logical_expr::LogicalPlan;
-use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::scalar_subquery::ScalarSubqueryExec;
+use datafusion::physical_plan::{ExecutionPlan, replace_children_if_necessary};
 use datafusion::physical_plan::analyze::AnalyzeExec;
 use datafusion_distributed::{
     DesiredTaskCountEvent, DesiredTaskCountEventResponse, DesiredTaskCountHandler, DistributedExt,
@@ -18,6 +22,7 @@ use datafusion_distributed::{
     ScaleUpLeafNodeEvent, ScaleUpLeafNodeEventResponse, ScaleUpLeafNodeHandler,
     SessionStateBuilderExt,
 };
+use futures::future::BoxFuture;
 use millstream_types::{BrokerId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -25,9 +30,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 type Plan = Arc<dyn ExecutionPlan>;
-
-/// Rows from one other task that a task buffers, in bytes.
-const EXCHANGE_BUFFER_BYTES: usize = 8 << 20;
 
 /// The nodes of a query. Task `i` of each stage runs on `nodes[i]`.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -60,27 +62,24 @@ pub(super) fn large_scans(plan: &Plan, records_min: u64) -> Result<Option<Vec<To
 }
 
 impl Placement {
-    /// Splits a plan into stages, and returns it with the session in which it runs.
-    pub async fn distribute(
-        &self,
-        state: &SessionState,
-        plan: Plan,
-    ) -> Result<(SessionState, Plan)> {
+    /// Splits a plan into stages, and returns it with the session in which it runs. The error is the
+    /// reason why it must run on one node.
+    pub async fn distribute(&self, state: &SessionState, plan: &Plan, codec: &Codec) -> Result<(SessionState, Plan)> {
+        check_portable(plan)?;
         let mut state = SessionStateBuilder::new_from_existing(state.clone())
-            .with_query_planner(Arc::new(Planned(plan.clone())))
             .with_distributed_planner()
             .build();
         let config = state.config_mut();
         config.set_distributed_max_tasks_per_stage(self.nodes.len())?;
         config.set_distributed_metrics_collection(plan.is::<AnalyzeExec>())?;
-        config.set_distributed_worker_connection_buffer_budget_bytes(EXCHANGE_BUFFER_BYTES)?;
+        config.set_distributed_worker_connection_buffer_budget_bytes(EXCHANGE_BUFFER_BYTES as usize)?;
+        // Each task runs all inputs of a union, so that it reads the partitions of its own node.
+        config.set_distributed_children_isolator_unions(false)?;
         config.set_distributed_desired_task_count_handler(self.clone());
         config.set_distributed_scale_up_leaf_node_handler(self.clone());
         config.set_distributed_route_tasks_handler(self.clone());
-        let plan = state
-            .query_planner()
-            .create_physical_plan(&LogicalPlan::default(), &state)
-            .await?;
+        let plan = split(&state, hoist(plan.clone())?).await?;
+        check_stages(&plan, codec)?;
         Ok((state, plan))
     }
 
@@ -170,6 +169,25 @@ impl RouteTasksHandler for Placement {
                 .map(RouteTasksEventResponse::new),
         )
     }
+}
+
+/// Adds the exchanges to a plan, and separately to each of its scalar subqueries.
+fn split(state: &SessionState, plan: Plan) -> BoxFuture<'_, Result<Plan>> {
+    Box::pin(async move {
+        if plan.is::<ScalarSubqueryExec>() {
+            let mut inputs = Vec::new();
+            for input in plan.children() {
+                inputs.push(split(state, input.clone()).await?);
+            }
+            return replace_children_if_necessary(plan, inputs);
+        }
+        let planning = SessionStateBuilder::new()
+            .with_query_planner(Arc::new(Planned(plan)))
+            .with_distributed_planner()
+            .build();
+        let planner = planning.query_planner();
+        planner.create_physical_plan(&LogicalPlan::default(), state).await
+    })
 }
 
 /// Gives the library a physical plan that exists already.

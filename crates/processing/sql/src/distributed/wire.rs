@@ -18,6 +18,8 @@ pub(super) struct Hello {
     pub version: String,
     pub from: BrokerId,
     pub query: u64,
+    /// The user for whom the memory of a part counts.
+    pub user: Option<String>,
     pub purpose: Purpose,
 }
 

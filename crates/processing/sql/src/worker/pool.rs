@@ -85,6 +85,12 @@ impl Workers {
         engine: &Engine,
         session: Option<Session>,
     ) -> Result<Worker, Error> {
+        let user = session.as_ref().and_then(|one| one.access.claimant());
+        self.lease_for(engine, session, user.map(|one| one.user))
+    }
+
+    /// Like [`Self::lease`], and counts the worker's memory for `user`.
+    pub(crate) fn lease_for(self: &Arc<Self>, engine: &Engine, session: Option<Session>, user: Option<String>) -> Result<Worker, Error> {
         let _io = self.io.enter();
         let idle = std::iter::from_fn(|| self.idle.lock().pop())
             .find(|(_, process)| process.link.failure().is_none());
@@ -92,12 +98,11 @@ impl Workers {
             Some((_, process)) => process,
             None => self.start(self.limits.clone(), true)?,
         };
-        let user = session.as_ref().and_then(|one| one.access.claimant());
         let mut worker = Worker::new(process, engine, session)?;
         worker.pool = Some(self.clone());
         let counted = self.clone().count_memory(
             worker.process.clone(),
-            user.map(|one| one.user),
+            user,
             engine.shared()?,
         );
         worker

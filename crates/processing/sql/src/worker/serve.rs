@@ -9,6 +9,7 @@ use crate::engine::threads_max;
 use crate::{Engine, EngineConfig, Error, LoadFrontend, Session};
 use millstream_runtime::{Compute, RealDisk, Runtime, SystemClock, SystemRandom, Tasks};
 use millstream_sql_dialect::QueryBudget;
+use parking_lot::Mutex;
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -19,6 +20,9 @@ use tokio::runtime::{Builder, Handle};
 /// Memory for plans, buffers and the allocator, beyond that of a statement's data.
 const OVERHEAD_BYTES: usize = 128 << 20;
 const NICENESS: i32 = 5;
+
+/// Text of a panic during the current statement.
+static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
 /// Serves the node at the socket that is standard input, until it closes. `setup` is the argument
 /// after [`crate::WORKER_COMMAND`].
@@ -54,6 +58,13 @@ pub fn run_worker(setup: &str, load_frontend: LoadFrontend) -> io::Result<()> {
     let served = main.block_on(serve(setup, load_frontend, compute.handle()));
     compute.shutdown_background();
     served
+}
+
+/// Fails if a task of the current statement has panicked. An exchange between nodes takes a panic for
+/// the end of its rows.
+pub(crate) fn check_no_panic() -> Result<(), Error> {
+    let panic = PANIC.lock().clone();
+    panic.map_or(Ok(()), |reason| Err(Error::Internal { reason }))
 }
 
 /// Runs one call of the node.
@@ -127,6 +138,7 @@ async fn reset(proxy: Arc<Proxy>, runtime: Runtime, compute: Handle, channel: Ch
     while compute.metrics().num_alive_tasks() > 0 {
         runtime.clock.sleep(Duration::from_millis(1)).await;
     }
+    *PANIC.lock() = None;
     proxy.set_caching(false);
     *proxy.query_time_ms.lock() = None;
     channel.serve(channel.send(Message::default())).await;
@@ -158,6 +170,7 @@ fn report_panic(panic: &std::panic::PanicHookInfo<'_>) {
     {
         eprintln!("{OUT_OF_MEMORY} a buffer failed");
     } else {
+        *PANIC.lock() = Some(format!("{text:.500}"));
         return eprintln!("panicked at {place}: {text:.500}");
     }
     std::process::abort();

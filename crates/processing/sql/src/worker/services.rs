@@ -97,7 +97,11 @@ impl Services {
             "placement" => {
                 crate::distributed::serve_placement(&self.engine, request, channel).await
             }
-            "tunnel" => crate::distributed::serve_tunnel(&self.engine, request, channel).await,
+            "tunnel" => {
+ let session = self.session.as_ref();
+ let user = session.and_then(|one| Some(one.access.claimant()?.user));
+ crate::distributed::serve_tunnel(&self.engine, user, request, channel).await
+ }
             _ => Err(malformed(name)),
         }
     }
