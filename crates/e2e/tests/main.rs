@@ -44,6 +44,7 @@ mod operations;
 mod postgres;
 mod project_tests;
 mod projects;
+mod random_queries;
 mod schema_import;
 mod sdks;
 mod serializers;

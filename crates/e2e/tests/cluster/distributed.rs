@@ -1,41 +1,31 @@
-//! Queries on all nodes. The first node has the default and runs every query alone. The others
-//! distribute theirs.
+//! Queries on all nodes. The first node has the default and runs every query alone. The second
+//! distributes its queries.
 
 use super::{PATIENCE, json_lines};
+use crate::random_queries::{answer, compare, create, insert, load};
 use millstream_e2e::{Cluster, Node, binary, eventually};
 use serde_json::Value;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::collections::BTreeSet;
+use std::io::Read;
 use std::process::{Child, Command, Stdio};
 
-/// The grammar of the random statements with which views are tested.
-const GRAMMAR: &str = include_str!("../../../processing/sql/src/dataflow/tests/grammar.txt");
+const OPERATORS: &str = include_str!("../../../processing/sql/src/distributed/operators.txt");
 const QUERIES: &str = include_str!("distributed/queries.sql");
-const TABLES: [(&str, u32); 4] = [("a", 4), ("b", 3), ("t", 2), ("u", 1)];
+const DISTRIBUTE: &str = "sql.distributed.min.records=1";
+const RAN_AGAIN: &str = "ran again on one";
 const ENDLESS: &str = "SELECT max(md5(x.s || y.id)) FROM a x, a y";
 
 pub fn sql(node: &Node, query: &str) -> Vec<Value> {
     json_lines(&node.ok(&["sql", "-o", "json", "-c", query]))
 }
 
-fn start(tables: &[(&str, u32)], rows: u32) -> Cluster {
+/// Starts three nodes with `common` settings, and gives the third some more.
+fn start(common: &[&str], third: &[&str]) -> Cluster {
     let mut cluster = Cluster {
-        nodes: vec![Node::start(&[])],
+        nodes: vec![Node::start(common)],
     };
-    cluster.grow(3, &["sql.distributed.min.records=1"]);
-    let run = |statement: String| cluster.nodes[0].ok(&["sql", "-c", &statement]);
-    for (name, partitions) in tables {
-        run(format!(
-            "CREATE TABLE {name} (id bigint, k bigint, n bigint, f double precision, s text, ms bigint) WITH (partitions = {partitions})"
-        ));
-        for first in (1..=rows).step_by(100_000) {
-            let last = rows.min(first + 99_999);
-            run(format!(
-                "INSERT INTO {name} (_key, id, k, n, f, s, ms) SELECT v::text, v + 1000 * {partitions}, nullif(v % 7, {partitions}), \
-                 nullif(v * {partitions} % 11, 3) - 2, (v % 13)::float / 4, nullif(chr((97 + v % 5)::int), 'e'), v * 250 \
-                 FROM generate_series({first}, {last}) g(v)"
-            ));
-        }
-    }
+    cluster.grow(2, &[common, &[DISTRIBUTE]].concat());
+    cluster.grow(3, &[common, third].concat());
     cluster
 }
 
@@ -43,26 +33,12 @@ fn explain(node: &Node, query: &str) -> String {
     node.ok(&["sql", "-o", "json", "-c", &format!("EXPLAIN {query}")])
 }
 
-/// Returns whether a query succeeded, its sorted rows, and its warnings or error.
-fn answer(node: &Node, query: &str) -> (bool, Vec<String>, String) {
-    let output = node.run(&["sql", "-o", "json", "-c", query]);
-    let mut rows = Vec::from_iter(
-        String::from_utf8_lossy(&output.stdout)
-            .lines()
-            .map(str::to_owned),
-    );
-    rows.sort();
-    (
-        output.status.success(),
-        rows,
-        String::from_utf8_lossy(&output.stderr).into(),
-    )
-}
-
 #[test]
 fn three_nodes_give_the_answers_of_one() {
-    let cluster = start(&[("a", 4)], 200);
+    let cluster = start(&[], &["sql.memory.bytes=4000000"]);
     let [alone, shared] = [&cluster.nodes[0], &cluster.nodes[1]];
+    create(alone, "a", 4);
+    insert(alone, "a", 4, 1..=200, 7);
     let file = alone.folder().join("bad");
     std::fs::write(&file, "no JSON").unwrap();
     alone.ok(&["topic", "produce", "a", "--raw", file.to_str().unwrap()]);
@@ -72,6 +48,7 @@ fn three_nodes_give_the_answers_of_one() {
         grouped,
         "SELECT x.id, y.s FROM a x LEFT JOIN a y ON x.n = y.k AND x.id < y.id ORDER BY 1, 2 LIMIT 50",
         "SELECT id, avg(n) OVER (PARTITION BY k ORDER BY id ROWS 2 PRECEDING) AS x FROM a",
+        "SELECT id FROM a WHERE n > (SELECT avg(n) FROM a) ORDER BY 1",
         "SELECT sum(100 / n) FROM a",
     ] {
         let plan = explain(shared, query);
@@ -81,90 +58,94 @@ fn three_nodes_give_the_answers_of_one() {
         );
         assert_eq!(answer(shared, query), answer(alone, query), "{query}");
     }
-    assert!(answer(shared, grouped).2.contains("1 record does not fit"));
+    assert!(
+        answer(shared, grouped)
+            .warnings
+            .contains("1 record does not fit")
+    );
     let ran = explain(shared, &format!("ANALYZE {grouped}"));
     assert!(ran.contains("input_tasks=3"), "{ran}");
     assert!(!explain(alone, grouped).contains("Runs on"));
     let mixed = "SELECT count(*) AS n FROM a JOIN latest(a) l USING (id)";
     assert!(explain(shared, mixed).contains("Runs on one node"));
     assert_eq!(sql(shared, mixed)[0]["n"], 200);
-}
 
-#[test]
-#[ignore = "more queries; `cargo xtask test --all` runs it"]
-fn each_part_of_sql_gives_the_same_answer() {
-    let cluster = start(&TABLES, 40);
-    let documents = "CREATE TABLE j WITH (partitions = 3) AS SELECT _key, id, k, \
-        jsonb_build_object('n', n, 's', s, 'tags', ARRAY[s]) AS body FROM a";
-    cluster.nodes[0].ok(&["sql", "-c", documents]);
-    let is_query = |line: &&str| !line.is_empty() && !line.starts_with("--");
-    for query in QUERIES.lines().filter(is_query) {
-        let [alone, shared] = [0, 1].map(|node| answer(&cluster.nodes[node], query));
-        assert!(alone.0, "{query}: {}", alone.2);
-        assert_eq!(shared, alone, "{query}");
-    }
-    let on_json = "SELECT body->'tags'->>0, count(*) FROM j GROUP BY 1";
-    assert!(explain(&cluster.nodes[1], on_json).contains("Network"));
-    assert!(!explain(&cluster.nodes[0], on_json).contains("Network"));
+    let constant = "SELECT count(c) OVER (PARTITION BY c ORDER BY c DESC) AS x \
+        FROM (SELECT 1 AS c FROM a x JOIN a y USING (id))";
+    assert_eq!(answer(shared, constant), answer(alone, constant));
+
+    // The part of the third node runs out of memory.
+    let wide = "SELECT count(DISTINCT repeat(id::text, 25000)) AS n FROM a";
+    let found = answer(shared, wide);
+    assert_eq!(found.rows, answer(alone, wide).rows);
+    assert!(found.warnings.contains(RAN_AGAIN), "{found:?}");
+    assert!(
+        found.warnings.contains("1 record does not fit"),
+        "{found:?}"
+    );
 }
 
 #[test]
 #[ignore = "long; cargo xtask test --all runs it"]
 fn random_queries_give_the_same_answers() {
-    let seeds = millstream_testing::seeds(500);
-    let cluster = start(&TABLES, 40);
-    // `latest` would keep a query on one node.
-    let grammar = GRAMMAR
-        .replace("\n  ", " ")
-        .replace("latest({tu})", "{tu}")
-        .replace("latest(t)", "t")
-        .replace("latest(u)", "u");
-    let mut distributed = 0;
-    let mut different = Vec::new();
-    for seed in seeds.iter() {
-        let mut random = DefaultHasher::new();
-        random.write_u32(seed as u32);
-        let query = expand(
-            if seed % 4 == 0 { "{over}" } else { "{query}" },
-            &grammar,
-            &mut random,
-        );
-        let [alone, shared] = [0, 1].map(|node| answer(&cluster.nodes[node], &query));
-        if alone != shared {
-            let [alone, shared] = [alone, shared].map(|one| format!("{one:?}"));
-            eprintln!("{query}\n{alone:.400}\n{shared:.400}");
-            different.push(millstream_testing::replay_hint(seed));
-        } else if alone.0 {
-            let plan = explain(&cluster.nodes[1], &query);
-            distributed += u64::from(plan.contains("Network"));
-            if let Some((_, reason)) = plan.split_once("Runs on one node") {
-                println!("seed {seed} ran on one node{}", reason.trim());
-            }
-        }
-    }
-    assert!(different.is_empty(), "{different:#?}");
-    let Some(seeds) = seeds.count() else { return };
-    println!("{distributed} of {seeds} queries were distributed");
-    assert!(distributed > seeds / 2);
+    compare_with_one_node(false);
 }
 
-/// Replaces each `{name}` by a random alternative of the rule with that name.
-fn expand(text: &str, grammar: &str, random: &mut DefaultHasher) -> String {
-    let Some((before, rest)) = text.split_once('{') else {
-        return text.to_owned();
+#[test]
+#[ignore = "long; cargo xtask test --all runs it"]
+fn random_queries_on_lake_tables_give_the_same_answers() {
+    compare_with_one_node(true);
+}
+
+/// Runs the listed queries and the random ones. None may need a second attempt, which would hide
+/// its failure.
+fn compare_with_one_node(is_lake: bool) {
+    let store = tempfile::tempdir().unwrap();
+    let cluster = start(
+        &[&format!("tier.url=file://{}", store.path().display())],
+        &[],
+    );
+    let [alone, shared] = [&cluster.nodes[0], &cluster.nodes[1]];
+    load(alone, is_lake);
+    let documents = "CREATE TABLE j WITH (partitions = 3) AS SELECT _key, id, k, \
+        jsonb_build_object('n', n, 's', s, 'tags', ARRAY[s]) AS body FROM a";
+    alone.ok(&["sql", "-c", documents]);
+    let mut unseen = BTreeSet::from_iter(OPERATORS.split_whitespace());
+    unseen.retain(|name| is_lake || *name != "FileExec");
+    let mut failures = 0;
+    let mut total = 0;
+    let mut distributed = 0;
+    let mut inspect = |query: &str, problem: &str| {
+        if !problem.is_empty() {
+            println!("FAILED: {query}\n{problem:.1500}");
+            failures += 1;
+        }
+        total += 1;
+        let plan = explain(shared, query);
+        if let Some((_, stages)) = plan.split_once("Runs on nodes") {
+            distributed += 1;
+            let words = Vec::from_iter(stages.split("\\n").flat_map(|line| line.split([' ', ':'])));
+            unseen.retain(|name| !words.contains(name));
+        } else if let Some((_, reason)) = plan.split_once("Runs on one node") {
+            println!("  {query:.60} ran on one node{:.500}", reason.trim());
+        }
     };
-    let (name, after) = rest.split_once('}').unwrap();
-    let rule = grammar
-        .lines()
-        .find_map(|rule| rule.strip_prefix(name)?.strip_prefix(" ="));
-    let alternatives: Vec<&str> = rule.expect(name).split(" | ").collect();
-    name.hash(random);
-    let chosen = alternatives[random.finish() as usize % alternatives.len()].trim();
-    format!(
-        "{before}{}{}",
-        expand(chosen, grammar, random),
-        expand(after, grammar, random)
-    )
+    let is_query = |line: &&str| !line.is_empty() && !line.starts_with("--");
+    for query in QUERIES.lines().filter(is_query) {
+        let [expected, found] = [alone, shared].map(|node| answer(node, query));
+        if expected.rows.is_ok() && found == expected {
+            inspect(query, "");
+        } else {
+            inspect(
+                query,
+                &format!("{}{:?}, not {expected:?}", found.warnings, found.rows),
+            );
+        }
+    }
+    compare(250, alone, shared, inspect);
+    println!("{distributed} of {total} queries were distributed, but never {unseen:?}");
+    assert_eq!(failures, 0);
+    assert!(distributed > total / 2 && unseen.is_empty());
 }
 
 /// Returns the fields of `/proc/PID/stat` after the name, as numbers.
@@ -196,18 +177,18 @@ fn worker_cpu(node: &Node) -> u64 {
     running + process_stat(node.pid()).map_or(0, |stat| stat[13] + stat[14])
 }
 
-/// Starts an endless query on the second node, and waits until the third works on it.
-fn start_endless(cluster: &Cluster) -> Child {
+/// Starts a query on the second node, and waits until the third works on it.
+fn start_query(cluster: &Cluster, query: &str) -> Child {
     let before = worker_cpu(&cluster.nodes[2]);
     let client = Command::new(binary())
         .env("MILLSTREAM_HTTP", &cluster.nodes[1].http)
-        .args(["sql", "-o", "json", "-c", ENDLESS])
+        .args(["sql", "-o", "json", "-c", query])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     eventually("the third node works", PATIENCE, || {
-        (worker_cpu(&cluster.nodes[2]) > before + 100).then_some(())
+        (worker_cpu(&cluster.nodes[2]) > before + 5).then_some(())
     });
     client
 }
@@ -221,20 +202,34 @@ fn until_idle(cluster: &Cluster) {
     });
 }
 
-fn assert_fails(client: Child, expected: &str) {
+/// Waits for a client, and returns its rows if it succeeded. It must have printed `message`.
+fn finish(client: Child, message: &str) -> Option<Vec<Value>> {
     let output = client.wait_with_output().unwrap();
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        !output.status.success() && output.stdout.is_empty() && error.contains(expected),
-        "{output:?}"
-    );
+    let printed = String::from_utf8_lossy(&output.stderr);
+    println!("{printed}");
+    assert!(printed.contains(message));
+    let rows = || json_lines(&String::from_utf8_lossy(&output.stdout));
+    output.status.success().then(rows)
+}
+
+fn kill_workers(node: &Node) {
+    let pids = workers(node).into_iter().map(|pid| pid.to_string());
+    Command::new("kill")
+        .arg("-KILL")
+        .args(pids)
+        .status()
+        .unwrap();
 }
 
 #[test]
 #[ignore = "long; cargo xtask test --all runs it"]
-fn every_node_works_and_a_lost_part_fails_the_query() {
-    let cluster = start(&[("a", 6)], 300_000);
+fn every_node_works_and_a_query_survives_a_lost_one() {
+    let cluster = start(&["sql.time.ms=100000"], &[]);
     let [alone, shared, third] = [0, 1, 2].map(|index| &cluster.nodes[index]);
+    create(alone, "a", 6);
+    for first in [1, 100_001, 200_001] {
+        insert(alone, "a", 6, first..=first + 99_999, 7);
+    }
     let query =
         "SELECT id % 1000 AS g, count(*) AS n, max(md5(s || id)) AS m FROM a GROUP BY 1 ORDER BY 1";
     let expected = sql(alone, query);
@@ -246,26 +241,42 @@ fn every_node_works_and_a_lost_part_fails_the_query() {
     println!("CPU of the nodes' workers: {shares:?} %, {used:?} hundredths of a second");
     assert!(shares.iter().all(|share| *share >= 15));
 
-    let mut cancelled = start_endless(&cluster);
+    for large in [
+        // Both inputs are too large for a broadcast.
+        "SELECT x.k, sum(y.n) FROM a x JOIN a y ON x.id = y.ms GROUP BY 1",
+        // The merge reads one partition after the other, while the later ones fill their buffers.
+        "SELECT _partition, id, repeat(md5(id::text), 2) AS m FROM a ORDER BY 1, 2 OFFSET 299990",
+    ] {
+        assert!(explain(shared, large).contains("Runs on nodes"));
+        assert_eq!(answer(shared, large), answer(alone, large));
+    }
+
+    let mut cancelled = start_query(&cluster, ENDLESS);
     cancelled.kill().unwrap();
     cancelled.wait().unwrap();
     until_idle(&cluster);
 
-    let client = start_endless(&cluster);
-    for pid in workers(third) {
-        Command::new("kill")
-            .args(["-KILL", &pid.to_string()])
-            .status()
-            .unwrap();
-    }
-    assert_fails(client, "worker");
+    let mut client = start_query(&cluster, "SELECT x.id, y.id AS other FROM a x, a y");
+    client
+        .stdout
+        .as_mut()
+        .unwrap()
+        .read_exact(&mut [0])
+        .unwrap();
+    kill_workers(third);
+    assert_eq!(finish(client, "worker"), None);
     until_idle(&cluster);
 
-    let client = start_endless(&cluster);
+    let client = start_query(&cluster, query);
     third.signal("STOP");
-    assert_fails(client, "node 3 ran a part of this query");
+    assert_eq!(finish(client, RAN_AGAIN).unwrap(), expected);
     assert!(explain(shared, query).contains("Runs on nodes 1, 2:"));
     assert_eq!(sql(shared, query), expected);
     third.signal("CONT");
+    cluster.until_in_sync(3);
     until_idle(&cluster);
+
+    let client = start_query(&cluster, query);
+    third.signal("KILL");
+    assert_eq!(finish(client, RAN_AGAIN).unwrap(), expected);
 }

@@ -13,6 +13,11 @@ SELECT k, rank() OVER (ORDER BY sum(id)) AS x, sum(id) * 100 / sum(sum(id)) OVER
 SELECT k, max(r) FROM (SELECT k, row_number() OVER (ORDER BY id) AS r FROM a) GROUP BY k
 SELECT count(DISTINCT r) FROM (SELECT row_number() OVER () AS r FROM a)
 SELECT id FROM a QUALIFY row_number() OVER (PARTITION BY k ORDER BY id) <= 2
+SELECT count(c) OVER (PARTITION BY c ORDER BY c DESC) AS x FROM (SELECT 1 AS c FROM a JOIN b USING (k))
+SELECT id, count(*) OVER (PARTITION BY k) AS x FROM a WHERE k = 1
+SELECT a.id, rank() OVER (PARTITION BY a.k, b.k, a.s ORDER BY a.id) AS x FROM a JOIN b ON a.k = b.k
+SELECT id, sum(n) OVER (PARTITION BY k, s ORDER BY id) AS x, sum(n) OVER (PARTITION BY k ORDER BY s, id) AS y FROM a_large
+SELECT id, row_number() OVER (ORDER BY s, id) AS x, lag(id) OVER (PARTITION BY s ORDER BY id) AS y FROM a_large
 
 -- Groups
 SELECT k, s, grouping(k, s) AS g, count(*) FROM a GROUP BY CUBE (k, s)
@@ -37,6 +42,8 @@ SELECT x.id, b.id AS other FROM (SELECT * FROM a ORDER BY id LIMIT 3) x JOIN b U
 (SELECT 1 FROM a LIMIT 3) UNION ALL (SELECT 2 FROM b LIMIT 2) UNION ALL SELECT 3 FROM u
 (SELECT id FROM a ORDER BY id LIMIT 3) UNION ALL (SELECT id FROM b ORDER BY id DESC LIMIT 2)
 SELECT id FROM a UNION ALL SELECT id FROM b ORDER BY 1 LIMIT 5 OFFSET 38
+SELECT count(DISTINCT x.id) FROM (SELECT id FROM a_large WHERE n > 0 LIMIT 3) x, b_large
+SELECT count(*) FROM (SELECT n FROM (SELECT unnest(ARRAY[n, k]) AS n FROM a) UNION ALL SELECT n FROM b LIMIT 5)
 
 -- Joins and subqueries
 SELECT id FROM a WHERE n NOT IN (SELECT k FROM b)
@@ -56,9 +63,16 @@ SELECT count(*) FROM a JOIN b USING (k) JOIN t USING (k) LEFT JOIN u ON u.n = t.
 SELECT * FROM (SELECT k, count(*) AS x FROM a GROUP BY k) l FULL JOIN (SELECT k, count(*) AS y FROM u GROUP BY k) r USING (k)
 SELECT k, sum(x) FROM (SELECT k, count(*) AS x FROM a GROUP BY k UNION ALL SELECT k, count(*) FROM b GROUP BY k) GROUP BY k
 SELECT k, sum(x) FROM (SELECT k, count(*) AS x FROM a GROUP BY k UNION ALL SELECT k, count(*) FROM u GROUP BY k) GROUP BY k
+SELECT id, (SELECT max(s) FROM b) AS x, (SELECT n FROM b WHERE id = 0) AS y FROM a ORDER BY 1
+SELECT id FROM a WHERE n > (SELECT avg(n) FROM b WHERE k < (SELECT max(k) FROM t)) + (SELECT min(n) FROM u)
+SELECT k, sum(n * (SELECT count(*) FROM b)) AS x FROM a GROUP BY k HAVING sum(id) > (SELECT sum(id) / 7 FROM a)
+SELECT k, array_agg((SELECT max(n) FROM b)) AS x, min(ARRAY[(SELECT count(*) FROM t)]) AS y FROM a GROUP BY k
+SELECT id, (SELECT body FROM j WHERE id = 4001) AS x FROM a
 
 -- Rows that come from no topic
 SELECT id FROM a UNION ALL SELECT 1
+SELECT k, count(*) FROM a GROUP BY k UNION ALL SELECT 9, 9
+SELECT a.id, e.n FROM a LEFT JOIN (SELECT * FROM t WHERE _partition = 99) e USING (k)
 SELECT id FROM a UNION ALL VALUES (1), (2)
 SELECT k, count(*) FROM (SELECT k FROM a UNION ALL SELECT * FROM generate_series(1, 9)) GROUP BY k
 SELECT k, count(*) FROM a GROUP BY k UNION ALL SELECT 99, sum(n)::bigint FROM a

@@ -44,7 +44,8 @@ pub(crate) struct Codec {
 
 impl Codec {
     pub fn encode(&self, plan: Plan) -> Result<Vec<u8>> {
-        physical_plan_to_bytes_with_proto_converter(plan, &self.composed(), &WithValues).map(Vec::from)
+        physical_plan_to_bytes_with_proto_converter(plan, &self.composed(), &WithValues)
+            .map(Vec::from)
     }
 
     pub fn decode(&self, bytes: &[u8]) -> Result<Plan> {

@@ -69,7 +69,8 @@ impl ChannelResolver for Connections {
         let channel = Endpoint::from_static("http://node")
             .initial_stream_window_size(EXCHANGE_BUFFER_BYTES)
             .initial_connection_window_size(u32::MAX / 2)
-            .max_frame_size(EXCHANGE_BUFFER_BYTES).connect_with_connector_lazy(connector);
+            .max_frame_size(EXCHANGE_BUFFER_BYTES)
+            .connect_with_connector_lazy(connector);
         Ok(Box::new(Client {
             inner: create_worker_client(BoxCloneSyncChannel::new(channel)),
             codec: self.codec.clone(),
@@ -119,7 +120,9 @@ impl WorkerChannel for Client {
                 target_partition_end: partition + 1,
                 producer_head: request.producer_head.clone(),
             };
-            let started = self.inner.execute_task(headers.clone(), one, metrics.clone(), context);
+            let started = self
+                .inner
+                .execute_task(headers.clone(), one, metrics.clone(), context);
             streams.extend(started.await?);
         }
         Ok(streams)

@@ -146,7 +146,9 @@ impl Coordinator<'_> {
         }
         if parts.len() < placement.nodes.len() {
             placement.nodes = parts.iter().map(|part| part.node).collect();
-            staged = placement.distribute(self.state, plan, &connections.codec).await;
+            staged = placement
+                .distribute(self.state, plan, &connections.codec)
+                .await;
         }
         let Ok((mut state, plan)) = staged else {
             return Ok(None);
@@ -256,7 +258,9 @@ impl Running {
     async fn next(&mut self) -> Result<Option<RecordBatch>> {
         loop {
             let next = timeout(REPORT_INTERVAL, self.rows.next()).await;
-            if self.has_rows && let Ok(Some(Ok(batch))) = next {
+            if self.has_rows
+                && let Ok(Some(Ok(batch))) = next
+            {
                 return Ok(Some(batch));
             }
             // The error of a part says more than the broken exchange that it causes.

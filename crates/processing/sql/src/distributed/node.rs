@@ -86,7 +86,12 @@ impl Engine {
     }
 
     /// Never waits for a slot, because two queries could then wait for each other.
-    async fn run_part(&self, query: u64, user: Option<String>, mut stream: Box<dyn NodeStream>) -> Result<(), Error> {
+    async fn run_part(
+        &self,
+        query: u64,
+        user: Option<String>,
+        mut stream: Box<dyn NodeStream>,
+    ) -> Result<(), Error> {
         self.nodes()?.catch_up().await.map_err(unavailable)?;
         let workers = self.workers().ok_or(Error::Stopping)?;
         let _slot = workers.parts.try_acquire().map_err(unavailable)?;

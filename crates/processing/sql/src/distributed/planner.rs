@@ -13,9 +13,9 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::execution::context::QueryPlanner;
 use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::logical_expr::LogicalPlan;
+use datafusion::physical_plan::analyze::AnalyzeExec;
 use datafusion::physical_plan::scalar_subquery::ScalarSubqueryExec;
 use datafusion::physical_plan::{ExecutionPlan, replace_children_if_necessary};
-use datafusion::physical_plan::analyze::AnalyzeExec;
 use datafusion_distributed::{
     DesiredTaskCountEvent, DesiredTaskCountEventResponse, DesiredTaskCountHandler, DistributedExt,
     DistributedLeafExec, RouteTasksEvent, RouteTasksEventResponse, RouteTasksHandler,
@@ -64,7 +64,12 @@ pub(super) fn large_scans(plan: &Plan, records_min: u64) -> Result<Option<Vec<To
 impl Placement {
     /// Splits a plan into stages, and returns it with the session in which it runs. The error is the
     /// reason why it must run on one node.
-    pub async fn distribute(&self, state: &SessionState, plan: &Plan, codec: &Codec) -> Result<(SessionState, Plan)> {
+    pub async fn distribute(
+        &self,
+        state: &SessionState,
+        plan: &Plan,
+        codec: &Codec,
+    ) -> Result<(SessionState, Plan)> {
         check_portable(plan)?;
         let mut state = SessionStateBuilder::new_from_existing(state.clone())
             .with_distributed_planner()
@@ -72,7 +77,9 @@ impl Placement {
         let config = state.config_mut();
         config.set_distributed_max_tasks_per_stage(self.nodes.len())?;
         config.set_distributed_metrics_collection(plan.is::<AnalyzeExec>())?;
-        config.set_distributed_worker_connection_buffer_budget_bytes(EXCHANGE_BUFFER_BYTES as usize)?;
+        config.set_distributed_worker_connection_buffer_budget_bytes(
+            EXCHANGE_BUFFER_BYTES as usize,
+        )?;
         // Each task runs all inputs of a union, so that it reads the partitions of its own node.
         config.set_distributed_children_isolator_unions(false)?;
         config.set_distributed_desired_task_count_handler(self.clone());
@@ -186,7 +193,9 @@ fn split(state: &SessionState, plan: Plan) -> BoxFuture<'_, Result<Plan>> {
             .with_distributed_planner()
             .build();
         let planner = planning.query_planner();
-        planner.create_physical_plan(&LogicalPlan::default(), state).await
+        planner
+            .create_physical_plan(&LogicalPlan::default(), state)
+            .await
     })
 }
 

@@ -7,8 +7,8 @@ use arrow::datatypes::Schema;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::physical_expr::expressions::Literal;
-use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_expr::scalar_subquery::ScalarSubqueryExpr;
+use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{DisplayFormatType, ExecutionPlan, Partitioning};
 use datafusion_distributed::{DistributedExec, DistributedLeafExec};
@@ -48,15 +48,20 @@ pub(super) fn check_stages(plan: &Plan, codec: &Codec) -> Result<()> {
     }
     let sent = plan.clone().transform_up(|node| {
         check_exchange(&node)?;
-        Ok(if let Some(leaf) = node.downcast_ref::<DistributedLeafExec>() {
-            Transformed::yes(leaf.original().clone())
-        } else if node.is::<DistributedExec>() || node.name().ends_with("AnalyzeExec") {
-            Transformed::yes(node.children()[0].clone())
-        } else {
-            Transformed::no(node)
-        })
+        Ok(
+            if let Some(leaf) = node.downcast_ref::<DistributedLeafExec>() {
+                Transformed::yes(leaf.original().clone())
+            } else if node.is::<DistributedExec>() || node.name().ends_with("AnalyzeExec") {
+                Transformed::yes(node.children()[0].clone())
+            } else {
+                Transformed::no(node)
+            },
+        )
     })?;
-    check_equal(&sent.data, &codec.decode(&codec.encode(sent.data.clone())?)?)
+    check_equal(
+        &sent.data,
+        &codec.decode(&codec.encode(sent.data.clone())?)?,
+    )
 }
 
 /// Refuses the exchanges with which `datafusion-distributed` 4 gives wrong answers.
@@ -73,13 +78,17 @@ fn check_exchange(node: &Plan) -> Result<()> {
         }
         // Each task would take its share for all rows.
         ("CoalescePartitionsExec" | "SortPreservingMergeExec", "NetworkShuffleExec")
-        | ("NetworkCoalesceExec", "RepartitionExec") => local_only("a merge of repartitioned rows")?,
+        | ("NetworkCoalesceExec", "RepartitionExec") => {
+            local_only("a merge of repartitioned rows")?
+        }
         _ => {}
     }
     // The library encodes these expressions without our codec.
     if let Partitioning::Hash(keys, _) = &node.properties().partitioning {
         for key in keys {
-            if key.exists(|one| Ok(one.is::<ScalarFunctionExpr>() || one.is::<ScalarSubqueryExpr>()))? {
+            if key.exists(|one| {
+                Ok(one.is::<ScalarFunctionExpr>() || one.is::<ScalarSubqueryExpr>())
+            })? {
                 return local_only("a function or subquery in a partitioning key");
             }
         }
@@ -100,7 +109,12 @@ fn check_windows(node: &Plan) -> Result<()> {
 /// Literals and results of functions lose their metadata, so JSON would become text.
 fn check_expression(expression: &Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion> {
     let has_own_field = expression.is::<Literal>() || expression.is::<ScalarFunctionExpr>();
-    if has_own_field && !expression.return_field(&Schema::empty())?.metadata().is_empty() {
+    if has_own_field
+        && !expression
+            .return_field(&Schema::empty())?
+            .metadata()
+            .is_empty()
+    {
         local_only(COMPUTED_JSON)?;
     }
     Ok(TreeNodeRecursion::Continue)
@@ -116,8 +130,14 @@ fn check_equal(original: &Plan, decoded: &Plan) -> Result<()> {
     if before != after {
         return local_only(&format!("{before}, which is decoded as {after},"));
     }
-    let [before, after] = [original, decoded]
-        .map(|node| Vec::from_iter(node.schema().fields().iter().map(|field| field.metadata().clone())));
+    let [before, after] = [original, decoded].map(|node| {
+        Vec::from_iter(
+            node.schema()
+                .fields()
+                .iter()
+                .map(|field| field.metadata().clone()),
+        )
+    });
     if before != after {
         return local_only(COMPUTED_JSON);
     }

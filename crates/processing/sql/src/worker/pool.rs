@@ -90,7 +90,12 @@ impl Workers {
     }
 
     /// Like [`Self::lease`], and counts the worker's memory for `user`.
-    pub(crate) fn lease_for(self: &Arc<Self>, engine: &Engine, session: Option<Session>, user: Option<String>) -> Result<Worker, Error> {
+    pub(crate) fn lease_for(
+        self: &Arc<Self>,
+        engine: &Engine,
+        session: Option<Session>,
+        user: Option<String>,
+    ) -> Result<Worker, Error> {
         let _io = self.io.enter();
         let idle = std::iter::from_fn(|| self.idle.lock().pop())
             .find(|(_, process)| process.link.failure().is_none());
@@ -100,11 +105,9 @@ impl Workers {
         };
         let mut worker = Worker::new(process, engine, session)?;
         worker.pool = Some(self.clone());
-        let counted = self.clone().count_memory(
-            worker.process.clone(),
-            user,
-            engine.shared()?,
-        );
+        let counted = self
+            .clone()
+            .count_memory(worker.process.clone(), user, engine.shared()?);
         worker
             .tasks
             .spawn_until_stopped("count the memory of an SQL worker", counted);

@@ -98,10 +98,10 @@ impl Services {
                 crate::distributed::serve_placement(&self.engine, request, channel).await
             }
             "tunnel" => {
- let session = self.session.as_ref();
- let user = session.and_then(|one| Some(one.access.claimant()?.user));
- crate::distributed::serve_tunnel(&self.engine, user, request, channel).await
- }
+                let session = self.session.as_ref();
+                let user = session.and_then(|one| Some(one.access.claimant()?.user));
+                crate::distributed::serve_tunnel(&self.engine, user, request, channel).await
+            }
             _ => Err(malformed(name)),
         }
     }
