@@ -172,6 +172,9 @@ impl<'a> Session<'a> {
     }
 
     async fn ready(&mut self) -> Result<(), Error> {
+        for warning in self.connection.take_warnings() {
+            self.writer.warn(&warning)?;
+        }
         if self.transaction == TransactionStatus::Idle {
             self.end_transaction();
         }

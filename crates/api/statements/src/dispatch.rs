@@ -10,6 +10,7 @@ use crate::saved_views::QuorumViews;
 use crate::streams::{Created, Streams};
 use crate::system::System;
 use crate::{OtherNodes, Ports, Transaction};
+use futures::StreamExt;
 use futures::future::BoxFuture;
 use millstream_access::Caller;
 use millstream_runtime::{Runtime, Tasks};
@@ -296,9 +297,17 @@ impl Statements {
         let query = planned.await.map_err(|error| measurement.fail(error))?;
         client.warnings.lock().extend(query.warnings());
         measurement.set_stats(query.watch_stats());
+        let take_notices = query.watch_notices();
         let rows = running_query.rows(query, destination);
+        let mut batches = measurement.track(rows.batches);
+        let warnings = client.warnings.clone();
+        let batches = futures::stream::poll_fn(move |task| {
+            let next = std::task::ready!(batches.poll_next_unpin(task));
+            warnings.lock().extend(take_notices());
+            std::task::Poll::Ready(next)
+        });
         Ok(Rows {
-            batches: measurement.track(rows.batches),
+            batches: batches.boxed(),
             ..rows
         })
     }

@@ -221,7 +221,9 @@ impl Statements {
             }
         }
         let outcome = self.run(&client, request(last), true).await?;
-        let rows = encode(outcome, format, &mut counts, &mut warnings);
+        let mut rows = encode(outcome, format, &mut counts, &mut warnings).peekable();
+        // A query has all its warnings at its first row.
+        std::pin::Pin::new(&mut rows).peek().await;
         let body = futures::stream::iter(bodies.into_iter().map(Ok))
             .chain(rows)
             .boxed();

@@ -120,6 +120,8 @@ pub struct Settings {
     pub sql_memory_bytes: usize,
     /// Memory limit of all queries together.
     pub sql_total_memory_bytes: usize,
+    /// `sql.spill.bytes`.
+    pub sql_spill_bytes: u64,
     /// Time limit of one query.
     pub sql_time: Duration,
     /// Number of scanned records from which a query runs on all nodes.
@@ -255,6 +257,7 @@ impl Settings {
             sql_memory_bytes: values.number("sql.memory.bytes")?,
             sql_total_memory_bytes: values.number("sql.memory.total.bytes")?,
             sql_distributed_records: values.number("sql.distributed.min.records")?,
+            sql_spill_bytes: values.number("sql.spill.bytes")?,
             sql_time: Duration::from_millis(values.number("sql.time.ms")?),
             sql_concurrency: values.number("sql.concurrency")?,
             task_commit_interval: Duration::from_millis(values.number("task.commit.interval.ms")?),

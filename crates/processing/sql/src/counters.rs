@@ -19,6 +19,8 @@ pub(crate) struct Counters {
     left_out: Mutex<BTreeMap<(Subject, Part), u64>>,
     /// Warnings about the views and tables that the query reads. Its planning finds them.
     warnings: Mutex<BTreeSet<String>>,
+    /// Warnings that arise while the query runs. Their reader takes them.
+    pub(crate) notices: Mutex<Vec<String>>,
     /// Number of calls that the worker has made to the node.
     node_calls: AtomicU64,
     /// Error of a scan. An exchange between nodes would keep only its text.

@@ -2,9 +2,10 @@
 //! the current topics.
 
 use crate::admission::Admission;
+use crate::attempts::Attempts;
 use crate::catalog::{CATALOG, Catalog, PUBLIC};
 use crate::counters::Counters;
-use crate::distributed::{self, Distribution};
+use crate::distributed::Distribution;
 use crate::files::{self, BucketConnections, Files, OpenFiles, Stores};
 use crate::limits::{
     BATCH_ROWS_MAX, CONSTANTS_BYTES_MAX, LISTINGS_MAX, SMALL_BATCH_ROWS_MAX, THREADS_MAX,
@@ -12,6 +13,7 @@ use crate::limits::{
 use crate::log::{Log, SharedSystem};
 use crate::memory_pool::{QueryPool, SharedMemory};
 use crate::query::{Context, QueryStream, Threads};
+use crate::spill::BYTES_PER_BATCH_ROW;
 use crate::stream::{StreamSpec, compile};
 use crate::topic::latest::LatestTable;
 use crate::topic::optimizer_rules::physical_rules;
@@ -32,6 +34,7 @@ use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{SendableRecordBatchStream, SessionState, SessionStateBuilder};
 use datafusion::logical_expr::LogicalPlan;
+use datafusion::physical_plan::ExecutionPlan;
 use datafusion::prelude::SessionConfig;
 use futures::future::BoxFuture;
 use futures::future::{FutureExt, select};
@@ -491,32 +494,49 @@ async fn start(
 
 /// Optimizes a plan and starts it.
 pub(crate) async fn execute_plan(
-    mut state: SessionState,
+    state: SessionState,
     context: &Arc<Context>,
     mut logical: LogicalPlan,
 ) -> Result<SendableRecordBatchStream, DataFusionError> {
     if !context.bindings.is_continuous.load(Ordering::Relaxed) {
         logical = files::plan::with_tables(logical)?;
     }
-    let optimized = optimize(&state, &logical)?;
-    if files::plan::keeps_order(&optimized)? {
-        state.config_mut().options_mut().execution.target_partitions = 1;
-    }
-    // Operators copy a constant for each row of a batch, so large constants need smaller batches.
-    let rows_max = if reads_topics(&optimized)? {
-        BATCH_ROWS_MAX
-    } else {
-        SMALL_BATCH_ROWS_MAX
-    };
-    let rows = (CONSTANTS_BYTES_MAX / constant_bytes_max(&optimized)?.max(1)).clamp(1, rows_max);
-    *state.config_mut() = state.config().clone().with_batch_size(rows);
     let views = &context.materialized;
     context.log.end_between_transactions(views).await?;
     let warning = context.log.end_between_commits(views.clock.clone()).await?;
     context.counters.warn(Vec::from_iter(warning));
+    let attempts = Attempts {
+        state,
+        context: context.clone(),
+        logical,
+    };
+    attempts.run().boxed().await
+}
+
+/// Returns the optimized and the physical form of a plan, and adapts the options of `state` to it.
+pub(crate) async fn physical_plan(
+    state: &mut SessionState,
+    context: &Arc<Context>,
+    logical: &LogicalPlan,
+) -> Result<(LogicalPlan, Arc<dyn ExecutionPlan>), DataFusionError> {
+    let optimized = optimize(state, logical)?;
+    if files::plan::keeps_order(&optimized)? {
+        state.config_mut().options_mut().execution.target_partitions = 1;
+    }
+    // Operators copy a constant for each row of a batch, so large constants need smaller batches.
+    let mut rows_max = if reads_topics(&optimized)? {
+        BATCH_ROWS_MAX
+    } else {
+        SMALL_BATCH_ROWS_MAX
+    };
+    if state.runtime_env().disk_manager.tmp_files_enabled() {
+        rows_max = (context.limits.memory_bytes_max / BYTES_PER_BATCH_ROW).clamp(1, rows_max);
+    }
+    let rows = (CONSTANTS_BYTES_MAX / constant_bytes_max(&optimized)?.max(1)).clamp(1, rows_max);
+    *state.config_mut() = state.config().clone().with_batch_size(rows);
     let mut physical = state
         .query_planner()
-        .create_physical_plan(&optimized, &state)
+        .create_physical_plan(&optimized, &*state)
         .await?;
     let notices = files::plan::notices(context, &optimized, &physical)?;
     context.counters.warn(notices);
@@ -531,7 +551,5 @@ pub(crate) async fn execute_plan(
         *state.config_mut() = state.config().clone().with_batch_size(fitting);
         physical = shrink_filters(physical, fitting)?;
     }
-    distributed::execute(&state, context, &optimized, physical)
-        .boxed()
-        .await
+    Ok((optimized, physical))
 }

@@ -12,6 +12,7 @@
 //! the error of this crate.
 
 mod admission;
+mod attempts;
 mod catalog;
 mod condition;
 mod counters;
@@ -26,6 +27,7 @@ pub mod objects;
 mod output;
 mod query;
 mod session;
+mod spill;
 mod stream;
 mod system;
 mod table_references;

@@ -1,13 +1,18 @@
 //! Limits of running queries.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Limits of the engine and of each query.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct Limits {
-    /// Memory limit of one query for joins, sorts, groups and buffered data. A query that exceeds
-    /// it fails; nothing is spilled to disk.
+    /// Memory limit of one query for joins, sorts, groups and buffered data.
     pub memory_bytes_max: usize,
+    /// Size limit of the spill files of one query. With 0, a query fails at its memory limit.
+    pub spill_bytes_max: u64,
+    pub spill_folder: PathBuf,
+    /// Set by tests to skip the attempts in memory.
+    pub spills_at_once: bool,
     /// Memory limit of all queries together. It is never below that of one query.
     pub total_memory_bytes_max: usize,
     /// A query whose client has not read for this long loses its slot if another query needs it.
@@ -26,6 +31,9 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             memory_bytes_max: 1 << 30,
+            spill_bytes_max: 0,
+            spill_folder: PathBuf::new(),
+            spills_at_once: false,
             total_memory_bytes_max: 2 << 30,
             idle_max: Duration::from_secs(3),
             time_max: Duration::from_secs(300),

@@ -2,9 +2,9 @@
 //! against its user's share of that limit.
 
 use crate::{Error, Limits};
-use datafusion::common::Result;
+use datafusion::common::{Result, resources_err};
 use datafusion::execution::memory_pool::{
-    GreedyMemoryPool, MemoryLimit, MemoryPool, MemoryReservation,
+    GreedyMemoryPool, MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation,
 };
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
@@ -24,8 +24,23 @@ pub(crate) struct SharedMemory {
     users: Mutex<BTreeMap<String, Weak<AtomicUsize>>>,
 }
 
+/// Division of a query's memory among its operators.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Policy {
+    Greedy,
+    /// Three quarters, while the query can still run again. Joins and groups double their memory
+    /// before they ask, and the system would end the worker at one and a half times the limit.
+    Cautious,
+    /// The operators that can spill get equal shares of one half. Scans and merges need the other.
+    Spilling,
+}
+
 #[derive(Debug)]
 pub(crate) struct QueryPool {
+    pub(crate) policy: Mutex<Policy>,
+    /// Number of operators that can spill.
+    spilling: AtomicUsize,
+    bytes_max: usize,
     own: GreedyMemoryPool,
     /// Reserved memory of all queries.
     total_bytes: Arc<AtomicUsize>,
@@ -49,6 +64,9 @@ impl QueryPool {
     pub(crate) fn new(limits: &Limits, shared: &SharedMemory, user: Option<String>) -> Self {
         let total_bytes_max = limits.total_memory_bytes_max.max(limits.memory_bytes_max);
         Self {
+            policy: Mutex::new(Policy::Greedy),
+            spilling: AtomicUsize::new(0),
+            bytes_max: limits.memory_bytes_max,
             own: GreedyMemoryPool::new(limits.memory_bytes_max),
             total_bytes: shared.total_bytes.clone(),
             total_bytes_max,
@@ -69,6 +87,16 @@ impl MemoryPool for QueryPool {
         "query"
     }
 
+    fn register(&self, consumer: &MemoryConsumer) {
+        self.spilling
+            .fetch_add(can_spill(consumer).into(), Ordering::Relaxed);
+    }
+
+    fn unregister(&self, consumer: &MemoryConsumer) {
+        self.spilling
+            .fetch_sub(can_spill(consumer).into(), Ordering::Relaxed);
+    }
+
     fn grow(&self, reservation: &MemoryReservation, bytes: usize) {
         self.own.grow(reservation, bytes);
         self.total_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -82,6 +110,20 @@ impl MemoryPool for QueryPool {
     }
 
     fn try_grow(&self, reservation: &MemoryReservation, bytes: usize) -> Result<()> {
+        let consumer = reservation.consumer();
+        let policy = *self.policy.lock();
+        let is_refused = match policy {
+            Policy::Cautious => self.own.reserved() + bytes > self.bytes_max / 4 * 3,
+            // An operator without rows has nothing to spill.
+            Policy::Spilling if can_spill(consumer) && reservation.size() > 0 => {
+                let operators = self.spilling.load(Ordering::Relaxed);
+                reservation.size() + bytes > self.bytes_max / 2 / operators
+            }
+            Policy::Spilling | Policy::Greedy => false,
+        };
+        if is_refused {
+            return resources_err!("{} exceeds its share", consumer.name());
+        }
         self.own.try_grow(reservation, bytes)?;
         let total = self.total_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let of_user = self.user_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
@@ -116,10 +158,14 @@ impl MemoryPool for QueryPool {
     }
 }
 
+/// A sort-merge join spills the rows of one key, but does not declare it.
+fn can_spill(consumer: &MemoryConsumer) -> bool {
+    consumer.can_spill() || consumer.name().starts_with("SMJStream")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use datafusion::execution::memory_pool::MemoryConsumer;
 
     #[test]
     fn queries_share_one_limit_and_small_ones_always_run() {

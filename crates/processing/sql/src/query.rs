@@ -173,6 +173,12 @@ impl QueryStream {
         self.context.counters.warnings()
     }
 
+    /// Returns a function that takes the warnings that have arisen since the query was planned.
+    pub fn watch_notices(&self) -> impl Fn() -> Vec<String> + Send + 'static {
+        let counters = self.context.counters.clone();
+        move || std::mem::take(&mut *counters.notices.lock())
+    }
+
     /// Returns a function that reads the statistics. It can outlive the stream.
     pub fn watch_stats(&self) -> impl Fn() -> Stats + Send + 'static {
         let context = self.context.clone();

@@ -18,7 +18,13 @@ use std::sync::Arc;
 
 /// Starts the SQL engine and registers streams with the task host.
 pub fn start(settings: &Settings, ports: Ports) -> Result<Arc<Statements>, Error> {
+    // A worker that is killed while it creates a file leaves it behind, empty.
+    let spill_folder = settings.data_dir.join("spill");
+    let _ = std::fs::remove_dir_all(&spill_folder);
     let limits = Limits {
+        spill_folder,
+        spill_bytes_max: settings.sql_spill_bytes,
+        spills_at_once: cfg!(debug_assertions) && std::env::var_os("MILLSTREAM_SPILL").is_some(),
         memory_bytes_max: settings.sql_memory_bytes,
         total_memory_bytes_max: settings.sql_total_memory_bytes,
         time_max: settings.sql_time,

@@ -139,10 +139,11 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "sql.memory.bytes",
         Long,
         "1073741824",
-        "Maximum memory of one query in bytes; its worker process may allocate 1.5 times as much plus 128 MiB. A higher value allows larger joins and sorts. On a machine or in a container with less than 8 GiB, the default is an eighth of the memory, and at least 128 MiB.",
+        "Maximum memory of one query in bytes; its worker process may allocate 1.5 times as much plus 128 MiB. With a higher value, fewer joins, sorts and groups need the disk. On a machine or in a container with less than 8 GiB, the default is an eighth of the memory, and at least 128 MiB.",
     )
     .min(1_048_576),
     ConfigDef::new("sql.memory.total.bytes", Long, "2147483648", "Maximum memory of all queries together in bytes, without the first 96 MiB of each; at least sql.memory.bytes. Beyond it, large queries fail. All streams and materialized views of a node together get the same amount again. On a machine or in a container with less than 8 GiB, the default is a quarter of the memory, and at least 256 MiB.").min(1_048_576),
+    ConfigDef::new("sql.spill.bytes", Long, "10737418240", "Maximum disk space of one query in bytes. A query that is too large for sql.memory.bytes runs again with temporary files in the data folder. With 0 it fails instead.").min(0),
     ConfigDef::new("sql.time.ms", Long, "300000", "Queries are cancelled after this many milliseconds. A stream or materialized view gets as much CPU time for each batch.").min(1),
     ConfigDef::new(
         "ssl.client.auth",

@@ -11,6 +11,7 @@ use millstream_os::{anonymous_bytes, cpu_time};
 use millstream_runtime::{Runtime, Tasks};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -123,6 +124,7 @@ impl Workers {
         let _io = self.io.enter();
         let limits = Limits {
             memory_bytes_max,
+            spill_bytes_max: 0,
             ..self.limits.clone()
         };
         Worker::new(self.start(limits, false)?, engine, None)
@@ -233,7 +235,8 @@ impl Workers {
         })
     }
 
-    /// Counts a worker against the memory of all queries, and kills it if it grows beyond that.
+    /// Counts a worker against the memory of all queries, and kills it if it grows beyond that, or
+    /// if it spills while the log needs the disk.
     async fn count_memory(
         self: Arc<Self>,
         process: Arc<Process>,
@@ -248,6 +251,13 @@ impl Workers {
             let bytes = resident.saturating_sub(IDLE_BYTES_MAX);
             if let Err(error) = reservation.try_resize(bytes.min(self.limits.memory_bytes_max)) {
                 process.link.fail(engine.context().explain(error));
+                return process.tasks.stop();
+            }
+            let services = process.services.lock().clone();
+            if services.is_some_and(|one| one.spills.load(Ordering::Relaxed))
+                && let Err(error) = crate::spill::check_room(&engine).await
+            {
+                process.link.fail(error);
                 return process.tasks.stop();
             }
         }
@@ -279,6 +289,7 @@ impl Worker {
             files: QueryFiles::new(engine, session.as_ref()),
             session,
             tasks: tasks.clone(),
+            spills: false.into(),
         }));
         Ok(Self {
             process,

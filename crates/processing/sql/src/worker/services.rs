@@ -11,6 +11,7 @@ use millstream_task::{Error as TaskError, TopicView};
 use millstream_types::{Offset, TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Time that a failed query waits for the new topic of a view.
@@ -59,6 +60,8 @@ pub(super) struct Services {
     pub(super) session: Option<Session>,
     pub(super) files: QueryFiles,
     pub(super) tasks: Tasks,
+    /// Set once the query uses the disk.
+    pub(super) spills: AtomicBool,
 }
 
 impl Services {
@@ -82,6 +85,11 @@ impl Services {
             }
             "read" => channel.send(self.read(request.head()?).await).await,
             "files" => self.files.serve(request, channel).await,
+            "spill" => {
+                crate::spill::check_room(&self.engine).await?;
+                self.spills.store(true, Ordering::Relaxed);
+                channel.send(Message::default()).await
+            }
             "view health" => {
                 let (topic, on_partial) = request.head()?;
                 let health = self.context().view_health(&topic, on_partial).await?;

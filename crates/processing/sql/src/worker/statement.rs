@@ -53,6 +53,7 @@ struct Planned {
 struct Progress {
     stats: Stats,
     left_out: Vec<LeftOut>,
+    notices: Vec<String>,
     is_last: bool,
 }
 
@@ -134,6 +135,11 @@ impl RemoteRows {
             self.context
                 .counters
                 .set(progress.stats, &progress.left_out);
+            self.context
+                .counters
+                .notices
+                .lock()
+                .extend(progress.notices);
             if let Some(part) = message.parts.first() {
                 return Ok(Some((batch::decode(part)?, self)));
             }
@@ -260,6 +266,7 @@ impl ServedQuery<'_> {
                     ..context.counters.stats()
                 },
                 left_out: context.counters.left_out(),
+                notices: query.watch_notices()(),
                 is_last,
             };
             self.channel
