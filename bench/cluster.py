@@ -31,22 +31,33 @@ NODES = DIR / "cluster-millstream"
 @contextlib.contextmanager
 def millstream():
     """Runs three nodes. Yields their addresses and process ids, in the order of the node ids."""
+    with nodes(3) as (listeners, processes):
+        yield [one["kafka"] for one in listeners], [str(process.pid) for process in processes]
+
+
+@contextlib.contextmanager
+def nodes(count, settings=(), data=None):
+    """Runs a cluster, whose first node starts with a copy of the folder `data`. Yields the listeners and the processes."""
     binary = broker.variable("MILLSTREAM_BINARY", "the path of the binary, such as target/dist/millstream")
     shutil.rmtree(NODES, ignore_errors=True)
     NODES.mkdir(parents=True)
+    if data:
+        shutil.copytree(data, NODES / "1")
+    names = [str(node + 1) for node in range(count)]
     processes, listeners = [], []
     try:
-        for node in "123":
+        for node in names:
             command = [binary, "serve", "--data-dir", NODES / node, "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0",
-                       "--set", "cluster.listener=127.0.0.1:0", *(["--join", listeners[0]["cluster"]] if listeners else [])]
+                       "--set", "cluster.listener=127.0.0.1:0", *(["--join", listeners[0]["cluster"]] if listeners else []),
+                       *(f"--set={setting}" for setting in settings)]
             with open(NODES / f"{node}.log", "w") as log:
                 processes.append(subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True))
             listeners.append(listeners_of(processes[-1]))
-        subprocess.run([binary, "cluster", "status", "--wait"], env=os.environ | {"MILLSTREAM_HTTP": listeners[0]["http"]},
+        subprocess.run([binary, "cluster", "status", "--wait", str(count)], env=os.environ | {"MILLSTREAM_HTTP": listeners[0]["http"]},
                        stdout=subprocess.DEVNULL, check=True, timeout=broker.LIMIT_S)
-        yield [one["kafka"] for one in listeners], [str(process.pid) for process in processes]
+        yield listeners, processes
     finally:
-        for node, process in zip("123", processes):
+        for node, process in zip(names, processes):
             process.kill()
             process.wait()
             shutil.rmtree(NODES / node, ignore_errors=True)

@@ -2,22 +2,32 @@
 """Measures SQL over the Iceberg tables of topics against DuckDB on the same files, and compares the results.
 
     lake.py [--scale 1] [--events 10000000] [--runs 3] [--log-runs 1] [--only q1,count]
+    lake.py [--scale 1] [--memory 268435456] [--nodes 1,3,5] [--set NAME=VALUE] [--only q1,q9]
 
 It loads TPC-H (--scale 0 skips it) and generated events (--events 0 skips them) as JSON, queries the log, converts the topics, and
 queries the tables. The figures are CPU seconds: for Millstream those of the node and its workers, after one run that warms the caches.
 --log-runs 0 skips the log, which takes most of the time. A quick check: --scale 0.01 --events 100000 --runs 1.
+
+The second form runs each query of TPC-H once: on one node with --memory as sql.memory.bytes, and on clusters of the sizes in --nodes
+with the lowest threshold for distribution. It reports whether the answer is DuckDB's, whether the query spilled or was distributed,
+the CPU seconds of all nodes and workers, and the bytes between the nodes. The rows are only in the tables, so new nodes copy no log.
+BENCH_DIR keeps them in the folder tpch-SCALE for later runs. This form needs `unshare` and `ip`, to count bytes in its own network.
 
 Environment: MILLSTREAM_BINARY and BENCH_DIR as for broker.py, with 6 GB free.
 Needs `pip install duckdb==1.5.5 duckdb-extension-tpch==1.5.5 duckdb-extension-avro==1.5.5 duckdb-extension-iceberg==1.5.5`.
 """
 import argparse
 import decimal
+import http.client
 import importlib
 import json
 import math
 import os
+import pathlib
+import pickle
 import shutil
 import subprocess
+import sys
 import time
 import urllib.error
 import urllib.request
@@ -25,6 +35,7 @@ import urllib.request
 import duckdb
 
 import broker
+import cluster
 import functions
 import results
 
@@ -44,6 +55,8 @@ EVENT_QUERIES = {
     "like": "SELECT count(*) FROM events WHERE page LIKE '%777%'",
     "top 10 of many groups": "SELECT page, count(*) FROM events GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 10",
 }
+FIGURES = "equal | spilled | distributed | CPU s | MiB between nodes"
+CELLS = "{:d} | {:d} | {:d} | {:.2f} | {:,.1f}"
 TYPES = {"VARCHAR": "text", "DOUBLE": "double precision"}
 
 
@@ -54,16 +67,24 @@ class Node(functions.Node):
     def command(self):
         return [*super().command(), "--set", f"tier.url=file://{self.store}"]
 
-    def run(self, *words, **options):
-        return subprocess.run([self.binary, *words], env={**os.environ, "MILLSTREAM_HTTP": self.http}, check=True, stdout=subprocess.DEVNULL, **options)
+    def run(self, *words, check=True, **options):
+        return subprocess.run([self.binary, *words], env={**os.environ, "MILLSTREAM_HTTP": self.http}, check=check, stdout=subprocess.DEVNULL, **options)
+
+    def ask(self, sql):
+        """Returns the lines of the answer, and its notices."""
+        request = urllib.request.Request(f"http://{self.http}/v1/sql", json.dumps({"query": sql}).encode(), {"content-type": "application/json"})
+        with urllib.request.urlopen(request, timeout=600) as answer:
+            return answer.read().splitlines(), answer.headers.get("millstream-warnings", "")
 
     def rows(self, sql):
-        request = urllib.request.Request(f"http://{self.http}/v1/sql", json.dumps({"query": sql}).encode(), {"content-type": "application/json"})
         try:
-            with urllib.request.urlopen(request, timeout=600) as answer:
-                return [list(json.loads(line).values()) for line in answer]
+            return parse(self.ask(sql)[0])
         except urllib.error.HTTPError as error:
             raise SystemExit(f"{sql}: {error.read().decode()}") from None
+
+
+def parse(lines):
+    return [list(json.loads(line).values()) for line in lines]
 
 
 def connect():
@@ -112,7 +133,7 @@ def check(name, ours, theirs):
             return math.isclose(float(value), expected, rel_tol=1e-9, abs_tol=1e-6)
         return str(value) == str(expected)
 
-    assert len(ours) == len(theirs), (name, len(ours), len(theirs))
+    assert len(ours) == len(theirs), (name, len(ours), len(theirs), ours[-1:])
     for row, expected in zip(ours, theirs):
         assert all(is_same(*pair) for pair in zip(row, expected, strict=True)), (name, row, expected)
 
@@ -146,6 +167,117 @@ def compare(node, peer, title, queries, args):
             table.add(name, "CPU s", on_peer[name][1], seconds)
 
 
+def prepare(node, scale):
+    """Returns a folder with a stopped node that has TPC-H in its tables, its store, and the queries with DuckDB's answers."""
+    folder = broker.DIR / f"tpch-{scale:g}"
+    if (folder / "answers").exists():
+        return folder
+    for stale in (folder, node.store):
+        shutil.rmtree(stale, ignore_errors=True)
+    folder.mkdir(parents=True)
+    peer = connect()
+    peer.execute(f"CALL dbgen(sf = {scale})")
+    answers = {f"q{number}": (sql, peer.execute(sql).fetchall()) for number, sql in peer.execute("FROM tpch_queries()").fetchall()}
+    with cluster.nodes(1, [f"tier.url=file://{node.store}"]) as ([listeners], [process]):
+        node.http = listeners["http"]
+        for table, in peer.execute("SELECT table_name FROM duckdb_tables()").fetchall():
+            topic = f"tpch_{table}"
+            print(f"# {time.strftime('%T')} loading {table}", file=sys.stderr)
+            columns = ", ".join(peer.table(table).columns)
+            peer.execute(f"ALTER TABLE {table} RENAME TO {topic}")
+            load(node, peer, topic)
+            node.run("topic", "alter", topic, "--config", "lake.enable=true", "--config", "lake.raw.enable=false")
+            broker.until(lambda: node.run("lake", "commit", topic, check=False).returncode == 0, f"the table of {topic}")
+            node.run("topic", "empty", topic, "--yes")
+            node.rows(f'CREATE VIEW {table} AS SELECT {columns} FROM "{topic}$history"')
+        until_quiet([process])
+        process.terminate()
+        process.wait()
+        shutil.move(cluster.NODES / "1", folder / "data")
+    shutil.move(node.store, folder / "store")
+    (folder / "answers").write_bytes(pickle.dumps(answers))
+    return folder
+
+
+def cpu_s_of(processes):
+    return sum(broker.family_cpu_s(process.pid) for process in processes)
+
+
+def until_quiet(processes):
+    """Waits up to 20 seconds for the end of merges and moves, whose CPU time would count for the queries."""
+    for _ in range(20):
+        before = cpu_s_of(processes)
+        time.sleep(1)
+        if cpu_s_of(processes) - before < 0.03 * len(processes):
+            return
+    print("# the nodes are still busy", file=sys.stderr)
+
+
+def traffic():
+    """Returns the bytes and the TCP connections that the loopback interface has had."""
+    names, values = (line.split() for line in pathlib.Path("/proc/net/snmp").read_text().splitlines() if line.startswith("Tcp:"))
+    return int(pathlib.Path("/proc/net/dev").read_text().partition("lo:")[2].split()[0]), int(values[names.index("PassiveOpens")])
+
+
+def attempt(node, processes, sql, expected):
+    """Runs a query. Returns its figures in the order of FIGURES, and a remark."""
+    plan, lines, notices, failure = "", [], "", ""
+    before = cpu_s_of(processes), *traffic()
+    try:
+        try:
+            lines, notices = node.ask(sql)
+        finally:
+            seconds, sent, connections = (now - then for now, then in zip((cpu_s_of(processes), *traffic()), before))
+        check("differs", parse(lines), expected)
+        plan = parse(node.ask(f"EXPLAIN {sql}")[0])[-1][-1] if len(processes) > 1 else ""
+    except urllib.error.HTTPError as error:
+        failure = f"{error.code} {error.read().decode()}"
+    except (AssertionError, OSError, TypeError, ValueError, http.client.HTTPException) as error:
+        failure = repr(error)
+    # A query opens one connection to each node even if it then stays local. Only tasks open more.
+    is_distributed = "Network" in plan and "ran again" not in notices and connections >= 2 * len(processes) - 1
+    mib = (sent - sum(map(len, lines)) - len(lines)) / 2**20 if len(processes) > 1 else 0
+    remark = failure or plan.partition("Runs on one node: ")[2] or notices
+    return (not failure, "ran again with the disk" in notices, is_distributed, seconds, mib), " ".join(remark.replace("|", "/").split())[:300]
+
+
+def run_on(node, folder, title, count, settings, args):
+    """Runs TPC-H on a new cluster, and returns the sums of the figures."""
+    shutil.rmtree(node.store, ignore_errors=True)
+    shutil.copytree(folder / "store", node.store)
+    answers = pickle.loads((folder / "answers").read_bytes())
+    with cluster.nodes(count, [f"tier.url=file://{node.store}", *settings, *args.set], folder / "data") as (listeners, processes):
+        node.http = listeners[0]["http"]
+        # This query only starts the workers.
+        attempt(node, processes, *answers["q6"])
+        until_quiet(processes)
+        table, rows = results.Table(f"TPC-H on {title}", f"| query | {FIGURES} | remarks |"), []
+        for name in args.only.split(",") if args.only else answers:
+            figures, remark = attempt(node, processes, *answers[name])
+            table.add(f"| {name} | {CELLS.format(*figures)} | {remark} |")
+            rows.append(figures)
+    sums = [sum(column) for column in zip(*rows)]
+    table.add(f"| all {len(rows)} | {CELLS.format(*sums)} | |")
+    return len(rows), *sums
+
+
+def scale_out(args):
+    """Runs the second form of the script. It exits with 1 unless all answers are DuckDB's."""
+    if "BENCH_OWN_NETWORK" not in os.environ:
+        command = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh", sys.executable, *sys.argv]
+        os.execvpe("unshare", command, os.environ | {"BENCH_OWN_NETWORK": "1"})
+    node = Node()
+    folder = prepare(node, args.scale)
+    clusters = {f"1 node with {args.memory / 2**20:g} MiB": (1, [f"sql.memory.bytes={args.memory}"])} if args.memory else {}
+    clusters |= {f"{count} node{'s' * (count > 1)}": (count, ["sql.distributed.min.records=1"]) for count in args.nodes}
+    totals = {title: run_on(node, folder, title, *one, args) for title, one in clusters.items()}
+    shutil.rmtree(node.store)
+    table = results.Table("TPC-H by cluster", f"| cluster | queries | {FIGURES} |")
+    for title, (queries, *sums) in totals.items():
+        table.add(f"| {title} | {queries} | {CELLS.format(*sums)} |")
+    sys.exit(any(equal < queries for queries, equal, *_ in totals.values()))
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--scale", type=float, default=1)
@@ -153,7 +285,12 @@ def main():
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--log-runs", type=int, default=1)
     parser.add_argument("--only")
+    parser.add_argument("--memory", type=int)
+    parser.add_argument("--nodes", type=lambda text: list(map(int, text.split(","))), default=[])
+    parser.add_argument("--set", action="append", default=[])
     args = parser.parse_args()
+    if args.memory or args.nodes:
+        scale_out(args)
     node = Node()
     shutil.rmtree(node.store, ignore_errors=True)
     node.start()

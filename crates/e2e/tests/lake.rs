@@ -3,6 +3,7 @@
 mod backfill;
 mod catalog;
 mod deletion;
+mod distributed;
 mod erasure;
 mod glue;
 mod harness;
