@@ -3,6 +3,7 @@
 
     functions.py all       load both sides, run every case and engine in turn, and compare the outputs (an hour)
     functions.py quick     the same with one round of 1 M events
+    functions.py shards    two shards against one, for a function with state that computes much (under a minute; needs no Java)
 
 The input is that of peers/streams: 6.5 M JSON events of 105 bytes. CPU time covers the application and its broker for Kafka Streams,
 and the whole node for Millstream. The first 1.5 M records of a run are not measured, and a whole run of the filter warms Kafka's broker.
@@ -22,6 +23,7 @@ import shutil
 import statistics
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 import urllib.error
@@ -254,6 +256,48 @@ USES = {
 }
 
 
+# Replaces the state of each key by a pseudo-random number, in 20,000 steps.
+HEAVY = """export function process(record, out) {
+  let x = record.state.get() ?? 1;
+  for (let step = 0; step < 20000; step++) x = (x * 75 + 74) % 65537;
+  record.state.set(x);
+  out.json(x);
+}"""
+
+
+def run_shards(args):
+    node, rates, answers = Node(), {1: [], 2: []}, []
+    try:
+        node.start()
+        with tempfile.TemporaryDirectory() as folder:
+            command = lambda *words: subprocess.run([node.binary, "function", *words], cwd=folder, check=True, stdout=subprocess.DEVNULL)
+            command("new", "heavy", "--language", "js")
+            pathlib.Path(folder, "heavy/src/index.js").write_text(HEAVY)
+            command("build", "heavy")
+            component = node.call("PUT", "/v1/components", pathlib.Path(folder, "heavy/heavy.wasm").read_bytes())["hash"]
+        for number, shards in enumerate(list(rates) * args.rounds):
+            name, source = f"heavy{number}", f"keys{number}"
+            wait = lambda: node.call("POST", "/v1/wait", {"timeout_ms": 240_000})
+            node.call("POST", "/v1/topics", {"name": source, "partitions": PARTITIONS})
+            spec = {"component": component, "inputs": [source], "outputs": [name], "state": {}, "shards": shards, "limits": {"cpu_ms": 60_000}}
+            node.call("POST", "/v1/functions", {"name": name, "spec": spec})
+            wait()
+            node.sql(f"INSERT INTO {source} (_key, _value) SELECT (value % 1000)::text, 'x' FROM generate_series(1, {args.records})")
+            began = time.monotonic()
+            wait()
+            rates[shards].append(args.records / (time.monotonic() - began))
+            say(f"shards = {shards}: {rates[shards][-1]:,.0f} records a second")
+            answers.append(node.sql(f"SELECT _key, _value FROM {name} ORDER BY 1, 2"))
+            node.call("DELETE", f"/v1/functions/{name}")
+    finally:
+        node.wipe()
+    if any(answer != answers[0] or len(answer) != args.records for answer in answers):
+        sys.exit("functions.py: the results of two shards differ from those of one")
+    one, two = map(statistics.median, rates.values())
+    table = results.Table("Shards of a function with state", "| records a second, one shard | two shards | factor |")
+    table.add(f"| {one:,.0f} | {two:,.0f} | {two / one:.2f} |")
+
+
 def run(args):
     kafka, node = broker.Kafka("functions-kafka"), Node()
     kafka.wipe()
@@ -279,7 +323,7 @@ def run(args):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("what", choices=("all", "quick"))
+    parser.add_argument("what", choices=("all", "quick", "shards"))
     parser.add_argument("--rounds", type=int, default=2)
     parser.add_argument("--records", type=int, default=6_500_000)
     parser.add_argument("--warm", type=int, default=1_500_000)
@@ -288,10 +332,12 @@ def main():
     parser.add_argument("--guarantee", choices=list(STREAMS_GUARANTEES), default="exactly-once")
     if parser.parse_args().what == "quick":
         parser.set_defaults(rounds=1, records=1_000_000, warm=500_000)
+    if parser.parse_args().what == "shards":
+        parser.set_defaults(records=4000)
     args = parser.parse_args()
     if unknown := {*args.cases} - {*COMPARISONS, *USES} or {*args.engines} - {*NAMES}:
         parser.error(f"unknown case or engine: {', '.join(unknown)}")
-    run(args)
+    (run_shards if args.what == "shards" else run)(args)
 
 
 if __name__ == "__main__":

@@ -113,7 +113,7 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     setFile(chosen)
     change({ name: form.name || (chosen?.name.replace(/\.wasm$/, '') ?? '') })
   }
-  const canShard = !form.time && form.tables.length === 0 && form.inputs.length > 0
+  const canShard = form.inputs.length > 0
   const draft = async () => {
     const settings = parseObject(form.settings || '{}')
     if (!settings) throw new ApiError('invalid', 'The settings are not a JSON object.', 400)
@@ -156,7 +156,7 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
           <TagsInput label="Sends requests to" placeholder="https://api.example.com" value={form.http} onChange={(http) => change({ http })} />
           <NativeSelect label="State" data={STATES} value={form.time} onChange={(event) => change({ time: event.currentTarget.value })} />
           {form.time && <TextInput label="Field with the key" placeholder="The key of the record" value={form.keyBy} onChange={(event) => change({ keyBy: event.currentTarget.value })} />}
-          {canShard && <TextInput label="Shards" type="number" min={1} max={64} placeholder="1; more run on several nodes" value={form.shards} onChange={(event) => change({ shards: event.currentTarget.value })} />}
+          {canShard && <TextInput label="Shards" type="number" min={1} max={64} placeholder="1; more use more cores and nodes" value={form.shards} onChange={(event) => change({ shards: event.currentTarget.value })} />}
           <NativeSelect label="If a record fails" data={POLICIES} value={form.policy} onChange={(event) => change({ policy: event.currentTarget.value })} />
           {form.policy === 'dead-letter' && <Autocomplete label="Dead-letter topic" placeholder={`${form.name}-dead-letters`} data={topics} limit={50} value={form.deadLetters} onChange={(deadLetters) => change({ deadLetters })} />}
           {!edited && <NativeSelect label="Start at" data={[{ value: 'earliest', label: 'The first record' }, { value: 'latest', label: 'The next new record' }, { value: 'history', label: 'The first row of the Iceberg table' }]} value={form.from} onChange={(event) => change({ from: event.currentTarget.value })} />}

@@ -58,9 +58,9 @@ fn produce(node: &Node, topic_and_options: &str, lines: &str) {
 
 /// Deploys the function `count`, which numbers the records of `events` in `counts`.
 fn deploy_counter(node: &Node) {
-    ok(node, "topic create events -p 1");
+    ok(node, "topic create events -p 3");
     let guest = millstream_e2e::guest::conformance("rust");
-    let options = r#"--input events --to counts --state --settings {"mode":"count"}"#;
+    let options = r#"--input events --to counts --state --shards 3 --settings {"mode":"count"}"#;
     ok(
         node,
         &format!("function deploy count {} {options}", guest.display()),

@@ -2,6 +2,7 @@
 
 mod on_disk;
 mod requests;
+mod shards;
 
 use millstream_e2e::{Cluster, Node, binary, eventually, run_program};
 use serde_json::{Value, json};

@@ -8,6 +8,7 @@ mod kinds;
 mod preview;
 mod readers;
 mod retention;
+mod shards;
 mod traps;
 
 use crate::bad_input::harness::assert_contains;

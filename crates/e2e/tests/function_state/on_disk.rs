@@ -9,25 +9,25 @@ use std::time::Duration;
 
 const KILLS: u64 = 5;
 /// All times are whole hours, so the time for which a slow test is idle changes nothing.
-const HOUR_MS: u64 = 3_600_000;
+pub(super) const HOUR_MS: u64 = 3_600_000;
 const ROUND_HOURS: u64 = 10;
-const GAP_HOURS: u64 = 15;
-const EXPIRY_HOURS: u64 = 30;
+pub(super) const GAP_HOURS: u64 = 15;
+pub(super) const EXPIRY_HOURS: u64 = 30;
 /// Least memory of a state or row.
 const KEY_BYTES: u64 = 160;
 
 /// The outputs that the modes `quiet` and `lookup` must write.
 #[derive(Default)]
-struct Model {
+pub(super) struct Model {
     /// Count and hour of the last event, by user.
     states: BTreeMap<u64, (u64, u64)>,
     table: BTreeMap<u64, u64>,
-    counts: Vec<Value>,
-    lookups: Vec<Value>,
+    pub(super) counts: Vec<Value>,
+    pub(super) lookups: Vec<Value>,
 }
 
 impl Model {
-    fn event(&mut self, user: u64, hour: u64) -> Value {
+    pub(super) fn event(&mut self, user: u64, hour: u64) -> Value {
         let key = user.to_string();
         let (mut count, last) = self.states.get(&user).copied().unwrap_or((0, hour));
         if hour >= last + GAP_HOURS {
@@ -45,7 +45,7 @@ impl Model {
     }
 
     /// Changes or deletes a row, before the events of an hour.
-    fn row(&mut self, user: u64, hour: u64) -> Value {
+    pub(super) fn row(&mut self, user: u64, hour: u64) -> Value {
         let value = (!random(user + hour).is_multiple_of(5)).then_some(hour);
         match value {
             Some(value) => self.table.insert(user, value),
@@ -56,7 +56,7 @@ impl Model {
     }
 
     /// Returns an event at which all timers fire and all states expire.
-    fn end(&mut self, hour: u64) -> Value {
+    pub(super) fn end(&mut self, hour: u64) -> Value {
         let quiet = |(user, (count, _)): (u64, _)| json!({"key": user.to_string(), "quiet": count});
         let states = std::mem::take(&mut self.states);
         self.counts.extend(states.into_iter().map(quiet));
@@ -64,7 +64,7 @@ impl Model {
     }
 }
 
-fn assert_outputs(node: &Node, topic: &str, mut expected: Vec<Value>, key: &str) {
+pub(super) fn assert_outputs(node: &Node, topic: &str, mut expected: Vec<Value>, key: &str) {
     let mut found = values(node, topic, expected.len());
     for outputs in [&mut expected, &mut found] {
         outputs.sort_by_cached_key(|output| output[key].to_string());

@@ -331,3 +331,30 @@ fn a_project_starts_in_history_and_changes_its_view_without_a_loss() {
     assert!(renamed.contains("events has lost records"), "{renamed}");
     Shop(node).expect("SELECT * FROM v", &["45,10"]);
 }
+
+#[test]
+fn shards_with_state_count_the_table_and_the_log() {
+    let lake = Lake::in_folder(&[RETENTION]);
+    let node = &lake.node;
+    create(
+        node,
+        "events",
+        "-p 4 -c lake.enable=true -c retention.ms=60000",
+    );
+    archive(node, 0..70);
+    run(node, "topic alter events -c retention.ms=-1");
+    produce(node, "events", 70..140);
+    let options = r#"--input events --to f --state --shards 2 --settings {"mode":"count"}"#;
+    let guest = guest::conformance("rust");
+    run(
+        node,
+        &format!(
+            "function deploy f {} {options} --from-history",
+            guest.display()
+        ),
+    );
+    run(node, "wait f");
+    let counts = run(node, "topic consume f");
+    assert_eq!(counts.matches("\"count\":").count(), 140);
+    assert_eq!(counts.matches("\"count\":20}").count(), 7);
+}

@@ -1,0 +1,25 @@
+//! Plans for functions with state and shards.
+
+use super::{Folder, USERS};
+use millstream_e2e::Node;
+
+#[test]
+fn diff_names_other_numbers_of_shards_and_partitions() {
+    let node = Node::start(&[USERS]);
+    let folder = Folder::new(&node, "shop");
+    let declare = |topic: &str, shards: u32| {
+        folder.with_filter().declare(&format!(
+            "{topic}\n[function.f]\nsource = 'filter.wasm'\ninputs = ['orders']\noutputs = ['large']\nstate = {{}}\nshards = {shards}"
+        ))
+    };
+    let topic = |partitions: u32| format!("[topic.orders]\npartitions = {partitions}");
+    folder
+        .declare("")
+        .expect("topic create orders -p 4", 0, &[]);
+    declare("", 3).expect("diff", 1, &["function/f", "has 4 partitions"]);
+    declare(&topic(4), 2).converge("apply");
+    declare(&topic(5), 2).expect("diff", 1, &["function/f", "has 5 partitions"]);
+    declare(&topic(6), 3).expect("diff", 0, &["from shards = 2 to shards = 3"]);
+    folder.expect("apply", 1, &["--allow-loss"]);
+    folder.converge("apply --allow-loss function/f");
+}
