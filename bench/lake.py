@@ -180,7 +180,8 @@ def prepare(node, scale):
     answers = {f"q{number}": (sql, peer.execute(sql).fetchall()) for number, sql in peer.execute("FROM tpch_queries()").fetchall()}
     with cluster.nodes(1, [f"tier.url=file://{node.store}"]) as ([listeners], [process]):
         node.http = listeners["http"]
-        for table, in peer.execute("SELECT table_name FROM duckdb_tables()").fetchall():
+        tables = [name for name, in peer.execute("SELECT table_name FROM duckdb_tables()").fetchall()]
+        for table in tables:
             topic = f"tpch_{table}"
             print(f"# {time.strftime('%T')} loading {table}", file=sys.stderr)
             columns = ", ".join(peer.table(table).columns)
@@ -191,6 +192,9 @@ def prepare(node, scale):
             node.run("topic", "empty", topic, "--yes")
             node.rows(f'CREATE VIEW {table} AS SELECT {columns} FROM "{topic}$history"')
         until_quiet([process])
+        # The tables stay. Their idle writers would move to new nodes, and use CPU time there.
+        for table in tables:
+            node.run("topic", "alter", f"tpch_{table}", "--config", "lake.enable=false")
         process.terminate()
         process.wait()
         shutil.move(cluster.NODES / "1", folder / "data")
