@@ -15,5 +15,5 @@ mod offsets;
 mod settings;
 mod shapes;
 mod sql;
-mod sql_workers;
+pub mod sql_workers;
 mod store;

@@ -50,6 +50,7 @@ mod sdks;
 mod serializers;
 mod share_groups;
 mod sinks;
+mod spill;
 mod sql_forms;
 mod sqs_api;
 mod sqs_workers;

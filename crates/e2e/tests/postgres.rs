@@ -293,6 +293,11 @@ fn transactions_write_all_rows_or_none() {
 }
 
 #[test]
+fn statements_that_spill_give_their_rows_once() {
+    script(&Node::start(&["sql.memory.bytes=4194304"]), "spill.py");
+}
+
+#[test]
 fn updates_on_two_nodes_are_not_lost() {
     let cluster = Cluster::start(3, &[]);
     let (_, port) = cluster.nodes[1].postgres.split_once(':').unwrap();

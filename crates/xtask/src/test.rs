@@ -258,6 +258,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SCALE=17 cargo test --workspace --test e2e views::kills::",
     ),
     Check(
+        "all-spill",
+        "MILLSTREAM_SCALE=2 MILLSTREAM_SEEDS=500 cargo test --workspace --test e2e spill::",
+    ),
+    Check(
         "all-local-copy",
         "cargo test --workspace --test copy a_million -- --ignored",
     ),

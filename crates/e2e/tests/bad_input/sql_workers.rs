@@ -19,7 +19,7 @@ fn status(process: u32, field: &str) -> Option<u64> {
         .ok()
 }
 
-fn workers(node: &Node) -> Vec<u32> {
+pub fn workers(node: &Node) -> Vec<u32> {
     let entries = std::fs::read_dir("/proc").unwrap();
     entries
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
