@@ -52,6 +52,8 @@ pub(crate) async fn execute(
     options.target_partitions = 1;
     // The pool already keeps half of the memory for merges and scans.
     options.sort_spill_reservation_bytes = 0;
+    // A sort that joins its batches can grow at a moment when it cannot spill.
+    options.sort_in_place_threshold_bytes = 0;
     let (_, plan) = physical_plan(&mut state, context, logical).await?;
     let schema = plan.schema();
     let rows = execute_stream(plan, state.task_ctx())?
