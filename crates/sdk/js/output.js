@@ -45,6 +45,8 @@ function checkedTopic(topic) {
 /** Types whose content `JSON.stringify` leaves out or garbles. */
 const WITHOUT_JSON = [Map, Set, Uint8Array, ArrayBuffer];
 const ROW_FIELDS = ["topic", "key", "value", "json", "headers", "timestamp"];
+/** A bound native function is faster than a closure. */
+const isRowField = Set.prototype.has.bind(new Set(ROW_FIELDS));
 
 /** Returns a value as JSON. `caller` is the subject of the error message. */
 function checkedJson(value, caller, record) {
@@ -57,14 +59,13 @@ function checkedJson(value, caller, record) {
 }
 
 /** Checks the argument of `row`. With a mistyped field, the record would get the input's content in its place. */
-function checkedRow(row) {
+function checkRow(row) {
   const isRow = typeof row === "object" && row !== null && !Array.isArray(row) && !ArrayBuffer.isView(row) && typeof row.then !== "function";
-  const unknown = isRow ? Object.keys(row).find((name) => !ROW_FIELDS.includes(name)) : undefined;
+  const unknown = isRow ? Object.keys(row).find((name) => !isRowField(name)) : undefined;
   if (!isRow || unknown !== undefined) {
     const found = isRow ? `the field "${unknown}"` : shown(row).slice(0, 100);
     throw new TypeError(`out.row got ${found}; expected an object with some of ${ROW_FIELDS.join(", ")}. out.json(..) writes an object as the value`);
   }
-  return row;
 }
 
 function checkedHeader(header) {
@@ -111,7 +112,11 @@ function column(parts, texts) {
   return { ends, nulls, data, length: end, latin1: false };
 }
 
-const ABSENT = { ends: [], nulls: [], data: [], length: 0, latin1: false };
+/** Gives a column an element for each row, unless it is empty. */
+function filled(elements, rows, absent) {
+  const isComplete = elements.length === 0 || (elements.length === rows.length && !elements.includes(undefined));
+  return isComplete ? elements : rows.map((_, at) => (elements[at] === undefined ? absent : elements[at]));
+}
 
 /** Output of one record. */
 export class Output {
@@ -145,7 +150,7 @@ export class Output {
     const input = this.record.index;
     if (typeof value !== "string") {
       value = checked(value);
-      results.texts = false;
+      results.hasTextValues = false;
     }
     if (input < results.last) {
       results.isSorted = false;
@@ -163,17 +168,35 @@ export class Output {
 
   /** Writes a record. Key, value, headers and timestamp are copied from the input if they are omitted. */
   row(fields) {
-    const { topic = 0, key, headers, timestamp } = checkedRow(fields);
+    if (fields?.constructor !== Object || !Object.keys(fields).every(isRowField)) {
+      checkRow(fields);
+    }
+    const { results } = this;
+    const { topic = 0, key, headers, timestamp } = fields;
     const value = "json" in fields ? checkedJson(fields.json, "out.row", this.record) : fields.value;
     const own = headers === undefined ? undefined : [...headers].map(checkedHeader);
     const time = timestamp === undefined ? undefined : checkedTimestamp(timestamp);
-    const row = { topic: checkedTopic(topic), key: key === undefined ? undefined : checked(key), headers: own, timestamp: time, inherits: 0 };
-    row.inherits |= key === undefined ? KEY : 0;
-    row.inherits |= value === undefined ? VALUE : 0;
-    row.inherits |= own === undefined ? HEADERS : 0;
-    row.inherits |= timestamp === undefined ? TIMESTAMP : 0;
+    const index = topic === 0 ? 0 : checkedTopic(topic);
+    const ownKey = typeof key === "string" || key === undefined ? key : checked(key);
+    const at = results.inputs.length;
+    // This is the last step that can throw. A function that catches the error must not leave a part of a row behind.
     this.value(value === undefined ? "" : value);
-    this.results.special.set(this.results.inputs.length - 1, row);
+    let inherits = value === undefined ? VALUE_ONLY | VALUE : VALUE_ONLY;
+    if (key !== undefined) {
+      inherits ^= KEY;
+      results.keys[at] = ownKey;
+      results.hasTextKeys &&= typeof key === "string";
+    }
+    if (own !== undefined) {
+      inherits ^= HEADERS;
+      results.headers[at] = own;
+    }
+    if (time !== undefined) {
+      inherits ^= TIMESTAMP;
+      results.timestamps[at] = BigInt(time);
+    }
+    results.topics[at] = index;
+    results.inherits[at] = inherits;
   }
 
   /** Reports that the record cannot be processed, and why. Its output and its change of state are discarded. */
@@ -193,9 +216,13 @@ export class Results {
     this.routed = false;
     this.inputs = [];
     this.values = [];
-    /** Rows with more than a new value, by index. */
-    this.special = new Map();
-    this.texts = true;
+    /** These columns have holes for the rows that do not set them. */
+    this.topics = [];
+    this.inherits = [];
+    this.keys = [];
+    this.headers = [];
+    this.timestamps = [];
+    this.hasTextKeys = this.hasTextValues = true;
     /** Highest input that has output. */
     this.last = -1;
     this.isSorted = true;
@@ -209,11 +236,12 @@ export class Results {
 
   /** Removes the output of failed records, and sorts the rows by input. */
   normalize() {
-    const { failures, inputs, values, special, kept } = this;
+    const { failures, inputs, kept } = this;
     const order = [...inputs.keys()].filter((at) => !failures.has(inputs[at])).sort((a, b) => inputs[a] - inputs[b] || a - b);
-    this.inputs = order.map((at) => inputs[at]);
-    this.values = order.map((at) => values[at]);
-    this.special = new Map(order.flatMap((at, to) => (special.has(at) ? [[to, special.get(at)]] : [])));
+    for (const name of ["inputs", "values", "topics", "inherits", "keys", "headers", "timestamps"]) {
+      const elements = this[name];
+      this[name] = elements.length === 0 ? elements : order.map((at) => elements[at]);
+    }
     this.keptTopics = this.keptTopics.filter((_, at) => !failures.has(kept[at]));
     this.kept = kept.filter((input) => !failures.has(input));
   }
@@ -223,11 +251,11 @@ export class Results {
     if (!this.isSorted || this.failures.size > 0) {
       this.normalize();
     }
-    const rows = this.special.size === 0 ? [] : this.inputs.map((_, at) => this.special.get(at));
-    const headers = rows.flatMap((row) => row?.headers ?? []);
+    const rows = filled(this.headers, this.inputs, []);
+    const headers = rows.flat();
     const writer = new Writer([this.records, this.inputs.length, headers.length, this.failures.size, 0, states.texts.length]);
     writer.verdicts(this);
-    writer.rows(this, rows);
+    writer.rows(this);
     writer.headers(rows, headers);
     writer.states(states);
     return writer.bytes.subarray(0, writer.length);
@@ -298,21 +326,18 @@ class Writer {
     this.column(column(failed.map((input) => output.failures.get(input)), false), false);
   }
 
-  rows(output, rows) {
-    const special = output.special.size > 0;
-    this.words(output.inputs);
-    this.shorts(special ? rows.map((row) => row?.topic ?? 0) : []);
-    const inherits = special ? rows.map((row) => row?.inherits ?? VALUE_ONLY) : [];
+  rows(output) {
+    const { inputs } = output;
+    this.words(inputs);
+    this.shorts(filled(output.topics, inputs, 0));
+    const inherits = filled(output.inherits, inputs, VALUE_ONLY);
     // A new section can replace `this.bytes`.
     const start = this.section(inherits.length);
     this.bytes.set(inherits, start);
-    const timed = special && rows.some((row) => row?.timestamp !== undefined);
-    this.longs(timed ? rows.map((row) => BigInt(row?.timestamp ?? 0)) : []);
-    const keyed = special && rows.some((row) => row?.key !== undefined);
-    const keys = keyed ? rows.map((row) => (row?.key === undefined ? "" : row.key)) : [];
-    const packedKeys = keyed ? column(keys, keys.every((key) => typeof key === "string")) : ABSENT;
+    this.longs(filled(output.timestamps, inputs, 0n));
+    const packedKeys = column(filled(output.keys, inputs, ""), output.hasTextKeys);
     this.column(packedKeys);
-    const packedValues = column(output.values, output.texts);
+    const packedValues = column(output.values, output.hasTextValues);
     this.column(packedValues);
     this.view.setUint32(24, (packedKeys.latin1 ? KEYS_LATIN1 : 0) | (packedValues.latin1 ? VALUES_LATIN1 : 0), true);
   }
@@ -338,7 +363,7 @@ class Writer {
 
   headers(rows, headers) {
     let end = 0;
-    this.words(headers.length === 0 ? [] : rows.map((row) => (end += row?.headers?.length ?? 0)));
+    this.words(headers.length === 0 ? [] : rows.map((row) => (end += row.length)));
     this.column(column(headers.map(([name]) => name), false), false);
     this.column(column(headers.map(([, value]) => value), false));
   }
