@@ -103,6 +103,8 @@ export class Batch {
     this.times = numbers(BigInt64Array, view, 25);
     this.watermarks = numbers(BigInt64Array, view, 26);
     this.partitions = numbers(Int32Array, view, 27);
+    /** Has 0 for each value without an odd number. Older nodes do not send it, so that all values are searched. */
+    this.oddNumbers = view.getUint16(6, true) > SECTIONS ? numbers(Uint8Array, view, 28) : [];
     /** Set once a state has a timer or an expiry. */
     this.hasDeadlines = (flags & DEADLINES) !== 0;
     /** Indexes of the states whose remaining records are left out. */
@@ -229,7 +231,8 @@ export class Record {
   }
 
   json() {
-    return parse(this.text(), "the value", this.batch.hasLongDigits, this);
+    const { batch, index } = this;
+    return parse(batch.values.text(index) ?? this.text(), "the value", batch.hasLongDigits, this, batch.oddNumbers[index] !== 0);
   }
 
   headers() {

@@ -90,7 +90,7 @@ async function bundle(source) {
   await bundleGroups(groups);
   // `require` delays the evaluation of the function's module until an instance starts. Otherwise its constants would contain the
   // time of the build.
-  const entry = `import { component } from "millstream"; import "./web.js"; export const transform = component(() => require("../../${source}"), () => PLACES_OF_BUNDLE);`;
+  const entry = `import { component } from "millstream"; import "./web.js"; export const transform = component(() => require("../../${source}"), () => PLACES_OF_BUNDLE); export function wantsOddNumbers() {}`;
   writeFileSync(join(WORK, "entry.js"), entry);
   const outfile = join(WORK, "bundle.js");
   const { outputFiles } = await esbuild.build({

@@ -17,9 +17,18 @@ export function isBigint(number, text) {
 
 /** Returns the `Digits` of a record that has parsed an odd number, and otherwise undefined. */
 export function digitsOf(record) {
-  const digits = (record.digits ??= new Digits());
-  digits.read(record.sources);
-  return digits.numbers.size > 0 ? digits : undefined;
+  const { unsearched } = record;
+  while (unsearched.length > 0) {
+    const text = `[${unsearched.pop()}]`;
+    for (let match; (match = ODD.exec(text)) !== null; ) {
+      const number = Number(match[1]);
+      if (`${number}` !== match[1]) {
+        (record.digits ??= new Digits()).addOdd(number);
+      }
+    }
+  }
+  record.digits?.read(record.sources);
+  return record.digits;
 }
 
 /** The odd numbers that a record has parsed, and the other numbers with their values. */
@@ -29,27 +38,22 @@ class Digits {
     this.numbers = new Map();
     /** For each parsed object or array, a copy whose numbers are texts. */
     this.copies = new Map();
-    this.searched = this.indexed = undefined;
+    this.indexed = undefined;
+  }
+
+  addOdd(number) {
+    const key = keyOf(number);
+    if (!this.numbers.has(key)) {
+      this.numbers.set(key, new Map());
+    }
   }
 
   /** Adds the sources that are new in the list. */
   read(sources) {
-    for (let source = sources; source !== this.searched; source = source[2]) {
-      const text = `[${source[0]}]`;
-      for (let match; (match = ODD.exec(text)) !== null; ) {
-        const number = Number(match[1]);
-        if (`${number}` !== match[1] && !this.numbers.has(keyOf(number))) {
-          this.numbers.set(keyOf(number), new Map());
-        }
-      }
+    for (let source = sources; source !== this.indexed; source = source[2]) {
+      this.add(JSON.parse(source[0], numberText), source[1], TOP, source[0]);
     }
-    this.searched = sources;
-    if (this.numbers.size > 0) {
-      for (let source = sources; source !== this.indexed; source = source[2]) {
-        this.add(JSON.parse(source[0], numberText), source[1], TOP, source[0]);
-      }
-      this.indexed = sources;
-    }
+    this.indexed = sources;
   }
 
   add(copy, value, place, source) {

@@ -6,7 +6,10 @@ import { digitsOf, isBigint } from "./digits.js";
 
 const LONG_DIGITS = /\d{16}/;
 
-/** Holds the running `Record`. Its `sources` list the JSON that it has parsed, as `[text, value, earlier sources]`. */
+/**
+ * Holds the running `Record`. Its `sources` list the JSON that it has parsed, as `[text, value, earlier sources]`. Once one of these
+ * texts may have an odd number, `unsearched` has those that `digitsOf` must still search.
+ */
 export const running = { record: {} };
 
 function exactInteger(_, value, { source }) {
@@ -14,7 +17,7 @@ function exactInteger(_, value, { source }) {
 }
 
 /** Parses JSON. `name` is the subject of the error message. The text is added to the sources of `record`, unless that is null. */
-export function parse(text, name, hasLongDigits = true, record = running.record) {
+export function parse(text, name, hasLongDigits = true, record = running.record, mayBeOdd = true) {
   let value;
   try {
     value = hasLongDigits && LONG_DIGITS.test(text) ? JSON.parse(text, exactInteger) : JSON.parse(text);
@@ -23,6 +26,9 @@ export function parse(text, name, hasLongDigits = true, record = running.record)
   }
   if (record !== null) {
     record.sources = [text, value, record.sources];
+    if (mayBeOdd) {
+      (record.unsearched ??= []).push(text);
+    }
   }
   return value;
 }
@@ -55,7 +61,7 @@ function checkFinite(value, key) {
 
 /** Like `JSON.stringify`, but a bigint becomes a JSON number, and a number from the sources of `record` has its digits. NaN throws. */
 export function stringify(value, record = running.record) {
-  const digits = record.sources && digitsOf(record);
+  const digits = record.unsearched && digitsOf(record);
   if (digits !== undefined) {
     return digits.stringify(value, bigintReplacer);
   }

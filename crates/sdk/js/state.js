@@ -53,7 +53,7 @@ export class State {
   }
 
   set(value) {
-    const digits = running.record.sources && digitsOf(running.record);
+    const digits = running.record.unsearched && digitsOf(running.record);
     if ((isFlat(value) || check(value, 0)) && digits === undefined) {
       this.text = JSON.stringify(value);
     } else {

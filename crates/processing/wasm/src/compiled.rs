@@ -53,6 +53,7 @@ pub struct Compiled {
     hash: ComponentHash,
     from_cache: bool,
     pub(crate) wasi: bool,
+    pub(crate) wants_odd_numbers: bool,
     pub(crate) pre: InstancePre<Host>,
     pub(crate) engine: Arc<Shared>,
     /// Limits the concurrent batches of the instances, which belong to one deployment. The compute
@@ -76,11 +77,13 @@ impl Compiled {
                 import: format!("{error:#}"),
                 allowed: "the interfaces of millstream:transform with exactly their types",
             })?;
+        let marker = component.get_export_index(None, imports::WANTS_ODD_NUMBERS);
         let calls = Arc::new(Semaphore::new(engine.limits.calls_max));
         Ok(Self {
             hash,
             from_cache,
             wasi,
+            wants_odd_numbers: marker.is_some(),
             pre,
             engine,
             calls,

@@ -194,10 +194,9 @@ impl Instance {
     }
 
     fn pack(&self, records: &Columns, call: &Call<'_>) -> Result<Vec<u8>, Error> {
-        let mut packed = Vec::new();
         let now = self.compiled.engine.runtime.clock.now();
-        let fits = pack_call(records, call, now.0, &mut packed);
-        fits.then_some(packed).ok_or_else(|| Error::BatchTooLarge {
+        let packed = pack_call(records, call, now.0, self.compiled.wants_odd_numbers);
+        packed.ok_or_else(|| Error::BatchTooLarge {
             function: self.config.function.clone(),
             bytes: records.payload_bytes(),
         })

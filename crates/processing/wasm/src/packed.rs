@@ -46,6 +46,7 @@ const STATES_LATIN1: u32 = 4;
 const VERSION: u16 = 2;
 /// Size of the input header before the section table.
 const INPUT_HEADER: usize = 48;
+/// Number of sections that every input batch has.
 const INPUT_SECTIONS: u16 = 28;
 const OUTPUT_SECTIONS: u16 = 27;
 

@@ -203,14 +203,13 @@ fn each_call_writes_one_record_in_the_order_of_the_calls() {
 fn sixteen_digits_in_a_row_are_flagged_at_every_position() {
     for (at, digits) in (0..40).flat_map(|at| [(at, 15), (at, 16)]) {
         let mut input = Columns::default();
-        let mut packed = Vec::new();
         input.push(
             0,
             None,
             Some(format!("{}{}", "x".repeat(at), "7".repeat(digits)).as_bytes()),
             [],
         );
-        assert!(pack_call(&input, &Call::default(), 0, &mut packed));
+        let packed = pack_call(&input, &Call::default(), 0, false).unwrap();
         assert_eq!(packed[16] & 4 != 0, digits == 16, "{digits} digits at {at}");
     }
 }
@@ -218,9 +217,24 @@ fn sixteen_digits_in_a_row_are_flagged_at_every_position() {
 #[test]
 fn digits_of_several_values_are_not_flagged() {
     let input = columns(&vec![(0, None, Some(b"1234".to_vec()), Vec::new()); 8]);
-    let mut packed = Vec::new();
-    assert!(pack_call(&input, &Call::default(), 0, &mut packed));
+    let packed = pack_call(&input, &Call::default(), 0, false).unwrap();
     assert_eq!(packed[16] & 4, 0);
+}
+
+#[test]
+fn only_values_that_may_have_odd_numbers_are_marked() {
+    let usual = r#"0 -10 12.05 -0.5 0.000001 1234567.12345678 true "3e4" "12:00:00.000""#;
+    let odd = "-0 1.0 -12.50 1e2 1E-2 0.0000001 -0.0000001 9.000000000000001";
+    for (numbers, mark) in [(usual, 0), (odd, 1)] {
+        for number in numbers.split(' ') {
+            let values =
+                ["N", "[N,1]", "[1,\n N ]", r#"{"a":N}"#].map(|json| json.replace('N', number));
+            let input = columns(&values.map(|value| (0, None, Some(value.into()), Vec::new())));
+            let packed = pack_call(&input, &Call::default(), 0, true).unwrap();
+            assert_eq!(packed[6], 29);
+            assert!(packed.ends_with(&[mark; 4]), "{number}");
+        }
+    }
 }
 
 /// Computes the expected result without the packed format.
@@ -280,8 +294,7 @@ proptest! {
     #[test]
     fn the_sdk_reads_what_the_host_packs(records in vec(plain(), 0..30)) {
         let input = columns(&records);
-        let mut packed = Vec::new();
-        prop_assert!(pack_call(&input, &Call::default(), 0, &mut packed));
+        let packed = pack_call(&input, &Call::default(), 0, false).unwrap();
         let batch = Batch::unpack(&packed).unwrap();
         prop_assert_eq!(batch.len(), records.len());
         for (record, (time, key, value, headers)) in batch.iter().zip(&records) {
@@ -419,8 +432,7 @@ fn several_output_batches_are_merged_in_input_order() {
 fn the_golden_bytes_of_an_input_stay() {
     let mut input = Columns::default();
     input.push(7, Some(b"k"), None, [("h", Some(&b"v"[..]))]);
-    let mut packed = Vec::new();
-    assert!(pack_call(&input, &Call::default(), 0, &mut packed));
+    let packed = pack_call(&input, &Call::default(), 0, false).unwrap();
     let table: Vec<(u32, u32)> = packed[48..168]
         .chunks(8)
         .map(|entry| {
@@ -494,8 +506,7 @@ fn counted() -> (Columns, Vec<u8>) {
         states: &[old, new, old, old],
         ..Call::default()
     };
-    let mut packed = Vec::new();
-    assert!(pack_call(&input, &call, 1, &mut packed));
+    let packed = pack_call(&input, &call, 1, false).unwrap();
     let batch = Batch::unpack(&packed).unwrap();
     let first = batch.record(0);
     assert_eq!(

@@ -7,13 +7,18 @@ use super::{
 use crate::Call;
 use millstream_record::{BinaryColumn, Columns};
 
-/// Packs records into `to` and replaces its content. Copies each column once. `now` is the time of
-/// a call that has none of its own.
+/// Packs records, and copies each column once. `now` is the time of a call that has none of its
+/// own. `odd_numbers` adds the section of that name.
 ///
-/// Returns false if the batch exceeds the 32-bit positions of the layout. Callers limit their
+/// Returns `None` if the batch exceeds the 32-bit positions of the layout. Callers limit their
 /// batches to far less.
 #[must_use]
-pub fn pack_call(records: &Columns, call: &Call<'_>, now: i64, to: &mut Vec<u8>) -> bool {
+pub fn pack_call(
+    records: &Columns,
+    call: &Call<'_>,
+    now: i64,
+    odd_numbers: bool,
+) -> Option<Vec<u8>> {
     let count = call.states.len();
     let mut keys = BinaryColumn::with_capacity(count, count * 16);
     let mut values = BinaryColumn::with_capacity(count, count * 32);
@@ -35,7 +40,7 @@ pub fn pack_call(records: &Columns, call: &Call<'_>, now: i64, to: &mut Vec<u8>)
         | flag(STATE_FRACTIONS, has_fractions(values.data()))
         | flag(LONG_DIGITS, any_has_long_digits(&values));
     let kinds: Vec<u8> = call.timers.iter().copied().map(u8::from).collect();
-    let mut packer = pack_records(records, flags, to);
+    let mut packer = pack_records(records, flags, INPUT_SECTIONS + u16::from(odd_numbers));
     packer.bytes(call.topic.as_bytes());
     packer.bytes(call.source.as_bytes());
     packer.bytes(&kinds);
@@ -49,31 +54,36 @@ pub fn pack_call(records: &Columns, call: &Call<'_>, now: i64, to: &mut Vec<u8>)
     packer.i64s(call.watermarks);
     let partitions = call.partitions.iter().map(|index| index.cast_unsigned());
     packer.u32s(&Vec::from_iter(partitions));
+    if odd_numbers {
+        let mark = |value: Option<&[u8]>| u8::from(value.is_some_and(may_have_odd_number));
+        packer.bytes(&Vec::from_iter(records.values.iter().map(mark)));
+    }
+    let mut to = packer.to;
     to[20..24].copy_from_slice(&word(count));
     to[24..28].copy_from_slice(&call.partition.to_le_bytes());
     to[32..40].copy_from_slice(&NO_TIME.to_le_bytes());
     to[40..48].copy_from_slice(&call.time.unwrap_or(now).to_le_bytes());
-    u32::try_from(to.len()).is_ok()
+    u32::try_from(to.len()).is_ok().then_some(to)
 }
 
 /// Writes the header and the sections of the records.
-fn pack_records<'a>(records: &Columns, flags: u32, to: &'a mut Vec<u8>) -> Packer<'a> {
+fn pack_records(records: &Columns, flags: u32, sections: u16) -> Packer {
     let headers = records.headers.header_count();
     let flags = flags
         | flag(KEYS_ASCII, records.keys.data().is_ascii())
         | flag(VALUES_ASCII, records.values.data().is_ascii())
         | flag(LONG_DIGITS, any_has_long_digits(&records.values));
-    to.clear();
     // Without states, this is enough for all sections.
-    to.reserve(1024 + records.payload_bytes() + (records.len() + headers) * 32);
+    let mut to =
+        Vec::with_capacity(1024 + records.payload_bytes() + (records.len() + headers) * 32);
     to.extend_from_slice(&INPUT_MAGIC);
     to.extend_from_slice(&VERSION.to_le_bytes());
-    to.extend_from_slice(&INPUT_SECTIONS.to_le_bytes());
+    to.extend_from_slice(&sections.to_le_bytes());
     to.extend_from_slice(&word(records.len()));
     to.extend_from_slice(&word(headers));
     to.extend_from_slice(&flags.to_le_bytes());
     let entry = INPUT_HEADER;
-    to.resize(entry + usize::from(INPUT_SECTIONS) * 8, 0);
+    to.resize(entry + usize::from(sections) * 8, 0);
     let mut packer = Packer { to, entry };
     packer.i64s(&records.offsets);
     packer.i64s(&records.timestamps);
@@ -134,13 +144,30 @@ fn has_fractions(bytes: &[u8]) -> bool {
     })
 }
 
-struct Packer<'a> {
-    to: &'a mut Vec<u8>,
+/// Returns whether JSON may have a number that JavaScript prints differently. Strings are not
+/// skipped, because a needless mark only costs time.
+fn may_have_odd_number(json: &[u8]) -> bool {
+    let mut tokens = json.split(|byte| matches!(byte, b':' | b',' | b'[' | b']' | b'}'));
+    tokens.any(|token| {
+        let token = token.trim_ascii();
+        let digits = token.strip_prefix(b"-").unwrap_or(token);
+        let [b'0'..=b'9', .., last @ b'0'..=b'9'] = digits else {
+            return token == b"-0";
+        };
+        let may_change =
+            *last == b'0' || digits.len() > DIGITS_ROUNDED || digits.starts_with(b"0.000000");
+        let is_odd = |byte: &u8| matches!(byte, b'e' | b'E') || (may_change && *byte == b'.');
+        digits.iter().any(is_odd)
+    })
+}
+
+struct Packer {
+    to: Vec<u8>,
     /// Position of the next entry of the section table.
     entry: usize,
 }
 
-impl Packer<'_> {
+impl Packer {
     /// Adds the next section of `len` bytes, which `write` fills.
     fn section(&mut self, len: usize, write: impl FnOnce(&mut [u8])) {
         let start = self.to.len().next_multiple_of(8);
