@@ -8,6 +8,10 @@
 /** Matches the numbers in an object or array that may be odd. */
 const ODD = /[:,[]\s*(-0|-?\d+[.eE][\d.eE+-]+)(?=\s*[,}\]])/g;
 const INTEGER = /^-?\d+$/;
+/** Matches the end of a member's name, which cannot be inside a string. */
+const NAME_END = /\w":/;
+/** Limits `Digits.padded`, because each entry costs a search of the source. */
+const PADDED_MAX = 16;
 const TOP = { path: "", name: "" };
 
 /** Returns whether the SDK reads a number with this text as a bigint. */
@@ -23,7 +27,7 @@ export function digitsOf(record) {
     for (let match; (match = ODD.exec(text)) !== null; ) {
       const number = Number(match[1]);
       if (`${number}` !== match[1]) {
-        (record.digits ??= new Digits()).addOdd(number);
+        (record.digits ??= new Digits()).addOdd(number, match);
       }
     }
   }
@@ -38,10 +42,14 @@ class Digits {
     this.numbers = new Map();
     /** For each parsed object or array, a copy whose numbers are texts. */
     this.copies = new Map();
+    /** The text of each odd number, while there is one source and `isOnlyPadded` holds for all. They need no places and no index. */
+    this.padded = new Map();
     this.indexed = undefined;
   }
 
-  addOdd(number) {
+  addOdd(number, match) {
+    const isPadded = this.padded?.size < PADDED_MAX && isOnlyPadded(match, `${number}`);
+    this.padded = isPadded ? this.padded.set(number, JSON.rawJSON(match[1])) : undefined;
     const key = keyOf(number);
     if (!this.numbers.has(key)) {
       this.numbers.set(key, new Map());
@@ -50,6 +58,10 @@ class Digits {
 
   /** Adds the sources that are new in the list. */
   read(sources) {
+    if (this.padded !== undefined && sources[2] === undefined) {
+      return;
+    }
+    this.padded = undefined;
     for (let source = sources; source !== this.indexed; source = source[2]) {
       this.add(JSON.parse(source[0], numberText), source[1], TOP, source[0]);
     }
@@ -82,6 +94,10 @@ class Digits {
 
   /** Like `JSON.stringify(value, replacer)`, but the replacer gets only bigints and the numbers that have no text here. */
   stringify(value, replacer) {
+    const { padded } = this;
+    if (padded !== undefined) {
+      return JSON.stringify(value, (key, item) => (typeof item === "number" || typeof item === "bigint" ? (padded.get(item) ?? replacer(key, item)) : item));
+    }
     const digits = this;
     const places = new Map();
     const found = new Set();
@@ -129,6 +145,12 @@ class Digits {
     const text = this.copies.get(holder)?.[key];
     return typeof text === "string" && Object.is(Number(text), number) ? text : undefined;
   }
+}
+
+/** Returns whether a match of `ODD` is a member such as `"price":12.50`: the fraction `usual`, which occurs only there, and zeros. */
+function isOnlyPadded({ 1: text, index, input }, usual) {
+  const isPadded = usual.includes(".") && usual.padEnd(text.length, "0") === text;
+  return isPadded && NAME_END.test(input.slice(index - 2, index + 1)) && input.indexOf(usual) === input.lastIndexOf(usual);
 }
 
 /** Keeps only the structure, and the texts of the numbers that are not bigints. */
