@@ -9,8 +9,8 @@ The input is that of peers/streams: 6.5 M JSON events of 105 bytes. CPU time cov
 and the whole node for Millstream. The first 1.5 M records of a run are not measured, and a whole run of the filter warms Kafka's broker.
 
 Options: --cases a,b of filter, count, avro, lookup, sql (skipped by a binary without SQL), produce, http; --engines a,b of streams, rust,
-rust-scanner, js, go, python; --rounds N (2); --records N and --warm N; --guarantee exactly-once (the default, as for functions) or
-at-least-once, for both sides.
+rust-scanner, js, js-row, go, python; --rounds N (2); --records N and --warm N; --guarantee exactly-once (the default, as for functions)
+or at-least-once, for both sides.
 
 Environment: MILLSTREAM_BINARY, BENCH_DIR and PEERS_LIBS as for broker.py. Needs Java 17 or later. Nothing else should run meanwhile.
 """
@@ -37,14 +37,15 @@ FUNCTIONS = pathlib.Path(__file__).resolve().parent.parent / "functions"
 USERS = 10_000
 # For each comparison: its title, the spec of the conformance guest, and the engines.
 COMPARISONS = {
-    "filter": ("JSON filter", {"settings": {"mode": "filter"}}, ("rust-scanner", "rust", "js", "go", "python")),
+    "filter": ("JSON filter", {"settings": {"mode": "filter"}}, ("rust-scanner", "rust", "js", "js-row", "go", "python")),
     "count": ("Count by key and minute", {"settings": {"mode": "window"}, "state": {}}, ("rust", "js")),
     "avro": ("Avro filter", {"settings": {"mode": "filter"}, "inputs": ["avro"], "values": "decoded"}, ("rust",)),
     "lookup": ("Lookup in 10,000 keys", {"settings": {"mode": "join"}, "tables": ["users"]}, ("rust",)),
 }
 # Values of processing.guarantee in Kafka Streams.
 STREAMS_GUARANTEES = {"at-least-once": "at_least_once", "exactly-once": "exactly_once_v2"}
-NAMES = {"streams": "Kafka Streams", "rust-scanner": "Rust, own scanner", "rust": "Rust", "js": "JavaScript", "go": "Go", "python": "Python"}
+NAMES = {"streams": "Kafka Streams", "rust-scanner": "Rust, own scanner", "rust": "Rust", "js": "JavaScript", "js-row": "JavaScript, `out.row`",
+         "go": "Go", "python": "Python"}
 RUN_LIMIT_S = 420
 LOOK_S = 0.05
 
@@ -89,6 +90,7 @@ class Node(broker.Millstream):
     def __init__(self):
         super().__init__("functions-millstream")
         self.http = f"127.0.0.1:{broker.free_port()}"
+        self.built = set()
 
     def command(self):
         return [str(self.binary), "serve", "--data-dir", str(self.data), "--kafka", self.bootstrap, "--http", self.http]
@@ -114,9 +116,13 @@ class Node(broker.Millstream):
         return self.call("POST", f"/subjects/{topic}-value/versions", {"schema": schema, "schemaType": kind})["id"]
 
     def deploy(self, name, engine, spec):
+        if engine == "js-row":
+            engine, spec = "js", {**spec, "settings": {"mode": "filter-row"}}
         component = FUNCTIONS / {"rust": "conformance/conformance.wasm", "rust-scanner": "filter/filter.wasm"}.get(
             engine, f"conformance-{engine}/conformance-{engine}.wasm")
-        if not component.exists():
+        # A component contains the SDK of the binary that has built it, so one from an earlier run is not used.
+        if not engine.startswith("rust") and engine not in self.built:
+            self.built.add(engine)
             subprocess.run([self.binary, "function", "build", component.parent], check=True, stdout=sys.stderr)
         uploaded = self.call("PUT", "/v1/components", component.read_bytes())
         self.call("POST", "/v1/functions", {"name": name, "spec": {"component": uploaded["hash"], **spec}})

@@ -1,4 +1,4 @@
-/** The JavaScript guest of the conformance suite. It behaves like `functions/conformance`. */
+/** The JavaScript guest of the conformance suite. It behaves like `functions/conformance`, and adds `rows` and `filter-row`. */
 import { table } from "millstream";
 import { get as hostLookup } from "millstream:transform/tables@2.0.0";
 
@@ -22,12 +22,12 @@ export function timer(timer, out) {
 }
 
 const text = (bytes) => bytes && new TextDecoder().decode(bytes);
-const double = (number) => (number % 1 === 0 ? `${number}.0` : `${number}`);
 
 const MODES = {
   keep: (_, out) => out.keep(),
   route: (record, out) => out.keep(record.json().to),
   row: (_, out) => out.row({ key: "k", value: null, headers: [["h", "1"], ["h", null]], timestamp: 5 }),
+  rows: (record, out) => record.json().forEach((row) => (typeof row === "string" ? out.value(row) : out.row(row))),
   json: (record, out) => out.json({ ...record.json(), ...settings.set }),
   split: (record, out) => record.json().forEach((element) => out.json(element)),
   upper: (record, out) => out.value(record.value && record.text().toUpperCase()),
@@ -53,10 +53,12 @@ const MODES = {
 
   filter(record, out) {
     const { id, user, kind, amount } = record.json();
-    if (amount >= 500) {
-      const fee = double(amount * 0.029 + 0.3);
-      out.value(`{"id":${id},"user":${JSON.stringify(user)},"kind":${JSON.stringify(kind)},"amount":${double(amount)},"fee":${fee}}`);
-    }
+    if (amount >= 500) out.json({ id, user, kind, amount, fee: amount * 0.029 + 0.3 });
+  },
+
+  "filter-row"(record, out) {
+    const { id, user, kind, amount } = record.json();
+    if (amount >= 500) out.row({ key: user, json: { id, user, kind, amount, fee: amount * 0.029 + 0.3 } });
   },
 
   lookup(record, out) {

@@ -116,7 +116,7 @@ fn values(guest: &Path) {
     )
     .are(&[r#"{"a":1,"b":2}"#]);
 
-    let input = [499, 500]
+    let input = [499.0, 500.0]
         .map(|amount| json!({"id": 1, "user": "u", "kind": "k", "amount": amount}).to_string());
     let large = r#"{"id":1,"user":"u","kind":"k","amount":500.0,"fee":14.8}"#;
     let rows = test(guest, &mode("filter"), "", &lines(&input));

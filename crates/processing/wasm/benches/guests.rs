@@ -2,8 +2,11 @@
 //! assembly of its output.
 //!
 //! ```text
-//! cargo bench -p millstream-wasm --bench guests -- [COMPONENT..]      default: functions/filter and functions/filter-js
+//! cargo bench -p millstream-wasm --bench guests -- [COMPONENT[=MODE]..]
 //! ```
+//! The default is `functions/filter`. For JavaScript, build `functions/conformance-js`, and pass
+//! its absolute path with the mode `filter` (`out.json`) or `filter-row` (`out.row`).
+//!
 //! Prints one line per component with the best of several rounds: CPU nanoseconds per record, in
 //! total and for the guest.
 #![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "a bench")]
@@ -12,7 +15,6 @@ use bytes::Bytes;
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_wasm::{Engine, EngineLimits, Instance, InstanceConfig, Limits, LogLevel, LogSink};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -100,17 +102,13 @@ async fn round(instance: &mut Instance, batches: &[Columns]) -> (f64, f64, usize
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let functions = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../functions");
-    let mut components: Vec<PathBuf> = std::env::args()
+    let mut components: Vec<String> = std::env::args()
         .skip(1)
         .filter(|argument| !argument.starts_with("--"))
-        .map(PathBuf::from)
         .collect();
     if components.is_empty() {
-        components = vec![
-            functions.join("filter/filter.wasm"),
-            functions.join("filter-js/filter-js.wasm"),
-        ];
+        let folder = env!("CARGO_MANIFEST_DIR");
+        components.push(format!("{folder}/../../../functions/filter/filter.wasm"));
     }
     let engine = Engine::new(
         &Runtime::real(),
@@ -126,10 +124,13 @@ async fn main() {
         "{:>9} {:>9} {:>9} {:>8}  component",
         "ns/record", "guest", "out", "MiB"
     );
-    for path in components {
-        let bytes = Bytes::from(
-            std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display())),
-        );
+    for component in components {
+        let (path, settings) = match component.split_once('=') {
+            Some((path, mode)) => (path, format!(r#"{{"mode":"{mode}"}}"#)),
+            None => (component.as_str(), "{}".to_owned()),
+        };
+        let bytes =
+            Bytes::from(std::fs::read(path).unwrap_or_else(|error| panic!("{path}: {error}")));
         let compiled = engine.compile(bytes).await.unwrap();
         let limits = Limits {
             cpu: Duration::from_secs(60),
@@ -137,7 +138,7 @@ async fn main() {
         };
         let config = InstanceConfig {
             function: "bench".into(),
-            settings: "{}".into(),
+            settings,
             outputs: 1,
             limits,
             log: Arc::new(InstanceLog),
@@ -151,11 +152,8 @@ async fn main() {
         }
         let memory = instance.memory_bytes() as f64 / f64::from(1 << 20);
         println!(
-            "{:>9.0} {:>9.0} {:>9} {memory:>8.1}  {}",
-            best.0,
-            best.1,
-            best.2,
-            path.display()
+            "{:>9.0} {:>9.0} {:>9} {memory:>8.1}  {component}",
+            best.0, best.1, best.2,
         );
     }
 }
