@@ -2,6 +2,7 @@
 
 mod conformance;
 mod exact;
+mod javascript;
 mod locks;
 mod server;
 mod templates;

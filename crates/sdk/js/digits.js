@@ -2,7 +2,7 @@
  * Gives numbers their digits back. A JavaScript number cannot carry its text, and an object in its place would break `typeof` and
  * `===`. A number that is written is therefore found among those that the record has parsed, by its value and its place.
  *
- * A number is odd if `JSON.stringify` would write it differently. Only the values of odd numbers cost time and memory here.
+ * A number is odd if `JSON.stringify` would write it differently. As a rule, only the values of odd numbers cost time and memory here.
  */
 
 /** Matches the numbers in an object or array that may be odd. */
@@ -45,6 +45,8 @@ class Digits {
     /** The text of each odd number, while there is one source and `isOnlyPadded` holds for all. They need no places and no index. */
     this.padded = new Map();
     this.indexed = undefined;
+    /** The arguments of `add` for each value that is not odd so far. It exists once a source adds a value to a finished index. */
+    this.others = undefined;
   }
 
   addOdd(number, match) {
@@ -52,7 +54,15 @@ class Digits {
     this.padded = isPadded ? this.padded.set(number, JSON.rawJSON(match[1])) : undefined;
     const key = keyOf(number);
     if (!this.numbers.has(key)) {
+      // An indexed source may have this value with its usual digits, which the new ones must not replace.
+      if (this.indexed !== undefined && this.others === undefined) {
+        this.others = new Map();
+        for (let source = this.indexed; source !== undefined; source = source[2]) {
+          this.add(JSON.parse(source[0], numberText), undefined, TOP, source[0]);
+        }
+      }
       this.numbers.set(key, new Map());
+      this.others?.get(key)?.forEach((other) => this.add(...other));
     }
   }
 
@@ -70,7 +80,13 @@ class Digits {
 
   add(copy, value, place, source) {
     if (typeof copy === "string") {
-      const groups = this.numbers.get(keyOf(Number(copy)));
+      const key = keyOf(Number(copy));
+      const groups = this.numbers.get(key);
+      if (groups === undefined && this.others !== undefined) {
+        const others = this.others.get(key) ?? [];
+        others.push([copy, value, place, source]);
+        this.others.set(key, others);
+      }
       for (const name of groups === undefined ? [] : [place.name, `/${place.path}`, null]) {
         const group = groups.get(name);
         if (group === undefined) {
