@@ -100,6 +100,7 @@ impl Column {
     }
 
     /// Counts a row whose value was just added to the store.
+    #[inline]
     pub(crate) fn pushed(&mut self) {
         self.len += 1;
         if self.nulls > 0 {

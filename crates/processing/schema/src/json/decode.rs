@@ -26,6 +26,8 @@ pub(crate) struct Plan {
 
 struct Entry {
     name: String,
+    /// The name as a JSON string, followed by a colon.
+    label: Vec<u8>,
     required: bool,
     nullable: bool,
     value: Value,
@@ -52,6 +54,7 @@ impl Plan {
     pub(crate) fn new(fields: &[FieldShape]) -> Self {
         let entry = |field: &FieldShape| Entry {
             name: field.name.clone(),
+            label: format!("{}:", serde_json::Value::from(field.name.as_str())).into_bytes(),
             required: field.required,
             nullable: field.nullable,
             value: Value::new(&field.shape),
@@ -98,18 +101,39 @@ impl Plan {
         }
     }
 
-    /// Returns the index of a field. Producers usually write fields in a fixed order, so the field
-    /// after the previous one is tried first.
-    fn find(&self, name: &Quoted<'_>, hint: usize) -> DecodeResult<Option<usize>> {
-        if name.escaped {
+    /// Reads a name with its colon, and returns the index of its field. Skips the value of an unknown
+    /// field. Producers usually write fields in a fixed order, so the field `hint` is tried first.
+    fn next_field(
+        &self,
+        cursor: &mut Cursor<'_>,
+        hint: usize,
+        depth: usize,
+    ) -> DecodeResult<Option<usize>> {
+        cursor.peek();
+        if let Some(entry) = self.fields.get(hint)
+            && cursor.text[cursor.at..].starts_with(&entry.label)
+        {
+            cursor.at += entry.label.len();
+            return Ok(Some(hint));
+        }
+        let name = cursor.string()?;
+        cursor.expect(b':')?;
+        let index = if name.escaped {
             let mut text = Vec::new();
             name.unescape(&mut text)?;
-            return Ok(self.by_name.get(&text).copied());
+            self.by_name.get(&text)
+        } else {
+            self.by_name.get(name.raw)
+        };
+        if index.is_none()
+            && cursor.skip(depth + 1)? != b"null"
+            && let Some(prefix) = &self.unknown_prefix
+            && cursor.unknown.len() < UNKNOWN_FIELDS_MAX
+        {
+            let name = String::from_utf8_lossy(name.raw);
+            cursor.unknown.push(format!("{prefix}{name:.60}"));
         }
-        match self.fields.get(hint) {
-            Some(entry) if entry.name.as_bytes() == name.raw => Ok(Some(hint)),
-            _ => Ok(self.by_name.get(name.raw).copied()),
-        }
+        Ok(index.copied())
     }
 
     /// Reads an object and adds it as a row to `columns`.
@@ -133,28 +157,10 @@ impl Plan {
         let mut found = 0;
         if !cursor.take(b'}') {
             loop {
-                cursor.peek();
-                let name = cursor.string()?;
-                cursor.expect(b':')?;
-                match self.find(&name, hint)? {
-                    None => {
-                        if cursor.skip(depth + 1)? != b"null"
-                            && let Some(prefix) = &self.unknown_prefix
-                            && cursor.unknown.len() < UNKNOWN_FIELDS_MAX
-                        {
-                            let name = String::from_utf8_lossy(name.raw);
-                            cursor.unknown.push(format!("{prefix}{name:.60}"));
-                        }
-                    }
-                    Some(index) => {
-                        found += usize::from(self.member(
-                            index,
-                            cursor,
-                            columns,
-                            RowPosition { row, depth },
-                        )?);
-                        hint = index + 1;
-                    }
+                if let Some(index) = self.next_field(cursor, hint, depth)? {
+                    let place = RowPosition { row, depth };
+                    found += usize::from(self.member(index, cursor, columns, place)?);
+                    hint = index + 1;
                 }
                 if !cursor.take(b',') {
                     cursor.expect(b'}')?;
@@ -444,7 +450,7 @@ fn scalar(
         }
         (Shape::Int64 | Shape::Int32, b'-' | b'0'..=b'9') => {
             let start = cursor.at;
-            let Some(value) = cursor.number()?.integer() else {
+            let Some(value) = cursor.integer()? else {
                 cursor.at = start;
                 return Err(type_mismatch("an integer of 64 bits", cursor));
             };

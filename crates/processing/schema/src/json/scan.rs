@@ -44,6 +44,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Skips whitespace and returns the next byte without consuming it, or 0 at the end.
+    #[inline]
     pub(crate) fn peek(&mut self) -> u8 {
         while let Some(byte) = self.text.get(self.at) {
             match byte {
@@ -55,6 +56,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Consumes `byte` if it is next. Returns whether it was.
+    #[inline]
     pub(crate) fn take(&mut self, byte: u8) -> bool {
         let found = self.peek() == byte;
         self.at += usize::from(found);
@@ -62,6 +64,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Consumes `byte`, or fails if another byte is next.
+    #[inline]
     pub(crate) fn expect(&mut self, byte: u8) -> DecodeResult {
         if self.take(byte) {
             Ok(())
@@ -115,8 +118,7 @@ impl<'a> Cursor<'a> {
         let start = self.at;
         let mut escaped = false;
         loop {
-            let rest = &self.text[self.at..];
-            let Some(plain) = rest.iter().position(|byte| STOPS[usize::from(*byte)]) else {
+            let Some(plain) = find_stop(&self.text[self.at..]) else {
                 self.at = self.text.len();
                 return Err(self.syntax_error("expected the closing quote of a string"));
             };
@@ -145,6 +147,24 @@ impl<'a> Cursor<'a> {
             _ => return Err(self.syntax_error("expected an escape of a string")),
         }
         Ok(())
+    }
+
+    /// Reads a number, and returns it if it is an integer. Up to 18 plain digits cannot overflow, and
+    /// take a shorter path.
+    #[inline]
+    pub(crate) fn integer(&mut self) -> DecodeResult<Option<i64>> {
+        let mut value = 0;
+        for (length, byte) in self.text[self.at..].iter().enumerate() {
+            match byte {
+                b'0'..=b'9' if length < 18 => value = 10 * value + i64::from(byte - b'0'),
+                b',' | b'}' if length == 1 || (length > 1 && self.text[self.at] != b'0') => {
+                    self.at += length;
+                    return Ok(Some(value));
+                }
+                _ => break,
+            }
+        }
+        Ok(self.number()?.integer())
     }
 
     /// Reads a number.
@@ -244,19 +264,25 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Bytes that end a run of plain characters in a string: the quote, the backslash and control
-/// characters.
-const STOPS: [bool; 256] = {
-    let mut stops = [false; 256];
-    let mut byte = 0;
-    while byte < 0x20 {
-        stops[byte] = true;
-        byte += 1;
+/// Returns the position of the first quote, backslash or control character. It tests eight bytes at
+/// once: a subtraction sets the high bit of a byte that is too small, and its borrow can only mark
+/// later bytes by mistake.
+#[inline]
+fn find_stop(text: &[u8]) -> Option<usize> {
+    let repeated = |byte: u8| u64::from_le_bytes([byte; 8]);
+    let (words, rest) = text.as_chunks::<8>();
+    for (index, word) in words.iter().enumerate() {
+        let word = u64::from_le_bytes(*word);
+        let equals = |byte: u8| (word ^ repeated(byte)).wrapping_sub(repeated(1));
+        let marks = equals(b'"') | equals(b'\\') | word.wrapping_sub(repeated(b' '));
+        let stops = marks & !word & repeated(0x80);
+        if stops != 0 {
+            return Some(8 * index + stops.trailing_zeros() as usize / 8);
+        }
     }
-    stops[b'"' as usize] = true;
-    stops[b'\\' as usize] = true;
-    stops
-};
+    let is_stop = |byte: &u8| matches!(byte, b'"' | b'\\' | ..b' ');
+    Some(8 * words.len() + rest.iter().position(is_stop)?)
+}
 
 const POWERS_OF_TEN: [f64; 23] = [
     1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16,
@@ -383,6 +409,32 @@ fn hex(text: &[u8], at: usize) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_first_stop_is_found_beside_any_byte() {
+        for pair in (0..=u16::MAX).map(u16::to_le_bytes) {
+            for at in [0, 7, 12, 15, 17] {
+                let mut text = [b'a'; 19];
+                text[at..at + 2].copy_from_slice(&pair);
+                let is_stop = |byte: &u8| *byte < 0x20 || br#""\"#.contains(byte);
+                assert_eq!(find_stop(&text), text.iter().position(is_stop), "{text:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn integers_of_any_length_match_serde() {
+        for length in 0..22 {
+            for start in ["", "0", "1", "-"] {
+                let number = format!("{start}{}", "9".repeat(length));
+                let text = format!("{number},");
+                let mut cursor = Cursor::new(text.as_bytes());
+                let read = cursor.integer().ok().flatten();
+                assert_eq!(read, serde_json::from_str::<i64>(&number).ok(), "{text}");
+                assert!(read.is_none() || cursor.at == number.len(), "{text}");
+            }
+        }
+    }
 
     #[test]
     fn a_number_without_a_fraction_is_an_exact_integer() {
