@@ -100,6 +100,7 @@ impl Node {
         environment: Environment,
         testing: Option<Testing>,
     ) -> Result<Self, Error> {
+        millstream_os::keep_freed_buffers();
         let files = raise_file_limit();
         // Ports are bound first, so that a port in use is reported before any file changes.
         let quota = ConnectionQuota::new(settings.connection_limits(files)?);

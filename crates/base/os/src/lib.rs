@@ -46,6 +46,19 @@ pub fn raise_file_limit() -> io::Result<()> {
     Ok(())
 }
 
+/// Makes glibc's allocator keep up to 16 MiB of freed memory per arena. By default it returns the
+/// buffers of each batch to the kernel, which must clear them again for the next one.
+pub fn keep_freed_buffers() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[expect(unsafe_code, reason = "no library has this call")]
+    // SAFETY: the calls take no pointers, and the allocator itself changes these two thresholds
+    // while other threads run.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 8 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 16 << 20);
+    }
+}
+
 /// Returns whether the other end of a pipe or socket is closed. Returns false for a file.
 pub fn is_reader_gone(output: impl AsFd) -> bool {
     // macOS reports a hang-up only if an event is requested, and answers NVAL for terminals.

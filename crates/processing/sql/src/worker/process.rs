@@ -30,12 +30,6 @@ pub(super) const OUT_OF_MEMORY: &str = "memory allocation of";
 pub(super) const OUT_OF_STACK: &str = "has overflowed its stack";
 const LINE_BYTES_MAX: u64 = 1_000;
 const SOCKET_BUFFER_BYTES: usize = 2 << 20;
-/// Settings of glibc's allocator, in bytes (`mallopt(3)`). Without them it returns the buffers of
-/// each batch to the kernel, which must clear them again for the next one.
-const ALLOCATOR_SETTINGS: [(&str, &str); 2] = [
-    ("MALLOC_MMAP_THRESHOLD_", "8388608"),
-    ("MALLOC_TRIM_THRESHOLD_", "16777216"),
-];
 
 /// Second argument of a worker, as JSON.
 #[derive(Serialize, Deserialize)]
@@ -89,7 +83,6 @@ impl Process {
             .envs(std::env::vars_os().filter(|(name, _)| {
                 name == "LD_LIBRARY_PATH" || name == millstream_runtime::CLOCK_OFFSET_VARIABLE
             }))
-            .envs(ALLOCATOR_SETTINGS)
             // Ctrl-C must reach only the node, which then stops in order.
             .process_group(0)
             .stdin(OwnedFd::from(theirs))

@@ -33,6 +33,7 @@ pub fn run_worker(setup: &str, load_frontend: LoadFrontend) -> io::Result<()> {
     let setup: Setup = serde_json::from_str(setup)?;
     let memory_bytes = setup.limits.memory_bytes_max;
     millstream_os::become_worker("millstream-sql");
+    millstream_os::keep_freed_buffers();
     std::panic::set_hook(Box::new(report_panic));
     let budget = setup
         .is_pooled
