@@ -203,12 +203,9 @@ impl Dataflow {
     pub(crate) fn take_changes(&mut self) -> Result<Changes, Error> {
         if !self.has_parts() {
             let pending = std::mem::take(&mut self.pending);
-            let count = std::mem::take(&mut self.pending_bytes) / self.program.options.part_bytes;
-            self.parts = if count < 3 {
-                vec![pending]
-            } else {
-                self.atomically(|program, _| changes::split(program, pending, count))?
-            };
+            let bytes = std::mem::take(&mut self.pending_bytes);
+            self.parts =
+                self.atomically(|program, store| changes::split(program, store, pending, bytes))?;
             self.parts.reverse();
         }
         let part = self.parts.pop().unwrap_or_default();

@@ -11,6 +11,9 @@ use std::hash::BuildHasher;
 
 /// Number of rows that [`split`] distributes at once.
 const SLICE_ROWS: usize = 1 << 15;
+/// Size of the parts of independent rows. The allocator reuses buffers of this size, but gets new
+/// pages from the kernel for large ones.
+const SMALL_PART_BYTES: usize = 1 << 20;
 
 /// Changes of a result, at most one per key.
 pub(crate) struct Changes {
@@ -42,13 +45,26 @@ impl Changes {
     }
 }
 
-/// Splits deltas into parts that can be converted one after the other. All changes of a key are in
-/// one part, and rows without a key keep their order.
+/// Splits deltas of `bytes` into parts that can be converted one after the other. All changes of a
+/// key are in one part, and rows without a key keep their order.
 pub(super) fn split(
     program: &Program,
+    store: &Store,
     deltas: Vec<Delta>,
-    count: usize,
+    bytes: usize,
 ) -> Result<Vec<Vec<Delta>>> {
+    // Each new copy of a row has its own key. On disk, large parts share the reads of their counts.
+    let counts_in_memory = matches!(program.key, Key::Row) && store.copy().is_none();
+    let mut weights = deltas.iter().flat_map(|delta| &delta.weights);
+    let are_independent =
+        (program.codec.is_none() || counts_in_memory) && weights.all(|weight| *weight == 1);
+    let count = match are_independent {
+        true => bytes / program.options.part_bytes.min(SMALL_PART_BYTES),
+        false => bytes / program.options.part_bytes,
+    };
+    if count < 3 {
+        return Ok(vec![deltas]);
+    }
     let key = match &program.key {
         Key::Columns(key) => key.clone(),
         Key::Row | Key::Append => Vec::from_iter(0..program.schema.fields().len()),
@@ -56,14 +72,15 @@ pub(super) fn split(
     let codec = program
         .codec
         .as_ref()
+        .filter(|_| !are_independent)
         .map(|_| Codec::of(&program.schema.project(&key)?));
     let codec = codec.transpose()?;
     let hasher = DefaultHashBuilder::default();
     let total: usize = deltas.iter().map(Delta::len).sum();
     let mut position = 0;
     let mut parts = vec![Vec::new(); count];
+    let slice_rows = total.div_ceil(count).clamp(1, SLICE_ROWS);
     for delta in deltas {
-        let slice_rows = SLICE_ROWS.min(delta.len().div_ceil(count)).max(1);
         for start in (0..delta.len()).step_by(slice_rows) {
             let slice = delta.take(&Vec::from_iter(start..delta.len().min(start + slice_rows)))?;
             let Some(codec) = &codec else {
@@ -82,6 +99,7 @@ pub(super) fn split(
             }
         }
     }
+    parts.retain(|part| !part.is_empty());
     Ok(parts)
 }
 

@@ -107,10 +107,17 @@ impl DataflowOperator {
             )?,
         };
         let mut records = Columns::default();
-        for (row, is_deleted) in changes.deleted.iter().enumerate() {
-            let key = keys.as_ref().and_then(|keys| keys.get(row));
-            records.push(now.0, key, values.get(row).filter(|_| !is_deleted), []);
+        for _ in &changes.deleted {
+            records.push(now.0, None, None, []);
         }
+        records.keys = keys.unwrap_or(records.keys);
+        records.values = if changes.deleted.contains(&true) {
+            let rows = values.iter().zip(&changes.deleted);
+            rows.map(|(value, is_deleted)| value.filter(|_| !is_deleted))
+                .collect()
+        } else {
+            values
+        };
         Ok(records)
     }
 }

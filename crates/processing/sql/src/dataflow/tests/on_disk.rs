@@ -4,6 +4,8 @@ use super::allocator::measure;
 use super::behavior::{after, database, row, view};
 use super::harness::{Database, Record, Storage, View, options};
 use crate::dataflow::{Dataflow, Options};
+use arrow::array::AsArray;
+use arrow::datatypes::Int64Type;
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
 use std::ops::Range;
@@ -104,6 +106,28 @@ async fn key_with_many_partners_changes_in_parts() {
 #[ignore = "takes minutes; `cargo xtask test --all` runs it"]
 async fn key_with_a_million_partners_changes_in_parts() {
     change_the_partner_of(1_000_000, options("")).await;
+}
+
+#[tokio::test]
+async fn new_rows_come_in_small_parts_and_in_order() {
+    for input in ["a", "latest(a)"] {
+        let sql = format!("SELECT n, repeat(k::text, 50000) FROM {input}");
+        let mut view = view("", &sql).await;
+        let records = Vec::from_iter((0..100).map(|n| Record {
+            key: Some(format!("{n:02}")),
+            ..row("a", 1, n)
+        }));
+        for batch in [&records[..3], &records[3..90], &records[90..]] {
+            view.push(batch).unwrap();
+        }
+        let mut numbers = Vec::<i64>::new();
+        while numbers.is_empty() || view.flow.has_parts() {
+            let rows = view.flow.take_changes().unwrap().rows;
+            assert!((1..=50).contains(&rows.num_rows()), "{sql}");
+            numbers.extend_from_slice(rows.column(0).as_primitive::<Int64Type>().values());
+        }
+        assert_eq!(numbers, Vec::from_iter(0..100_i64), "{sql}");
+    }
 }
 
 #[tokio::test]
