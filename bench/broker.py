@@ -2,12 +2,13 @@
 """Measures a Millstream node and Apache Kafka in turn, on one machine, under the same clients.
 
     broker.py warm      start Apache Kafka and run the whole load once without measuring (a warm JVM needs half the CPU time)
-    broker.py run       measure both and stop Kafka (about an hour); it begins with `warm` unless that ran before
+    broker.py run       measure both and stop Kafka (more than an hour); it begins with `warm` unless that ran before
     broker.py stop      stop the Kafka broker that `warm` started
 
-Options: --parts a,b of produce (README's row, five times), load (all rows), lifecycle (start, restart and many partitions) and limits (a
-node that syncs, and the null server); --only REGEX measures only the rows whose names match; --full doubles record counts and
-durations; --passes N measures the other rows N times (default 3). The brokers take their passes in turn, and the tables have medians.
+Options: --parts a,b of produce (README's row: three runs of five passes, each with a new node and a newly warmed Kafka), load (all rows),
+lifecycle (start, restart and many partitions) and limits (a node that syncs, and the null server); --only REGEX measures only the rows
+whose names match; --full doubles record counts and durations; --passes N measures the other rows N times (default 3); --before BINARY
+adds an earlier build to `produce`. The brokers take their passes in turn, and the tables have medians.
 
 Environment: MILLSTREAM_BINARY (target/dist/millstream), BENCH_DIR (data; default ~/.cache/millstream/bench), PEERS_LIBS (a folder
 for Kafka's jars). Nothing else should run meanwhile.
@@ -35,10 +36,11 @@ HERE = pathlib.Path(__file__).resolve().parent
 DIR = pathlib.Path(os.environ.get("BENCH_DIR", pathlib.Path.home() / ".cache/millstream/bench"))
 PARTITIONS = 2000
 LIMIT_S = 300
+REST_S = 15
 HZ = os.sysconf("SC_CLK_TCK")
 KAFKA = f"Apache Kafka {results.version('kafka')}"
 README_ROW = "produce 1 KiB, acks=all, default batches"
-README_PASSES = 5
+README_RUNS, README_PASSES = 3, 5
 # A warm Kafka has had load, so `lifecycle` measures the new brokers.
 ALL_ROWS = "^(?!idle, before load)"
 # For the rows of measure.py: the key of each compared figure, an ending for the row's name, and the unit.
@@ -132,6 +134,12 @@ def settle():
         time.sleep(1)
         if busy_ms() - before < 20:
             return
+
+
+def cool_down():
+    """Lets the work that follows a bulk load end before a probe of delays, in which one stall can set the p99."""
+    time.sleep(REST_S)
+    settle()
 
 
 class Millstream:
@@ -337,18 +345,38 @@ def in_turn(sides, passes, measure_once):
     return found
 
 
-def compare(title, kafka, only, passes, args):
-    node = Millstream()
-    node.start()
-    try:
-        theirs, ours = in_turn((kafka, node), passes, lambda side: measure_quietly(side, only, 1, args))
-    finally:
-        node.wipe()
-    table = results.Comparison(title, KAFKA)
+def beside_kafka(nodes, only, passes, args):
+    """Returns the samples of a warm Kafka and of each node, and stops them all."""
+    with contextlib.ExitStack() as stack:
+        stack.callback(lambda: Kafka().wipe())
+        kafka = warm(args)
+        for node in nodes:
+            stack.callback(node.wipe)
+            node.start()
+        return in_turn((kafka, *nodes), passes, lambda side: measure_quietly(side, only, 1, args))
+
+
+def produce(args):
+    nodes = {"Produce": Millstream()}
+    if args.before:
+        nodes["Produce, with the build of --before"] = before = Millstream("millstream-before")
+        before.binary = args.before.resolve()
+    runs = [list(map(figures, beside_kafka(nodes.values(), README_ROW, README_PASSES, args))) for _ in range(README_RUNS)]
+    for side, title in enumerate(nodes, 1):
+        table = results.Comparison(title, KAFKA)
+        if side > 1:
+            table.content["run"]["binary"] = {"version": results.output(before.binary, "version"), "commit": "unknown", "profile": "unknown"}
+        for row in runs[0][side]:
+            table.add_runs(*row, [(run[0][row], run[side][row]) for run in runs])
+
+
+def load(args):
+    theirs, ours = beside_kafka([Millstream()], args.only or ALL_ROWS, args.passes, args)
+    table = results.Comparison("Broker", KAFKA)
     listed = lambda values: " / ".join(map(results.number, values))
     for (name, unit), own in figures(ours).items():
         other = figures(theirs)[name, unit]
-        remarks = [f"ours: {listed(own)}"] if passes > 1 else []
+        remarks = [f"ours: {listed(own)}"] if args.passes > 1 else []
         if name.startswith("consume") and name in ours:
             reads = [listed(sample["disk_read_mib"] for sample in rows[name]) for rows in (ours, theirs)]
             remarks.append("MiB read from the disk: ours {}, the peer's {}".format(*reads))
@@ -421,15 +449,10 @@ def warm(args):
 
 
 def run(args):
-    if {"produce", "load"} & {*args.parts}:
-        kafka = warm(args)
-        try:
-            if "produce" in args.parts:
-                compare("Produce", kafka, README_ROW, README_PASSES, args)
-            if "load" in args.parts:
-                compare("Broker", kafka, args.only or ALL_ROWS, args.passes, args)
-        finally:
-            kafka.wipe()
+    if "produce" in args.parts:
+        produce(args)
+    if "load" in args.parts:
+        load(args)
     if "lifecycle" in args.parts:
         theirs, ours = map(lifecycles, (Kafka, Millstream))
         table = results.Comparison("Start and many partitions", KAFKA)
@@ -445,6 +468,7 @@ def main():
     parser.add_argument("what", choices=("warm", "run", "stop"))
     parser.add_argument("--parts", type=lambda text: text.split(","), default=parts)
     parser.add_argument("--only", metavar="REGEX")
+    parser.add_argument("--before", type=pathlib.Path, metavar="BINARY")
     parser.add_argument("--full", action="store_true")
     parser.add_argument("--passes", type=int, default=3, metavar="N")
     args = parser.parse_args()

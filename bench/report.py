@@ -14,7 +14,7 @@ import statistics
 import sys
 
 import results
-from results import HERE, cost, head, line, number
+from results import HERE, cost, cost_text, head, line, number
 
 # A figure of the summary. Without a row it is the geometric mean of the table's rows. Those with an area are also in the project's README.
 Figure = collections.namedtuple("Figure", "label peer script table row area", defaults=(None, None))
@@ -52,7 +52,7 @@ def measured(files):
         if len(rows) > 1:
             figure = figure._replace(label=f"{figure.label}, geometric mean of {len(rows)}")
         means = {side: statistics.geometric_mean(row[side] for row in rows) for side in ("theirs", "ours")}
-        yield figure, {"unit": rows[0]["unit"], **means}, table["run"]
+        yield figure, {"unit": rows[0]["unit"], "costs": figure.row and rows[0].get("costs"), **means}, table["run"]
 
 
 def origin(run):
@@ -64,10 +64,10 @@ def origin(run):
 
 
 def front_page(found):
-    lines, areas = [head(["", "peer", "unit", "peer's", "ours"])], {}
+    lines, areas = [head(["", "peer", "unit", "peer's", "ours", "cost"])], {}
     for figure, row, run in found:
         if figure.area:
-            lines.append(line([f"**{figure.area}**: {figure.label}", figure.peer, row["unit"], number(row["theirs"]), number(row["ours"])]))
+            lines.append(line([f"**{figure.area}**: {figure.label}", figure.peer, row["unit"], number(row["theirs"]), number(row["ours"]), cost_text(row)]))
             areas.setdefault(origin(run), []).append(figure.area)
     if len(areas) == 1:
         return "\n".join([*lines, "", f"All four: {next(iter(areas))}."])
@@ -92,7 +92,7 @@ def listed(files, is_wanted, describe):
 def summary(files, found):
     lines = [head(["", "peer", "unit", "peer's", "ours", "cost", "measured with"])]
     for figure, row, run in found:
-        ratio = f"**{number(cost(row))}, a loss**" if is_loss(row) else number(cost(row))
+        ratio = f"**{cost_text(row)}, a loss**" if is_loss(row) else cost_text(row)
         lines.append(line([figure.label, figure.peer, row["unit"], number(row["theirs"]), number(row["ours"]), ratio, origin(run)]))
     losses = listed(files, is_loss, lambda row: f"{row['name']} ({number(row['ours'])} against {number(row['theirs'])} {row['unit']})")
     lines += ["", "**Losses** in all tables, each with its worst rows:", "", *(list(losses) or ["- None."])]

@@ -14,6 +14,7 @@ import platform
 import re
 import shlex
 import shutil
+import statistics
 import subprocess
 import sys
 
@@ -53,16 +54,22 @@ class Comparison(Table):
         super().__init__(title, f"| row | unit | {peer} | Millstream | cost | remarks |", peer)
         self.content["is_comparison"] = True
 
-    def add(self, name, unit, theirs, ours, passes=(), remark=""):
+    def add(self, name, unit, theirs, ours, passes=(), remark="", **more):
         """Adds a row. `passes` are the peer's figures over time, which show whether its JVM was warm."""
         short = lambda value: float(f"{value:.5g}")
-        row = {"name": name, "unit": unit, "theirs": short(theirs), "ours": short(ours), "passes": list(map(short, passes)), "remark": remark}
+        row = {"name": name, "unit": unit, "theirs": short(theirs), "ours": short(ours), "passes": list(map(short, passes)), "remark": remark, **more}
         print(line(compared(row)), flush=True)
         self.save(row)
 
     def add_best(self, name, unit, passes, ours, remark=""):
         """Adds a row with the peer's best pass."""
         self.add(name, unit, (max if is_rate(unit) else min)(passes), ours, passes, remark)
+
+    def add_runs(self, name, unit, runs):
+        """Adds the run with the median cost, and the costs of all. A run is a pair of the peer's passes and ours."""
+        rows = [{"unit": unit, "theirs": statistics.median(theirs), "ours": statistics.median(ours), "passes": theirs} for theirs, ours in runs]
+        remark = "runs: " + ", ".join(f"{number(row['ours'])} against {number(row['theirs'])}" for row in rows)
+        self.add(name, **sorted(rows, key=cost)[len(rows) // 2], remark=remark, costs=[round(cost(row), 5) for row in rows])
 
 
 def is_rate(unit):
@@ -83,6 +90,12 @@ def number(value):
     return f"{value:.1f}" if value >= 10 else f"{value:.2f}" if value >= 0.1 else f"{value:.3f}"
 
 
+def cost_text(row):
+    """Returns the cost, with its range if the row has several runs."""
+    spread = f" ({number(min(costs))} to {number(max(costs))})" if (costs := row.get("costs")) else ""
+    return number(cost(row)) + spread if cost(row) else ""
+
+
 def is_steady(row):
     last = row["passes"][-2:]
     return not last or max(last) <= STEADY * min(last)
@@ -92,8 +105,7 @@ def compared(row):
     """Returns the cells of a comparison's row."""
     passes = f"peer's passes: {' / '.join(map(number, row['passes']))}" if len(row["passes"]) > 1 else ""
     remarks = [row["remark"], passes, "" if is_steady(row) else "not steady"]
-    ratio = number(cost(row)) if cost(row) else ""
-    return [row["name"], row["unit"], number(row["theirs"]), number(row["ours"]), ratio, "; ".join(filter(None, remarks))]
+    return [row["name"], row["unit"], number(row["theirs"]), number(row["ours"]), cost_text(row), "; ".join(filter(None, remarks))]
 
 
 def cells(text):
