@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Measures the PostgreSQL connectors against Debezium and its JDBC sink in a Kafka Connect worker with a Kafka broker.
 
-    databases.py [--rows N] [--passes N] [--seconds N]      about 7 minutes
+    databases.py [--rows N] [--passes N] [--seconds N] [--only-delay] [--alone]      about 10 minutes
 
 Each side copies a table into a topic (snapshot) and follows an update of every row (changes), once in each pass. Then it upserts the last
 topic into a table of another database, twice (sink). With both connectors running, rows are then inserted at 1,000 a second (delay).
+That probe begins when the machine has settled, and warms up for half of --seconds.
 All passes share the same JVMs; Debezium's best pass counts, and Millstream's last. CPU time covers the worker and its broker, or the
 whole node, but never the database. Both sides write Debezium's envelope as JSON without schemas.
 
@@ -217,12 +218,14 @@ def measure(side, rows, start, is_done):
 
 def delays_ms(database, table, first, seconds):
     """Inserts one row per transaction at a fixed rate, and returns the sorted times between their commits in both databases."""
-    began, count = time.monotonic(), seconds * CHANGES_PER_S
+    broker.cool_down()
+    warm_up = seconds * CHANGES_PER_S // 2
+    began, count = time.monotonic(), warm_up + seconds * CHANGES_PER_S
     for at in range(count):
         time.sleep(max(0, began + at / CHANGES_PER_S - time.monotonic()))
         database.source.execute(f"INSERT INTO {table} VALUES ({first + at}, 0, 1.5, 'new', now())")
     until(lambda: database.target_has(table, first + count - 1, 0), "the last inserted row")
-    query = f"SELECT pg_xact_commit_timestamp(xmin) FROM {table} WHERE id >= {first} ORDER BY id"
+    query = f"SELECT pg_xact_commit_timestamp(xmin) FROM {table} WHERE id >= {first + warm_up} ORDER BY id"
     pairs = zip(database.source.execute(query).fetchall(), database.target.execute(query).fetchall(), strict=True)
     return sorted((arrived - committed).total_seconds() * 1e3 for (committed,), (arrived,) in pairs)
 
@@ -244,7 +247,6 @@ def run_pipeline(side, database, args):
         database.create(table, rows)
         snapshots.append(measure(side, rows, lambda: side.start_source(database, table), lambda: topic_ends_with(consumer, topic, rows, 0)))
         changes.append(measure(side, rows, lambda: database.update_all(table, rows), lambda: topic_ends_with(consumer, topic, rows, 1)))
-    yield from rates("snapshot", snapshots) + rates("changes", changes)
     side.prepare_sink(database, consumer)
     consumer.close()
     for copy in [*(f"{table}_warm_{number}" for number in range(1, SINK_PASSES)), table]:
@@ -255,7 +257,8 @@ def run_pipeline(side, database, args):
     digest = f"SELECT count(*), sum(version), sum(amount), sum(hashtext(note)) FROM {table}"
     if database.source.execute(digest).fetchone() != database.target.execute(digest).fetchone():
         raise SystemExit(f"databases.py: {side.label}'s copy of {table} differs")
-    yield from rates("sink", sinks)
+    if not args.only_delay:
+        yield from rates("snapshot", snapshots) + rates("changes", changes) + rates("sink", sinks)
     for percent in (50, 99):
         yield (f"delay from commit to commit, p{percent}", "ms"), [delays[len(delays) * percent // 100]]
     yield ("peak memory", "MiB"), [sum(map(broker.peak_mib, side.pids()))]
@@ -267,17 +270,25 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, default=300_000)
     parser.add_argument("--passes", type=int, default=4)
-    parser.add_argument("--seconds", type=int, default=10)
+    parser.add_argument("--seconds", type=int, default=60)
+    parser.add_argument("--only-delay", action="store_true", help="load only 1,000 rows, and write the delay into a table of its own")
+    parser.add_argument("--alone", action="store_true", help="skip Debezium")
+    if parser.parse_args().only_delay:
+        parser.set_defaults(rows=TRANSACTION_ROWS, passes=1)
     args = parser.parse_args()
     broker.DIR.mkdir(parents=True, exist_ok=True)
-    table = results.Comparison("PostgreSQL", f"Debezium {PLUGINS['postgres']} (sink {PLUGINS['jdbc']}), Connect and {broker.KAFKA}")
+    title = "PostgreSQL, only the delay" if args.only_delay else "PostgreSQL"
+    peer = f"Debezium {PLUGINS['postgres']} (sink {PLUGINS['jdbc']}), Connect and {broker.KAFKA}"
+    table = results.Table(f"{title}, alone", "| row | unit | Millstream |") if args.alone else results.Comparison(title, peer)
     database, ours = Database(), {}
     try:
-        for kind in (Millstream, Debezium):
+        for kind in (Millstream,) if args.alone else (Millstream, Debezium):
             side = kind()
             try:
                 for row, passes in run_pipeline(side, database, args):
-                    if kind is Millstream:
+                    if args.alone:
+                        table.add(results.line([*row, results.number(passes[-1])]))
+                    elif kind is Millstream:
                         ours[row] = passes[-1]
                     else:
                         table.add_best(*row, passes, ours[row])

@@ -5,7 +5,7 @@ The CPU time is that of everything between the source and the copy: for the link
 MirrorMaker its JVM and the node. The source and the producer do not count. A GiB is one of values before compression. Each side
 copies each load three times; MirrorMaker's best pass counts, and the link's last. MirrorMaker has its defaults, so it copies at
 least once, which is its cheapest mode. The lag is the time from a record's scheduled send to the source until a consumer of the
-copy has it.
+copy has it. Its probe begins when the machine has settled, and warms up for half of --seconds.
 
 Environment: MILLSTREAM_BINARY and BENCH_DIR, as for broker.py. The defaults take about 4 CPU minutes.
 """
@@ -101,15 +101,17 @@ def run(copier, source, args):
             pids = [target.pid(), *others]
             cpu = lambda: sum(map(broker.cpu_s, pids))
             target.wait_for(topic("lag"), 0)
-            for name, (label, codec) in LOADS.items():
+            for name, (label, codec) in () if args.only_delay else LOADS.items():
                 for number in range(1, PASSES + 1):
                     before = cpu()
                     produce(source, topic(name), records, codec)
                     target.wait_for(topic(name), number * records)
                     rows.setdefault((label, "CPU s/GiB"), []).append((cpu() - before) * 1024 / args.mib)
-            before = cpu()
-            lag = measure.probe(source.bootstrap, topic("lag"), 1000, args.seconds, RECORD_BYTES, copy=target.bootstrap)
-            rows["1,000 records a second", "% of a core"] = [100 * (cpu() - before) / args.seconds]
+            broker.cool_down()
+            # The probe discards its first third.
+            before, seconds = cpu(), 1.5 * args.seconds
+            lag = measure.probe(source.bootstrap, topic("lag"), 1000, seconds, RECORD_BYTES, copy=target.bootstrap)
+            rows["1,000 records a second", "% of a core"] = [100 * (cpu() - before) / seconds]
             rows |= {(f"1,000 records a second: lag, {name}", "ms"): [lag[f"e2e_{name}_ms"]] for name in ("p50", "p99")}
             rows["memory", "MiB"] = [sum(map(broker.rss_mib, pids))]
     finally:
@@ -120,7 +122,8 @@ def run(copier, source, args):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--mib", type=int, default=512, help="size of each pass")
-    parser.add_argument("--seconds", type=int, default=20, help="duration of the probe of the lag")
+    parser.add_argument("--seconds", type=int, default=60, help="duration of the probe of the lag")
+    parser.add_argument("--only-delay", action="store_true", help="skip the loads, and write the lag into a table of its own")
     args = parser.parse_args()
     broker.Kafka("link-source").wipe()
     source = broker.Kafka("link-source")
@@ -133,7 +136,7 @@ def main():
         theirs, ours = (run(copier, source, args) for copier in (mirror, link))
     finally:
         source.wipe()
-    table = results.Comparison("The link", f"MirrorMaker 2 of {broker.KAFKA}")
+    table = results.Comparison("The link, only the lag" if args.only_delay else "The link", f"MirrorMaker 2 of {broker.KAFKA}")
     for row, passes in ours.items():
         table.add_best(*row, theirs[row], passes[-1])
 

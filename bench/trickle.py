@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
 """Measures what a small pipeline costs at 10 changes a second, and when it is idle.
 
-    trickle.py [--seconds 300] [--before BINARY] [--only pipeline,tables]      about 20 minutes
+    trickle.py [--seconds 300] [--before BINARY] [--only pipeline,fast,tables,lone]      about 25 minutes
 
 pipeline   Two captured PostgreSQL tables, a function with state, two views, a rule for a tenth of the changes, a PostgreSQL sink,
            and a lake table and the backup on S3. Those two write every 300 s, so --seconds should be a multiple of that.
+fast       The same pipeline at 1,000 changes a second, for a fifth of --seconds and without the idle part.
 tables     A source and a sink of 1 table and of 100, of which one changes. Each update waits for its copy, so it has its own commits.
+lone       The delay of a single record through three idle streams or functions, from a producer to a consumer (a minute).
 
 A busy machine puts more records into a commit. So the binary of --before runs at the same time, and gets the same changes. Disk writes
 are the pages that the node has made dirty, without the journal of the file system. Only CPU, memory and delays need a release build.
@@ -16,14 +18,18 @@ Environment: MILLSTREAM_BINARY and BENCH_DIR as for broker.py. Needs PostgreSQL 
 import argparse
 import collections
 import contextlib
+import functools
 import pathlib
 import random
 import re
 import shutil
+import statistics
 import struct
 import sys
 import threading
 import time
+
+import confluent_kafka
 
 import broker
 import connectors
@@ -32,6 +38,7 @@ import results
 from functions import say
 
 RATE, CUSTOMERS, ORDERS, UPDATES, DAY_S = 10, 50, 1000, 100, 86_400
+FAST_RATE, STAGES, LONE_RECORDS = 1000, 3, 50
 # The time after the last change in which deployments finish their commits.
 SETTLE_S = 15
 # The interval of the checkpoint files of partitions.
@@ -138,10 +145,10 @@ def add_days(table, state, grown, parts):
     add(table, f"{state}: CPU", "% of a core", [100 * one["cpu"] / one["seconds"] for one in grown])
 
 
-def change_orders(database, seconds):
+def change_orders(database, seconds, rate):
     """Changes one row in each transaction, at the random times of independent users."""
     chance, began = random.Random(1), time.monotonic()
-    for number, at in enumerate(sorted(chance.uniform(0, seconds) for _ in range(seconds * RATE))):
+    for number, at in enumerate(sorted(chance.uniform(0, seconds) for _ in range(seconds * rate))):
         time.sleep(max(0, began + at - time.monotonic()))
         database.source.execute(f"UPDATE orders SET version = version + 1, amount = {chance.randrange(1000)} WHERE id = {number % ORDERS}")
 
@@ -156,14 +163,14 @@ def delays_ms(database, node):
     return sorted((copy[0] - row[0]).total_seconds() * 1e3 for row, copy in zip(rows, copies))
 
 
-def pipeline(database, binaries, table, seconds):
+def pipeline(database, binaries, table, seconds, rate):
     database.source.execute(f"""DROP TABLE IF EXISTS orders, customers CASCADE;
         CREATE TABLE customers (id int PRIMARY KEY, name text, region text);
         CREATE TABLE orders (id int PRIMARY KEY, version int, customer int, amount int, status text, note text);
         INSERT INTO customers SELECT i, 'customer ' || i, 'region ' || i % 5 FROM generate_series(0, {CUSTOMERS - 1}) i;
         INSERT INTO orders SELECT i, 0, i % {CUSTOMERS}, i, 'open', md5(i::text) FROM generate_series(0, {ORDERS - 1}) i""")
     s3 = connectors.server(lambda _, port: [sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", port])
-    with s3 as port, started(binaries, "p", port) as nodes:
+    with s3 as port, started(binaries, {RATE: "p", FAST_RATE: "f"}[rate], port) as nodes:
         for node in nodes:
             say(f"deploying the pipeline on {node.binary}")
             orders = f"{node.name}.public.orders"
@@ -175,7 +182,14 @@ def pipeline(database, binaries, table, seconds):
             node.run("rule", "create", "large", f"--topic={orders}", "--to-topic=large", '--pattern={"amount": [{"numeric": [">=", 900]}]}', "--no-wait")
             node.run("topic", "alter", orders, "--config", "lake.enable=true")
             node.copy(database, *VIEWS)
-        for state, work in (("busy", lambda: change_orders(database, seconds)), ("idle", lambda: time.sleep(seconds))):
+        if rate == FAST_RATE:
+            grown = during(nodes, lambda: (change_orders(database, seconds // 5, rate), [node.wait() for node in nodes]))
+            for name in ("logs", *(f"logs: {part}" for part in PARTS.values()), "disk writes"):
+                add(table, name, "bytes per change", [one[name] / (seconds // 5 * rate) for one in grown])
+            add(table, "CPU", "% of a core", [100 * one["cpu"] / one["seconds"] for one in grown])
+            add(table, "delay through a view to the sink, p50", "ms", [statistics.median(delays_ms(database, node)) for node in nodes])
+            return
+        for state, work in (("busy", lambda: change_orders(database, seconds, rate)), ("idle", lambda: time.sleep(seconds))):
             grown = during(nodes, work)
             add_days(table, state, grown, PARTS.values() if state == "busy" else ())
             add(table, f"{state}: memory", "MiB", [broker.family_mib(node.pid()) for node in nodes])
@@ -216,19 +230,57 @@ def tables(database, binaries, table, seconds):
             add_days(table, f"0 of {count} tables change", during(nodes, lambda: time.sleep(min(seconds, CHECKPOINT_S))), ())
 
 
+def lone_delays_ms(node, first, last):
+    """Yields the time that each record needs from the topic `first` to a consumer of `last`."""
+    producer = confluent_kafka.Producer({"bootstrap.servers": node.bootstrap, "linger.ms": 0})
+    settings = {"bootstrap.servers": node.bootstrap, "group.id": "bench", "enable.auto.commit": False, "isolation.level": "read_committed"}
+    with contextlib.closing(confluent_kafka.Consumer(settings)) as consumer:
+        consumer.assign([confluent_kafka.TopicPartition(last, 0, 0)])
+        for number in range(LONE_RECORDS):
+            # The pause is longer than a commit interval, and in step with no timer.
+            time.sleep(random.uniform(0.2, 0.3))
+            began = time.monotonic()
+            producer.produce(first, f'{{"n":{number}}}')
+            record = consumer.poll(broker.LIMIT_S)
+            if record is None or record.error() or not record.value().endswith(b":%d}" % number):
+                sys.exit(f"trickle.py: record {number} has not reached {last}")
+            yield (time.monotonic() - began) * 1e3
+    producer.flush()
+
+
+def lone(_database, binaries, table, _seconds):
+    with started(binaries, "l") as nodes:
+        for kind in ("streams", "functions"):
+            topics = [f"{kind}{stage}" for stage in range(STAGES + 1)]
+            for node in nodes:
+                node.run("topic", "create", topics[0], "--partitions", "1")
+                node.register(topics[0], '{"type": "object", "properties": {"n": {"type": "integer"}}}', "JSON")
+                for source, target in zip(topics, topics[1:]):
+                    if kind == "streams":
+                        node.sql(f"CREATE STREAM {target} AS SELECT n FROM {source}")
+                    else:
+                        node.deploy(target, "rust", {"inputs": [source], "outputs": [target], "settings": {"mode": "upper"}})
+                    node.wait()
+            add(table, f"through {STAGES} {kind}, p50", "ms", [statistics.median(lone_delays_ms(node, topics[0], topics[-1])) for node in nodes])
+
+
 def main():
+    parts = {"pipeline": ("A pipeline at 10 changes a second", functools.partial(pipeline, rate=RATE)),
+             "fast": ("A pipeline at 1,000 changes a second", functools.partial(pipeline, rate=FAST_RATE)),
+             "tables": ("A copy of 1 and of 100 tables", tables), "lone": ("A lone record", lone)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=int, default=300)
     parser.add_argument("--before", type=pathlib.Path)
-    parser.add_argument("--only", default="pipeline,tables")
+    parser.add_argument("--only", type=lambda text: text.split(","), default=list(parts))
     args = parser.parse_args()
+    if unknown := {*args.only} - {*parts}:
+        parser.error(f"unknown part: {', '.join(unknown)}")
     broker.DIR.mkdir(parents=True, exist_ok=True)
     binaries = ({"before": args.before} if args.before else {}) | {"Millstream": None}
     database = databases.Database()
     try:
-        for title, run in (("A pipeline at 10 changes a second", pipeline), ("A copy of 1 and of 100 tables", tables)):
-            if run.__name__ in args.only.split(","):
-                run(database, binaries, results.Table(title, results.line(["row", "unit", *binaries])), args.seconds)
+        for title, run in map(parts.get, args.only):
+            run(database, binaries, results.Table(title, results.line(["row", "unit", *binaries])), args.seconds)
     finally:
         database.process.terminate()
 
