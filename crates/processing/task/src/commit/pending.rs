@@ -1,5 +1,4 @@
-//! Uncommitted progress of a deployment's tasks: it decides when to commit and which offsets,
-//! without I/O.
+//! Uncommitted progress of a deployment's tasks: it decides which offsets to commit, without I/O.
 //!
 //! ```text
 //!       record_progress          take                       the commit succeeds
@@ -12,7 +11,6 @@
 use crate::Error;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// Position of a task in its input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,17 +20,6 @@ pub(crate) struct InputPosition {
     /// A leader epoch in which the log reached `offset`. It reveals whether the log was truncated
     /// before the task continues.
     pub epoch: LeaderEpoch,
-}
-
-/// Time of the next commit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CommitDeadline {
-    /// No commit is due, because there is no uncommitted progress.
-    Never,
-    /// The commit is due at this time on the process clock.
-    At(Duration),
-    /// No further commit is possible.
-    Broken,
 }
 
 /// Scope of an append error.
@@ -71,8 +58,6 @@ pub(crate) const fn error_scope(kind: ErrorKind) -> ErrorScope {
 #[derive(Debug, Default)]
 pub(crate) struct PendingCommit {
     positions: BTreeMap<TopicPartition, InputPosition>,
-    /// Time of the first uncommitted progress.
-    opened_at: Option<Duration>,
     failure_cause: Option<Error>,
 }
 
@@ -83,11 +68,9 @@ impl PendingCommit {
         &mut self,
         partition: TopicPartition,
         input_position: InputPosition,
-        now: Duration,
     ) -> bool {
+        let is_first = self.is_empty();
         self.positions.insert(partition, input_position);
-        let is_first = self.opened_at.is_none();
-        self.opened_at.get_or_insert(now);
         is_first
     }
 
@@ -101,13 +84,8 @@ impl PendingCommit {
         self.failure_cause.as_ref()
     }
 
-    /// Returns the time of the next commit for this commit interval.
-    pub fn due(&self, interval: Duration) -> CommitDeadline {
-        match (&self.failure_cause, self.opened_at) {
-            (Some(_), _) => CommitDeadline::Broken,
-            (None, Some(opened_at)) => CommitDeadline::At(opened_at.saturating_add(interval)),
-            (None, None) => CommitDeadline::Never,
-        }
+    pub fn is_empty(&self) -> bool {
+        self.positions.is_empty()
     }
 
     /// Takes the offsets to commit, which may be none. The caller must commit them or call
@@ -119,7 +97,6 @@ impl PendingCommit {
         if let Some(error) = &self.failure_cause {
             return Err(error.clone());
         }
-        self.opened_at = None;
         Ok(std::mem::take(&mut self.positions).into_iter().collect())
     }
 }
@@ -128,8 +105,6 @@ impl PendingCommit {
 mod tests {
     use super::*;
     use millstream_types::{PartitionIndex, TopicId};
-
-    const MS: Duration = Duration::from_millis(1);
 
     fn partition(index: i32) -> TopicPartition {
         TopicPartition::new(TopicId::ZERO, PartitionIndex(index))
@@ -150,18 +125,18 @@ mod tests {
     fn no_commit_is_due_without_progress() {
         let mut pending_commit = PendingCommit::default();
         assert_eq!(
-            (pending_commit.due(MS), pending_commit.take()),
-            (CommitDeadline::Never, Ok(vec![]))
+            (pending_commit.is_empty(), pending_commit.take()),
+            (true, Ok(vec![]))
         );
     }
 
     #[test]
-    fn the_first_progress_sets_the_deadline_and_the_last_the_position() {
+    fn the_first_progress_is_reported_and_the_last_sets_the_position() {
         let mut pending_commit = PendingCommit::default();
-        assert!(pending_commit.record_progress(partition(1), input_position(5), MS * 10));
-        assert!(!pending_commit.record_progress(partition(0), input_position(3), MS * 50));
-        assert!(!pending_commit.record_progress(partition(1), input_position(9), MS * 90));
-        assert_eq!(pending_commit.due(MS * 100), CommitDeadline::At(MS * 110));
+        assert!(pending_commit.record_progress(partition(1), input_position(5)));
+        assert!(!pending_commit.record_progress(partition(0), input_position(3)));
+        assert!(!pending_commit.record_progress(partition(1), input_position(9)));
+        assert!(!pending_commit.is_empty());
         assert_eq!(
             pending_commit.take(),
             Ok(vec![
@@ -170,21 +145,21 @@ mod tests {
             ])
         );
         assert_eq!(
-            (pending_commit.due(MS), pending_commit.take()),
-            (CommitDeadline::Never, Ok(vec![]))
+            (pending_commit.is_empty(), pending_commit.take()),
+            (true, Ok(vec![]))
         );
     }
 
     #[test]
     fn a_broken_transaction_keeps_its_first_error() {
         let mut pending_commit = PendingCommit::default();
-        pending_commit.record_progress(partition(0), input_position(1), MS);
+        pending_commit.record_progress(partition(0), input_position(1));
         pending_commit.mark_failed(failure("first"));
         pending_commit.mark_failed(failure("second"));
-        pending_commit.record_progress(partition(0), input_position(2), MS);
+        pending_commit.record_progress(partition(0), input_position(2));
         assert_eq!(
-            (pending_commit.due(MS), pending_commit.take()),
-            (CommitDeadline::Broken, Err(failure("first")))
+            (pending_commit.is_empty(), pending_commit.take()),
+            (false, Err(failure("first")))
         );
         assert_eq!(pending_commit.failure_cause(), Some(&failure("first")));
     }

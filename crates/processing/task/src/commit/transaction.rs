@@ -10,7 +10,8 @@
 //! If a task ends during a write, the transaction contains part of a batch and must not be
 //! committed.
 
-use crate::commit::pending::{CommitDeadline, InputPosition, PendingCommit};
+use crate::commit::pending::{InputPosition, PendingCommit};
+use crate::commit::schedule::{CommitSchedule, Load};
 use crate::context::Context;
 use crate::output::handle::Job;
 use crate::status::Progress;
@@ -160,7 +161,6 @@ impl Transaction {
     /// Marks all work since the last commit as failed.
     pub fn mark_failed(&self, error: Error) {
         self.pending_commit.lock().mark_failed(error);
-        self.changed.notify_one();
         self.ended.notify_one();
     }
 
@@ -178,26 +178,24 @@ impl Transaction {
     /// there is no progress.
     pub async fn commit_periodically(&self, interval: Duration, shutdown: &Shutdown) {
         let clock = &self.context.runtime.clock;
-        loop {
-            let due = self.pending_commit.lock().due(interval);
+        let mut schedule = CommitSchedule::new(interval, interval, Some(clock.elapsed()));
+        let is_idle = || self.pending_commit.lock().is_empty();
+        while self.failure_cause().is_none() {
             let wait = async {
-                match due {
-                    CommitDeadline::Never => self.changed.notified().await,
-                    CommitDeadline::At(at) => clock.sleep(at.saturating_sub(clock.elapsed())).await,
-                    CommitDeadline::Broken => {}
+                while is_idle() {
+                    self.changed.notified().await;
                 }
+                let left = schedule.due_in(Load::Records, clock.elapsed());
+                clock.sleep(left).await;
             };
             tokio::select! {
                 biased;
                 () = shutdown.requested() => return,
                 () = wait => {}
             }
-            match due {
-                CommitDeadline::Never => {}
-                // The commit completes even if the stop is requested in the meantime.
-                CommitDeadline::At(_) => self.commit().await,
-                CommitDeadline::Broken => return,
-            }
+            // The commit completes even if the stop is requested in the meantime.
+            self.commit().await;
+            schedule.record_commit(Load::Records, clock.elapsed());
         }
     }
 
@@ -283,11 +281,10 @@ impl WritePermit<'_> {
     pub fn done(mut self, partition: TopicPartition, input_position: InputPosition) {
         self.is_done = true;
         let transaction = self.transaction;
-        let is_first = transaction.pending_commit.lock().record_progress(
-            partition,
-            input_position,
-            transaction.context.runtime.clock.elapsed(),
-        );
+        let is_first = transaction
+            .pending_commit
+            .lock()
+            .record_progress(partition, input_position);
         if is_first {
             transaction.changed.notify_one();
         }

@@ -2,6 +2,7 @@
 //! together. If the input has transactions, it commits only between them.
 
 use crate::commit::pending::{ErrorScope, error_scope};
+use crate::commit::schedule::{CommitSchedule, Load};
 use crate::commit::transaction::Transaction;
 use crate::context::Halt;
 use crate::source::cuts::{Cut, WHOLE_BYTES_MAX, WHOLE_TIME_MAX};
@@ -29,8 +30,7 @@ pub(crate) struct SourceCommit {
     transaction: Option<Transaction>,
     bases: Bases,
     uncommitted: Option<Uncommitted>,
-    /// End of the last commit, by the monotonic clock.
-    committed_at: Option<Duration>,
+    schedule: CommitSchedule,
     /// The last committed cut; `None` if the input has no transactions.
     cut: Option<Cut>,
     /// The snapshots since the last commit, each with `true` if it has not ended.
@@ -49,9 +49,20 @@ struct Uncommitted {
     is_split: bool,
 }
 
+impl Uncommitted {
+    const fn load(&self) -> Load {
+        match self.has_records {
+            true => Load::SourceBytes(self.bytes),
+            false => Load::Idle,
+        }
+    }
+}
+
 impl SourceCommit {
     pub fn new(job: Arc<SourceJob>, task: String, progress: Arc<Progress>) -> Self {
+        let config = &job.context.config;
         Self {
+            schedule: CommitSchedule::new(config.commit_interval, config.position_interval, None),
             job,
             task,
             progress,
@@ -59,7 +70,6 @@ impl SourceCommit {
             transaction: None,
             bases: Bases::new(),
             uncommitted: None,
-            committed_at: None,
             cut: None,
             snapshots: BTreeMap::new(),
         }
@@ -172,20 +182,13 @@ impl SourceCommit {
             .is_some_and(|uncommitted| uncommitted.has_records)
     }
 
-    /// Returns the time until the next commit, or `None` if none is possible. The
-    /// interval counts from the last commit, so the first record after a pause does not wait.
+    /// Returns the time until the next commit, or `None` if none is possible.
     pub fn due_in(&self) -> Option<Duration> {
         if self.is_incomplete() {
             return None;
         }
-        let context = &self.job.context;
-        let interval = if self.uncommitted.as_ref()?.has_records {
-            context.config.commit_interval
-        } else {
-            context.config.position_interval
-        };
-        let due = self.committed_at.map_or(Duration::ZERO, |at| at + interval);
-        Some(due.saturating_sub(context.runtime.clock.elapsed()))
+        let now = self.job.context.runtime.clock.elapsed();
+        Some(self.schedule.due_in(self.uncommitted.as_ref()?.load(), now))
     }
 
     /// Commits all batches. After an error, the caller must call [`Self::abort`].
@@ -229,7 +232,7 @@ impl SourceCommit {
             transaction.mark_failed(error.clone());
             return Err(halt(error));
         }
-        self.committed_at = Some(clock.elapsed());
+        self.schedule.record_commit(open.load(), clock.elapsed());
         self.cut = cut;
         self.snapshots.retain(|_, runs| *runs);
         if open.has_records && open.inside_since.is_some() {

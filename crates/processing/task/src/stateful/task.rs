@@ -9,6 +9,7 @@ use super::shards::Assignment;
 use super::store::Store;
 use super::waiting::Horizon;
 use super::{InputPartition, StatefulMode, StatefulPlan, Waiting, halt, staging};
+use crate::commit::schedule::{CommitSchedule, Load};
 use crate::commit::transaction::Transaction;
 use crate::context::Halt;
 use crate::input::start;
@@ -28,8 +29,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval of flushes without input. It is also the commit interval during a backlog, where a
-/// longer interval saves writes of keys that change again.
+/// Interval of flushes without input. It is also the commit interval during a backlog.
 pub(super) const TICK: Duration = Duration::from_secs(1);
 /// Interval at which a busy view copies its positions to its group.
 const GROUP_INTERVAL: Duration = Duration::from_secs(5);
@@ -102,7 +102,8 @@ impl StatefulTask<'_> {
             self.timers = Some(self.handle(Input::timers()));
         }
         self.rename_columns().await?;
-        let mut committed_at = clock.elapsed();
+        let interval = self.job.commit_interval;
+        let mut schedule = CommitSchedule::new(interval, interval.max(TICK), Some(clock.elapsed()));
         loop {
             let round = member.as_ref().and_then(Member::open_round);
             self.fill().await?;
@@ -110,13 +111,12 @@ impl StatefulTask<'_> {
             has_moved |= self.fire_timers().await?;
             let is_dirty = self.needs_commit();
             let is_stopping = self.runner.shutdown.is_requested();
-            let is_behind = self.cursors.iter().any(Cursor::is_behind);
-            let interval = self.job.commit_interval.max(if is_dirty && !is_behind {
-                Duration::ZERO
-            } else {
-                TICK
-            });
-            let left = (committed_at + interval).saturating_sub(clock.elapsed());
+            let load = match (is_dirty, self.cursors.iter().any(Cursor::is_behind)) {
+                (false, _) => Load::Idle,
+                (true, false) => Load::Records,
+                (true, true) => Load::Backlog,
+            };
+            let left = schedule.due_in(load, clock.elapsed());
             let round = round.filter(|_| !has_moved);
             if left.is_zero() || is_stopping || round.is_some() || self.store.is_full().await {
                 self.add_partitions().await.map_err(halt)?;
@@ -125,7 +125,7 @@ impl StatefulTask<'_> {
                 }
                 self.report_idleness().await?;
                 self.commit().await?;
-                committed_at = clock.elapsed();
+                schedule.record_commit(load, clock.elapsed());
                 if let Some((member, round)) = member.as_ref().zip(round) {
                     let next_timer = self.store.next_timer().await;
                     member.report(round, self.transaction.commits(), next_timer);

@@ -65,6 +65,21 @@ async fn a_record_has_passed_both_branches_of_a_diamond() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lone_record_waits_for_no_commit_interval() {
+    let node = Node::new();
+    node.topic("in", 1).await;
+    let host = node.start();
+    let functions = [("a", "in", "middle", 100), ("b", "middle", "out", 100)];
+    deploy(&host, &functions).await;
+    for count in 1..=3 {
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        node.produce("in", 0, &["x"]).await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        assert_eq!(node.values("out", 0), vec!["xab"; count]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cycle_is_awaited_until_it_is_quiet() {
     let node = Node::new();
     node.topic("in", 1).await;
