@@ -11,7 +11,8 @@ queries the tables. The figures are CPU seconds: for Millstream those of the nod
 The second form runs each query of TPC-H once: on one node with --memory as sql.memory.bytes, and on clusters of the sizes in --nodes
 with the lowest threshold for distribution. It reports whether the answer is DuckDB's, whether the query spilled or was distributed,
 the CPU seconds of all nodes and workers, and the bytes between the nodes. The rows are only in the tables, so new nodes copy no log.
-BENCH_DIR keeps them in the folder tpch-SCALE for later runs. This form needs `unshare` and `ip`, to count bytes in its own network.
+The nodes would have used the idle part of the CPU time also without the query; it grows on a busy machine.
+BENCH_DIR keeps the tables in the folder tpch-SCALE for later runs. This form needs `unshare` and `ip`, to count bytes in its own network.
 
 Environment: MILLSTREAM_BINARY and BENCH_DIR as for broker.py, with 6 GB free.
 Needs `pip install duckdb==1.5.5 duckdb-extension-tpch==1.5.5 duckdb-extension-avro==1.5.5 duckdb-extension-iceberg==1.5.5`.
@@ -55,8 +56,8 @@ EVENT_QUERIES = {
     "like": "SELECT count(*) FROM events WHERE page LIKE '%777%'",
     "top 10 of many groups": "SELECT page, count(*) FROM events GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 10",
 }
-FIGURES = "equal | spilled | distributed | CPU s | MiB between nodes"
-CELLS = "{:d} | {:d} | {:d} | {:.2f} | {:,.1f}"
+FIGURES = "equal | spilled | distributed | CPU s | of which idle | MiB between nodes"
+CELLS = "{:d} | {:d} | {:d} | {:.2f} | {:.2f} | {:,.1f}"
 TYPES = {"VARCHAR": "text", "DOUBLE": "double precision"}
 
 
@@ -208,13 +209,13 @@ def cpu_s_of(processes):
 
 
 def until_quiet(processes):
-    """Waits up to 20 seconds for the end of merges and moves, whose CPU time would count for the queries."""
-    for _ in range(20):
-        before = cpu_s_of(processes)
-        time.sleep(1)
-        if cpu_s_of(processes) - before < 0.03 * len(processes):
-            return
-    print("# the nodes are still busy", file=sys.stderr)
+    """Waits up to 20 seconds for the end of merges and moves. Returns the CPU seconds that the idle nodes use in a second."""
+    rates = []
+    while len(rates) < 2 or (len(rates) < 10 and max(rates[-2:]) > min(1.3 * min(rates) + 0.01, 0.1 * len(processes))):
+        before, start = cpu_s_of(processes), time.monotonic()
+        time.sleep(2)
+        rates.append((cpu_s_of(processes) - before) / (time.monotonic() - start))
+    return min(rates)
 
 
 def traffic():
@@ -223,15 +224,15 @@ def traffic():
     return int(pathlib.Path("/proc/net/dev").read_text().partition("lo:")[2].split()[0]), int(values[names.index("PassiveOpens")])
 
 
-def attempt(node, processes, sql, expected):
+def attempt(node, processes, sql, expected, idle_rate=0):
     """Runs a query. Returns its figures in the order of FIGURES, and a remark."""
     plan, lines, notices, failure = "", [], "", ""
-    before = cpu_s_of(processes), *traffic()
+    before = cpu_s_of(processes), time.monotonic(), *traffic()
     try:
         try:
             lines, notices = node.ask(sql)
         finally:
-            seconds, sent, connections = (now - then for now, then in zip((cpu_s_of(processes), *traffic()), before))
+            seconds, elapsed, sent, connections = (now - then for now, then in zip((cpu_s_of(processes), time.monotonic(), *traffic()), before))
         check("differs", parse(lines), expected)
         plan = parse(node.ask(f"EXPLAIN {sql}")[0])[-1][-1] if len(processes) > 1 else ""
     except urllib.error.HTTPError as error:
@@ -242,7 +243,8 @@ def attempt(node, processes, sql, expected):
     is_distributed = "Network" in plan and "ran again" not in notices and connections >= 2 * len(processes) - 1
     mib = (sent - sum(map(len, lines)) - len(lines)) / 2**20 if len(processes) > 1 else 0
     remark = failure or plan.partition("Runs on one node: ")[2] or notices
-    return (not failure, "ran again with the disk" in notices, is_distributed, seconds, mib), " ".join(remark.replace("|", "/").split())[:300]
+    figures = not failure, "ran again with the disk" in notices, is_distributed, seconds, idle_rate * elapsed, mib
+    return figures, " ".join(remark.replace("|", "/").split())[:300]
 
 
 def run_on(node, folder, title, count, settings, args):
@@ -254,10 +256,10 @@ def run_on(node, folder, title, count, settings, args):
         node.http = listeners[0]["http"]
         # This query only starts the workers.
         attempt(node, processes, *answers["q6"])
-        until_quiet(processes)
+        idle_rate = until_quiet(processes)
         table, rows = results.Table(f"TPC-H on {title}", f"| query | {FIGURES} | remarks |"), []
         for name in args.only.split(",") if args.only else answers:
-            figures, remark = attempt(node, processes, *answers[name])
+            figures, remark = attempt(node, processes, *answers[name], idle_rate)
             table.add(f"| {name} | {CELLS.format(*figures)} | {remark} |")
             rows.append(figures)
     sums = [sum(column) for column in zip(*rows)]
