@@ -98,7 +98,7 @@ impl Attempts {
     /// Returns the attempt after a failed one, and tells the client about it.
     fn after(&self, failed: Attempt, error: DataFusionError) -> Result<Attempt> {
         let context = &self.context;
-        if failed == Attempt::Anywhere && distributed::runs_again_locally(context, &error) {
+        if failed == Attempt::Anywhere && distributed::runs_again_locally(&error) {
             let error = context.explain(error);
             let notice = format!("the query failed on several nodes and ran again on one: {error}");
             context.counters.notices.lock().push(notice);

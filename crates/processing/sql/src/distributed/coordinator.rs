@@ -39,7 +39,7 @@ const ON_SEVERAL_NODES: &str = "on several nodes";
 
 /// Returns whether this is the error of a distributed query. One node is then worth a try whatever
 /// the cause, because an exchange keeps only the text of an error.
-pub(crate) fn runs_again_locally(_: &Context, error: &DataFusionError) -> bool {
+pub(crate) fn runs_again_locally(error: &DataFusionError) -> bool {
     matches!(error, DataFusionError::Context(text, _) if text == ON_SEVERAL_NODES)
 }
 
