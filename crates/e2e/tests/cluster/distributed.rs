@@ -1,5 +1,5 @@
-//! Queries on all nodes. The first node has the default and runs every query alone. The second
-//! distributes its queries.
+//! Queries on all nodes. The first node has the default and runs every query alone. The others
+//! distribute theirs.
 
 use super::{PATIENCE, json_lines};
 use crate::random_queries::{answer, compare, create, insert, load};
@@ -19,13 +19,11 @@ pub fn sql(node: &Node, query: &str) -> Vec<Value> {
     json_lines(&node.ok(&["sql", "-o", "json", "-c", query]))
 }
 
-/// Starts three nodes with `common` settings, and gives the third some more.
-fn start(common: &[&str], third: &[&str]) -> Cluster {
+fn start(common: &[&str]) -> Cluster {
     let mut cluster = Cluster {
         nodes: vec![Node::start(common)],
     };
-    cluster.grow(2, &[common, &[DISTRIBUTE]].concat());
-    cluster.grow(3, &[common, third].concat());
+    cluster.grow(3, &[common, &[DISTRIBUTE]].concat());
     cluster
 }
 
@@ -35,7 +33,10 @@ fn explain(node: &Node, query: &str) -> String {
 
 #[test]
 fn three_nodes_give_the_answers_of_one() {
-    let cluster = start(&[], &["sql.memory.bytes=4000000"]);
+    let mut cluster = start(&[]);
+    cluster.nodes[2].stop();
+    cluster.nodes[2].restart_with("sql.memory.bytes=4000000");
+    cluster.until_in_sync(3);
     let [alone, shared] = [&cluster.nodes[0], &cluster.nodes[1]];
     create(alone, "a", 4);
     insert(alone, "a", 4, 1..=200, 7);
@@ -101,10 +102,7 @@ fn random_queries_on_lake_tables_give_the_same_answers() {
 /// its failure.
 fn compare_with_one_node(is_lake: bool) {
     let store = tempfile::tempdir().unwrap();
-    let cluster = start(
-        &[&format!("tier.url=file://{}", store.path().display())],
-        &[],
-    );
+    let cluster = start(&[&format!("tier.url=file://{}", store.path().display())]);
     let [alone, shared] = [&cluster.nodes[0], &cluster.nodes[1]];
     load(alone, is_lake);
     let documents = "CREATE TABLE j WITH (partitions = 3) AS SELECT _key, id, k, \
@@ -224,7 +222,7 @@ fn kill_workers(node: &Node) {
 #[test]
 #[ignore = "long; cargo xtask test --all runs it"]
 fn every_node_works_and_a_query_survives_a_lost_one() {
-    let cluster = start(&["sql.time.ms=100000"], &[]);
+    let cluster = start(&["sql.time.ms=100000"]);
     let [alone, shared, third] = [0, 1, 2].map(|index| &cluster.nodes[index]);
     create(alone, "a", 6);
     for first in [1, 100_001, 200_001] {
