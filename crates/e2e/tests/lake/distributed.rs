@@ -81,11 +81,7 @@ fn each_row_of_the_files_and_the_log_counts_once() {
     ] {
         compare(query);
     }
-    assert_plan(
-        shared,
-        "SELECT id FROM t",
-        &["Runs on one node", "order of its offsets"],
-    );
+    assert_plan(shared, "SELECT id FROM t", &["Runs on one node"]);
 
     // Commits and merges replace the snapshot while the queries run.
     std::thread::scope(|scope| {
@@ -113,7 +109,7 @@ fn a_query_returns_to_the_only_node_that_has_the_store() {
     commit(&nodes[0], "t");
     ok(&nodes[0], "topic empty t --yes");
     let mut cluster = Cluster { nodes };
-    cluster.grow(2, &[]);
+    cluster.grow(3, &[]);
     let [rows, warnings] = answer(&cluster.nodes[0], HISTORY);
     assert_eq!(rows, total(0..100));
     assert!(warnings.contains("the same tier.url"), "{warnings}");

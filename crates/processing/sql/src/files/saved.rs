@@ -40,10 +40,6 @@ impl SavedTable {
         let Some((table, open)) = &exec.table else {
             return not_impl_err!("read_parquet can't be sent to other nodes");
         };
-        let streams = exec.properties().partitioning.partition_count();
-        if streams == 1 {
-            return not_impl_err!("a single stream reads the table, in the order of its offsets");
-        }
         let scan = &exec.scan;
         let mut files = scan.files.clone();
         for file in &mut files {
@@ -78,7 +74,7 @@ impl SavedTable {
             offsets: scan.offsets.clone(),
             bad_rows: scan.bad_rows,
             estimate: exec.estimate.clone(),
-            streams,
+            streams: exec.properties().partitioning.partition_count(),
             task: exec.task,
         })
     }
