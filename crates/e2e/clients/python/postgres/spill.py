@@ -5,7 +5,7 @@ from client import Client, same
 
 db = Client()
 COUNT = 6000
-SORTED = "SELECT min(n) AS n FROM numbers GROUP BY repeat(md5(n::text), 40) ORDER BY md5(min(n)::text)"
+SORTED = "SELECT min(n) AS m FROM numbers GROUP BY repeat(md5(n::text), 40) ORDER BY md5(min(n)::text)"
 db.run(f"CREATE TABLE numbers (n bigint); CREATE TABLE copied (n bigint); INSERT INTO numbers SELECT * FROM generate_series(1, {COUNT})")
 
 
@@ -31,7 +31,7 @@ spilled(db.run("SELECT n FROM copied").fetchall(), ordered(1))
 spilled("SerialExec" in str(db.run(f"EXPLAIN ANALYZE {SORTED}").fetchall()), True)
 
 # The outer rows of this subquery are computed once in each attempt.
-below = f"SELECT (SELECT count(*) FROM copied c WHERE c.n < o.n) FROM ({SORTED} LIMIT 1) o"
+below = f"SELECT (SELECT count(*) FROM copied c WHERE c.n < o.m) FROM ({SORTED} LIMIT 1) o"
 spilled(db.run(below).fetchall(), [(ordered(1)[0][0] - 1,)])
 
 # The second attempt of a cursor sees the uncommitted rows of the first, and no later ones.
