@@ -71,7 +71,8 @@ SELECT id, (SELECT body FROM j WHERE id = 4001) AS x FROM a
 
 -- Rows that come from no topic
 SELECT id FROM a UNION ALL SELECT 1
-SELECT k, count(*) FROM a GROUP BY k UNION ALL SELECT 9, 9
+SELECT id, c FROM a FULL JOIN (SELECT 1 AS c) ON k = c
+SELECT id, c FROM a JOIN (VALUES (1), (2)) v(c) ON k = c
 SELECT a.id, e.n FROM a LEFT JOIN (SELECT * FROM t WHERE _partition = 99) e USING (k)
 SELECT id FROM a UNION ALL VALUES (1), (2)
 SELECT k, count(*) FROM (SELECT k FROM a UNION ALL SELECT * FROM generate_series(1, 9)) GROUP BY k

@@ -110,7 +110,13 @@ impl Coordinator<'_> {
         };
         let plan = match placement.distribute(self.state, &plan, &codec).await {
             Ok((_, plan)) => plan,
-            Err(error) => return Ok(Some(format!("Runs on one node: {}", error.message()))),
+            Err(error) => {
+                // The encoder wraps the reason of our codec, and appends a dump of the operator.
+                let text = error.message();
+                let reason = text.split("]. Plan: ").next();
+                let reason = reason.and_then(|text| text.rsplit("not implemented: ").next());
+                return Ok(reason.map(|reason| format!("Runs on one node: {reason}")));
+            }
         };
         let nodes: Vec<_> = placement.nodes.iter().map(ToString::to_string).collect();
         let stages = display_plan_ascii(plan.as_ref(), false);
