@@ -339,7 +339,7 @@ def main():
     if parser.parse_args().what == "quick":
         parser.set_defaults(rounds=1, records=1_000_000, warm=500_000)
     if parser.parse_args().what == "shards":
-        parser.set_defaults(records=4000)
+        parser.set_defaults(records=3000)
     args = parser.parse_args()
     if unknown := {*args.cases} - {*COMPARISONS, *USES} or {*args.engines} - {*NAMES}:
         parser.error(f"unknown case or engine: {', '.join(unknown)}")

@@ -206,7 +206,7 @@ fn retention_waits_for_a_shard_and_its_loss_can_be_accepted() {
     ok(node, "topic alter events -c retention.hold.ms=0");
     until_empty("events");
     ok(node, "topic alter events -c retention.ms=-1");
-    node.run(&["function", "resume", "f"]);
+    ok(node, "function resume f");
     assert_stops(node, &["events-3", "accept-loss"]);
     ok(node, "function accept-loss f");
     assert_counts(node, 2);
