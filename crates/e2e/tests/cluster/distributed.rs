@@ -222,7 +222,7 @@ fn kill_workers(node: &Node) {
 #[test]
 #[ignore = "long; cargo xtask test --all runs it"]
 fn every_node_works_and_a_query_survives_a_lost_one() {
-    let cluster = start(&["sql.time.ms=100000"]);
+    let cluster = start(&[]);
     let [alone, shared, third] = [0, 1, 2].map(|index| &cluster.nodes[index]);
     create(alone, "a", 6);
     for first in [1, 100_001, 200_001] {
