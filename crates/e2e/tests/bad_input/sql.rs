@@ -6,7 +6,7 @@ use millstream_e2e::{Bystander, Node};
 
 #[test]
 fn an_invalid_statement_is_refused_with_a_reason() {
-    let node = Node::start(&["sql.memory.bytes=64000000"]);
+    let node = Node::start(&["sql.memory.bytes=64000000", "sql.spill.bytes=0"]);
     let mut bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "raw"]);
     let cases: [(&str, &[&str]); 15] = [
