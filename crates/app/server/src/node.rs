@@ -86,6 +86,7 @@ impl Node {
         environment: Environment,
         testing: Option<Testing>,
     ) -> Result<Self, Error> {
+        millstream_os::keep_freed_buffers();
         let runtime = Runtime::real();
         let started = Self::start_on(runtime.clone(), settings, environment, testing).await;
         if started.is_err() {
@@ -100,7 +101,6 @@ impl Node {
         environment: Environment,
         testing: Option<Testing>,
     ) -> Result<Self, Error> {
-        millstream_os::keep_freed_buffers();
         let files = raise_file_limit();
         // Ports are bound first, so that a port in use is reported before any file changes.
         let quota = ConnectionQuota::new(settings.connection_limits(files)?);
