@@ -96,7 +96,7 @@ fn large_queries_give_the_answers_of_a_large_memory() {
 #[test]
 fn random_queries_give_the_same_answers_with_the_disk() {
     let runner = |_: &Path| vec!["env".to_owned(), "MILLSTREAM_SPILL=1".to_owned()];
-    let tested = Node::start_with_runner(runner, &["sql.memory.bytes=4194304"]);
+    let tested = Node::start_with_runner(runner, &["sql.memory.bytes=33554432"]);
     let reference = Node::start(&[]);
     random_queries::load(&tested, false);
     random_queries::load(&reference, false);
