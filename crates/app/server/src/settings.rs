@@ -374,9 +374,9 @@ mod tests {
     }
 
     #[test]
-    fn large_queries_are_distributed_by_default() {
+    fn no_query_is_distributed_by_default() {
         let records_min = load(&[]).unwrap().sql_distributed_records;
-        assert_eq!(records_min, 10_000_000);
+        assert_eq!(records_min, i64::MAX.unsigned_abs());
     }
 
     #[test]
