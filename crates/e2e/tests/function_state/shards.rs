@@ -146,6 +146,7 @@ fn a_misplaced_key_and_other_numbers_stop_with_the_state_intact() {
         &[
             "offset 0 of events-2",
             "PARTITION BY",
+            "function delete f",
             "murmur2_random",
             skip,
         ],
