@@ -152,7 +152,7 @@ impl TestNode {
                     Some(bus) => ("/v1/buses", bus),
                     None => ("/v1/topics", topic.as_str()),
                 };
-                let body = json!({"name": name, "partitions": 1});
+                let body = json!({"name": name, "partitions": isolate::partitions(topic, &graph)});
                 self.client.call(Method::POST, path, &body).await?;
             }
         }

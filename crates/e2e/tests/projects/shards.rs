@@ -23,3 +23,18 @@ fn diff_names_other_numbers_of_shards_and_partitions() {
     folder.expect("apply", 1, &["--allow-loss"]);
     folder.converge("apply --allow-loss function/f");
 }
+
+#[test]
+fn a_test_gives_a_foreign_topic_partitions_for_all_shards() {
+    let node = Node::start(&[USERS]);
+    let functions = [2, 3].map(|shards| {
+        format!(
+            "[function.f{shards}]\nsource = 'filter.wasm'\ninputs = ['orders']\noutputs = ['large']\nstate = {{}}\nshards = {shards}\n"
+        )
+    });
+    Folder::new(&node, "shop")
+        .with_filter()
+        .declare(&functions.concat())
+        .write("tests/start.toml", "[[step]]\nexpect.large = []")
+        .expect("test", 0, &["1 passed"]);
+}

@@ -65,6 +65,13 @@ pub fn foreign_topics(project: &Project, graph: &[Change]) -> BTreeSet<String> {
     foreign.into_iter().map(str::to_owned).collect()
 }
 
+/// Returns the lowest partition count of a topic that fits the shards of all its readers.
+pub fn partitions(topic: &str, graph: &[Change]) -> u32 {
+    let readers = graph.iter().filter_map(|one| one.flow.shards.get(topic));
+    let fits = |count: &u32| readers.clone().all(|shards| count.is_multiple_of(*shards));
+    (1..=u32::from(u16::MAX)).find(fits).unwrap_or(1)
+}
+
 fn topics(names: &[String]) -> impl Iterator<Item = &str> {
     names.iter().filter_map(|name| name.strip_prefix("topic/"))
 }
