@@ -32,7 +32,7 @@ pub fn check_partitions(topic: &str, partitions: i32, shards: u32) -> Result<(),
         return Ok(());
     }
     let message = format!(
-        "topic {topic:?} has {partitions} partitions, but {shards} shards with state need a multiple of {shards}, so that each key has one shard: choose a number of shards that divides {partitions}, or use an input with {next} partitions"
+        "topic {topic:?} has {partitions} partitions, but {shards} shards with state need a multiple of {shards}, so that each key has one shard: choose a number of shards that divides {partitions}, or use an input with {next} partitions, such as a new stream WITH (partitions = {next})"
     );
     Err(Error::new(ErrorKind::Invalid, message))
 }
