@@ -111,6 +111,8 @@ fn random_queries_give_the_same_answers_with_the_disk() {
         "SELECT a.id, b.n FROM a JOIN b ON a.f * (a.n % 2) = b.f * -(b.n % 2) AND a.k = b.k",
         "SELECT count(*) FROM a JOIN b ON floor(a.f / 9) * a.n = floor(b.f / 9) * b.n AND a.k = b.k",
         "SELECT id FROM a WHERE n NOT IN (SELECT k FROM b)",
+        "SELECT count(*) FROM a_large WHERE to_timestamp(n) IN (SELECT to_timestamp(n) FROM b)",
+        "SELECT count(*) FROM a_large WHERE f + 'NaN'::float8 IN (SELECT f + 'NaN'::float8 FROM b)",
         "SELECT id FROM a WHERE n = 1 OR EXISTS (SELECT 1 FROM b WHERE b.k = a.k AND b.n > a.n + 5)",
     ] {
         let expected = answer(&reference, query).rows.unwrap();

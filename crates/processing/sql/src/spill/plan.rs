@@ -3,15 +3,17 @@
 //! 24883).
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, make_array};
-use arrow::compute::SortOptions;
+use arrow::compute::{SortOptions, is_null, nullif};
+use arrow::datatypes::{DataType, Schema};
+use arrow::row::{RowConverter, SortField};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::scalar::copy_array_data;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
-use datafusion::common::{Result, ScalarValue, Statistics};
+use datafusion::common::utils::normalize_float_zero;
+use datafusion::common::{Result, Statistics};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::logical_expr::Operator;
-use datafusion::physical_expr::expressions::{BinaryExpr, Literal};
-use datafusion::physical_expr::{EquivalenceProperties, PhysicalExprRef};
+use datafusion::logical_expr::{ColumnarValue, Volatility, create_udf};
+use datafusion::physical_expr::{EquivalenceProperties, PhysicalExprRef, ScalarFunctionExpr};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::joins::{HashJoinExec, SortMergeJoinExec};
@@ -161,10 +163,9 @@ fn merge_join(join: &HashJoinExec) -> Result<Option<Plan>> {
         if kind.is_nested() {
             return Ok(None);
         }
-        // A sort separates -0 from 0, and the join takes them for equal. Their sum is 0.
-        for key in [left, right].into_iter().filter(|_| kind.is_floating()) {
-            let zero = Arc::new(Literal::new(ScalarValue::new_zero(&kind)?));
-            *key = Arc::new(BinaryExpr::new(key.clone(), Operator::Plus, zero));
+        if !kind.is_integer() && !kind.is_string() {
+            *left = as_bytes(left, &join.left.schema())?;
+            *right = as_bytes(right, &join.right.schema())?;
         }
     }
     Ok(Some(Arc::new(SortMergeJoinExec::try_new(
@@ -176,6 +177,22 @@ fn merge_join(join: &HashJoinExec) -> Result<Option<Plan>> {
         vec![SortOptions::default(); join.on.len()],
         join.null_equality,
     )?)))
+}
+
+/// Encodes a join key in Arrow's row format. A sort separates -0 from 0, and a semi join fails for
+/// NaN and for types such as `timestamptz`.
+fn as_bytes(key: &PhysicalExprRef, schema: &Schema) -> Result<PhysicalExprRef> {
+    let kind = key.data_type(schema)?;
+    let converter = RowConverter::new(vec![SortField::new(kind.clone())])?;
+    let encode = move |arguments: &[ColumnarValue]| -> Result<ColumnarValue> {
+        let values = normalize_float_zero(&ColumnarValue::values_to_arrays(arguments)?[0]);
+        let nulls = is_null(&values)?;
+        let bytes = converter.convert_columns(&[values])?.try_into_binary()?;
+        Ok(ColumnarValue::Array(nullif(&bytes, &nulls)?))
+    };
+    let function = create_udf("as_bytes", vec![kind], DataType::Binary, Volatility::Immutable, Arc::new(encode));
+    let call = ScalarFunctionExpr::try_new(function.into(), vec![key.clone()], schema, Arc::default())?;
+    Ok(Arc::new(call))
 }
 
 fn compact(batch: &RecordBatch) -> Result<RecordBatch> {
