@@ -75,6 +75,17 @@ fn three_nodes_give_the_answers_of_one() {
         FROM (SELECT 1 AS c FROM a x JOIN a y USING (id))";
     assert_eq!(answer(shared, constant), answer(alone, constant));
 
+    // This view never commits, and its query must not count the repeat that the view skips.
+    create(alone, "r", 4);
+    insert(alone, "r", 4, 1..=20, 7);
+    std::fs::write(&file, r#"{"id":1}"#).unwrap();
+    let path = file.to_str().unwrap();
+    alone.ok(&["topic", "produce", "r", "-H", "millstream.repeat=1", path]);
+    let view = "CREATE MATERIALIZED VIEW v WITH (commit_interval_ms = 60000) AS SELECT count(*) AS n FROM r";
+    shared.ok(&["stream", "create", "--no-wait", view]);
+    let refusal = shared.fails(&["sql", "-c", "SELECT n FROM v"]);
+    assert!(refusal.contains("has no result yet"), "{refusal}");
+
     // The part of the third node runs out of memory.
     let wide = "SELECT count(DISTINCT repeat(id::text, 25000)) AS n FROM a";
     let found = answer(shared, wide);
