@@ -2,7 +2,9 @@
 //! distributes its own.
 
 use super::writer::{commit, ok};
-use millstream_e2e::{Cluster, Node};
+use millstream_e2e::{Cluster, Node, binary};
+use std::io::Read;
+use std::process::{Command, Stdio};
 
 const DISTRIBUTE: &str = "sql.distributed.min.records=1";
 const TOTAL: &str = "SELECT count(*) AS n, sum(id) AS total FROM t";
@@ -113,4 +115,29 @@ fn a_query_returns_to_the_only_node_that_has_the_store() {
     let [rows, warnings] = answer(&cluster.nodes[0], HISTORY);
     assert_eq!(rows, total(0..100));
     assert!(warnings.contains("the same tier.url"), "{warnings}");
+}
+
+#[test]
+fn retention_during_a_query_leaves_no_gap_in_the_history() {
+    let node = Node::start(&[]);
+    create(&node);
+    append(&node, 0);
+    commit(&node, "t");
+    append(&node, 1);
+    // The rows of the file fill all buffers, so the query waits before it reads the log.
+    let wide = r#"SELECT repeat('x', CASE WHEN id < 100 THEN 400000 END) FROM "t$history""#;
+    let mut query = Command::new(binary())
+        .args(["sql", "-o", "csv", "-c", wide])
+        .env("MILLSTREAM_HTTP", &node.http)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let rows = query.stdout.as_mut().unwrap();
+    rows.read_exact(&mut [0; 1000]).unwrap();
+    commit(&node, "t");
+    ok(&node, "topic empty t --yes");
+    let error = String::from_utf8(query.wait_with_output().unwrap().stderr).unwrap();
+    assert!(error.contains("run it again"), "{error}");
+    assert_eq!(answer(&node, HISTORY)[0], total(0..200));
 }

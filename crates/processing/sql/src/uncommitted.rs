@@ -72,11 +72,13 @@ impl Log {
         let (Some(overlay), Some(_)) = (&self.uncommitted, self.tail(partition)) else {
             return self.read(partition, from, bytes_max).await;
         };
-        let bounds = self.visible_bounds(partition).await?;
+        let mut bounds = self.visible_bounds(partition).await?;
         let end = self.committed_bounds(partition).await?.high_watermark;
         let mut batches = Vec::new();
         if from < end {
-            for bytes in self.read(partition, from, bytes_max).await?.batches {
+            let fetched = self.read(partition, from, bytes_max).await?;
+            bounds.log_start = bounds.log_start.max(fetched.bounds.log_start.min(end));
+            for bytes in fetched.batches {
                 batches.extend(split(bytes).map_err(malformed)?);
             }
             // Newer records have the same offsets as the uncommitted ones.

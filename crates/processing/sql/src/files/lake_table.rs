@@ -209,7 +209,8 @@ impl LakeTable {
                 scan =
                     scan.and_then(|scan| scan.around(Offset::ZERO..end.max(scan.range.0)).next());
             }
-            if let Some(scan) = scan {
+            if let Some(mut scan) = scan {
+                scan.is_history = self.is_history;
                 // The offsets above the high watermark are those of the query's own transaction.
                 let committed = context.log.bounds(partition).await?;
                 let from = scan.range.0.max(position.exact_from);

@@ -190,8 +190,15 @@ fn as_bytes(key: &PhysicalExprRef, schema: &Schema) -> Result<PhysicalExprRef> {
         let bytes = converter.convert_columns(&[values])?.try_into_binary()?;
         Ok(ColumnarValue::Array(nullif(&bytes, &nulls)?))
     };
-    let function = create_udf("as_bytes", vec![kind], DataType::Binary, Volatility::Immutable, Arc::new(encode));
-    let call = ScalarFunctionExpr::try_new(function.into(), vec![key.clone()], schema, Arc::default())?;
+    let function = create_udf(
+        "as_bytes",
+        vec![kind],
+        DataType::Binary,
+        Volatility::Immutable,
+        Arc::new(encode),
+    );
+    let call =
+        ScalarFunctionExpr::try_new(function.into(), vec![key.clone()], schema, Arc::default())?;
     Ok(Arc::new(call))
 }
 

@@ -33,6 +33,7 @@ struct SavedPartition {
     range: (Offset, Offset),
     skipped: Vec<Range<Offset>>,
     source: Source,
+    is_history: bool,
 }
 
 impl SavedScan {
@@ -52,6 +53,7 @@ impl SavedScan {
             range: scan.range,
             skipped: scan.skipped.to_vec(),
             source: scan.source,
+            is_history: scan.is_history,
         };
         Self {
             topic: layout.topic.clone(),
@@ -95,6 +97,7 @@ impl SavedScan {
             skipped: saved.skipped.clone().into(),
             rows_max: self.rows_max,
             source: saved.source,
+            is_history: saved.is_history,
             read_bytes_max: context.limits.read_bytes_max,
         };
         let scans = self.partitions.iter().map(load).collect();

@@ -20,7 +20,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use millstream_record::{Batch, Columns, Limits, TimestampType, split};
 use millstream_schema::SchemaLookup;
 use millstream_task::REPEAT_HEADER;
-use millstream_types::{Offset, TimestampMs, TopicPartition};
+use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -51,6 +51,8 @@ pub(crate) struct Scan {
     pub(crate) rows_max: Option<usize>,
     pub(crate) read_bytes_max: usize,
     pub(crate) source: Source,
+    /// Set if the result must also have the records that retention deletes during the query.
+    pub(crate) is_history: bool,
 }
 
 impl std::fmt::Debug for Scan {
@@ -404,6 +406,13 @@ impl ScanState {
             .read_visible(scan.partition, self.chunk.next, scan.read_bytes_max)
             .await
             .inspect_err(|error| *scan.counters.scan_error.lock() = Some(error.clone()))?;
+        if scan.is_history && self.chunk.next < fetched.bounds.log_start {
+            let message = format!(
+                "the log deleted records of {scan:?} before the query read them; run it again to read them from the table"
+            );
+            let kind = ErrorKind::Unavailable;
+            return Err(Error::Service { kind, message }.into());
+        }
         // Retention can delete records during the query. The scan then continues at the new log
         // start offset.
         self.chunk.next = self.chunk.next.max(fetched.bounds.log_start);

@@ -124,6 +124,7 @@ impl TopicTable {
                 rows_max: limit.filter(|_| filters.is_empty()),
                 read_bytes_max: self.context.limits.read_bytes_max,
                 source: Source::Log,
+                is_history: false,
             });
         }
         Ok(scans)
