@@ -212,3 +212,15 @@ fn retention_waits_for_a_shard_and_its_loss_can_be_accepted() {
     ok(node, "function accept-loss f");
     assert_counts(node, 2);
 }
+
+#[test]
+fn a_stream_gives_shards_their_keys_and_partitions() {
+    let node = &Node::start(&[]);
+    ok(node, "topic create raw -p 3");
+    let record = |partition: i32| json!({"value": KEY, "partition": partition});
+    produce(node, "raw", (0..3).map(record));
+    let sql = "CREATE STREAM events WITH (partitions = 4) AS SELECT _value::text AS id FROM raw PARTITION BY id";
+    node.ok(&["stream", "create", sql]);
+    deploy_counter(node, "--state --shards 4");
+    assert_counts(node, 4);
+}

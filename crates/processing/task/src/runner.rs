@@ -213,7 +213,9 @@ impl Runner {
             .map(|topic| topic.partitions)
             .max()
             .unwrap_or(1);
-        self.retry(|| start::create_topics(&self.context, &plan.outputs, partitions, &inputs))
+        let chosen = self.kind.output_partitions(&self.deployment);
+        let of_outputs = chosen.unwrap_or(partitions);
+        self.retry(|| start::create_topics(&self.context, &plan.outputs, of_outputs, &inputs))
             .await?;
         let dead_letters = plan.dead_letter_topic.as_slice();
         self.retry(|| start::create_topics(&self.context, dead_letters, partitions, &[]))

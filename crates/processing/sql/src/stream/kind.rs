@@ -82,6 +82,10 @@ impl Kind for StreamKind {
         Some(StreamSpec::of(deployment)?.starts(deployment.restarts > 0))
     }
 
+    fn output_partitions(&self, deployment: &Deployment) -> Option<i32> {
+        StreamSpec::of(deployment)?.partitions
+    }
+
     fn footprint(&self, deployment: &Deployment) -> Footprint {
         crate::objects::footprint(&deployment.key.name, &deployment.spec)
     }

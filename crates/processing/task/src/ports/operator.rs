@@ -335,6 +335,11 @@ pub trait Kind: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Returns the partition count of the new outputs of a [`Plan`], if it is not that of its inputs.
+    fn output_partitions(&self, _: &Deployment) -> Option<i32> {
+        None
+    }
+
     /// Checks that a generation fits the stored state, before its shards start or, if it has no
     /// state, before it deletes that state. An error stops the deployment and keeps the state.
     async fn check_state(&self, deployment: &Deployment) -> Result<(), Error> {
