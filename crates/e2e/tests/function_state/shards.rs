@@ -4,9 +4,10 @@ use super::on_disk::{EXPIRY_HOURS, GAP_HOURS, HOUR_MS, Model, assert_outputs};
 use super::{PATIENCE, deploy, kills, produce, random, rows, until_state};
 use crate::bad_input::harness::assert_contains;
 use millstream_e2e::guest::conformance;
-use millstream_e2e::{Cluster, Node, eventually};
+use millstream_e2e::{Cluster, Node, binary, eventually, run_program};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::process::Command;
 
 const USERS: u64 = 400;
 const COUNTERS: [&str; 3] = ["one", "memory", "disk"];
@@ -168,7 +169,10 @@ fn a_misplaced_key_and_other_numbers_stop_with_the_state_intact() {
         assert_counts(node, count + 1);
     }
 
-    ok(node, "topic alter events --partitions 5");
+    let grow = ["topic", "alter", "events", "--partitions", "5"];
+    assert_contains(&node.fails(&grow), &["a multiple of 2"]);
+    let mut client = Command::new(binary());
+    run_program(client.args(grow).args(["--brokers", &node.kafka]), "");
     assert_stops(node, &["5 partitions", "a multiple of 2"]);
     ok(node, "topic alter events --partitions 8");
     ok(node, "function resume f");

@@ -157,9 +157,10 @@ async fn alter(
         // As in Kafka, a reassignment is a change of the cluster.
         caller.require(Right::Admin)?;
     }
-    if change.partitions.is_some() {
+    if let Some(count) = change.partitions {
         check_not_internal(&name)?;
         caller.require(Right::Alter(&name))?;
+        check_shards(&node, &name, count)?;
     }
     if !change.configs.is_empty() {
         caller.require(Right::AlterConfigs(&name))?;
@@ -189,6 +190,20 @@ async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> ApiR
     node.host.commit_before_deletion(&name).await;
     node.cluster.delete_topic(&name).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Refuses a partition count with which producers would send keys to the wrong shards of a reader.
+fn check_shards(node: &Node, topic: &str, count: i32) -> ApiResult<()> {
+    for reader in node.access.graph().dependents() {
+        if let Some(shards) = reader.footprint.behavior.shards.get(topic)
+            && !count.unsigned_abs().is_multiple_of(*shards)
+        {
+            return Err(invalid(format!(
+                "a function with state reads topic {topic:?} as {shards} shards, and {count} partitions would separate keys from their state: choose a multiple of {shards}, or delete that function first"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn check_admin_options<'a>(

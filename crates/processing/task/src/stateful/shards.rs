@@ -88,7 +88,7 @@ impl Runner {
         if changelog.partitions != count.cast_signed() {
             let name = &job.key.name;
             let message = format!(
-                "function {name} has state from a deploy with `--shards {}`, which can't move to `--shards {count}`. `millstream function rollback {name}` continues with that state, and `millstream function reset {name} --to earliest` deletes it",
+                "function {name} has state from a deploy with `--shards {}`, which can't move to `--shards {count}`. `millstream function rollback {name}` continues with that state, and `millstream function reset {name} --to earliest` deletes it and writes all outputs again",
                 changelog.partitions
             );
             return Err(Error::new(ErrorKind::Invalid, message));

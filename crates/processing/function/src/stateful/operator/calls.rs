@@ -140,7 +140,7 @@ impl StatefulFunction {
             if partition % shards != expected {
                 let topic = &self.spec.inputs[batch.partition(at).input];
                 let message = format!(
-                    "the key \"{:.200}\" at offset {} of {topic}-{partition} is in the wrong partition: its state belongs to shard {expected} of {shards}, which does not read it. Read a stream with PARTITION BY that key, after `millstream function delete {name}`, because this state would count its earlier records twice. Or produce with that record key and Kafka's default partitioner (in librdkafka: partitioner=murmur2_random), and give up this record: millstream function reset {name} --partition {topic}:{partition} --to skip",
+                    "the key \"{:.200}\" at offset {} of {topic}-{partition} is in the wrong partition: its state belongs to shard {expected} of {shards}, which does not read it. The record has another key or partitioner, or is older than added partitions. Read a new stream with PARTITION BY that key, after `millstream function delete {name}`, because this state would count its earlier records twice. Or produce with that record key and Kafka's default partitioner (in librdkafka: partitioner=murmur2_random), and give up this record: millstream function reset {name} --partition {topic}:{partition} --to skip",
                     String::from_utf8_lossy(key),
                     batch.records.offsets[at],
                     name = self.name
