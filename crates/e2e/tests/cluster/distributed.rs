@@ -69,6 +69,7 @@ fn three_nodes_give_the_answers_of_one() {
     assert!(!explain(alone, grouped).contains("Runs on"));
     let mixed = "SELECT count(*) AS n FROM a JOIN latest(a) l USING (id)";
     assert!(explain(shared, mixed).contains("Runs on one node"));
+    assert!(explain(shared, "SELECT max(_offset) FROM a").contains("from its ends"));
     assert_eq!(sql(shared, mixed)[0]["n"], 200);
 
     let constant = "SELECT count(c) OVER (PARTITION BY c ORDER BY c DESC) AS x \

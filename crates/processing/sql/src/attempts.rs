@@ -5,7 +5,7 @@ use crate::engine::physical_plan;
 use crate::memory_pool::{Policy, QueryPool};
 use crate::query::Context;
 use crate::{distributed, spill};
-use datafusion::common::{DataFusionError, Result};
+use datafusion::common::{DataFusionError, Result, resources_err};
 use datafusion::execution::{SendableRecordBatchStream, SessionState};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::execute_stream;
@@ -105,8 +105,14 @@ impl Attempts {
             return Ok(Attempt::OneNode);
         }
         let is_memory = matches!(error.find_root(), DataFusionError::ResourcesExhausted(_));
-        if failed == Attempt::WithDisk || !is_memory || context.limits.spill_bytes_max == 0 {
+        if failed == Attempt::WithDisk || !is_memory {
             return Err(error);
+        }
+        if context.limits.spill_bytes_max == 0 {
+            return match error.to_string().contains("DiskManager is disabled") {
+                true => resources_err!("sql.spill.bytes is 0, so it can't use the disk"),
+                false => Err(error),
+            };
         }
         context.counters.notices.lock().push(format!(
             "the query was too large for its {} bytes of memory and ran again with the disk; raise sql.memory.bytes to make it faster",

@@ -106,7 +106,15 @@ impl Coordinator<'_> {
             .create_physical_plan(logical, self.state)
             .await?;
         let Some((placement, codec)) = self.place(&plan).await? else {
-            return Ok(None);
+            let records_min = self.context.limits.distributed_records_min;
+            let reason = match large_scans(&plan, records_min)? {
+                Some(_) => "no other node is available",
+                None if records_min >= i64::MAX as u64 => return Ok(None),
+                None => {
+                    "it reads a topic from its ends, or fewer than sql.distributed.min.records records; latest(), views and topics with one filled partition do not count"
+                }
+            };
+            return Ok(Some(format!("Runs on one node: {reason}")));
         };
         let plan = match placement.distribute(self.state, &plan, &codec).await {
             Ok((_, plan)) => plan,

@@ -32,6 +32,9 @@ const COMPUTED_JSON: &str = "an expression of a type such as jsonb";
 pub(super) fn check_portable(plan: &Plan) -> Result<()> {
     let checked = plan.apply(|node| {
         let name = node.name().trim_end_matches("(TopK)");
+        if name == "LazyMemoryExec" {
+            local_only("generate_series")?;
+        }
         if name != "AnalyzeExec" && !OPERATORS.split_whitespace().any(|one| one == name) {
             local_only(&format!("the operator {name}"))?;
         }
