@@ -66,7 +66,7 @@ fn three_nodes_give_the_answers_of_one() {
     );
     let ran = explain(shared, &format!("ANALYZE {grouped}"));
     assert!(ran.contains("input_tasks=3"), "{ran}");
-    assert!(!explain(alone, grouped).contains("Runs on"));
+    assert!(explain(alone, grouped).contains("fewer than sql.distributed.min.records"));
     let mixed = "SELECT count(*) AS n FROM a JOIN latest(a) l USING (id)";
     assert!(explain(shared, mixed).contains("Runs on one node"));
     assert!(explain(shared, "SELECT max(_offset) FROM a").contains("from its ends"));

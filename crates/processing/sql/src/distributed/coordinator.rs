@@ -21,7 +21,7 @@ use datafusion_distributed::{DistributedExt, display_plan_ascii};
 use futures::StreamExt;
 use futures::future::{join_all, try_join_all};
 use millstream_runtime::Tasks;
-use millstream_types::BrokerId;
+use millstream_types::{BrokerId, TopicPartition};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::DuplexStream;
@@ -84,11 +84,7 @@ impl Coordinator<'_> {
         else {
             return Ok(None);
         };
-        let placement: Placement = self
-            .link
-            .call("placement", Message::new(&partitions))
-            .await?
-            .head()?;
+        let placement = self.placement(&partitions).await?;
         if placement.nodes.len() < 2 {
             return Ok(None);
         }
@@ -97,6 +93,11 @@ impl Coordinator<'_> {
             functions: base_session()?.task_ctx(),
         };
         Ok(Some((placement, codec)))
+    }
+
+    async fn placement(&self, partitions: &[TopicPartition]) -> Result<Placement> {
+        let answer = self.link.call("placement", Message::new(&partitions));
+        Ok(answer.await?.head()?)
     }
 
     async fn explain(&self, logical: &LogicalPlan) -> Result<Option<String>> {
@@ -109,7 +110,7 @@ impl Coordinator<'_> {
             let records_min = self.context.limits.distributed_records_min;
             let reason = match large_scans(&plan, records_min)? {
                 Some(_) => "no other node is available",
-                None if records_min >= i64::MAX as u64 => return Ok(None),
+                None if self.placement(&[]).await?.nodes.len() < 2 => return Ok(None),
                 None => {
                     "it reads a topic from its ends, or fewer than sql.distributed.min.records records; latest(), views and topics with one filled partition do not count"
                 }
