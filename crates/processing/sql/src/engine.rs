@@ -27,7 +27,7 @@ use crate::worker::{Proxy, Workers};
 use crate::{Access, Error, Limits, SqlFunction, SqlFunctions, SystemTables};
 use datafusion::catalog::{CatalogProviderList, MemoryCatalogProviderList};
 use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::config::Dialect;
+use datafusion::config::{Dialect, OptimizerOptions};
 use datafusion::datasource::source_as_provider;
 use datafusion::error::DataFusionError;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
@@ -462,6 +462,18 @@ pub(crate) fn base_session() -> Result<SessionState, DataFusionError> {
     build_session(builder)
 }
 
+/// Lets the threads of a join share one hash table of up to `factor` times DataFusion's default
+/// size. This saves the repartitioning of both inputs, but all threads wait while one builds the
+/// table, so a large factor suits only few threads.
+pub(crate) fn share_hash_tables(state: &mut SessionState, factor: usize) {
+    let defaults = OptimizerOptions::default();
+    let options = &mut state.config_mut().options_mut().optimizer;
+    options.hash_join_single_partition_threshold =
+        factor * defaults.hash_join_single_partition_threshold;
+    options.hash_join_single_partition_threshold_rows =
+        factor * defaults.hash_join_single_partition_threshold_rows;
+}
+
 /// Returns whether a plan reads a topic, whose records can be large.
 fn reads_topics(plan: &LogicalPlan) -> Result<bool, DataFusionError> {
     let mut found = false;
@@ -494,7 +506,7 @@ async fn start(
 
 /// Optimizes a plan and starts it.
 pub(crate) async fn execute_plan(
-    state: SessionState,
+    mut state: SessionState,
     context: &Arc<Context>,
     mut logical: LogicalPlan,
 ) -> Result<SendableRecordBatchStream, DataFusionError> {
@@ -505,6 +517,7 @@ pub(crate) async fn execute_plan(
     context.log.end_between_transactions(views).await?;
     let warning = context.log.end_between_commits(views.clock.clone()).await?;
     context.counters.warn(Vec::from_iter(warning));
+    share_hash_tables(&mut state, (THREADS_MAX / threads_max()).pow(2));
     let attempts = Attempts {
         state,
         context: context.clone(),

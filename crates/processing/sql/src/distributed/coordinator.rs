@@ -4,17 +4,20 @@ use super::OnDrop;
 use super::codec::Codec;
 use super::connections::Connections;
 use super::planner::{Placement, large_scans};
+use super::portable::check_portable;
 use super::wire::{Purpose, read_frame, unavailable, write_frame};
 use crate::counters::PartReport;
-use crate::engine::base_session;
+use crate::engine::{base_session, share_hash_tables};
 use crate::query::Context;
 use crate::worker::{Link, Message, check_no_panic};
 use crate::{Error, Stats};
 use arrow::record_batch::RecordBatch;
+use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::{SendableRecordBatchStream, SessionState};
 use datafusion::logical_expr::{LogicalPlan, PlanType, StringifiedPlan};
 use datafusion::physical_plan::explain::ExplainExec;
+use datafusion::physical_plan::joins::HashJoinExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion_distributed::{DistributedExt, display_plan_ascii};
@@ -64,7 +67,7 @@ pub(crate) async fn execute(
             if let Ok(Some(text)) = coordinator.explain(&explain.plan).await {
                 plan = with_explanation(plan, text);
             }
-        } else if let Some(rows) = coordinator.start(&plan).await? {
+        } else if let Some(rows) = coordinator.start(logical, &plan).await? {
             return Ok(rows);
         }
     }
@@ -100,6 +103,18 @@ impl Coordinator<'_> {
         Ok(answer.await?.head()?)
     }
 
+    /// Plans joins again with the default limits for a shared hash table, because every node would
+    /// get a copy of it.
+    async fn for_nodes(&self, logical: &LogicalPlan, plan: &Plan) -> Result<Plan> {
+        if check_portable(plan).is_err() || !plan.exists(|node| Ok(node.is::<HashJoinExec>()))? {
+            return Ok(plan.clone());
+        }
+        let mut state = self.state.clone();
+        share_hash_tables(&mut state, 1);
+        let planner = state.query_planner();
+        planner.create_physical_plan(logical, &state).await
+    }
+
     async fn explain(&self, logical: &LogicalPlan) -> Result<Option<String>> {
         let plan = self
             .state
@@ -117,6 +132,7 @@ impl Coordinator<'_> {
             };
             return Ok(Some(format!("Runs on one node: {reason}")));
         };
+        let plan = self.for_nodes(logical, &plan).await?;
         let plan = match placement.distribute(self.state, &plan, &codec).await {
             Ok((_, plan)) => plan,
             Err(error) => {
@@ -135,10 +151,15 @@ impl Coordinator<'_> {
         )))
     }
 
-    async fn start(&self, plan: &Plan) -> Result<Option<SendableRecordBatchStream>> {
+    async fn start(
+        &self,
+        logical: &LogicalPlan,
+        plan: &Plan,
+    ) -> Result<Option<SendableRecordBatchStream>> {
         let Some((mut placement, codec)) = self.place(plan).await? else {
             return Ok(None);
         };
+        let plan = &self.for_nodes(logical, plan).await?;
         let mut staged = placement.distribute(self.state, plan, &codec).await;
         if staged.is_err() {
             return Ok(None);
