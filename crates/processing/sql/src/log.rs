@@ -180,20 +180,26 @@ impl Log {
             .map_or(Offset::ZERO, |one| one.cleaned_to))
     }
 
-    /// Returns the first offset whose record has a timestamp of `time` or later.
-    pub(crate) async fn offset_for_time(
+    /// Advances `from` past records that are older than `time`, or returns `None` if all are. It does
+    /// not pass deleted records, whose times are unknown: a query of the history would lose them.
+    pub(crate) async fn skip_older(
         &self,
         partition: TopicPartition,
+        from: Offset,
         time: TimestampMs,
     ) -> Result<Option<Offset>, Error> {
         // Uncommitted records have no index, so the scan reads everything.
         if self.tail(partition).is_some() {
-            return Ok(Some(Offset::ZERO));
+            return Ok(Some(from));
         }
         let topics = self.topics.clone();
-        Ok(self
-            .run(async move { topics.offset_for_time(partition, time).await })
-            .await??)
+        self.run(async move {
+            let first = topics.offset_for_time(partition, time).await?;
+            let stays = first.is_some_and(|first| first <= from)
+                || from < topics.bounds(partition).await?.log_start;
+            Ok(if stays { Some(from) } else { first })
+        })
+        .await?
     }
 
     /// Returns ascending ranges of offsets whose records are known to be newer than `time`.

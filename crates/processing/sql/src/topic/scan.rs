@@ -326,10 +326,10 @@ impl ScanState {
                 match self
                     .scan
                     .log
-                    .offset_for_time(self.scan.partition, TimestampMs(scope.times.0))
+                    .skip_older(self.scan.partition, from, TimestampMs(scope.times.0))
                     .await?
                 {
-                    Some(first) => from = from.max(first),
+                    Some(first) => from = first,
                     None => continue,
                 }
             }

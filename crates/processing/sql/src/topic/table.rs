@@ -148,10 +148,10 @@ impl TopicTable {
             match self
                 .context
                 .log
-                .offset_for_time(partition, TimestampMs(scope.times.0))
+                .skip_older(partition, from, TimestampMs(scope.times.0))
                 .await?
             {
-                Some(first) => from = from.max(first),
+                Some(first) => from = first,
                 None => return Ok(None),
             }
         }
