@@ -517,6 +517,7 @@ pub(crate) async fn execute_plan(
     context.log.end_between_transactions(views).await?;
     let warning = context.log.end_between_commits(views.clock.clone()).await?;
     context.counters.warn(Vec::from_iter(warning));
+    // With half the threads, half as many wait, and a parallel build would take twice as long.
     share_hash_tables(&mut state, (THREADS_MAX / threads_max()).pow(2));
     let attempts = Attempts {
         state,

@@ -163,7 +163,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "task.commit.interval.ms",
         Long,
         "100",
-        "Interval in milliseconds at which functions, streams, connectors and rules commit their outputs and progress. A higher value costs less, delays exactly-once outputs and repeats more work after a crash.",
+        "Interval in milliseconds at which functions, streams, connectors and rules commit their outputs and progress. A source with 8 KiB to 1 MiB of new records commits after a third of it. A higher value costs less, delays exactly-once outputs and repeats more work after a crash.",
     )
     .min(1),
     ConfigDef::new("tier.backup.enable", Boolean, "false", "Starts a backup of the whole cluster in tier.url, for `millstream tier restore`. The cluster keeps that decision, also without the option, until `millstream tier backup --end`."),

@@ -104,7 +104,7 @@ impl Coordinator<'_> {
     }
 
     /// Plans joins again with the default limits for a shared hash table, because every node would
-    /// get a copy of it.
+    /// get a copy of it. A plan that is not portable can own rows, and must not be made twice.
     async fn for_nodes(&self, logical: &LogicalPlan, plan: &Plan) -> Result<Plan> {
         if check_portable(plan).is_err() || !plan.exists(|node| Ok(node.is::<HashJoinExec>()))? {
             return Ok(plan.clone());
