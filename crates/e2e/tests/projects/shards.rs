@@ -19,6 +19,7 @@ fn diff_names_other_numbers_of_shards_and_partitions() {
     declare("", 3).expect("diff", 1, &["function/f", "has 4 partitions"]);
     declare(&topic(4), 2).converge("apply");
     declare(&topic(5), 2).expect("diff", 1, &["function/f", "has 5 partitions"]);
+    declare(&topic(9), 3).expect("diff", 1, &["still runs as 2 shards"]);
     declare(&topic(6), 3).expect("diff", 0, &["from shards = 2 to shards = 3"]);
     folder.expect("apply", 1, &["--allow-loss"]);
     folder.converge("apply --allow-loss function/f");

@@ -115,9 +115,13 @@ impl Plan {
         has_found
     }
 
-    /// Adds a problem for each input whose partitions will not fit the shards of its reader.
+    /// Adds a problem for each input whose partitions will not fit the shards of its reader. A topic
+    /// grows before its reader changes, so its new count must also fit the running shards.
     fn check_shards(&mut self, reader: &Transition, facts: &TopicFacts) {
-        for (topic, shards) in reader.after.iter().flat_map(|flow| &flow.shards) {
+        let planned = reader.after.iter().flat_map(|flow| &flow.shards);
+        let kept = reader.before.iter().filter(|_| reader.after.is_some());
+        let running = kept.flat_map(|flow| &flow.shards);
+        for (topic, shards) in BTreeSet::from_iter(planned.clone().chain(running)) {
             let id = Id::new(Kind::Topic, topic);
             let mut steps = self.steps.iter().filter(|step| step.id == id);
             let declared = steps.find_map(|step| step.object.as_ref()?.spec["partitions"].as_i64());
@@ -128,7 +132,11 @@ impl Plan {
             if let Some(count) = declared.and_then(|it| i32::try_from(it).ok()).or(stored)
                 && let Err(error) = check_partitions(topic, count, *shards)
             {
-                self.problems.push(format!("{}: {error}", reader.id));
+                if planned.clone().any(|one| one == (topic, shards)) {
+                    self.problems.push(format!("{}: {error}", reader.id));
+                } else if stored != Some(count) {
+                    self.problems.push(format!("{} still runs as {shards} shards when topic {topic:?} gets {count} partitions: choose a multiple of {shards}, or delete the function first", reader.id));
+                }
             }
         }
     }
