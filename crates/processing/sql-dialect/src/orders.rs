@@ -7,7 +7,7 @@ use crate::semantics::columns::replace_columns;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::functions::expr_fn::random;
-use datafusion::logical_expr::{Expr, Limit, LogicalPlan, lit};
+use datafusion::logical_expr::{Expr, JoinType, Limit, LogicalPlan, lit};
 use std::sync::Arc;
 
 /// A limit that no sort reaches.
@@ -20,6 +20,20 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
             if matches!(aggregate.group_expr[..], [Expr::GroupingSet(_)]) =>
         {
             node.map_children(hide_values)
+        }
+        LogicalPlan::Join(join) => {
+            let mut is_padded = [JoinType::Right, JoinType::Left]
+                .map(|kind| [kind, JoinType::Full].contains(&join.join_type))
+                .into_iter();
+            node.map_children(|input| {
+                if is_padded.next() == Some(true) && !is_scan(&input) {
+                    hide_values(input)
+                } else if is_ordered(&input) {
+                    hide_order(input)
+                } else {
+                    Ok(Transformed::no(input))
+                }
+            })
         }
         _ if uses_order(&node) => {
             let is_hidden = sorts_union(&node);
@@ -39,7 +53,7 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
 /// Returns whether DataFusion plans a node by the order of its input, or sorts that input.
 fn uses_order(node: &LogicalPlan) -> bool {
     match node {
-        LogicalPlan::Join(_) | LogicalPlan::Sort(_) => true,
+        LogicalPlan::Sort(_) => true,
         LogicalPlan::Aggregate(aggregate) => {
             !aggregate.group_expr.is_empty() || aggregate.aggr_expr.iter().any(has_keys)
         }
@@ -91,8 +105,9 @@ fn hide_order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     Ok(Transformed::yes(Arc::unwrap_or_clone(plan)))
 }
 
-/// DataFusion assumes that columns which are constant or equal below `ROLLUP` are so above it, where
-/// some are NULL, and drops them from a sort. It assumes neither of a call with these arguments.
+/// DataFusion assumes that columns which are constant or equal below `ROLLUP` or an outer join are so
+/// above it, where some are NULL, and drops them from a sort. It assumes neither, nor an order, of a
+/// call with these arguments.
 fn hide_values(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let mut plan = Arc::new(plan);
     let is_changed = replace_columns(&mut plan, |index, column, _| {
@@ -101,6 +116,13 @@ fn hide_values(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     })?;
     let plan = Arc::unwrap_or_clone(plan);
     Ok(Transformed::new_transformed(plan, is_changed))
+}
+
+fn is_scan(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::SubqueryAlias(alias) => is_scan(&alias.input),
+        other => matches!(other, LogicalPlan::TableScan(_)),
+    }
 }
 
 fn is_ordered(plan: &LogicalPlan) -> bool {
