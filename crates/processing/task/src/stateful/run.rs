@@ -156,17 +156,20 @@ impl Runner {
         }
         let inputs = start::inputs(topics, &names).map_err(halt)?;
         let ids: Vec<_> = inputs.iter().map(|topic| topic.id).collect();
-        let streams = plan.streams(&inputs);
         if plan.is_function() {
-            let prepared = self.prepare_function(plan, job, &streams).await;
-            prepared.map_err(halt)?;
+            self.prepare_function(plan, job).await.map_err(halt)?;
         }
         let store = self.recover(store, job, plan, &ids).await?;
         let now = self.context.runtime.clock.now();
         let started = store.call(move |operator| operator.start(now)).await?;
         started.map_err(operator_halt)?;
         let results = self.report_results(plan, store).await.map_err(halt)?;
+        let streams = plan.streams(&inputs);
         let output = if plan.is_function() {
+            // This follows the operator's start, at which a delay refuses a deleted target.
+            self.create_function_outputs(job, &streams)
+                .await
+                .map_err(halt)?;
             None
         } else {
             if let Some(checkpoint) = &store.committed {

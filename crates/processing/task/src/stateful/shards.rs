@@ -70,17 +70,18 @@ impl Runner {
         for input in &streams {
             assignment.check(plan, input)?;
         }
-        self.prepare_function(plan, job, &streams).await?;
+        self.prepare_function(plan, job).await?;
+        self.create_function_outputs(job, &streams).await?;
         self.kind.check_state(&self.deployment).await?;
         self.shard.start_others(&self.deployment).await.map(drop)
     }
 
-    /// Creates the missing topics of a function, and refuses the state of another number of shards.
+    /// Creates the changelog and the dead letter topic, and refuses the state of another number of
+    /// shards.
     pub(super) async fn prepare_function(
         &self,
         plan: &StatefulPlan,
         job: &Job,
-        streams: &[TopicView],
     ) -> Result<(), Error> {
         let context = &self.context;
         let count = self.assignment(plan).count;
@@ -93,9 +94,22 @@ impl Runner {
             );
             return Err(Error::new(ErrorKind::Invalid, message));
         }
-        let partitions = streams.iter().map(|topic| topic.partitions).max();
-        start::create_topics(context, &job.outputs, partitions.unwrap_or(1), streams).await?;
         let dead_letters = job.dead_letter_topic.as_slice();
         start::create_topics(context, dead_letters, job.partitions, &[]).await
+    }
+
+    pub(super) async fn create_function_outputs(
+        &self,
+        job: &Job,
+        streams: &[TopicView],
+    ) -> Result<(), Error> {
+        let partitions = streams.iter().map(|topic| topic.partitions).max();
+        start::create_topics(
+            &self.context,
+            &job.outputs,
+            partitions.unwrap_or(1),
+            streams,
+        )
+        .await
     }
 }
