@@ -181,8 +181,11 @@ def expire_records(trial):
 
 def compact(trial):
     """The node compacts the topics that a source has created once a week."""
+    # A compaction that a restart began can end after the jump of the clock. The newer records then wait another week.
+    steps_s = iter([61] * 50 + [8 * 86_400])
+
     def is_compacted():
-        trial.node.advance_clock(61)
+        trial.node.advance_clock(next(steps_s, 61))
         keys = [(topic, json.dumps(record["key"])) for topic in (ORDERS, CUSTOMERS) for record in trial.node.records(topic)]
         return len(keys) == len(set(keys))
 
