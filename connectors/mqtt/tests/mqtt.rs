@@ -233,7 +233,9 @@ fn a_message_above_the_limit_follows_the_policy_on_one_connection() {
 #[test]
 fn the_connection_lives_while_the_log_takes_nothing() {
     let rig = Rig::new(Mosquitto::start("log_type all"));
-    rig.run(json!({"keep_alive_s": 1}), "fail");
+    // The first count of dropped messages changes the position, and a failure to store a position
+    // ends the connection.
+    rig.run(json!({"keep_alive_s": 1, "warn_of_drops": false}), "fail");
     let topics = &rig.process.node.topics;
     topics.fail_next(Operation::Append, 10_000, ErrorKind::Unavailable);
     rig.broker.send(&["1"]);
