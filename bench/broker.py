@@ -5,10 +5,10 @@
     broker.py run       measure both and stop Kafka (more than an hour); it begins with `warm` unless that ran before
     broker.py stop      stop the Kafka broker that `warm` started
 
-Options: --parts a,b of produce (README's row: three runs of five passes, each with a new node and a newly warmed Kafka), load (all rows),
-lifecycle (start, restart and many partitions) and limits (a node that syncs, and the null server); --only REGEX measures only the rows
-whose names match; --full doubles record counts and durations; --passes N measures the other rows N times (default 3); --before BINARY
-adds an earlier build to `produce`. The brokers take their passes in turn, and the tables have medians.
+Options: --parts a,b of produce (README's row: three runs of five passes, each with a new node and a new Kafka that five more passes have
+warmed), load (all rows), lifecycle (start, restart and many partitions) and limits (a node that syncs, and the null server); --only REGEX
+measures only the rows whose names match; --full doubles record counts and durations; --passes N measures the other rows N times (default
+3); --before BINARY adds an earlier build to `produce`. The brokers take their passes in turn, and the tables have medians.
 
 Environment: MILLSTREAM_BINARY (target/dist/millstream), BENCH_DIR (data; default ~/.cache/millstream/bench), PEERS_LIBS (a folder
 for Kafka's jars). Nothing else should run meanwhile.
@@ -345,11 +345,11 @@ def in_turn(sides, passes, measure_once):
     return found
 
 
-def beside_kafka(nodes, only, passes, args):
+def beside_kafka(nodes, only, passes, args, warm_passes=1):
     """Returns the samples of a warm Kafka and of each node, and stops them all."""
     with contextlib.ExitStack() as stack:
         stack.callback(lambda: Kafka().wipe())
-        kafka = warm(args)
+        kafka = warm(only, warm_passes, args)
         for node in nodes:
             stack.callback(node.wipe)
             node.start()
@@ -361,7 +361,7 @@ def produce(args):
     if args.before:
         nodes["Produce, with the build of --before"] = before = Millstream("millstream-before")
         before.binary = args.before.resolve()
-    runs = [list(map(figures, beside_kafka(nodes.values(), README_ROW, README_PASSES, args))) for _ in range(README_RUNS)]
+    runs = [list(map(figures, beside_kafka(nodes.values(), README_ROW, README_PASSES, args, warm_passes=README_PASSES))) for _ in range(README_RUNS)]
     for side, title in enumerate(nodes, 1):
         table = results.Comparison(title, KAFKA)
         if side > 1:
@@ -436,14 +436,14 @@ def lifecycles(kind):
         side.wipe()
 
 
-def warm(args):
-    """Returns a Kafka that has run the load. This needs no quiet machine."""
+def warm(only, passes, args):
+    """Returns a Kafka that has run the rows that match `only`. This needs no quiet machine."""
     done = DIR / "kafka.warm"
     if not (done.exists() and done.read_text() == str(Kafka().pid())):
         Kafka().wipe()
         kafka = Kafka()
         kafka.start()
-        measure(kafka, args.only or "^(?!idle)", 1, args)
+        measure(kafka, only, passes, args)
         done.write_text(str(kafka.pid()))
     return Kafka()
 
@@ -477,7 +477,7 @@ def main():
     if args.what == "stop":
         Kafka().wipe()
     elif args.what == "warm":
-        warm(args)
+        warm(args.only or ALL_ROWS, 1, args)
     else:
         run(args)
 
