@@ -6,6 +6,7 @@
 
 It loads TPC-H (--scale 0 skips it) and generated events (--events 0 skips them) as JSON, queries the log, converts the topics, and
 queries the tables. The figures are CPU seconds: for Millstream those of the node and its workers, after one run that warms the caches.
+On the tables, both sides take their runs in turn, and the medians count.
 --log-runs 0 skips the log, which takes most of the time. A quick check: --scale 0.01 --events 100000 --runs 1.
 
 The second form runs each query of TPC-H once: on one node with --memory as sql.memory.bytes, and on clusters of the sizes in --nodes
@@ -27,6 +28,7 @@ import os
 import pathlib
 import pickle
 import shutil
+import statistics
 import subprocess
 import sys
 import time
@@ -118,9 +120,8 @@ def convert(node, peer, table):
     peer.execute(f"CREATE VIEW {table} AS SELECT * FROM read_parquet({[file.removeprefix('file://') for file, in files]})")
 
 
-def measure(query, cpu_s, runs, warm=True):
+def measure(query, cpu_s, runs=1):
     """Returns the rows, and the mean CPU seconds of a run. Short queries run more often, because the clock has hundredths."""
-    rows = query() if warm else None
     begin, start, count = cpu_s(), time.perf_counter(), 0
     while count < runs or time.perf_counter() - start < 0.15 * runs:
         rows = query()
@@ -145,11 +146,11 @@ def compare(node, peer, title, queries, args):
     tables = [name for name, in peer.execute("SELECT table_name FROM duckdb_tables()").fetchall()]
     queries = {name: sql for name, sql in queries.items() if not args.only or name in args.only.split(",")}
 
-    def ours(sql, runs, warm=True):
-        return measure(lambda: node.rows(sql), lambda: broker.family_cpu_s(pid), runs, warm)
+    def ours(sql, runs=1):
+        return measure(lambda: node.rows(sql), lambda: broker.family_cpu_s(pid), runs)
 
     mib = sum(load(node, peer, table) for table in tables) / 2**20
-    on_log = {name: ours(sql, args.log_runs, warm=False) for name, sql in queries.items() if args.log_runs}
+    on_log = {name: ours(sql, args.log_runs) for name, sql in queries.items() if args.log_runs}
     begin = broker.family_cpu_s(pid)
     for table in tables:
         convert(node, peer, table)
@@ -157,9 +158,12 @@ def compare(node, peer, title, queries, args):
     results.Table(f"Conversion of {title}", "| MiB of JSON | CPU s | MiB per CPU second |").add(f"| {mib:,.0f} | {seconds:.1f} | {mib / seconds:.1f} |")
     table, on_peer = results.Comparison(f"{title} on tables", f"DuckDB {duckdb.__version__}"), {}
     for name, sql in queries.items():
-        expected, theirs = on_peer[name] = measure(lambda: peer.execute(sql).fetchall(), time.process_time, args.runs)
-        rows, seconds = ours(sql, args.runs)
-        check(name, rows, expected)
+        ask_peer = lambda: peer.execute(sql).fetchall()
+        expected = ask_peer()
+        check(name, node.rows(sql), expected)
+        runs = [(measure(ask_peer, time.process_time)[1], ours(sql)[1]) for _ in range(args.runs)]
+        theirs, seconds = map(statistics.median, zip(*runs))
+        on_peer[name] = expected, theirs
         table.add(name, "CPU s", theirs, seconds)
     if on_log:
         table = results.Comparison(f"{title} on the log", f"DuckDB {duckdb.__version__} on the tables")

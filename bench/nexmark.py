@@ -6,8 +6,8 @@
 Both read the same JSON topics of one node, query by query in turn. For a view, CPU time covers the node and its workers, including
 planning and the exactly-once writes of changelog and results. For Flink, it covers Flink's process from the first record on, plus the node
 as its broker. Flink has the settings of the Nexmark kit, and writes its results at least once, or discards them if they are updates
-(q15 to q17). One JVM runs everything, after a warm-up, and its best pass counts. Short runs favor the views, because each job has new code
-to compile.
+(q15 to q17). One JVM runs everything, after a warm-up, and its best pass counts. The view runs before each of these passes, and its median
+counts. Short runs favor the views, because each job has new code to compile.
 
 The memory is the largest sample of node and workers. To compare two binaries quickly: --passes 0 --queries q0,q3,q5,q17.
 The remarks compare the numbers of result rows: the view's with those of the batch query and of Flink.
@@ -17,6 +17,7 @@ Environment: BENCH_DIR as for broker.py. Needs Java 17 or later, and Maven for t
 import argparse
 import json
 import re
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -122,8 +123,13 @@ def compare(node, flink, args):
         if args.queries and name not in args.queries.split(","):
             continue
         records = sum(count for topic, count in sizes.items() if re.search(rf"(FROM|JOIN) (\w+\()?{topic}\b", query))
-        ours, mib, rows = run_view(node, name, words, query, records)
-        passes = [run_flink(node, flink, name, number) for number in range(args.passes)]
+        views, passes = [], []
+        for number in range(args.passes or 1):
+            views.append(run_view(node, name, words, query, records))
+            if args.passes:
+                passes.append(run_flink(node, flink, name, number))
+        seconds, mibs, row_counts = zip(*views)
+        ours, mib, rows = statistics.median(seconds), max(mibs), row_counts[-1]
         others = {"batch": node.count(f"({query})"), "Flink": passes[-1][1] if passes else None}
         differences = "".join(f", but {engine} has {count:,}" for engine, count in others.items() if count not in (None, rows))
         rate = lambda seconds: records / max(seconds, 1 / broker.HZ)
@@ -132,7 +138,7 @@ def compare(node, flink, args):
             table.add_best(name, "records per CPU second", [rate(seconds) for seconds, _ in passes], rate(ours), remark)
         else:
             table.add(f"| {name} | {rate(ours):,.0f} | {remark} |")
-        is_right &= others["batch"] == rows
+        is_right &= {others["batch"]} == {*row_counts}
     return is_right
 
 
@@ -140,7 +146,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--events", type=int, default=2_000_000, help="number of events, of which 92 %% are bids")
     parser.add_argument("--queries", help="names separated by commas; all by default")
-    parser.add_argument("--passes", type=int, default=2, help="runs of each query in Flink; 0 measures only the views")
+    parser.add_argument("--passes", type=int, default=3, help="runs of each query on each side; 0 runs only the views, once")
     args, node = parser.parse_args(), Node()
     install()
     try:
