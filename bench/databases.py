@@ -271,10 +271,11 @@ def main():
     parser.add_argument("--rows", type=int, default=300_000)
     parser.add_argument("--passes", type=int, default=4)
     parser.add_argument("--seconds", type=int, default=60)
-    parser.add_argument("--only-delay", action="store_true", help="load only 1,000 rows, and write the delay into a table of its own")
+    parser.add_argument("--only-delay", action="store_true", help="load only 10,000 rows, and write the delay into a table of its own")
     parser.add_argument("--alone", action="store_true", help="skip Debezium")
     if parser.parse_args().only_delay:
-        parser.set_defaults(rows=TRANSACTION_ROWS, passes=1)
+        # Debezium's sink fails if one batch has a row and its update.
+        parser.set_defaults(rows=2 * SINK_TUNING["batch.size"], passes=1)
     args = parser.parse_args()
     broker.DIR.mkdir(parents=True, exist_ok=True)
     title = "PostgreSQL, only the delay" if args.only_delay else "PostgreSQL"
