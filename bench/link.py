@@ -101,7 +101,7 @@ def run(copier, source, args):
             pids = [target.pid(), *others]
             cpu = lambda: sum(map(broker.cpu_s, pids))
             target.wait_for(topic("lag"), 0)
-            for name, (label, codec) in () if args.only_delay else LOADS.items():
+            for name, (label, codec) in LOADS.items():
                 for number in range(1, PASSES + 1):
                     before = cpu()
                     produce(source, topic(name), records, codec)
@@ -123,7 +123,6 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--mib", type=int, default=512, help="size of each pass")
     parser.add_argument("--seconds", type=int, default=60, help="duration of the probe of the lag")
-    parser.add_argument("--only-delay", action="store_true", help="skip the loads, and write the lag into a table of its own")
     args = parser.parse_args()
     broker.Kafka("link-source").wipe()
     source = broker.Kafka("link-source")
@@ -136,7 +135,7 @@ def main():
         theirs, ours = (run(copier, source, args) for copier in (mirror, link))
     finally:
         source.wipe()
-    table = results.Comparison("The link, only the lag" if args.only_delay else "The link", f"MirrorMaker 2 of {broker.KAFKA}")
+    table = results.Comparison("The link", f"MirrorMaker 2 of {broker.KAFKA}")
     for row, passes in ours.items():
         table.add_best(*row, theirs[row], passes[-1])
 
