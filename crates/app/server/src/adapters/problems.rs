@@ -228,8 +228,15 @@ impl Problems for NodeProblems {
             let message = format!("{silent_voters} of {} voters do not answer", voters.len());
             problems.push(Problem::new(Kind::NoMajority, CLUSTER.to_owned(), message));
         }
-        distinct(problems)
+        distinct(problems).into_iter().map(with_section).collect()
     }
+}
+
+/// Ends the remedy with the section of the troubleshooting page, whose heading is the kind's name.
+fn with_section(problem: Problem) -> Problem {
+    let kind = problem.kind.as_str();
+    let remedy = format!("{} (docs/troubleshooting.md#{kind})", problem.remedy);
+    Problem { remedy, ..problem }
 }
 
 /// Sorts the problems, and keeps the first one of each kind and subject.
@@ -370,5 +377,25 @@ impl Call for ListProblems {
 
     async fn run(&self, node: &NodeProblems) -> Result<Vec<Problem>, Failure> {
         Ok(node.local().await)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Kind;
+
+    #[test]
+    fn every_kind_has_a_troubleshooting_section() {
+        let page = include_str!("../../../../../docs/troubleshooting.md");
+        // The error lists all kinds: "unknown variant `?`, expected one of `a`, `b`".
+        let error = serde_json::from_str::<Kind>("\"?\"")
+            .unwrap_err()
+            .to_string();
+        let names: Vec<&str> = error.split('`').skip(3).step_by(2).collect();
+        assert!(names.contains(&Kind::NodeDown.as_str()), "{error}");
+        for name in names {
+            let heading = format!("\n### `{name}`\n");
+            assert!(page.contains(&heading), "the page lacks {heading}");
+        }
     }
 }
