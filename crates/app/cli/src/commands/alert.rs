@@ -50,8 +50,8 @@ struct Create {
     /// system.problems].
     #[arg(long, value_name = "QUERY")]
     sql: Option<String>,
-    /// Post each message to this URL as {"text": "..."}, which Slack takes. Its bus always
-    /// gets the events.
+    /// Post each message to this URL as `{"text": "..."}`, the format of Slack's webhooks. The
+    /// alert's bus gets the events in any case.
     #[arg(long, value_name = "URL")]
     to: Option<String>,
     /// Post each message to this destination instead. It needs no administrator.

@@ -24,8 +24,8 @@ pub struct Wait {
     /// Return at once, without waiting for the existing records to be processed.
     #[arg(long)]
     no_wait: bool,
-    /// The longest wait for the existing records. The deployment continues in the background after
-    /// it.
+    /// The maximum time to wait until the existing records are processed. After it, the deployment
+    /// continues in the background.
     #[arg(
         long,
         value_name = "SECONDS",

@@ -24,7 +24,7 @@ pub struct Bus {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create a bus.
+    /// Create a bus. Its events are stored in the topic `bus.NAME`.
     Create {
         /// The bus.
         name: String,

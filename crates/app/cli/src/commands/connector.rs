@@ -89,8 +89,8 @@ enum Verb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// End a connector's lasting warnings, such as that its tables and topics may differ, without a
-    /// snapshot.
+    /// Dismiss a connector's stored warnings, such as that a table and its topic may differ. This
+    /// repairs nothing; `connector snapshot` copies the rows again.
     Accept {
         /// The connector's name.
         name: String,
@@ -156,7 +156,8 @@ struct Routing {
     /// The topic for records that cannot be processed, with `--on-error dead-letter`.
     #[arg(long)]
     dead_letter_topic: Option<String>,
-    /// With `process`, a sink also gets the unchanged rows that a snapshot of a captured table repeats.
+    /// A new snapshot of a database source writes unchanged rows again. A sink that appends skips
+    /// these repeats, unless this is `process`.
     #[arg(long, value_parser = ["skip", "process"])]
     repeats: Option<String>,
     /// A deployed function that changes, drops or splits each record.

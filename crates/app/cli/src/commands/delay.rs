@@ -35,10 +35,11 @@ pub struct Delay {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create the delay of a topic, with the topic TOPIC.delayed.
+    /// Create the topic TOPIC.delayed, and a delay that moves its records to TOPIC when they are
+    /// due.
     #[command(after_help = CREATE_EXAMPLES)]
     Create(Create),
-    /// List all, with their waiting records and the next due time.
+    /// List the delays, with their waiting records and the next due time.
     List,
     /// Show the settings, the waiting records and the last error.
     Describe(NameArgument),
@@ -72,8 +73,9 @@ struct Create {
     /// Size of all waiting records, beyond which new ones become dead letters [default: 1 GiB].
     #[arg(long, value_name = "BYTES")]
     waiting_bytes: Option<u64>,
-    /// The start on topics that a link has copied: `earliest`, or a time such as
-    /// 2027-03-01T09:00:00Z. Records that were written and due before it count as delivered.
+    /// The starting point, which is required if a link has copied the topics: `earliest`, or a time
+    /// such as 2027-03-01T09:00:00Z. Records that were written and due before it count as
+    /// delivered.
     #[arg(long, value_name = "TIME")]
     from: Option<String>,
     /// Replace the settings if the delay exists. The records keep waiting.

@@ -26,14 +26,15 @@ const COLUMNS: [&str; 10] = [
 
 #[derive(Subcommand)]
 pub enum Verb<D: Deletion = Delete> {
-    /// List all, with state and lag.
+    /// List the deployments of this kind, with their state and consumer lag.
     List,
     /// Show the settings, tasks, progress and last error.
     Describe(NameArgument),
     #[command(flatten)]
     Operation(Operation),
-    /// Move the progress to the earliest or latest record, an offset, or a time. Without --partition,
-    /// this deletes any state, after a confirmation.
+    /// Reset the offsets to the earliest or latest record, an offset, or a time. Without
+    /// --partition, this also deletes any state, after a confirmation. Views and sources can only
+    /// be reset to earliest.
     Reset(Reset),
     /// Stop and delete the deployment. Asks for confirmation if it has state. Its topics remain.
     Delete(D),
@@ -42,17 +43,19 @@ pub enum Verb<D: Deletion = Delete> {
 // A kind with one task takes only a name for `restart`.
 #[derive(Subcommand)]
 pub enum Operation<R: ClapArgs = Restart> {
-    /// Stop the tasks and keep the progress.
+    /// Stop processing. The committed offsets and the state are kept for `resume`.
     Pause(NameArgument),
     /// Continue after a pause.
     Resume(NameArgument),
     /// Restart the tasks, for example after a failure.
     Restart(R),
-    /// Return to the settings of an earlier generation.
+    /// Return to the settings of an earlier generation. Each deploy creates a generation.
     Rollback(Rollback),
-    /// Continue with the state after records were deleted unread, or after a clock was ahead.
+    /// Continue a deployment that stopped because input was deleted before it was read, or because
+    /// a node's clock was ahead. It keeps its state, and its results lack the deleted records.
     AcceptLoss(NameArgument),
-    /// Become the author, whose rights it needs to run.
+    /// Become the deployment's author. A deployment runs only while its author has the permissions
+    /// for its inputs and outputs.
     TakeOver(NameArgument),
     /// Print the latest log lines.
     Logs(NameArgument),
@@ -78,7 +81,7 @@ pub trait Deletion: ClapArgs {
 pub struct Delete {
     /// The name, as `list` shows it.
     name: String,
-    /// Delete its state without asking.
+    /// Do not ask for confirmation before state is deleted.
     #[arg(long, short)]
     yes: bool,
 }
@@ -131,13 +134,13 @@ pub struct Reset {
     /// The name, as `list` shows it.
     name: String,
     /// `earliest`, `latest`, an offset, or a time such as 2026-01-31T12:00:00Z. With --partition,
-    /// `skip` passes the next record.
+    /// `skip` skips the next record.
     #[arg(long)]
     to: String,
     /// Move only this partition of an input, such as orders:2.
     #[arg(long, short, value_name = "TOPIC:PARTITION")]
     partition: Option<String>,
-    /// Delete its state without asking.
+    /// Do not ask for confirmation before state is deleted.
     #[arg(long, short)]
     yes: bool,
 }

@@ -23,7 +23,7 @@ pub struct Destination {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create a destination.
+    /// Create a destination: an HTTP endpoint that rules and alerts refer to by name.
     #[command(after_help = CREATE_EXAMPLES)]
     Create(Create),
     #[command(flatten)]

@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 
 #[derive(Subcommand)]
 pub enum Verb {
-    /// List all, without their secrets.
+    /// List the objects of this kind. Secrets are not shown.
     List,
-    /// Show the settings of one, without its secrets, and its state.
+    /// Show the settings and the state of one object. Secrets are not shown.
     Describe {
         /// The name, as `list` shows it.
         name: String,
     },
-    /// Delete one.
+    /// Delete an object of this kind.
     Delete {
         /// The name, as `list` shows it.
         name: String,

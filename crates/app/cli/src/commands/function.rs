@@ -60,7 +60,7 @@ enum Verb {
     State {
         /// The function's name.
         name: String,
-        /// The key. That of a polling source is `source`.
+        /// The key. A polling source keeps its state under the key `source`.
         key: String,
     },
     #[command(flatten)]
@@ -101,7 +101,8 @@ struct Deploy {
     /// The topic for records that cannot be processed, with `--on-error dead-letter`.
     #[arg(long)]
     dead_letter_topic: Option<String>,
-    /// With `process`, it also gets the unchanged rows that a snapshot of a captured table repeats.
+    /// A new snapshot of a database source writes unchanged rows again. With `process`, these
+    /// repeats are processed like new records.
     #[arg(long, value_parser = ["skip", "process"])]
     repeats: Option<String>,
     /// Use at-least-once processing: consumers see outputs before the next commit, and may see some
@@ -130,11 +131,12 @@ struct Deploy {
     /// offsets.
     #[arg(long)]
     from_latest: bool,
-    /// Start with the earliest records. This is the default, unless a link has copied an output.
+    /// Start with the earliest records. This is the default, but if a link has copied an output
+    /// topic, you must state the start.
     #[arg(long, conflicts_with = "from_latest")]
     from_earliest: bool,
-    /// Start with the oldest rows of the inputs' Iceberg tables, if the function has no committed
-    /// offsets or is reset to earliest.
+    /// Backfill: start with the oldest rows of the inputs' Iceberg tables, if the function has no
+    /// committed offsets or is reset to earliest.
     #[arg(long, conflicts_with_all = ["from_latest", "from_earliest"])]
     from_history: bool,
     #[command(flatten)]
@@ -148,13 +150,15 @@ struct StateOptions {
     /// Keep a state and a timer for each record key.
     #[arg(long)]
     state: bool,
-    /// Keep them for each value of this JSON field instead, such as `user.id`. Implies --state.
+    /// Key the state and the timers by this JSON field, such as `user.id`, instead of the record
+    /// key. Implies --state.
     #[arg(long, value_name = "FIELD")]
     key_by: Option<String>,
     /// Let timers and expiries follow record timestamps instead of the clock. Implies --state.
     #[arg(long)]
     event_time: bool,
-    /// The time by which records may be out of order, for which timers wait [default: 5000].
+    /// The time by which records may be out of order. The watermark, which fires the timers, stays
+    /// this far behind [default: 5000].
     #[arg(long, value_name = "MS", requires = "event_time")]
     watermark_delay_ms: Option<u64>,
     /// Delete a state this long after its last change. Implies --state.

@@ -32,7 +32,7 @@ pub struct Group {
 enum Verb {
     /// List the groups.
     List,
-    /// Show one group: its members, offsets and lag.
+    /// Show one group: its members, committed offsets and consumer lag.
     Describe {
         /// The group.
         name: String,
@@ -96,7 +96,7 @@ struct Topics {
 #[group(required = true, multiple = false)]
 struct Position {
     /// `earliest`, `latest`, `current`, an offset, an age such as 1h, a time such as
-    /// 2026-01-31T12:00:00Z, or `skip`, which passes the next record of one partition.
+    /// 2026-01-31T12:00:00Z, or `skip`, which skips the next record of one partition.
     #[arg(long, value_name = "POSITION")]
     to: Option<String>,
     /// Move by this many offsets; a negative number moves back.

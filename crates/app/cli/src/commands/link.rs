@@ -40,7 +40,7 @@ const CREATE_EXAMPLES: &str = r"Examples:
   millstream link create cloud --url cloud.example.com:9092 --topics '*' --tls --user API_KEY --sasl-mechanism PLAIN
   millstream link create msk --url b-1.example.com:9098 --topics '*' --sasl-mechanism AWS_MSK_IAM";
 
-/// Links: copy another Kafka cluster with the same offsets, and move in.
+/// Links, which mirror another Kafka cluster with the same offsets, for a migration or a standby.
 #[derive(Args)]
 #[command(after_help = STEPS)]
 pub struct Link {

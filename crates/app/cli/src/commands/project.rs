@@ -73,11 +73,11 @@ struct Scope {
     /// Delete the project's objects that its files no longer declare.
     #[arg(long)]
     prune: bool,
-    /// Take objects from other projects, overwrite objects that belong to none, and accept another
-    /// `--vars` file than that of the last apply.
+    /// Take over objects that belong to another project or to no project, and overwrite them. Also
+    /// allow a `--vars` file other than that of the last apply.
     #[arg(long)]
     adopt: bool,
-    /// Accept the losses of these objects, such as deleted records or state.
+    /// Allow the losses that `diff` lists for these objects, such as deleted records or state.
     #[arg(long, value_name = "KIND/NAME,...", value_delimiter = ',')]
     allow_loss: Vec<String>,
 }
@@ -95,7 +95,7 @@ impl Scope {
     }
 }
 
-/// Show the changes that `apply` would make, with their losses.
+/// Show the changes that `apply` would make, and the data that they would lose or duplicate.
 #[derive(Args)]
 #[command(after_help = DIFF_EXAMPLES)]
 pub struct Diff {
@@ -110,7 +110,7 @@ pub struct Diff {
     exit_code: bool,
 }
 
-/// Make the cluster equal to a project's folder.
+/// Create and update the objects that a project's folder declares.
 ///
 /// Unchanged objects keep running. After a failure, the next `apply` continues.
 #[derive(Args)]

@@ -28,7 +28,7 @@ const CREATE_EXAMPLES: &str = r"Examples:
   millstream queue create jobs --visibility 5m --dead-letter-queue jobs-dead --max-receives 5
   millstream queue create invoices --topic orders";
 
-/// Work queues, which serve SQS's clients: create, list, send, receive.
+/// Work queues with the API of Amazon SQS: create, list, send, receive.
 #[derive(Args)]
 pub struct Queue {
     #[command(flatten)]

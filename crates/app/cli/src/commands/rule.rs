@@ -16,7 +16,7 @@ const CREATE_EXAMPLES: &str = r#"Example:
   millstream rule create big --bus shop --to-topic big-orders \
     --pattern '{"data": {"amount": [{"numeric": [">", 100]}]}}'"#;
 
-/// Rules over events: create, test and operate.
+/// Rules, which route matching events to topics, queues and URLs: create, test and operate.
 #[derive(Args)]
 pub struct Rule {
     #[command(flatten)]
@@ -120,7 +120,8 @@ struct Create {
     /// The topic for events that could not be delivered.
     #[arg(long)]
     dead_letter_topic: Option<String>,
-    /// With `process`, it also gets the unchanged rows that a snapshot of a captured table repeats.
+    /// A new snapshot of a database source writes unchanged rows again. With `process`, these
+    /// repeats are processed like new records.
     #[arg(long, value_parser = ["skip", "process"])]
     repeats: Option<String>,
     /// A JSON or TOML file with the whole rule, which can have several targets, transformers and

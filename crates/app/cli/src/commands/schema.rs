@@ -53,8 +53,9 @@ enum Verb {
     Register(SchemaFile),
     /// Infer a JSON Schema from a topic's plain JSON, and print or register it.
     ///
-    /// With the schema, the fields are columns in SQL and in the topic's Iceberg table, and `_value`
-    /// is gone. Run it again when the records get new fields.
+    /// With the schema, the fields are columns in SQL and in the topic's Iceberg table. Queries can
+    /// still name `_value`, but `SELECT *` leaves it out. Run the command again when the records
+    /// get new fields.
     #[command(after_help = infer::EXAMPLES)]
     Infer(infer::Infer),
     /// List subjects and their versions.

@@ -24,7 +24,7 @@ pub struct Stream {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create a stream from its statement.
+    /// Create a stream or a materialized view from its CREATE statement.
     #[command(after_help = CREATE_EXAMPLES)]
     Create {
         /// The statement.

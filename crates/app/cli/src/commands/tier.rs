@@ -18,7 +18,7 @@ const RESTORE_EXAMPLES: &str = r"Examples:
   millstream tier restore orders payments
   millstream tier restore --checkpoint 41 orders";
 
-/// Cold storage and backup: status, offload, backup, restore.
+/// Tiered storage (cold storage) and backup: status, offload, backup, restore.
 #[derive(Args)]
 pub struct Tier {
     #[command(flatten)]
@@ -42,13 +42,14 @@ enum Verb {
         /// Also delete the local copies of these segments.
         #[arg(long)]
         drop_local: bool,
-        /// First give up the records that are neither local nor in the object store. Readers skip
-        /// them from then on. If the store has more or other records than the log, as after `cluster
-        /// recover-quorum`, delete those from the store.
+        /// Before the upload, accept the loss of records that are neither on the disk nor in the
+        /// object store. Readers skip them from then on. If the store has records that the log
+        /// lacks, as after `cluster recover-quorum`, they are deleted from the store.
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Write a checkpoint of the cluster now, or start or end its backup.
+    /// Write a backup checkpoint to the object store now, or turn the backup on or off. A
+    /// checkpoint is a state of the cluster that `tier restore` can return to.
     Backup {
         /// Start the backup. All nodes need the same tier.url.
         #[arg(long, conflicts_with = "end")]
@@ -57,7 +58,8 @@ enum Verb {
         #[arg(long)]
         end: bool,
     },
-    /// Let nodes that are waiting for a restore take writes without one. Another cluster's backup
+    /// Start an empty cluster instead of restoring one. Empty nodes that find another cluster's
+    /// data in the bucket accept no writes until this command or `tier restore` is run. That data
     /// stays as it is, so this cluster needs its own prefix in tier.url.
     NewCluster,
     /// List what the object store has, and restore it. Run it again after an interruption.

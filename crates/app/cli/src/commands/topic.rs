@@ -57,7 +57,8 @@ enum Verb {
     Delete {
         /// The topic.
         name: String,
-        /// Do not ask, although the topic's table has rows that its log has deleted.
+        /// Do not ask for confirmation. The command asks if the topic's Iceberg table has rows that
+        /// are no longer in its log.
         #[arg(long, short)]
         yes: bool,
     },

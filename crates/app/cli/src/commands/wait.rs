@@ -17,7 +17,7 @@ const EXAMPLES: &str = r"Examples:
 /// Time between two updates of the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Wait until everything written so far has passed the pipeline.
+/// Wait until the deployments have processed all records that were written so far.
 ///
 /// After success, every record and every commit in a source database that was acknowledged before
 /// has passed the named objects and all deployments upstream, and their results can be read. It

@@ -87,7 +87,7 @@ pub struct Test {
     /// Keep a state and a timer for each record key.
     #[arg(long)]
     state: bool,
-    /// Keep them for each value of this JSON field instead.
+    /// Key the state and the timers by this JSON field instead of the record key.
     #[arg(long, value_name = "FIELD")]
     key_by: Option<String>,
     /// Fire timers by the watermark instead of the clock.

@@ -13,7 +13,8 @@ pub struct Restore {
     /// Only these topics, and the schemas. The default is everything in the bucket. This also
     /// undoes a `topic delete`. NAME/ID chooses among the tables of deleted topics with one name.
     topics: Vec<String>,
-    /// Never write to the bucket, so that its cluster can keep running. The nodes stay a rehearsal.
+    /// Test a restore while the original cluster keeps running. The restored nodes never write to
+    /// the bucket, also after the restore.
     #[arg(long)]
     rehearsal: bool,
     /// Use this checkpoint instead of the newest one.
