@@ -1,5 +1,8 @@
-//! The local copies of a node: one folder for each copied partition and purpose. The log has
-//! priority on the disk, and a folder that no one holds may be deleted at any time.
+//! The local copies of a node. A *local copy* has the newest record of each key of a compacted
+//! partition on disk, sorted by key, for state that does not fit in memory.
+//!
+//! Each copied partition has one folder for each purpose. A copy can be built again from the log,
+//! so the log has priority on the disk, and a folder that is not open may be deleted at any time.
 
 mod partition;
 pub(crate) mod place;

@@ -121,7 +121,9 @@ pub struct Deployment {
     /// only while that node is down. The controller reads this field by its name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preferred_node: Option<BrokerId>,
-    /// Offsets that its lanes read, if it has lanes.
+    /// The offsets at which each lane starts and ends. A lane is a reader with its own progress,
+    /// such as one target of a rule. Deployments that do not share the reading of their input have
+    /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub spans: Vec<Span>,
 }

@@ -6,9 +6,11 @@
 //!                                    +-> cursor: operator -> external system
 //!                                    .   cursors without a selected record sleep
 //! ```
-//! A deployment has *lanes*, and a lane has a *cursor* in each partition of its input. A node has
-//! one *feed* for each partition and one *outlet* for each output topic. A cursor stores its offset
-//! with its outputs. All cursors without work share one checkpoint of their feed.
+//! A *lane* is a reader with its own filter and progress, such as one target of a rule. It has a
+//! *cursor* in each partition of its input. A node has one *feed* for each partition, which reads
+//! it for all cursors, and one *outlet* for each output topic, which writes for all of them in one
+//! transaction. A cursor stores its offset with its outputs. Cursors without selected records share
+//! one checkpoint of their feed, so that idle lanes cause no writes of their own.
 
 mod cursor;
 mod feed;
@@ -38,7 +40,8 @@ pub const ORIGIN_HEADERS: &str = "millstream.source.";
 /// Condition for the records of a lane. Only the [`Selector`] of its kind reads it.
 pub type Filter = Arc<dyn Any + Send + Sync>;
 
-/// Index over the filters of all lanes of a topic. It runs on a compute thread.
+/// Matches a record against the filters of all lanes of a topic at once. It runs on a compute
+/// thread.
 pub trait Selector: Send + Sync {
     /// Returns the numbers of the filters that accept a record, each at most once. A filter that
     /// cannot read the record comes with the reason, and its lane makes a dead letter of it.

@@ -94,11 +94,12 @@ impl LakeSpec {
     }
 }
 
-/// Port to the writer of a table.
+/// Port to the writer of a topic's Iceberg table, which the crate `lake` implements.
 #[async_trait]
 pub trait LakeWriter: Send + Sync {
-    /// Opens the table and follows the topic. The task drops the call at any point when it stops,
-    /// and repeats it after every error.
+    /// Opens the table, and commits the topic's new records to it until an error occurs. The task
+    /// calls it again after every error. It must be cancel safe, because a task that stops drops
+    /// the future.
     async fn run(&self, task: &LakeTask<'_>) -> Result<Infallible, Error>;
 }
 

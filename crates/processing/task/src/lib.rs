@@ -1,9 +1,14 @@
 //! Task runtime: the common basis of functions, streams, connectors and bus rules.
 //!
-//! A task reads a partition, applies an operator, writes the results and commits its progress. This
-//! crate owns the ports to the log ([`Topics`]), to the stored deployments ([`DeploymentStore`])
-//! and to the behavior of deployments ([`Kind`], [`Operator`]). It does not depend on Wasm, SQL or
-//! any external system.
+//! A *deployment* is a stored function, stream, view, connector or rule. Its *spec* is its
+//! definition as JSON, and each deploy stores a new *generation* of it. The [`Host`] of a node runs
+//! the deployments that the node owns as *tasks*. A task reads a partition, passes its batches to
+//! an *operator*, writes the results and commits its progress. A record on which the operator fails
+//! can go to a dead-letter topic.
+//!
+//! A *port* is a trait that another crate implements. This crate owns the ports to the log
+//! ([`Topics`]), to the stored deployments ([`DeploymentStore`]) and to the behavior of deployments
+//! ([`Kind`], [`Operator`]), so it does not depend on Wasm, SQL or any external system.
 #![warn(missing_docs)]
 
 mod commit;

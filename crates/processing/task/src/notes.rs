@@ -1,5 +1,8 @@
-//! Notes of a deployment about its inputs that outlast its tasks: tombstone watches, warnings and
-//! facts. They are stored beside the positions of sources, until a reset or the deletion.
+//! Notes: small values about the inputs of a deployment that must survive a restart of its tasks.
+//! They are tombstone watches, *lasting warnings*, which stay until a user acts, and *facts*, which
+//! an operator stores to compare them later. Notes share the internal topic of the positions of
+//! sources. Deleting the deployment deletes them, and so does a reset, except for facts that are
+//! marked as lasting.
 //!
 //! ```text
 //! "<topic>/<partition>/tombstones"   "<topic>/<partition>/warnings"   "<topic>/fact/<name>"

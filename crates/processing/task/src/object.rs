@@ -28,14 +28,17 @@ use std::sync::Arc;
 /// below it.
 pub const STORED_TIME_AHEAD_MS_MAX: i64 = 300_000;
 
-/// A kind of objects. Only [`Self::health`] may wait, and all methods take invalid specs too.
+/// Describes one kind of objects, such as functions or queues, to the rest of the node.
+///
+/// Only [`Self::health`] may do I/O. The other methods also get specs that were never validated,
+/// and must not panic on them.
 #[async_trait]
 pub trait ObjectKind: Send + Sync + 'static {
     /// Describes the kind.
     fn about(&self) -> About;
 
-    /// Returns all that an object with this spec can touch. Rights follow from it, so a topic that
-    /// is missing here is open to every user.
+    /// Returns everything that an object with this spec can touch. The rights that its author needs
+    /// follow from the result, so no ACL is checked for a topic that is missing here.
     fn footprint(&self, name: &str, spec: &Value) -> Footprint;
 
     /// Returns whether a spec that is stored under [`About::stored_as`] is an object of this kind.
@@ -44,17 +47,18 @@ pub trait ObjectKind: Send + Sync + 'static {
         true
     }
 
-    /// Returns the JSON Schema of its table in `project.toml`, if it has one.
+    /// Returns the JSON Schema of the kind's section in `project.toml`, if projects can declare it.
     fn schema(&self) -> Option<Value> {
         None
     }
 
-    /// Returns the problems that the status of its tasks shows.
+    /// Returns the problems of an object that the status of its tasks shows.
     fn findings(&self, status: &DeploymentStatus) -> Vec<Finding> {
         Vec::from_iter(Finding::blocked(status))
     }
 
-    /// Returns the latest time of a node's clock on which its stored progress depends.
+    /// Returns the latest wall-clock time that an object has stored with its progress. The node
+    /// reports a time in the future as a problem, because it comes from a wrong clock.
     fn stored_time(&self, status: &DeploymentStatus) -> Option<TimestampMs> {
         status
             .stored_time

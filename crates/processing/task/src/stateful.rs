@@ -71,7 +71,13 @@ pub enum Rejection {
 /// Receiver of state entries: a key with its value, or with `None` if the entry was deleted.
 pub type StateSink<'a> = dyn FnMut(&[u8], Option<&[u8]>) + Send + 'a;
 
-/// Operator with state. Methods that change it are called on compute threads.
+/// Operator with state, such as that of a materialized view. Methods that change it are called on
+/// compute threads.
+///
+/// The task first restores the state from the changelog, or lets the operator open a local copy. It
+/// then passes records, and calls [`Self::flush`] to collect the results and the changed state for
+/// a transaction. [`Self::commit`] follows if that transaction has committed, and [`Self::abort`]
+/// if it has not. So the operator must be able to undo every change since its last commit.
 #[async_trait]
 pub trait StatefulOperator: Send {
     /// Applies an entry of the changelog. All entries are restored before the first record is
@@ -89,10 +95,11 @@ pub trait StatefulOperator: Send {
         false
     }
 
-    /// Returns whether the state has outgrown the memory. The task then replaces the operator by
-    /// one that gets [`Self::open_copy`], also if this one did. It asks after each commit, and after
-    /// each error of the kind `Unavailable`; uncommitted work is then repeated. If the disk can't
-    /// help, the operator must fail instead.
+    /// Returns whether the state has outgrown the memory. The task then replaces the operator by a
+    /// new one that gets [`Self::open_copy`], even if this one has a copy already. The task asks
+    /// after each commit and after each error of the kind `Unavailable`, and repeats the
+    /// uncommitted work. If moving to disk would not free enough memory, the operator must fail
+    /// instead.
     fn needs_disk(&self) -> bool {
         false
     }

@@ -1,4 +1,6 @@
-//! The clock of `millstream test`, and the rounds in which stateful tasks catch up with it.
+//! The clock of `millstream test`, whose wall time moves only when a test sets it. In a *round*,
+//! every stateful task reads its inputs to their end, fires its due timers and commits, so that the
+//! test can check the results for that time.
 
 use async_trait::async_trait;
 use millstream_runtime::{Clock, SystemClock};

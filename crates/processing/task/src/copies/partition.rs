@@ -1,5 +1,5 @@
-//! A local copy that follows its partition. It is used only as a prefix of the log, and built again
-//! otherwise.
+//! A local copy that applies the new records of its partition. If the log no longer begins with the
+//! records that the copy has applied, for example after a restore, the copy is built again.
 
 use super::place::Place;
 use super::{Copies, CopySource};

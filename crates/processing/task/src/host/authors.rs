@@ -1,4 +1,5 @@
-//! Pauses deployments whose authors have lost their rights.
+//! Pauses deployments whose authors have lost their rights. The *author* is the user who last
+//! deployed, rolled back or took over a deployment, which runs with that user's rights.
 
 use super::entry::{Entry, Run};
 use super::{Host, Inner};
@@ -8,8 +9,8 @@ use std::sync::Arc;
 
 /// Port to the permissions of users.
 pub trait AuthorRights: Send + Sync + 'static {
-    /// Returns why `author` may not run the deployment any more, as words that follow the user's
-    /// name: "was deleted".
+    /// Returns the reason why `author` may no longer run the deployment, or `None` if it may. A
+    /// message puts the reason after the user's name, so it has a form such as "was deleted".
     fn missing(&self, author: &Author, deployment: &Deployment) -> Option<String>;
 
     /// Like [`Self::missing`], for the present author of a source and a topic that the source has

@@ -1,5 +1,6 @@
-//! Lag of deployments in records. A task knows only offsets, and only as of its last read, which is
-//! long ago if it is paused, failed or retrying.
+//! Consumer lag of deployments, in records. The host computes it, because a task knows only
+//! offsets, and only as of its last read. That read is long ago if the task is paused, failed or
+//! retrying.
 
 use super::Host;
 use crate::repeats::STALE_NOTE;

@@ -1,5 +1,6 @@
-//! Lets a deployment go on with its state after a loss: records or tombstones that were deleted
-//! before it read them, or a time that a wrong clock has stored.
+//! `accept-loss`, which lets a deployment continue with its state although its results may stay
+//! wrong. Users need it when records or tombstones were deleted before the deployment read them, or
+//! when the deployment has stored a time from a wrong clock.
 
 use super::Host;
 use crate::context::Context;

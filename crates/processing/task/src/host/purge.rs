@@ -1,4 +1,5 @@
-//! Drops the records that wait in a deployment with an input of its own, which is a delay.
+//! `purge`, which discards all records that a delay has not delivered yet. Only a delay has an
+//! input topic of its own, in which its records wait.
 
 use super::Host;
 use crate::input::start;

@@ -1,4 +1,6 @@
-//! Operations that end a difference between a sink's target and its topics.
+//! Operations for a sink whose target no longer matches its topics. A refill deletes the target's
+//! rows and writes the topics again. Accepting deletes only the warnings, and leaves the target as
+//! it is.
 
 use super::Host;
 use crate::input::start;

@@ -1,5 +1,7 @@
-//! Watches connectors that are paused, have failed or retry. A database keeps its log for such a
-//! source, so it must still be measured; and a new password can end a failure.
+//! Watches connectors that are paused, have failed or retry. A database keeps its log until the
+//! source has read it, and can run out of disk, so the host goes on measuring such a source. It
+//! also restarts a connector with an error when its secrets change, because a new password can end
+//! the error.
 
 use super::Host;
 use super::entry::Entry;

@@ -1,4 +1,5 @@
-//! A backfill reads the records below the start of a log from the topic's table.
+//! A backfill reads records that retention has deleted from the log, and takes them from the
+//! topic's Iceberg table.
 //!
 //! The records keep their offsets, so the offset stays the only position of a task. Each read
 //! chooses between table and log again, because retention goes on meanwhile.
@@ -13,7 +14,8 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Port to the tables of topics. An instance has the buffers of one reader.
+/// Port that reads the rows of a topic's Iceberg table as records, for a backfill. An instance has
+/// the buffers of one reader, so each reader calls [`Self::open`] for its own.
 #[async_trait]
 pub trait History: Send + Sync + 'static {
     /// Returns an instance for another reader.

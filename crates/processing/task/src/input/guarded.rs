@@ -1,4 +1,6 @@
-//! The reader of a task without state, whose tombstone watch is a note of its deployment.
+//! The reader of a stateless task. It fails if compaction can have removed a tombstone that the
+//! task has not read. Such a task has no changelog, so the reader stores its tombstone watch (see
+//! `tombstones.rs`) in the notes of its deployment.
 
 use super::Batch;
 use super::tombstones::{TombstoneGuard, TombstoneWatch};

@@ -1,7 +1,9 @@
 //! Decides whether compaction can have removed a tombstone that a reader of changes still needed.
 //!
 //! Compaction first removes the older records of a key, and the tombstone at least
-//! `delete.retention.ms` later.
+//! `delete.retention.ms` later. A reader that has seen a row and misses its tombstone would keep
+//! the deleted row forever. So each reader stores a *tombstone watch*, which tracks for how long
+//! compaction can have worked on its unread records.
 
 use super::{Batch, Input};
 use crate::output::handle::TaskHandle;

@@ -2,8 +2,9 @@
 //! or changed, so the caller loads the states of its keys, and those that are due, before it uses
 //! them.
 //!
-//! Each deadline is also an entry, in the order of time. One from an earlier TTL is deleted when it
-//! is due, and the state's own deadline counts.
+//! Each deadline also has an entry of its own on disk, sorted by time, so that due states are found
+//! without a scan. A change of the TTL leaves outdated entries. Such an entry is deleted when it is
+//! due, and only the deadline in the state itself takes effect.
 
 use super::disk::{Disk, READ_BYTES_MAX};
 use super::{DEADLINE, Index, KeyState, Store};

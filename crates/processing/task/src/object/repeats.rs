@@ -1,4 +1,6 @@
-//! Decides which readers get the rows that a snapshot repeats, from their footprints alone.
+//! Decides which readers get *repeats*: the unchanged rows that a new snapshot of a captured table
+//! writes to its topic again. A reader that counts events must skip them, and one that keeps the
+//! current rows needs them. The decision uses only the footprints of the readers.
 
 use super::Footprint;
 use crate::matches_pattern;

@@ -144,7 +144,8 @@ pub trait Operator: Send {
     }
 
     /// Returns whether the operator may hold records below its committable offset that are neither
-    /// delivered nor cleared with [`Self::clear_abandoned`]. Only a lane asks.
+    /// delivered nor cleared with [`Self::clear_abandoned`]. Only the lanes of a
+    /// [`crate::FanOutPlan`] call it.
     fn holds_retries(&self) -> bool {
         false
     }
@@ -162,8 +163,9 @@ pub trait Operator: Send {
     }
 
     /// Returns the records of earlier batches that the operator has given up on, with the errors.
-    /// The `input` of a failure is an index into these records. Only a lane asks for them, and
-    /// writes their dead letters. They remain unsettled until [`Self::clear_abandoned`].
+    /// The `input` of a failure is an index into these records. Only the lanes of a
+    /// [`crate::FanOutPlan`] call it, and write the dead letters. The records remain unsettled
+    /// until [`Self::clear_abandoned`].
     fn abandoned(&self) -> (Columns, Vec<Failure>) {
         (Columns::default(), Vec::new())
     }
@@ -240,13 +242,18 @@ pub struct Impact {
     pub typed: Vec<crate::object::Effect>,
 }
 
-/// A kind of deployment: converts stored specs to plans.
+/// A kind of deployment, such as functions or connectors. It gives meaning to specs, which are
+/// opaque JSON to the host.
+///
+/// The host calls [`Self::validate`] before it stores a spec, and [`Self::work`] on the owner
+/// before it starts the tasks. The methods with defaults are hooks for the other lifecycle
+/// operations.
 #[async_trait]
 pub trait Kind: Send + Sync + 'static {
     /// Returns the kind that this implements.
     fn kind(&self) -> DeploymentKind;
 
-    /// Adds the facts that a deploy fixes to its spec, such as the ids of schemas.
+    /// Adds values to a spec that must stay as they were at the deploy, such as the ids of schemas.
     async fn complete(&self, spec: &mut serde_json::Value) -> Result<(), Error> {
         let _ = spec;
         Ok(())
@@ -271,7 +278,8 @@ pub trait Kind: Send + Sync + 'static {
         Ok(Impact::default())
     }
 
-    /// Returns the spans to store with the generation `next`, which has those of the previous one.
+    /// Returns the offsets at which each lane of the generation `next` starts and ends, for the
+    /// host to store with it. `next.spans` still has those of the previous generation.
     async fn spans(&self, next: &Deployment) -> Result<Vec<Span>, Error> {
         Ok(next.spans.clone())
     }
@@ -294,13 +302,15 @@ pub trait Kind: Send + Sync + 'static {
         &[]
     }
 
-    /// Returns the footprint of a deployment that calls functions or has an input of its own. The
-    /// host keeps the former, and deletes the latter with it.
+    /// Returns the topics and objects that a deployment touches. The host uses them to find the
+    /// deployments that call a function, to filter the rows that a snapshot repeats, and to delete
+    /// an input topic that exists only for the deployment.
     fn footprint(&self, deployment: &Deployment) -> Footprint {
         Footprint::unknown(&deployment.key.name)
     }
 
-    /// Returns the starts of a deployment, if its kind can read the tables of its inputs.
+    /// Returns the inputs that a deployment may backfill from their Iceberg tables, and the offsets
+    /// at which it starts in them. With `None`, the deployment reads only the log.
     fn starts(&self, _deployment: &Deployment) -> Option<crate::Starts> {
         None
     }
@@ -360,8 +370,8 @@ pub trait Kind: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Deletes the rows of a stopped sink, together with its offsets there. Returns the topics that
-    /// must be written again.
+    /// Deletes all rows in the chosen targets of a stopped sink, and the offsets that it has stored
+    /// there, unless `request` is a dry run. Returns the topics that must be written again.
     async fn empty_target(
         &self,
         deployment: &Deployment,

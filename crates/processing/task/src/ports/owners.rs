@@ -53,7 +53,8 @@ pub enum OwnerRequest {
     },
 }
 
-/// Port to the owners of deployments.
+/// Port to the placement of deployments. The controller assigns each deployment to one node, its
+/// *owner*. A replaced owner may still be running, so tasks must write through [`Self::topics`].
 #[async_trait]
 pub trait Owners: Send + Sync + 'static {
     /// Returns the id of this node.
@@ -68,7 +69,8 @@ pub trait Owners: Send + Sync + 'static {
     /// Returns the numbers of a deployment's shards.
     fn shards(&self, key: &DeploymentKey) -> ShardCounts;
 
-    /// Has the controller assign the shards from 1 on, or retire them for a `count` of 1.
+    /// Asks the controller to give the deployment `count` shards, and to assign owners to all but
+    /// shard 0. A `count` of 1 retires those other shards.
     async fn set_shards(
         &self,
         deployment: &Deployment,
@@ -88,7 +90,7 @@ pub trait Owners: Send + Sync + 'static {
     /// Waits briefly until this node knows the topics and deployments that other nodes have created.
     async fn catch_up(&self);
 
-    /// Has [`Host::answer`](crate::Host::answer) run on another node.
+    /// Sends a request to another node, which passes it to [`Host::answer`](crate::Host::answer).
     async fn call(
         &self,
         node: BrokerId,

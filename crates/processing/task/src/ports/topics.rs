@@ -207,7 +207,9 @@ pub trait Topics: Send + Sync + 'static {
     /// Returns all topics by name, including internal ones.
     fn topics(&self) -> Vec<TopicView>;
 
-    /// Returns whether all nodes can read the patches of positions, and short checkpoints.
+    /// Returns whether the cluster's feature level allows what a node of release 0.1.0 would
+    /// misread. While it is false, tasks store whole positions and checkpoints instead of patches
+    /// and short forms, and do not backfill.
     fn has_small_commits(&self) -> bool {
         true
     }
@@ -280,7 +282,8 @@ pub trait Topics: Send + Sync + 'static {
         false
     }
 
-    /// Returns the restores of a partition, oldest first.
+    /// Returns the restores of a partition from a backup, oldest first. After each of them, offsets
+    /// that a reader has already seen can belong to other records.
     fn forks(&self, partition: TopicPartition) -> Vec<Fork> {
         let _ = partition;
         Vec::new()

@@ -1,7 +1,8 @@
 //! Barriers: requests to a source to commit everything that its input has now.
 //!
-//! A source numbers the requests in the order of their arrival. Its reader takes the newest number,
-//! then looks for the end of its input, and passes the number when it has returned all up to there.
+//! `wait` sends them. The source numbers the requests in the order of their arrival. Its reader
+//! notes the newest number, and then looks up the end of its input. When the reader has returned
+//! all records up to that end, it reports the number as passed.
 
 use parking_lot::Mutex;
 use std::collections::VecDeque;

@@ -1,5 +1,6 @@
-//! State on disk. The node brings the copy up to date and closes it. From then on the operator
-//! writes it, with the positions that the node passes after each commit.
+//! Hands a local copy of the changelog to an operator whose state does not fit in memory. The task
+//! brings the copy up to date and closes it. From then on the operator writes the copy, and after
+//! each commit the task gives it the position in the changelog to store there.
 
 use super::changelog;
 use super::store::Restore;

@@ -1,4 +1,5 @@
-//! Commits of a view between the transactions of its inputs.
+//! Makes a view commit only between the transactions of its inputs, so that its readers do not see
+//! the results of a part of a transaction.
 
 use super::cursors::Cursor;
 use super::outputs::Results;
