@@ -15,7 +15,8 @@ pub struct Loaded {
     pub location: String,
 }
 
-/// One table in a catalog, and the store of its files.
+/// Port to one Iceberg table: its metadata in a catalog, and its files. The table's folder in the
+/// cluster's store implements it, and so does the REST catalog of the `iceberg` sink.
 #[async_trait]
 pub trait Catalog: Send + Sync {
     /// Returns the current metadata, or `None` if the table does not exist.
@@ -34,7 +35,9 @@ pub trait Catalog: Send + Sync {
         updates: Vec<TableUpdate>,
     ) -> Result<Loaded, Error>;
 
+    /// Reads a whole file of the table, such as a manifest.
     async fn get(&self, url: &str) -> Result<Bytes, Error>;
 
+    /// Writes a file, which becomes part of the table only when a commit names it.
     async fn put(&self, url: &str, content: Bytes) -> Result<(), Error>;
 }

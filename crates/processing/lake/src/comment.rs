@@ -1,4 +1,6 @@
-//! The comment of a column in the Iceberg schema. It has the facts that name and type can't hold.
+//! The comment of a column in the Iceberg schema. It stores what the column's name and type cannot:
+//! the name in the topic if that differs, and the meaning of the values, such as "nanoseconds since
+//! 1970".
 
 use arrow::datatypes::Field;
 use iceberg::spec::NestedField;

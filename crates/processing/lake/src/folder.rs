@@ -149,8 +149,9 @@ impl Folder {
         Ok(self.versions().await?.pop())
     }
 
-    /// Like [`Self::newest`], but fails if other objects show that a later version is missing. A
-    /// writer would take the files of that version for orphans.
+    /// Like [`Self::newest`], but fails if the version hint or the data files show that a later
+    /// metadata file is missing. Otherwise a writer would delete the files of that version as
+    /// orphans.
     pub async fn newest_of_all(&self) -> Result<Option<ObjectMeta>, Error> {
         // A version is written before its hint, and the first one before any file.
         let hint = match self.store().get(&self.metadata_path(HINT)).await {
@@ -169,7 +170,10 @@ impl Folder {
         Ok(newest)
     }
 
-    /// Deletes the signs of missing versions.
+    /// Makes [`Self::newest_of_all`] accept a table that has lost metadata files, by deleting the
+    /// version hint. If no metadata file is left, it also deletes **all data files of the table**,
+    /// whose rows are then lost unless the log still has them. Call it only after the user has
+    /// accepted that loss.
     pub async fn forget_missing(&self) -> Result<(), Error> {
         if self.newest().await?.is_none() {
             for file in self.data_files().await? {

@@ -1,5 +1,8 @@
-//! Reads the columns of a topic from rows that were stored with a former schema. A column takes the
-//! values of its retired predecessors if their conversion is obvious.
+//! Reads the columns of a topic from rows that were stored with a former schema.
+//!
+//! After a change of type that Iceberg forbids, the table has a new column, and keeps the old
+//! values in a *retired* column with another name. For old rows, the new column is read from the
+//! retired one if the conversion is unambiguous.
 
 use crate::comment::{Comment, JSON};
 use crate::evolve::{holds, topic_name, unit_of};

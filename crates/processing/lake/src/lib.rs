@@ -1,5 +1,11 @@
 //! Topics as Iceberg tables: the writer, its merges and expiry, and catalogs.
 //!
+//! A topic with `lake.enable` has one *writer*, a deployment that commits the topic's records to
+//! Parquet files. An *append table* has a row for each record, and can keep it after the log has
+//! deleted the record. A compacted topic gets an *upsert table*, with one row for each key. The
+//! writer stores its offsets in the same commit as the rows, so a crash neither repeats nor skips a
+//! record.
+//!
 //! ```text
 //! <prefix>/millstream=tables/<topic>/<topic id>/metadata/v7.metadata.json    the highest number is current
 //!                                               metadata/version-hint.text   that number, for outside readers

@@ -1,4 +1,5 @@
-//! The progress of a table's writer. The table is its only record.
+//! The offsets that a table's writer has reached. They are stored only in a property of the table,
+//! so that one commit changes both the rows and the offsets.
 
 use crate::{Error, TableId};
 use iceberg::spec::TableMetadata;

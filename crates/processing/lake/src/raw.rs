@@ -1,7 +1,9 @@
-//! The raw columns of an append table, with which each row gives its record back.
+//! The *raw columns* of an append table store the original bytes of each record. A rebuild or a
+//! backfill needs them to decode the record again after the log has deleted it.
 //!
-//! A raw column is null where an ordinary column is exact. A record that does not fit the schema is
-//! a row with null fields and a reason. The rows below [`crate::Position::raw_start`] can lack bytes.
+//! A raw column is null where an ordinary column already has the exact bytes. A record that does
+//! not fit the schema becomes a row with null fields and the error in `_reason`. Rows below
+//! [`crate::Position::raw_start`] can lack their bytes.
 
 use crate::Progress;
 use arrow::array::{Array, ArrayRef, AsArray, LargeBinaryArray, RecordBatch, StringArray};

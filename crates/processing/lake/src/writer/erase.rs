@@ -1,4 +1,5 @@
-//! The writer's part of an erasure: one commit replaces the files that have the rows.
+//! The writer's part of an *erasure*, which is `DELETE FROM "topic$history"`. One commit replaces
+//! the files that have the selected rows by files without them. The records in the log stay.
 
 use super::follower::Follower;
 use super::notes::Notes;
