@@ -214,14 +214,17 @@ pub trait Connector: Send + Sync + 'static {
         &[]
     }
 
-    /// Returns the place of a topic's rows, without I/O, if the sink implements [`Self::empty`].
+    /// Returns the table, index or key prefix to which a sink writes a topic, without I/O. A sink
+    /// that does not implement [`Self::empty`] returns `None`.
     fn target(&self, settings: &Self::Settings, topic: &str) -> Option<SinkTarget> {
         let _ = (settings, topic);
         None
     }
 
-    /// Deletes the rows of these targets of a stopped sink, unless it is a dry run. The host then
-    /// forgets the facts of their topics, and writes them again.
+    /// Deletes all rows of the targets in `refill`, for `connector snapshot` of a stopped sink. In
+    /// a dry run it must change nothing, and only return the error with which it would refuse.
+    /// After the real call, the host deletes its stored facts about the topics, and the sink writes
+    /// them again from their start.
     async fn empty(
         &self,
         settings: &Self::Settings,
@@ -273,8 +276,8 @@ pub trait Source: Connector {
         Err(Error::no_snapshots(self.about().name))
     }
 
-    /// Removes the lasting warnings about these tables from a stored position, or those about all
-    /// tables if the list is empty.
+    /// Returns the stored position without its warnings about these tables, or about all tables if
+    /// the list is empty. A source keeps such warnings in its position until a user accepts them.
     ///
     /// # Errors
     /// The source does not read one of the tables.

@@ -1,5 +1,9 @@
-//! Offsets that a sink keeps outside of the cluster. A partition that has lost records uses their
-//! offsets again, so such an offset alone does not say which records the target has.
+//! Decides where a sink continues if it stores its offsets in its target.
+//!
+//! A partition that has lost records, for example in a restore from a backup, gives their offsets
+//! to new records. A sink that trusted its stored offset would skip those. So it stores the offset
+//! together with the leader epoch, the last restore and the last record, and goes back if they do
+//! not match the log.
 
 use millstream_record::{Columns, Limits, split};
 use millstream_task::{Error, Fork, Topics};

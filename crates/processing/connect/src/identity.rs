@@ -1,7 +1,9 @@
-//! Finds drift: a change of something that the stored rows of a sink depend on, which the sink
-//! cannot apply to them. Each check compares a stored fact with the present, gives a lasting
-//! warning, and then stores the new fact. So a crash loses no warning, and an accepted one stays
-//! away.
+//! Finds *drift*: a change after which the rows that a sink has written no longer match its topic,
+//! such as a topic that was created again or a target that was replaced. The sink cannot repair
+//! these rows, so it gives a warning that lasts until a user acts.
+//!
+//! Each check compares a stored fact with the present, stores the warning, and only then stores the
+//! new fact. So a crash loses no warning, and a warning that the user has accepted does not return.
 
 mod split_keys;
 

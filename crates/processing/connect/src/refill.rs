@@ -1,5 +1,6 @@
-//! A snapshot of a sink: the host chooses the targets and checks that their topics can fill them
-//! again, and the sink empties them.
+//! A *refill*, which is `connector snapshot` for a sink: it deletes all rows of a target and writes
+//! its topics again. The host chooses the targets, and refuses if the topics no longer have all
+//! their records. The sink does the deleting.
 
 use crate::OperatorError;
 use crate::changes::{Changes, Field};

@@ -7,7 +7,7 @@ use millstream_schema::{
 use millstream_task::OperatorError;
 use millstream_types::ErrorKind;
 
-/// The schema registry, with the right to register.
+/// Port to the schema registry, through which a source registers the schemas of its records.
 #[async_trait]
 pub trait SchemaRegistry: SchemaLookup {
     /// Makes a schema the latest version of `subject`, and returns its id.

@@ -1,4 +1,5 @@
-//! Results of looking at an external system before or beside a connector's tasks.
+//! Parameters and results of the calls that reach an external system outside of a connector's
+//! tasks, such as the probe of its prerequisites and the discovery of its tables.
 
 use crate::Outgoing;
 use millstream_runtime::Runtime;

@@ -8,6 +8,10 @@
 //! does not depend on the location of records. A topic with an Iceberg table is read from its
 //! Parquet files as far as they reach, with the same result.
 //!
+//! A *stream* or a *materialized view* is a continuous query: it runs as a deployment of the task
+//! runtime, and writes its results to a topic. A node plans and runs all SQL in *worker* processes,
+//! so that a statement that crashes or exhausts its memory cannot stop the broker.
+//!
 //! Parsing and PostgreSQL's semantics are in [`millstream_sql_dialect`], whose [`Error`] is also
 //! the error of this crate.
 

@@ -18,7 +18,9 @@ pub(crate) const EXCLUDED_SUFFIX: &str = "$excluded";
 /// Port to the records of an open transaction.
 #[async_trait]
 pub trait Uncommitted: Send + Sync + 'static {
-    /// Returns some of a partition's records after its first `skipped`.
+    /// Returns the next records that the transaction has written to a partition, after the first
+    /// `skipped` of them. The size of a result is limited, so the caller repeats the call for the
+    /// rest.
     async fn records(&self, partition: TopicPartition, skipped: usize) -> Result<Columns, Error>;
 }
 

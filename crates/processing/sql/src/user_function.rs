@@ -51,7 +51,7 @@ pub(crate) enum Returns {
     Table(Vec<(String, String)>),
 }
 
-/// Port to the stored signatures.
+/// Port to the signatures that `CREATE FUNCTION` has stored.
 pub trait SqlFunctions: Send + Sync + 'static {
     fn get(&self, name: &str) -> Option<SqlFunction>;
 }

@@ -1,8 +1,9 @@
 //! The stored notes of a sink about the columns of one target: the types of their fields, and the
 //! warnings that it has given.
 //!
-//! A sink changes the family of a column only when its field changes, so that it never undoes the
-//! choice of a user.
+//! A user may have given a column another type on purpose. So a sink changes a column to another
+//! family of types only when the field's type differs from the stored one, and not whenever column
+//! and field differ.
 
 use super::ColumnType;
 use crate::{OperatorError, Report, SinkContext};

@@ -15,13 +15,18 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A store of rows by id, for one partition. The optional methods are those of [`Operator`].
+/// The target of a sink that stores whole rows by id, such as a cache or a search index. Each
+/// partition has its own instance. The same rows can come again after an error or a crash, so
+/// writes must be idempotent. The methods without a comment have the contracts of those of
+/// [`Operator`].
 #[async_trait]
 pub trait RowTarget: Send + 'static {
-    /// Stores and deletes at least one row, in any order. Returns the rows that the store refuses.
+    /// Applies the upserts and deletes in `rows`, in any order. `rows` is never empty. Returns the
+    /// rows that the store refuses.
     ///
     /// # Errors
-    /// After a retriable kind the rows come again. Any other kind stops the task.
+    /// After an error of a retriable kind, the task passes the rows again. Any other error stops
+    /// it.
     async fn write(&mut self, rows: &Rows<'_>) -> Result<Vec<Failure>, OperatorError>;
 
     /// Returns the columns that appended rows get; see [`MetadataColumn::chosen`].

@@ -22,7 +22,7 @@ pub trait Nodes: Send + Sync + 'static {
     /// Returns the id of this node.
     fn local(&self) -> BrokerId;
 
-    /// Returns the nodes that take parts of queries.
+    /// Returns the nodes that can run a part of a distributed query now.
     fn available(&self) -> Vec<BrokerId>;
 
     /// Returns the in-sync replicas of a partition.
@@ -31,7 +31,8 @@ pub trait Nodes: Send + Sync + 'static {
     /// Opens a stream that the other node passes to [`Engine::serve_node`].
     async fn connect(&self, node: BrokerId) -> Result<Box<dyn NodeStream>, String>;
 
-    /// Returns once a node is fenced. A paused node does not close its streams.
+    /// Waits until the controller has fenced a node. A query needs this to notice a node that
+    /// hangs, because such a node does not close its streams.
     async fn fenced(&self, node: BrokerId);
 
     /// Waits until this node knows all topics and schemas that any other one knows now.

@@ -1,4 +1,6 @@
-//! Decisions about a whole query that reads files, or could.
+//! Decisions that need the whole plan of a query: which topics it reads from their Iceberg tables,
+//! whether it must keep the order of rows, and whether to tell the user that a table would be
+//! faster.
 
 use super::exec::FileExec;
 use super::lake_table::LakeTable;

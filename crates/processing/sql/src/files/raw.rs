@@ -1,5 +1,6 @@
-//! The use that a scan makes of a table's raw columns. The reason tells the topic's rows from those
-//! of its quarantine, and the bytes are read only for a query that names `_value`.
+//! Reads the raw columns of an append table, which have the original bytes of each record. A row
+//! with a `_reason` did not match the schema, so it belongs to `"topic$quarantine"` and not to the
+//! topic. The bytes are read only for a query that names `_value`.
 
 use crate::topic::layout::{Layout, Rows};
 use crate::topic::rows::RowBuilder;

@@ -18,7 +18,8 @@ pub enum Right {
 
 /// Permissions of one caller.
 pub trait Access: Send + Sync + 'static {
-    /// Returns whether the caller has a right. Listings use it, so a refusal is not audited.
+    /// Returns whether the caller has a right. It filters listings, so a refusal is not written to
+    /// the audit log.
     fn may(&self, right: Right, topic: &str) -> bool;
 
     /// Checks a right.
@@ -27,7 +28,8 @@ pub trait Access: Send + Sync + 'static {
     /// The caller does not have it.
     fn require(&self, right: Right, topic: &str) -> Result<(), Error>;
 
-    /// Returns the user to whose share of the limits the queries count; `None` without a login.
+    /// Returns the user whose share of the query limits the caller's queries use, or `None` without
+    /// a login.
     fn claimant(&self) -> Option<Claimant>;
 
     /// Returns the part of a row of a system table that the caller may see.

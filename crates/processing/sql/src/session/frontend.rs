@@ -19,7 +19,9 @@ use std::sync::Arc;
 /// Creates a frontend in a worker from the result of [`Frontend::save`].
 pub type LoadFrontend = fn(Value) -> serde_json::Result<Arc<dyn Frontend>>;
 
-/// Adapts statements before they are planned.
+/// Adapts statements to a client protocol before they are planned, for example by adding
+/// PostgreSQL's catalog. A worker process plans the statement, so it works on a copy of the
+/// frontend: [`Self::save`] sends the state there, and [`Self::findings`] brings the results back.
 #[async_trait]
 pub trait Frontend: Send + Sync + 'static {
     /// Rewrites a statement and adds the tables and functions that it needs. It runs on the threads
@@ -34,10 +36,11 @@ pub trait Frontend: Send + Sync + 'static {
     /// Returns the state from which a worker creates its copy.
     fn save(&self) -> Value;
 
-    /// Returns the facts that [`Self::prepare`] has found about the statement.
+    /// Returns what [`Self::prepare`] has learned about the statement, such as the names that
+    /// PostgreSQL would give its columns.
     fn findings(&self) -> Value;
 
-    /// Takes over the findings of the worker's copy.
+    /// Stores the [`Self::findings`] of the worker's copy in the node's frontend.
     fn set_findings(&self, findings: Value);
 }
 

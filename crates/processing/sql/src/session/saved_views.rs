@@ -14,7 +14,7 @@ use datafusion::logical_expr::TableType;
 use std::fmt;
 use std::sync::Arc;
 
-/// Port to the stored views.
+/// Port to the queries that `CREATE VIEW` has stored. It has no materialized views.
 pub trait SavedViews: Send + Sync + 'static {
     fn names(&self) -> Vec<String>;
 

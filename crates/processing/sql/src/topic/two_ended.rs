@@ -1,4 +1,6 @@
-//! Small batches for plans that read a topic from its ends.
+//! Small batches for plans that read a topic from its ends, such as
+//! `ORDER BY _offset DESC LIMIT 5`. Operators buffer a whole batch, so small ones reach the
+//! operator that stops the scan sooner.
 
 use super::exec::TopicExec;
 use datafusion::common::tree_node::{Transformed, TreeNode};

@@ -1,5 +1,6 @@
-//! The offsets at which a view began to read. A replacement starts there too, in the table of the
-//! input if the log has deleted these records.
+//! The offsets at which a view began to read. A view that replaces it starts there too, so that its
+//! results cover the same records. If the log has deleted them, it backfills from the input's
+//! Iceberg table.
 
 use crate::{Error, StreamSpec};
 use millstream_task::{Host, StartAt, Starts};

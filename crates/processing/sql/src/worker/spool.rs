@@ -1,4 +1,5 @@
-//! Records that wait in a worker's memory for the end of their transaction.
+//! A worker process that keeps records of an SQL transaction until that transaction ends, so that a
+//! large transaction does not fill the node's memory.
 
 use super::message::malformed;
 use super::{Channel, Message, Worker, decode_columns, encode_columns};
