@@ -39,4 +39,12 @@ fn the_demo_runs_on_a_small_input() {
     ] {
         assert!(text.contains(counts), "{counts:?} is not in:\n{text}");
     }
+    assert!(!text.contains("(0.0 s)"), "{text}");
+    // The progress of the view follows the heading of a step that has not ended.
+    let mut is_in_step = false;
+    for line in text.lines() {
+        assert!(is_in_step || !line.contains("late_airlines now"), "{text}");
+        let is_heading = line.get(2..4) == Some(". ");
+        is_in_step = is_heading || (is_in_step && !line.contains("done in "));
+    }
 }

@@ -75,6 +75,7 @@ pub async fn run(command: Demo) -> Result<(), Error> {
         return Ok(());
     }
     let settings = settings(&command, &folder)?;
+    report.begin("A node starts");
     let node = Node::start(settings, environment())
         .await
         .map_err(|error| Error::Local(error.to_string()))?;
@@ -83,14 +84,11 @@ pub async fn run(command: Demo) -> Result<(), Error> {
         .kafka
         .first()
         .map_or_else(String::new, |(_, address)| address.to_string());
-    report.step(
-        "A node starts",
-        &format!(
-            "Kafka's protocol at {kafka}, HTTP at {}, data in {}",
-            bound.http,
-            folder.display()
-        ),
-    );
+    report.finish(&format!(
+        "Kafka's protocol at {kafka}, HTTP at {}, data in {}",
+        bound.http,
+        folder.display()
+    ));
     let client = Client::new(&bound.http.to_string());
     let mut demo = steps::DemoRun {
         client,
@@ -134,13 +132,13 @@ async fn run_on_cluster(
     files: Vec<data::File>,
     report: &mut Report,
 ) -> Result<(), Error> {
+    report.begin(&format!("{count} nodes start"));
     let nodes = nodes::Nodes::start(count, folder).await?;
     let kafka = nodes.kafka();
     let http = nodes.http().to_owned();
-    report.step(
-        &format!("{count} nodes start"),
-        &format!("each in its own process, with three copies of all data: {kafka}"),
-    );
+    report.finish(&format!(
+        "each in its own process, with three copies of all data: {kafka}"
+    ));
     let client = nodes.client();
     let mut demo = steps::DemoRun {
         client,

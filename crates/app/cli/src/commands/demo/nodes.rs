@@ -72,15 +72,15 @@ impl Nodes {
         self.0.iter().map(|node| node.data.clone()).collect()
     }
 
-    /// Kills the first node with SIGKILL. Returns the time until the others have taken over.
-    pub async fn kill_first(&mut self) -> Result<Duration, Error> {
+    /// Kills the first node with SIGKILL, and waits until the others have taken over.
+    pub async fn kill_first(&mut self) -> Result<(), Error> {
         let client = self.client();
         self.0.remove(0).child.kill().await?;
         let started_at = Instant::now();
         while started_at.elapsed() < WAIT_MAX {
             let nodes = rows(client.get("/v1/cluster").await?);
             if nodes.first().is_some_and(|node| node["fenced"] == true) {
-                return Ok(started_at.elapsed());
+                return Ok(());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

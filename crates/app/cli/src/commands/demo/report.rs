@@ -22,20 +22,24 @@ impl Report {
         }
     }
 
-    /// Prints a finished step with its duration.
-    pub fn step(&mut self, what: &str, detail: &str) {
-        let took = self.last.elapsed();
+    /// Prints the heading of a step before its work, so that its progress appears below it.
+    pub fn begin(&mut self, what: &str) {
         self.steps += 1;
-        println!("{:>2}. {what} ({})", self.steps, seconds(took));
+        println!("{:>2}. {what}", self.steps);
+        self.last = Instant::now();
+    }
+
+    /// Prints the result of the current step and its duration.
+    pub fn finish(&self, detail: &str) {
         for line in detail.lines() {
             println!("      {line}");
         }
-        self.last = Instant::now();
+        println!("      done in {}", duration(self.last.elapsed()));
     }
 
     /// Prints a question, its query and the result.
     pub fn answer(&mut self, question: &str, sql: &str, table: &str) {
-        println!("\n    {question} ({})", seconds(self.last.elapsed()));
+        println!("\n    {question} ({})", duration(self.last.elapsed()));
         sql.lines()
             .for_each(|line| println!("      sql> {}", line.trim()));
         table.lines().for_each(|line| println!("      {line}"));
@@ -44,7 +48,7 @@ impl Report {
 
     /// Prints commands to try next.
     pub fn next_steps(&self, kafka: &str, http: &str, kept: bool) {
-        println!("\nAll of it took {}.", seconds(self.start.elapsed()));
+        println!("\nAll of it took {}.", duration(self.start.elapsed()));
         if kept {
             println!("The node runs until Ctrl-C. Try in another terminal:");
             println!("    export MILLSTREAM_HTTP={http}");
@@ -76,6 +80,10 @@ impl Report {
     }
 }
 
-fn seconds(time: Duration) -> String {
-    format!("{:.1} s", time.as_secs_f64())
+/// Formats a duration. Below a second it uses milliseconds, because most queries are that fast.
+pub fn duration(time: Duration) -> String {
+    match time.as_millis() {
+        millis @ ..1000 => format!("{millis} ms"),
+        _ => format!("{:.1} s", time.as_secs_f64()),
+    }
 }

@@ -15,8 +15,8 @@ use std::path::PathBuf;
 
 /// Partitions of the topic `flights`.
 const PARTITIONS: i32 = 4;
-/// Longest wait for the records to pass through one step.
-const WAIT_MAX_MS: u64 = 300_000;
+/// Time without progress after which the demo gives up.
+const STALL_MAX_MS: u64 = 150_000;
 
 /// Runs the demo's steps against one node.
 pub struct DemoRun {
@@ -31,7 +31,7 @@ pub struct DemoRun {
 }
 
 impl DemoRun {
-    /// Runs all steps and prints each when it is done.
+    /// Runs and prints all steps.
     pub async fn run(&mut self, report: &mut Report) -> Result<(), Error> {
         self.apply(report).await?;
         self.process(report).await?;
@@ -54,6 +54,7 @@ impl DemoRun {
 
     /// Writes the data files, and applies the project that reads them.
     async fn apply(&self, report: &mut Report) -> Result<(), Error> {
+        report.begin("The project examples/flights is applied");
         for file in &self.files {
             file.write(&self.folder.join(file.name()))?;
         }
@@ -72,12 +73,13 @@ impl DemoRun {
             self.folder.join("lake").display(),
             super::project::STATEMENTS
         );
-        report.step("The project examples/flights is applied", &detail);
+        report.finish(&detail);
         Ok(())
     }
 
     /// Follows the records through the pipeline.
     async fn process(&mut self, report: &mut Report) -> Result<(), Error> {
+        report.begin("A source");
         self.wait(&["airlines", "airports", "weather", "departures"])
             .await?;
         let of_file = |table: &str| {
@@ -93,8 +95,9 @@ impl DemoRun {
             of_file("airlines"),
             of_file("airports")
         );
-        report.step("A source", &detail);
+        report.finish(&detail);
         self.kill_first(report).await?;
+        report.begin("Through the function");
         self.wait(&["function/enrich"]).await?;
         let detail = format!(
             "{} flights, {} cancelled, {} rejected",
@@ -102,7 +105,8 @@ impl DemoRun {
             self.count("cancelled").await?,
             self.count("departures-rejected").await?
         );
-        report.step("Through the function", &detail);
+        report.finish(&detail);
+        report.begin("Through the query, the rule and the sink");
         self.wait(&[]).await?;
         let detail = format!(
             "{} long delays, {} alerts, Parquet files of cancelled flights: {}",
@@ -110,7 +114,7 @@ impl DemoRun {
             self.count("alerts").await?,
             self.parquet_files()
         );
-        report.step("Through the query, the rule and the sink", &detail);
+        report.finish(&detail);
         Ok(())
     }
 
@@ -120,12 +124,9 @@ impl DemoRun {
         let Some(nodes) = &mut self.nodes else {
             return Ok(());
         };
-        let took = nodes.kill_first().await?;
-        let detail = format!(
-            "the others took over its partitions and deployments after {:.1} s",
-            took.as_secs_f64()
-        );
-        report.step("Node 1 is killed", &detail);
+        report.begin("Node 1 is killed");
+        nodes.kill_first().await?;
+        report.finish("the others took over its partitions and deployments");
         Ok(())
     }
 
@@ -146,15 +147,19 @@ impl DemoRun {
     /// Waits until all records have passed the named objects, or all deployments. Prints the changes
     /// of the view meanwhile.
     async fn wait(&mut self, names: &[&str]) -> Result<(), Error> {
-        let body = json!({"names": names, "timeout_ms": WAIT_MAX_MS});
+        let body = json!({"names": names, "timeout_ms": STALL_MAX_MS});
+        let client = &self.client;
+        let attempt =
+            || client.send_retriable(client.request(Method::POST, "/v1/wait").json(&body));
         tokio::select! {
-            passed = self.client.call(Method::POST, "/v1/wait", &body) => passed.map(drop),
-            never = self.view.run(&self.client) => match never {},
+            passed = while_advancing(attempt) => passed.map(drop),
+            never = self.view.run(client) => match never {},
         }
     }
 
     /// Copies closed segments to the object store and deletes their local copies.
     async fn offload(&self, report: &mut Report) -> Result<(), Error> {
+        report.begin("Cold storage");
         let done = self
             .post(
                 "/v1/tier/offload",
@@ -175,15 +180,13 @@ impl DemoRun {
             sum("segments_cold"),
             mebibytes(sum("bytes_hot"))
         );
-        report.step("Cold storage", &detail);
+        report.finish(&detail);
         Ok(())
     }
 
     async fn run_queries(&self, report: &mut Report) -> Result<(), Error> {
-        report.step(
-            "SQL over hot and cold",
-            "the same topics, as tables; flights is read from the object store",
-        );
+        report.begin("SQL over hot and cold");
+        println!("      the same topics, as tables; flights is read from the object store");
         let before = self.object_store_reads().await?;
         for question in QUESTIONS {
             let table = self.query(question.sql, "table").await?;
@@ -239,6 +242,21 @@ impl DemoRun {
     }
 }
 
+/// Repeats a wait that has timed out. The error of a timeout states the records or bytes that are
+/// left, so two equal errors in a row mean that nothing has advanced.
+async fn while_advancing<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let mut before = String::new();
+    loop {
+        match attempt().await {
+            Err(Error::Unavailable(left)) if left != before => before = left,
+            outcome => return outcome,
+        }
+    }
+}
+
 fn log_bytes(folder: &std::path::Path) -> std::io::Result<u64> {
     let mut bytes = 0;
     for entry in std::fs::read_dir(folder)? {
@@ -257,4 +275,20 @@ fn log_bytes(folder: &std::path::Path) -> std::io::Result<u64> {
 #[expect(clippy::cast_precision_loss, reason = "shown with one digit")]
 pub fn mebibytes(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Error, while_advancing};
+
+    #[tokio::test]
+    async fn a_wait_gives_up_only_without_progress() {
+        let mut timeouts = ["9 left", "5 left", "2 left", "2 left", "1 left"].into_iter();
+        let outcome: Result<(), Error> = while_advancing(|| {
+            std::future::ready(Err(Error::Unavailable(timeouts.next().unwrap().to_owned())))
+        })
+        .await;
+        assert_eq!(outcome.unwrap_err().to_string(), "2 left");
+        assert_eq!(timeouts.next(), Some("1 left"));
+    }
 }
