@@ -47,6 +47,7 @@ PROJECT = """name = "shop"
 [topic]
 orders = { partitions = 2, configs = { "produce.schema.validation" = "value" } }
 events = {}
+clicks = { partitions = 2 }
 visits = {}
 later = {}
 packed = {}
@@ -63,6 +64,13 @@ inputs = ["events"]
 outputs = ["counts"]
 state = {}
 limits = { state_bytes = 32768 }
+settings = { mode = "count" }
+[function.sharded]
+source = "guest.wasm"
+inputs = ["clicks"]
+outputs = ["click_counts"]
+state = {}
+shards = 2
 settings = { mode = "count" }
 [function.quiet]
 source = "guest.wasm"
@@ -92,6 +100,8 @@ authorization.api_key = { header = "x-key", value = "${env:MILLSTREAM_SECRET_KEY
 url = "https://crm.invalid"
 method = "POST"
 connection = "crm"
+[queue.declared]
+visibility_seconds = 300
 [delay.later]
 [alert.low]
 sql = "SELECT id FROM stock"
@@ -116,7 +126,10 @@ CREATE MATERIALIZED VIEW totals AS
 CREATE MATERIALIZED VIEW sessions WITH (lateness = '1 hour') AS
   SELECT item, window_start, count(*) AS n FROM session(orders, ordered_at, INTERVAL '1 minute', item) GROUP BY 1, 2, window_end;
 CREATE MATERIALIZED VIEW spilled WITH (state_bytes = 32768) AS SELECT _key AS k, count(*) AS n FROM events GROUP BY 1;
+CREATE TABLE payments (account uuid, amount numeric(10, 2), receipt bytea);
+CREATE MATERIALIZED VIEW balances AS SELECT account, receipt, sum(amount) AS balance FROM payments GROUP BY 1, 2;
 """
+ACCOUNT = "00000000-0000-4000-8000-00000000000a"
 FIELDS = {"id": "long", "item": "long", "amount": "long", "ordered_at": {"type": "long", "logicalType": "timestamp-millis"}}
 ORDER = {"type": "record", "name": "Order", "fields": [{"name": name, "type": kind} for name, kind in FIELDS.items()]}
 SCHEMAS = {
@@ -223,11 +236,19 @@ def consume_in_groups(n):
     assert (received := run("queue receive jobs --wait 20s --delete")) == [str(n)], received
 
 
+def has_objects_of_0_2():
+    """Returns whether the archive has the function with shards and the view over logical types."""
+    return "[function.sharded]" in (FOLDER / "project/project.toml").read_text()
+
+
 def write_round(n):
     orders = [{"id": 10 * n + amount, "item": 1, "amount": amount, "ordered_at": 1000 * n} for amount in [1, 9]]
     run("topic produce orders", stdin="\n".join(map(json.dumps, orders)))
     rows(f"INSERT INTO stock VALUES ({n}, 'item {n}')")
     send("events", [(str(key), "event") for key in range(KEYS)])
+    if has_objects_of_0_2():
+        send("clicks", [(str(key), "click") for key in range(KEYS)])
+        rows(f"INSERT INTO payments VALUES ('{ACCOUNT}', 1.01, decode('ff00', 'hex'))")
     for codec in CODECS:
         send("packed", [(None, f"{n} {codec} " * 50)], compression_type=codec)
     for key, value in [("key", "replaced"), ("key", str(n)), (f"round {n}", "last")]:
@@ -258,7 +279,10 @@ def check_rounds(n):
     until_rows("SELECT n, count(*) FROM spilled GROUP BY 1", [f"{n},{KEYS}"])
     until_rows("SELECT id FROM large_ids ORDER BY 1", [f"{one}9" for one in rounds])
     until_rows("SELECT shout(name) FROM stock ORDER BY 1", [f"ITEM {one}" for one in rounds])
-    until_rows("SELECT _value->>'count', count(*) FROM counts GROUP BY 1 ORDER BY 1", [f"{one},{KEYS}" for one in rounds])
+    for counts in ["counts", "click_counts"] if has_objects_of_0_2() else ["counts"]:
+        until_rows(f"SELECT _value->>'count', count(*) FROM {counts} GROUP BY 1 ORDER BY 1", [f"{one},{KEYS}" for one in rounds])
+    if has_objects_of_0_2():
+        until_rows("SELECT account, encode(receipt, 'hex'), balance FROM balances", [f"{ACCOUNT},ff00,{n}.0{n}"])
     until_rows('SELECT "round" FROM "history$history" ORDER BY 1', rounds)
     until_equal("the file source", lambda: read("lines"), rounds)
     until_equal("the generator", lambda: [str(json.loads(value)["n"]) for value in read("numbers")], rounds)
@@ -305,8 +329,8 @@ def create(source):
     check_rounds(1)
     assert len(list(FOLDER.glob("data/local-copies/*"))) >= 2
     # Without these inputs, a result that is right must come from the stored state.
-    run("wait view/totals view/sessions view/spilled stream/large function/count connector/objects")
-    for topic in ["orders", "events", "history"]:
+    run("wait view/totals view/sessions view/spilled view/balances stream/large function/count function/sharded connector/objects")
+    for topic in ["orders", "events", "clicks", "payments", "history"]:
         run(f"topic empty {topic} --yes")
     set_timers()
     run("tier backup")
