@@ -139,7 +139,8 @@ mod tests {
 
     #[test]
     fn a_link_to_a_missing_file_or_heading_is_found() {
-        let good = "[a](../README.md) [`b`](../ARCHITECTURE.md#invariants) [c](https://example.org/d.md)";
+        let good =
+            "[a](../README.md) [`b`](../ARCHITECTURE.md#invariants) [c](https://example.org/d.md)";
         assert_eq!(violations(good), [""; 0]);
         assert_eq!(
             violations("![a](nothing.png) and [b\nc](../README.md#nothing) [d](guides)"),
