@@ -247,7 +247,7 @@ def write_round(n):
     rows(f"INSERT INTO stock VALUES ({n}, 'item {n}')")
     send("events", [(str(key), "event") for key in range(KEYS)])
     if has_objects_of_0_2():
-        send("clicks", [(str(key), "click") for key in range(KEYS)])
+        send("clicks", [(str(key), "click") for key in range(KEYS)], partitioner="murmur2")
         rows(f"INSERT INTO payments VALUES ('{ACCOUNT}', 1.01, decode('ff00', 'hex'))")
     for codec in CODECS:
         send("packed", [(None, f"{n} {codec} " * 50)], compression_type=codec)
