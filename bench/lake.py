@@ -161,7 +161,12 @@ def compare(node, peer, title, queries, args):
         ask_peer = lambda: peer.execute(sql).fetchall()
         expected = ask_peer()
         check(name, node.rows(sql), expected)
-        runs = [(measure(ask_peer, time.process_time)[1], ours(sql)[1]) for _ in range(args.runs)]
+        runs = []
+        for _ in range(args.runs):
+            _, theirs = measure(ask_peer, time.process_time)
+            rows, seconds = ours(sql)
+            check(name, rows, expected)
+            runs.append((theirs, seconds))
         theirs, seconds = map(statistics.median, zip(*runs))
         on_peer[name] = expected, theirs
         table.add(name, "CPU s", theirs, seconds)
