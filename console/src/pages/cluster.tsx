@@ -1,4 +1,4 @@
-// Nodes, cold storage and disks.
+// Nodes, tiered storage and disks.
 
 import { Badge, Group, Stack, Text } from '@mantine/core'
 import { useApi, type Broker, type Traffic } from '../api'
@@ -76,7 +76,7 @@ function Backup() {
   )
 }
 
-function ColdStorage() {
+function TieredStorage() {
   const partitions = useApi<Tier[]>('/v1/tier', 10_000).data ?? []
   const topics = new Map<string, Tier>()
   for (const one of partitions) {
@@ -85,7 +85,7 @@ function ColdStorage() {
   }
   if (topics.size === 0) return null
   return (
-    <Card title="Cold storage" p={0}>
+    <Card title="Tiered storage" p={0}>
       <DataTable height={320} rows={[...topics.values()]} id={(one) => one.topic} empty={null} columns={[
         { title: 'Topic', cell: (one) => <><a className="name-link" href={link(['topics', one.topic])}>{one.topic}</a><Text size="xs" c="red">{one.error}</Text></>, by: (one) => one.topic },
         { title: 'On disk', cell: (one) => bytes(one.bytes_hot), by: (one) => one.bytes_hot, right: true },
@@ -119,7 +119,7 @@ export default function Cluster() {
         </Card>
         <Moves />
         <Backup />
-        <ColdStorage />
+        <TieredStorage />
         {user.sees_cluster && (
           <Card title="Disks">
             {(traffic.data?.disk ?? []).map((disk) => {

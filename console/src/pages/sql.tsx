@@ -186,7 +186,7 @@ export default function Sql() {
   }
   return (
     <>
-      <Heading title="SQL" about="Topics are tables. Queries read their whole history, also from cold storage." />
+      <Heading title="SQL" about="Topics are tables. Queries read their whole history, also from tiered storage." />
       <div className="with-side">
         <Stack gap="sm" miw={0}>
           <Card p={0}><Editor tables={tables} value={query} change={setQuery} run={() => void run(query)} /></Card>

@@ -145,7 +145,7 @@ export default function Topic({ name }: { name: string }) {
   const data = topic.data
   return (
     <>
-      <Heading title={name} parent={['Topics', '#/topics']} about={data && `${many(data.records, 'record', data.records_estimated)}, ${bytes(data.bytes)} on disk, ${many(data.partitions, 'partition')}, cleanup policy: ${data.cleanup_policy}${data.cold ? ', cold storage' : ''}`}>
+      <Heading title={name} parent={['Topics', '#/topics']} about={data && `${many(data.records, 'record', data.records_estimated)}, ${bytes(data.bytes)} on disk, ${many(data.partitions, 'partition')}, cleanup policy: ${data.cleanup_policy}${data.cold ? ', tiered storage' : ''}`}>
         <ProjectBadge path={`/v1/topics/${name}`} />
         <ViewLink topic={name} />
         {data?.link?.state === 'copying' && <Button size="xs" variant="default" component="a" href={link(['connectors', data.link.name])}>Read-only copy of link {data.link.name}</Button>}

@@ -69,13 +69,13 @@ export default function Topics() {
           filter={(topic) => topic.name}
           columns={[
             { title: 'Name', cell: (topic) => <a className="name-link" href={link(['topics', topic.name])}>{topic.name}</a>, by: (topic) => topic.name },
-            { title: 'Records', cell: (topic) => <span title={topic.records_estimated ? 'An estimate: some records are aborted, compacted or in cold storage' : undefined}>{count(topic.records, topic.records_estimated)}</span>, by: (topic) => topic.records, right: true },
+            { title: 'Records', cell: (topic) => <span title={topic.records_estimated ? 'An estimate: some records are aborted, compacted or in tiered storage' : undefined}>{count(topic.records, topic.records_estimated)}</span>, by: (topic) => topic.records, right: true },
             { title: 'Written', cell: (topic) => (speed(topic) ? rate(speed(topic)) : '–'), by: speed, right: true },
             { title: 'Last write', cell: (topic) => (written(topic) ? ago(written(topic) * 1000) : <span title="Not written since the node started">–</span>), by: written, right: true, optional: true },
             { title: 'Readers', cell: (topic) => (lags(topic).length > 0 ? many(lags(topic).length, 'group') + (lag(topic) ? `, ${count(lag(topic), lags(topic).some((group) => group.lag_estimated))} behind` : '') : '–'), by: lag, right: true, optional: true },
             { title: 'Size', cell: (topic) => bytes(topic.bytes), by: (topic) => topic.bytes, right: true, optional: true },
             { title: 'Partitions', cell: (topic) => topic.partitions, by: (topic) => topic.partitions, right: true, optional: true },
-            { title: 'Cleanup', cell: (topic) => topic.cleanup_policy + (topic.cold ? ', cold storage' : ''), by: (topic) => topic.cleanup_policy, optional: true },
+            { title: 'Cleanup', cell: (topic) => topic.cleanup_policy + (topic.cold ? ', tiered storage' : ''), by: (topic) => topic.cleanup_policy, optional: true },
           ]}
           empty={<Empty title="No topics yet">{user.creates_topics ? 'Create one here, or let a Kafka client write to it.' : 'Topics appear here when you have a right on them.'}</Empty>}
         />

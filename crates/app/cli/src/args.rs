@@ -15,7 +15,7 @@ pub const OUTPUT_HEADING: &str = "Output";
     name = "millstream",
     version,
     about = "A Kafka-compatible streaming data platform in one binary.",
-    long_about = "A Kafka-compatible streaming data platform in one binary: the log, functions, connectors, SQL, events and cold storage.\n\n\
+    long_about = "A Kafka-compatible streaming data platform in one binary: the log, functions, connectors, SQL, events and tiered storage.\n\n\
                   Start a node with `millstream serve`, or see all of it work on real data with `millstream demo`.",
     subcommand_required = true,
     arg_required_else_help = true

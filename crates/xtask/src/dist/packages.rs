@@ -74,7 +74,7 @@ impl Release<'_> {
              Depends: adduser, ca-certificates, libc6 (>= {major}.{minor}), libgcc-s1\n\
              Description: {SUMMARY}\n \
              One binary with a Kafka-compatible log, WebAssembly functions,\n \
-             connectors, SQL over topics, event buses and cold storage.\n"
+             connectors, SQL over topics, event buses and tiered storage.\n"
         );
         files::write(&tree.join("DEBIAN/control"), &control)?;
         let conffiles = "/etc/millstream/millstream.toml\n";

@@ -27,7 +27,7 @@ const BUCKET_TIMEOUT: Duration = Duration::from_secs(20);
 /// 2025-01-01 in milliseconds since the epoch. A clock that shows an earlier time is wrong.
 const CLOCK_MIN_MS: i64 = 1_735_689_600_000;
 
-/// Check this machine, its data folders and the bucket of cold storage, and suggest remedies.
+/// Check this machine, its data folders and the bucket of tiered storage, and suggest remedies.
 ///
 /// Exits with 1 if a problem would stop a node from running or from using its bucket.
 #[derive(Args)]

@@ -1,4 +1,4 @@
-//! `millstream tier`: cold storage.
+//! `millstream tier`: tiered storage.
 
 mod restore;
 
@@ -18,7 +18,7 @@ const RESTORE_EXAMPLES: &str = r"Examples:
   millstream tier restore orders payments
   millstream tier restore --checkpoint 41 orders";
 
-/// Tiered storage (cold storage) and backup: status, offload, backup, restore.
+/// Tiered storage and backup: status, offload, backup, restore.
 #[derive(Args)]
 pub struct Tier {
     #[command(flatten)]

@@ -168,7 +168,7 @@ fn loss(name: &str, before: &str, after: &str) -> Option<String> {
             format!("the records that the policy {after} deletes")
         }
         LAKE_ENABLE if is_disabled => "its Iceberg table".to_owned(),
-        "remote.storage.enable" if is_disabled => "its records in cold storage".to_owned(),
+        "remote.storage.enable" if is_disabled => "its records in tiered storage".to_owned(),
         _ => return None,
     })
 }

@@ -6,7 +6,7 @@ use millstream_telemetry::{Definition, MetricKind, Unit, catalogue};
 /// Sections of the page, with the prefixes of their metrics.
 const SECTIONS: &[(&str, &str)] = &[
     ("Cluster and replication", "millstream_problems kafka_controller_ kafka_brokers kafka_server_replicamanager_ millstream_replica_"),
-    ("Cold storage", "kafka_server_brokertopicmetrics_remote millstream_tier_"),
+    ("Tiered storage", "kafka_server_brokertopicmetrics_remote millstream_tier_"),
     ("Topics", "kafka_server_brokertopicmetrics_ kafka_topic_"),
     ("Logs and disks", "kafka_log_ millstream_log_"),
     (

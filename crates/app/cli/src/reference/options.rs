@@ -17,7 +17,7 @@ const SECTIONS: &[(&str, &str)] = &[
         "allow. audit. authorizer. connection.failed. oidc. sasl. ssl. super.",
     ),
     ("Topics and logs", "auto.create. default. delete. num. log."),
-    ("Cold storage", "tier."),
+    ("Tiered storage", "tier."),
     (
         "Functions, connectors and SQL",
         "function. connector. sql. task.",

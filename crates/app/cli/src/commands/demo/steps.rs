@@ -159,7 +159,7 @@ impl DemoRun {
 
     /// Copies closed segments to the object store and deletes their local copies.
     async fn offload(&self, report: &mut Report) -> Result<(), Error> {
-        report.begin("Cold storage");
+        report.begin("Tiered storage");
         let done = self
             .post(
                 "/v1/tier/offload",
