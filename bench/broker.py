@@ -6,7 +6,7 @@
     broker.py stop      stop the Kafka broker that `warm` started
 
 Options: --parts a,b of produce (README's row: three runs of five passes, each with a new node and a new Kafka that five more passes have
-warmed), load (all rows), lifecycle (start, restart and many partitions) and limits (a node that syncs, and the null server); --only REGEX
+warmed), load (all rows) and lifecycle (start, restart and many partitions); --only REGEX
 measures only the rows whose names match; --full doubles record counts and durations; --passes N measures the other rows N times (default
 3); --before BINARY adds an earlier build to `produce`. The brokers take their passes in turn, and the tables have medians.
 
@@ -25,11 +25,9 @@ import socket
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 import urllib.request
 
-import floors
 import results
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -213,12 +211,6 @@ class Millstream:
         shutil.rmtree(self.data, ignore_errors=True)
 
 
-class Flushing(Millstream):
-    """A node that syncs each record before acknowledging it."""
-    label = "millstream-flushing"
-    settings = (*Millstream.settings, "log.flush.interval.messages=1")
-
-
 def alive(pid):
     """Returns whether the process still has a thread. It holds its files and the folder lock until the last thread exits."""
     process = pathlib.Path(f"/proc/{pid}")
@@ -226,42 +218,6 @@ def alive(pid):
         return (process / "stat").read_text().rsplit(") ", 1)[1][0] != "Z" or len(os.listdir(process / "task")) > 1
     except OSError:
         return False
-
-
-class Null:
-    """The null server (null_server.rs), which shows the latency caused by the client and the machine alone."""
-    label = "null"
-
-    def __init__(self):
-        self.port = free_port()
-        self.bootstrap = f"127.0.0.1:{self.port}"
-
-    def start(self, *args):
-        DIR.mkdir(parents=True, exist_ok=True)
-        binary = DIR / "null_server"
-        subprocess.run(["rustc", "--edition", "2024", "-O", HERE / "null_server.rs", "-o", binary], check=True)
-        self.process = subprocess.Popen([binary, str(self.port), *args])
-        until(lambda: socket.socket().connect_ex(("127.0.0.1", self.port)) == 0, "the null server's port")
-
-    def pid(self):
-        return self.process.pid
-
-    def wipe(self):
-        self.process.terminate()
-        self.process.wait()
-
-
-class Writing(Null):
-    """A null server that also writes the batches to files, which is the minimum work of a broker."""
-    label = "writing"
-
-    def start(self):
-        self.folder = tempfile.TemporaryDirectory(dir=DIR)
-        super().start(self.folder.name)
-
-    def wipe(self):
-        super().wipe()
-        self.folder.cleanup()
 
 
 class Kafka:
@@ -316,17 +272,9 @@ def measure(side, only, passes, args, *options):
     return {row["name"]: row["samples"] for row in json.loads(path.read_text())["rows"]}
 
 
-def measure_quietly(side, only, passes, args, *options):
+def measure_quietly(side, only, args):
     settle()
-    return measure(side, only, passes, args, "--no-warmup", *options)
-
-
-def measure_new(side, *rest):
-    side.start()
-    try:
-        return measure_quietly(side, *rest)
-    finally:
-        side.wipe()
+    return measure(side, only, 1, args, "--no-warmup")
 
 
 def figures(rows):
@@ -353,7 +301,7 @@ def beside_kafka(nodes, only, passes, args, warm_passes=1):
         for node in nodes:
             stack.callback(node.wipe)
             node.start()
-        return in_turn((kafka, *nodes), passes, lambda side: measure_quietly(side, only, 1, args))
+        return in_turn((kafka, *nodes), passes, lambda side: measure_quietly(side, only, args))
 
 
 def produce(args):
@@ -382,17 +330,6 @@ def load(args):
             remarks.append("MiB read from the disk: ours {}, the peer's {}".format(*reads))
         table.add(name, unit, statistics.median(other), statistics.median(own), other, "; ".join(remarks))
     table.add("peak memory", "MiB", *(max(sample["peak_rss_mib"] for samples in rows.values() for sample in samples) for rows in (theirs, ours)))
-
-
-def limits(args):
-    table = results.Table("Limits of any broker", "| server | row | unit | figure |")
-    for name, seconds in floors.measure().items():
-        table.add(f"| the machine | {name} | CPU s/GiB | {seconds:.2f} |")
-    for label, side, only, options in (("a node with `flush.messages=1`", Flushing(), "^(rate|probe)", []),
-                                       ("null server", Null(), "^(rate|probe)", ["--keep"]),
-                                       ("null server that writes", Writing(), "^(produce|one record)", ["--keep"])):
-        for (name, unit), values in figures(measure_new(side, only, args.passes, args, *options)).items():
-            table.add(f"| {label} | {name} | {unit} | {results.number(statistics.median(values))} |")
 
 
 def lifecycle(*args):
@@ -458,12 +395,10 @@ def run(args):
         table = results.Comparison("Start and many partitions", KAFKA)
         for row in ours:
             table.add(*row, theirs[row], ours[row])
-    if "limits" in args.parts:
-        limits(args)
 
 
 def main():
-    parts = ["produce", "load", "lifecycle", "limits"]
+    parts = ["produce", "load", "lifecycle"]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("what", choices=("warm", "run", "stop"))
     parser.add_argument("--parts", type=lambda text: text.split(","), default=parts)

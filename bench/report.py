@@ -58,8 +58,6 @@ def measured(files):
 def origin(run):
     """Names the binary and the date. Users get the profile `dist`."""
     binary = run["binary"]
-    if run.get("is_older"):
-        return f"older ({binary['profile']}, {run['date']})"
     return f"`{binary['profile']}` binary of commit {binary['commit']}, {run['date']}"
 
 
@@ -107,8 +105,7 @@ def tables_of(files, scripts):
         for title, table in files.get(script, {}).items():
             run = table["run"]
             rows = map(results.compared, table["rows"]) if table.get("is_comparison") else table["rows"]
-            caption = f"These rows are {origin(run)}. The method may have differed." if run.get("is_older") else (
-                f"`{run['command']}`\n\n{run['binary']['version']}, {origin(run)}.\n{run['machine']}; load average {run['load_average']} at the end.")
+            caption = f"`{run['command']}`\n\n{run['binary']['version']}, {origin(run)}.\n{run['machine']}; load average {run['load_average']} at the end."
             parts += [f"### {title}", caption, "\n".join([head(table["columns"]), *map(line, rows)])]
     return "\n\n".join(parts)
 
@@ -128,9 +125,9 @@ def chart(found):
     for power in range(math.ceil(low), math.floor(high) + 1):
         at = x(10**power)
         parts += [f'<path d="M{at} {top}V{bottom}" stroke="{INK}" opacity="{0.25 if power else 1}"/>', text(at, bottom + 18, "middle", f"{10**power:g}")]
-    for index, ((figure, _, run), ratio) in enumerate(zip(found, costs)):
+    for index, ((figure, _, _), ratio) in enumerate(zip(found, costs)):
         y, colour = top + step * index, LOSS if ratio > 1 else WIN
-        parts += [text(10, y + 17, "start", f"{figure.label}{' (older)' * bool(run.get('is_older'))} / {figure.peer}"),
+        parts += [text(10, y + 17, "start", f"{figure.label} / {figure.peer}"),
                   f'<path d="M{x(1)} {y + 12}H{x(ratio)}" stroke="{colour}" stroke-width="14"/>',
                   text(x(ratio) + (6 if ratio > 1 else -6), y + 17, "start" if ratio > 1 else "end", number(ratio), colour)]
     size = f'width="{right + 10}" height="{bottom + 30}" viewBox="0 0 {right + 10} {bottom + 30}"'
