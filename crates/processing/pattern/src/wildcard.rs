@@ -116,8 +116,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn matching_agrees_with_the_definition(pattern in "[ab*]{0,8}", text in "[ab]{0,10}") {
-            prop_assume!(!pattern.contains("**"));
+        fn matching_agrees_with_the_definition(pattern in r"\*?([ab]\*?){0,8}", text in "[ab]{0,10}") {
             let characters = |text: &str| text.chars().collect::<Vec<_>>();
             prop_assert_eq!(accepts(&pattern, &text), slow(&characters(&pattern), &characters(&text)));
         }
