@@ -505,14 +505,17 @@ fn coordinator_batches_have_no_sequence() {
 }
 
 proptest! {
-    /// A batch that directly follows an accepted batch is accepted.
+    /// A batch that directly follows an accepted batch is accepted. In one partition, all batches of
+    /// a producer have sequences or none has: clients must send them, and coordinators write none.
     #[test]
     fn the_successor_of_an_accepted_batch_is_accepted(
-        sent in prop::collection::vec((0..2i16, prop_oneof![-1..6, (i32::MAX - 3)..=i32::MAX], 1..4i32, any::<bool>()), 2..20),
+        sent in prop::collection::vec((0..2i16, prop_oneof![0..6, (i32::MAX - 3)..=i32::MAX], 1..4i32, any::<bool>()), 2..20),
+        has_sequences in prop::bool::weighted(0.8),
     ) {
         let mut producers = Producers::new();
         let mut last = None;
         for (at, (epoch, first_sequence, records, is_transactional)) in (0..).zip(sent) {
+            let first_sequence = if has_sequences { first_sequence } else { NO_SEQUENCE };
             let sent = Sequenced { is_transactional, ..batch(epoch, first_sequence, records) };
             let follows = last.is_some_and(|last| sent.follows(&last));
             // Only the first batch of a transaction needs a guard.
