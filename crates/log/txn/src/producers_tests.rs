@@ -505,16 +505,17 @@ fn coordinator_batches_have_no_sequence() {
 }
 
 proptest! {
-    /// A batch that directly follows an accepted batch is accepted. In one partition, all batches of
-    /// a producer have sequences or none has: clients must send them, and coordinators write none.
+    /// A batch that directly follows an accepted batch is accepted. A batch without sequences
+    /// is never between two that have them, because only coordinators write it, in their own topics.
     #[test]
     fn the_successor_of_an_accepted_batch_is_accepted(
         sent in prop::collection::vec((0..2i16, prop_oneof![0..6, (i32::MAX - 3)..=i32::MAX], 1..4i32, any::<bool>()), 2..20),
-        has_sequences in prop::bool::weighted(0.8),
+        (sequenced_from, sequenced_count) in (0..3i64, 0..20i64),
     ) {
         let mut producers = Producers::new();
         let mut last = None;
         for (at, (epoch, first_sequence, records, is_transactional)) in (0..).zip(sent) {
+            let has_sequences = (0..sequenced_count).contains(&(at - sequenced_from));
             let first_sequence = if has_sequences { first_sequence } else { NO_SEQUENCE };
             let sent = Sequenced { is_transactional, ..batch(epoch, first_sequence, records) };
             let follows = last.is_some_and(|last| sent.follows(&last));
