@@ -32,7 +32,7 @@ def duckdb_connection():
     for name in ("avro", "httpfs", "iceberg"):
         folder = importlib.import_module(f"duckdb_extension_{name}").__path__[0]
         database.execute(f"LOAD '{folder}/extensions/v{duckdb.__version__}/{name}.duckdb_extension'")
-    database.execute("SET TimeZone = 'UTC'")
+    database.execute("SET GLOBAL TimeZone = 'UTC'")
     return database
 
 
@@ -40,7 +40,9 @@ shared_duckdb = functools.cache(duckdb_connection)
 
 
 def with_duckdb(catalog, table=None, sql=None):
-    database = shared_duckdb()
+    # A connection can reuse the HTTP client of a detached catalog, which sends the requests to that catalog's
+    # host. So each catalog gets a new connection to the shared database.
+    database = shared_duckdb().cursor()
     if catalog.get("s3"):
         host = catalog["s3"].removeprefix("http://")
         database.execute(f"CREATE OR REPLACE SECRET (TYPE s3, KEY_ID 'test', SECRET 'test', ENDPOINT '{host}', URL_STYLE 'path', USE_SSL false)")
