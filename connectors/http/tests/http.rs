@@ -7,7 +7,7 @@
 mod sink;
 
 use millstream_connect::ConnectorTypes;
-use millstream_connect::testing::{TestNode, key, merged, until_state};
+use millstream_connect::testing::{TestNode, key, merged, reserve_port, until_state};
 use millstream_connector_http::{HttpSink, HttpSource};
 use millstream_runtime::Runtime;
 use millstream_task::{DeploymentKey, DeploymentStatus, Host, State};
@@ -67,7 +67,7 @@ impl Node {
 
     /// Deploys a source and waits until it listens.
     async fn listen(&self, settings: Value) -> SocketAddr {
-        let address = free_port().await;
+        let address = free_port();
         let settings = merged(json!({ "listen": address }), settings);
         self.host
             .deploy(
@@ -86,12 +86,9 @@ impl Node {
     }
 }
 
-async fn free_port() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0")
-        .await
-        .unwrap()
-        .local_addr()
-        .unwrap()
+/// Returns an address that no other test takes until this process ends.
+fn free_port() -> SocketAddr {
+    Box::leak(Box::new(reserve_port())).local_addr().unwrap()
 }
 
 async fn send(address: SocketAddr, topic: &str, content_type: &str, body: &str) -> (u16, Value) {

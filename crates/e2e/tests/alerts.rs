@@ -3,12 +3,13 @@
 
 use crate::bad_input::folders::SmallDisk;
 use crate::cluster::recovery::probe;
+use millstream_connect::testing::Server;
 use millstream_connector_database::testing::{Database, Engine};
 use millstream_e2e::{Cluster, Node, binary, eventually, run_program};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -170,42 +171,35 @@ fn rules_file() -> PathBuf {
 }
 
 struct Prometheus {
-    process: Child,
+    server: Server,
     address: String,
     /// Rules that were pending.
     seen: BTreeSet<String>,
-    _folder: tempfile::TempDir,
 }
 
 impl Prometheus {
     /// Returns once it has scraped all nodes.
     fn start<'a>(nodes: impl Iterator<Item = &'a Node>) -> Self {
         let installed = std::env::var("MILLSTREAM_TEST_PROMETHEUS").unwrap();
-        let folder = tempfile::tempdir().unwrap();
         let targets: Vec<&str> = nodes.map(|node| node.http.as_str()).collect();
         let config = json!({
             "global": {"scrape_interval": "2s", "evaluation_interval": "1s"},
             "rule_files": [rules_file()],
             "scrape_configs": [{"job_name": "millstream", "static_configs": [{"targets": targets}]}],
         });
-        std::fs::write(folder.path().join("prometheus.yml"), config.to_string()).unwrap();
-        let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = free.local_addr().unwrap().to_string();
-        drop(free);
-        let process = Command::new(Path::new(&installed).join("bin/prometheus"))
-            .args(["--web.listen-address", &address, "--log.level", "warn"])
-            .current_dir(folder.path())
-            .stdin(Stdio::null())
-            .spawn()
-            .unwrap();
+        let server = Server::start(move |folder, port| {
+            std::fs::write(folder.join("prometheus.yml"), config.to_string()).unwrap();
+            let mut command = Command::new(Path::new(&installed).join("bin/prometheus"));
+            command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
+            command.arg("--log.level=warn");
+            command
+        });
         let prometheus = Self {
-            process,
-            address,
+            address: format!("127.0.0.1:{}", server.port()),
+            server,
             seen: BTreeSet::new(),
-            _folder: folder,
         };
         eventually("Prometheus scrapes all nodes", PATIENCE, || {
-            std::net::TcpStream::connect(&prometheus.address).ok()?;
             let sum = prometheus.query("sum(up)");
             (sum[0]["value"][1].as_str()?.parse::<usize>() == Ok(targets.len())).then_some(())
         });
@@ -249,10 +243,11 @@ impl Prometheus {
 
 impl Drop for Prometheus {
     fn drop(&mut self) {
-        if std::thread::panicking() && self.process.try_wait().is_ok_and(|end| end.is_none()) {
-            eprintln!("alerts: {}", self.query("ALERTS"));
+        if std::thread::panicking() {
+            eprintln!("{}", self.server.log());
+            if std::net::TcpStream::connect(&self.address).is_ok() {
+                eprintln!("alerts: {}", self.query("ALERTS"));
+            }
         }
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }

@@ -509,7 +509,7 @@ async fn a_wrong_address_stops_the_sink_and_an_unreachable_one_is_retried() {
     sink(&node, &url, json!({}), "skip").await;
     until_state(&node.host, State::Failed).await;
     assert_eq!(node.status().error.unwrap().kind, ErrorKind::Unauthorized);
-    let nobody = free_port().await;
+    let nobody = free_port();
     sink(
         &node,
         &format!("http://{nobody}/"),

@@ -4,14 +4,13 @@ import hmac
 import io
 import json
 import pathlib
-import socket
 import sys
 import zlib
 
 import requests
 import zstandard
 
-from command_line import URL, equal, eventually, parsed, run
+from command_line import URL, equal, eventually, parsed, reserve_port, run
 
 http = requests.Session()
 http.trust_env = False
@@ -27,8 +26,7 @@ def long(n):
 
 
 def encodings():
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = f"127.0.0.1:{free.getsockname()[1]}"
+    address = f"127.0.0.1:{reserve_port()}"
     run("topic create in --partitions 1")
     run(f"connector create in --type http-source --topic in --set listen={address}")
     run("bus create shop")

@@ -4,7 +4,6 @@ Arguments: the conformance guest, an empty folder, and the HTTP address of an em
 """
 import json
 import pathlib
-import socket
 import subprocess
 import sys
 
@@ -18,7 +17,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.rpc.error_details_pb2 import LocalizedMessage
 from pyiceberg.catalog.rest import RestCatalog
 
-from command_line import KAFKA, URL, equal, eventually, parsed, run, sql
+from command_line import KAFKA, URL, equal, eventually, parsed, reserve_port, run, sql
 
 GUEST, FOLDER, OTHER = sys.argv[1:4]
 IN_HEADER = {"schema.id.serializer": header_schema_id_serializer}
@@ -140,8 +139,7 @@ def sinks_decode():
     file = eventually(lambda: next(pathlib.Path(FOLDER).rglob("*.parquet"), None))
     equal(pq.ParquetFile(file).read(list(ADA)).to_pylist(), [ADA, BOB])
     run("connector delete files")
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = str(free.getsockname()[1])
+    port = str(reserve_port())
     redis = subprocess.Popen(["redis-server", "--bind", "127.0.0.1", "--port", port, "--save", ""], stdout=subprocess.PIPE, cwd=FOLDER)
     try:
         next(line for line in redis.stdout if b"Ready to accept" in line)

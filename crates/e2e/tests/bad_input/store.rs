@@ -4,6 +4,7 @@
 use crate::bad_input::harness::{
     TIMEOUT, assert_contains, assert_refused, deployment, records, rows,
 };
+use millstream_connect::testing::reserve_port;
 use millstream_e2e::{Bystander, Family, Node, eventually};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -193,11 +194,8 @@ fn a_throttling_store_is_reported_and_harmless() {
 
 #[test]
 fn an_unreachable_store_is_reported_and_harmless() {
-    // The listener is dropped immediately, so nothing listens on this port.
-    let address = TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let reserved = reserve_port();
+    let address = reserved.local_addr().unwrap();
     assert_refusal_is_harmless(&format!("http://{address}"), &["Connection refused"]);
 }
 

@@ -2,8 +2,7 @@ package millstream;
 
 import java.io.File;
 import java.io.IOException;
-import java.net.InetAddress;
-import java.net.ServerSocket;
+import java.net.InetSocketAddress;
 import java.net.Socket;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -42,6 +41,7 @@ public final class Node {
     private final String clusterAddress;
     /** Node that forms the cluster, or null for that node itself. */
     private final Node first;
+    private final List<Socket> reserved = new ArrayList<>();
     private Process process;
 
     public Node(int id, String listener, Map<String, String> options, Node first) {
@@ -51,16 +51,24 @@ public final class Node {
         options.forEach((name, value) -> {
             if (KNOWN.contains(name) && !OWN.contains(name) && value != null) this.options.put(name, value);
         });
-        try (ServerSocket free = new ServerSocket(0, 1, InetAddress.getLoopbackAddress());
-             ServerSocket forNodes = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
+        try {
             folder = Files.createTempDirectory("millstream-kafka-tests");
-            inner = free.getLocalPort();
-            clusterAddress = "127.0.0.1:" + forNodes.getLocalPort();
+            inner = reservePort();
+            clusterAddress = "127.0.0.1:" + reservePort();
         } catch (IOException error) {
             throw new IllegalStateException(error);
         }
         String wire = System.getProperty("millstream.wire");
         port = wire == null ? inner : Wire.before(inner, wire);
+    }
+
+    /** Returns a port that stays bound without listening, so that only a node that names it can get it. */
+    private int reservePort() throws IOException {
+        Socket socket = new Socket();
+        socket.setReuseAddress(true);
+        socket.bind(new InetSocketAddress("127.0.0.1", 0));
+        reserved.add(socket);
+        return socket.getLocalPort();
     }
 
     private static Set<String> known() {
