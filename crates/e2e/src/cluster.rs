@@ -1,10 +1,10 @@
 //! A cluster of several nodes, each the real binary in its own process.
 
+use crate::node::reserve_port;
 use crate::{Node, binary, eventually, run_program};
 use serde_json::Value;
 use std::process::Command;
 use std::time::Duration;
-use tokio::net::TcpSocket;
 
 /// Deadline for joins, elections and replication. Generous because the machine is shared.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,9 +20,7 @@ impl Cluster {
     /// are in the order of their ids.
     #[must_use]
     pub fn start(size: usize, settings: &[&str]) -> Self {
-        let ports: Vec<TcpSocket> = (0..size).map(|_| reserve_port()).collect();
-        let address = |port: &TcpSocket| port.local_addr().expect("it is bound").to_string();
-        let addresses: Vec<String> = ports.iter().map(address).collect();
+        let (ports, addresses): (Vec<_>, Vec<_>) = (0..size).map(|_| reserve_port()).unzip();
         let join = format!("cluster.join={}", addresses.join(","));
         let token = join_token();
         let start = |address: &String| {
@@ -39,6 +37,9 @@ impl Cluster {
             started.collect()
         });
         let mut cluster = Self { nodes };
+        for (node, port) in cluster.nodes.iter_mut().zip(ports) {
+            node.reserved.push(port);
+        }
         cluster.nodes.sort_by_key(node_id);
         if size > 1 {
             cluster.until_in_sync(size);
@@ -137,15 +138,6 @@ pub fn join_token() -> String {
     let mut command = Command::new(binary());
     let token = run_program(command.args(["cluster", "join-token", "--new"]), "");
     format!("cluster.join.token={}", token.trim())
-}
-
-/// Binds a free port without listening, so that only a node that names it can get it.
-fn reserve_port() -> TcpSocket {
-    let socket = TcpSocket::new_v4().expect("a socket can be made");
-    socket.set_reuseaddr(true).expect("it has this option");
-    let any = ([127, 0, 0, 1], 0).into();
-    socket.bind(any).expect("there is a free port");
-    socket
 }
 
 fn node_id(node: &Node) -> i32 {

@@ -21,6 +21,21 @@ fn occupy_default_cluster_port() {
     }
 }
 
+/// Binds an address without listening. Connections are refused, and only a node that names the
+/// address can get it.
+fn reserve(address: &str) -> Option<TcpSocket> {
+    let socket = TcpSocket::new_v4().ok()?;
+    socket.set_reuseaddr(true).ok()?;
+    socket.bind(address.parse().ok()?).ok().map(|()| socket)
+}
+
+/// Reserves a free port, and returns the socket that holds it and its address.
+pub(crate) fn reserve_port() -> (TcpSocket, String) {
+    let socket = reserve("127.0.0.1:0").expect("there is a free port");
+    let address = socket.local_addr().expect("it is bound").to_string();
+    (socket, address)
+}
+
 /// Returns the binary under test: `MILLSTREAM_BINARY`, or the one that cargo has built next to this
 /// test. Panics if there is none, so run `cargo build` first.
 #[must_use]
@@ -93,22 +108,14 @@ struct StartOptions {
     runner: Vec<String>,
 }
 
-impl StartOptions {
-    fn new(settings: &[&str]) -> Self {
-        Self {
-            settings: settings.iter().map(|text| (*text).to_owned()).collect(),
-            runner: Vec::new(),
-        }
-    }
-}
-
 /// A running node.
 pub struct Node {
     process: Child,
     folder: Arc<tempfile::TempDir>,
     options: StartOptions,
-    /// Sockets that keep the ports of an ended process from being given to other tests.
-    reserved: Vec<TcpSocket>,
+    /// Sockets that keep the node's ports from being given to other tests. They are also held while
+    /// the node runs, because a node that stops closes its listeners before its process ends.
+    pub(crate) reserved: Vec<TcpSocket>,
     /// Address of the Kafka listener.
     pub kafka: String,
     /// Addresses of all listeners, in the order of the `listeners` setting.
@@ -126,13 +133,7 @@ impl Node {
     /// `NAME=VALUE`.
     #[must_use]
     pub fn start(settings: &[&str]) -> Self {
-        let folder = Arc::new(tempfile::tempdir().expect("a temporary folder can be made"));
-        Self::start_in(
-            folder,
-            StartOptions::new(settings),
-            "127.0.0.1:0",
-            "127.0.0.1:0",
-        )
+        Self::start_with_runner(|_| Vec::new(), settings)
     }
 
     /// Starts a node through another program. `runner` gets the folder of the test, which will
@@ -141,10 +142,13 @@ impl Node {
     pub fn start_with_runner(runner: impl FnOnce(&Path) -> Vec<String>, settings: &[&str]) -> Self {
         let folder = Arc::new(tempfile::tempdir().expect("a temporary folder can be made"));
         let options = StartOptions {
+            settings: settings.iter().map(|text| (*text).to_owned()).collect(),
             runner: runner(folder.path()),
-            ..StartOptions::new(settings)
         };
-        Self::start_in(folder, options, "127.0.0.1:0", "127.0.0.1:0")
+        let ((kafka_port, kafka), (http_port, http)) = (reserve_port(), reserve_port());
+        let mut node = Self::start_in(folder, options, &kafka, &http);
+        node.reserved = vec![kafka_port, http_port];
+        node
     }
 
     /// Starts a node whose clock [`Self::set_clock_ahead`] moves. It needs a dev build.
@@ -228,19 +232,13 @@ impl Node {
         self.reserve_ports();
     }
 
-    /// Binds the node's ports without listening: connections are refused, and a restarted node can
-    /// bind them again.
+    /// Reserves all ports of an ended process, also those that the node chose itself.
     fn reserve_ports(&mut self) {
-        let reserve = |address: &String| {
-            let socket = TcpSocket::new_v4().ok()?;
-            socket.set_reuseaddr(true).ok()?;
-            socket.bind(address.parse().ok()?).ok().map(|()| socket)
-        };
         self.reserved = self
             .listeners
             .iter()
             .chain([&self.http, &self.cluster])
-            .filter_map(reserve)
+            .filter_map(|address| reserve(address))
             .collect();
     }
 
@@ -249,7 +247,8 @@ impl Node {
     pub fn restart(&mut self) {
         let kafka = self.kafka.clone();
         let http = self.http.clone();
-        let next = Self::start_in(self.folder.clone(), self.options.clone(), &kafka, &http);
+        let mut next = Self::start_in(self.folder.clone(), self.options.clone(), &kafka, &http);
+        next.reserved = std::mem::take(&mut self.reserved);
         *self = next;
     }
 
