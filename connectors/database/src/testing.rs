@@ -24,6 +24,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+use tempfile::TempDir;
 
 /// Time limit for the start and the stop of a server.
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -73,7 +74,7 @@ pub struct Database {
     engine: Engine,
     /// Folder with the programs, or `None` for those in the `PATH`.
     programs: Option<PathBuf>,
-    folder: PathBuf,
+    folder: TempDir,
     /// Reserves the TCP port of the same number against other tests while the server is stopped.
     reservation: UdpSocket,
     options: Vec<(String, String)>,
@@ -99,19 +100,15 @@ impl Database {
     /// Creates and starts a server with options that replace or extend the defaults.
     #[must_use]
     pub fn start_with(engine: Engine, options: &[(&str, &str)]) -> Self {
-        let reservation = reserve_port();
-        let port = reservation.local_addr().unwrap().port();
-        let name = format!("millstream-database-{}-{port}", std::process::id());
         let mut database = Self {
             engine,
             programs: programs(engine),
-            folder: std::env::temp_dir().join(name),
-            reservation,
+            folder: TempDir::with_prefix("millstream-database-").unwrap(),
+            reservation: reserve_port(),
             options: Vec::new(),
             running: None,
         };
-        fs::create_dir(&database.folder).unwrap();
-        database.give_to_server(&database.folder);
+        database.give_to_server(database.folder());
         database.initialize();
         match engine {
             Engine::Postgres => database.set_options(POSTGRES_OPTIONS),
@@ -146,7 +143,7 @@ impl Database {
     /// Returns the folder with `data`, the socket and `server.log`.
     #[must_use]
     pub fn folder(&self) -> &Path {
-        &self.folder
+        self.folder.path()
     }
 
     /// Returns whether the server is MariaDB.
@@ -185,7 +182,7 @@ impl Database {
             client
                 .args(["-XqAt", "-F", "\t", "-P", "null=NULL"])
                 .args(["-v", "ON_ERROR_STOP=1", "-U", "postgres", "-h"])
-                .arg(&self.folder)
+                .arg(self.folder())
                 .args(["-p", &self.port().to_string(), "-d", database])
                 .env("PGCLIENTENCODING", "UTF8");
         } else {
@@ -203,7 +200,7 @@ impl Database {
 
     /// Writes a file that only the server can read, such as a TLS key, and returns its path.
     pub fn write_file(&self, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
-        let path = self.folder.join(name);
+        let path = self.folder().join(name);
         fs::write(&path, content).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         self.give_to_server(&path);
@@ -287,8 +284,8 @@ impl Database {
         let mut command;
         if self.engine == Engine::Postgres {
             command = self.server_program("postgres");
-            command.arg("-D").arg(self.folder.join("data"));
-            command.arg("-k").arg(&self.folder);
+            command.arg("-D").arg(self.folder().join("data"));
+            command.arg("-k").arg(self.folder());
         } else {
             command = self.mysql_program(self.either("mariadbd", "mysqld"));
             command.arg(self.path_option("socket", "socket"));
@@ -301,7 +298,7 @@ impl Database {
                 _ => format!("--{name}={value}"),
             });
         }
-        let log = self.folder.join("server.log");
+        let log = self.folder().join("server.log");
         let log = File::options().create(true).append(true).open(log).unwrap();
         command.stdin(Stdio::null()).stdout(Stdio::null());
         let server = command.stderr(log).spawn().unwrap();
@@ -318,7 +315,7 @@ impl Database {
         while let Err(error) = attempt(self) {
             let server = &mut self.running.as_mut().unwrap().server;
             if server.try_wait().unwrap().is_some() || began.elapsed() > DEADLINE {
-                let log = fs::read_to_string(self.folder.join("server.log")).unwrap_or_default();
+                let log = fs::read_to_string(self.folder().join("server.log")).unwrap_or_default();
                 panic!("the database server did not start: {error}\n{log}");
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -376,7 +373,7 @@ impl Database {
 
     fn server_program(&self, name: &str) -> Command {
         let mut command = self.program(name);
-        command.current_dir(&self.folder);
+        command.current_dir(self.folder());
         if self.runs_as_nobody() {
             command.uid(NOBODY).gid(NOBODY);
         }
@@ -387,7 +384,7 @@ impl Database {
         let mut command = self.server_program(name);
         command.arg("--no-defaults");
         command.arg(self.path_option("datadir", "data"));
-        command.arg(format!("--tmpdir={}", self.folder.display()));
+        command.arg(format!("--tmpdir={}", self.folder().display()));
         command.arg(self.either(
             "--innodb-log-file-size=16M",
             "--innodb-redo-log-capacity=16M",
@@ -397,7 +394,7 @@ impl Database {
     }
 
     fn path_option(&self, option: &str, name: &str) -> String {
-        format!("--{option}={}", self.folder.join(name).display())
+        format!("--{option}={}", self.folder().join(name).display())
     }
 
     fn runs_as_nobody(&self) -> bool {
@@ -414,8 +411,6 @@ impl Database {
 impl Drop for Database {
     fn drop(&mut self) {
         self.kill();
-        // A folder that remains must not hide the result of the test.
-        let _ = fs::remove_dir_all(&self.folder);
     }
 }
 

@@ -4,8 +4,9 @@ use super::wait_for;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use tempfile::TempDir;
 
 /// Ports below the ephemeral range, so that no connection takes the port of a stopped server.
 const PORTS: std::ops::Range<u16> = 12_000..18_000;
@@ -16,7 +17,7 @@ type CommandFactory = dyn Fn(&Path, u16) -> Command + Send + Sync;
 /// A server process. Dropping it kills the process and deletes its folder. All calls block.
 pub struct Server {
     command: Box<CommandFactory>,
-    folder: PathBuf,
+    folder: TempDir,
     reservation: UdpSocket,
     running: Option<Running>,
 }
@@ -31,16 +32,12 @@ impl Server {
     /// Runs the command for a folder and a port, and waits until that port accepts connections.
     #[must_use]
     pub fn start(command: impl Fn(&Path, u16) -> Command + Send + Sync + 'static) -> Self {
-        let reservation = reserve_port();
-        let port = reservation.local_addr().unwrap().port();
-        let name = format!("millstream-server-{}-{port}", std::process::id());
         let mut server = Self {
             command: Box::new(command),
-            folder: std::env::temp_dir().join(name),
-            reservation,
+            folder: TempDir::with_prefix("millstream-server-").unwrap(),
+            reservation: reserve_port(),
             running: None,
         };
-        fs::create_dir(&server.folder).unwrap();
         server.restart();
         server
     }
@@ -54,13 +51,13 @@ impl Server {
     /// Returns the working directory of the process.
     #[must_use]
     pub fn folder(&self) -> &Path {
-        &self.folder
+        self.folder.path()
     }
 
     /// Returns the output of all runs.
     #[must_use]
     pub fn log(&self) -> String {
-        fs::read_to_string(self.folder.join(LOG)).unwrap_or_default()
+        fs::read_to_string(self.folder().join(LOG)).unwrap_or_default()
     }
 
     /// Sends an HTTP request such as `GET /`, and returns the body of the response.
@@ -90,10 +87,10 @@ impl Server {
     pub fn restart(&mut self) {
         self.stop();
         let port = self.port();
-        let log = self.folder.join(LOG);
+        let log = self.folder().join(LOG);
         let log = File::options().create(true).append(true).open(log).unwrap();
-        let mut command = (self.command)(&self.folder, port);
-        command.current_dir(&self.folder).stdin(Stdio::null());
+        let mut command = (self.command)(self.folder(), port);
+        command.current_dir(self.folder()).stdin(Stdio::null());
         command.stdout(log.try_clone().unwrap()).stderr(log);
         let server = command.spawn().unwrap_or_else(|error| {
             panic!("could not run {command:?}: {error}; `cargo xtask test` installs the servers")
@@ -126,8 +123,6 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.kill();
-        // A folder that remains must not hide the result of the test.
-        let _ = fs::remove_dir_all(&self.folder);
     }
 }
 
