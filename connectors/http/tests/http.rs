@@ -7,7 +7,7 @@
 mod sink;
 
 use millstream_connect::ConnectorTypes;
-use millstream_connect::testing::{TestNode, key, merged, reserve_port, until_state};
+use millstream_connect::testing::{TestNode, key, merged, reserved_address, until_state};
 use millstream_connector_http::{HttpSink, HttpSource};
 use millstream_runtime::Runtime;
 use millstream_task::{DeploymentKey, DeploymentStatus, Host, State};
@@ -67,7 +67,7 @@ impl Node {
 
     /// Deploys a source and waits until it listens.
     async fn listen(&self, settings: Value) -> SocketAddr {
-        let address = free_port();
+        let address = reserved_address();
         let settings = merged(json!({ "listen": address }), settings);
         self.host
             .deploy(
@@ -84,11 +84,6 @@ impl Node {
         }
         panic!("{:?}", self.host.status());
     }
-}
-
-/// Returns an address that no other test takes until this process ends.
-fn free_port() -> SocketAddr {
-    Box::leak(Box::new(reserve_port())).local_addr().unwrap()
 }
 
 async fn send(address: SocketAddr, topic: &str, content_type: &str, body: &str) -> (u16, Value) {

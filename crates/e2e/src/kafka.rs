@@ -3,13 +3,13 @@
 use crate::client::clients_folder;
 use crate::program::run;
 use crate::wait::eventually;
+use millstream_connect::testing::reserved_address;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// Timeout for starting or stopping a JVM on a busy machine.
@@ -195,7 +195,7 @@ impl Kafka {
 
     fn start_with_users(users: Option<&[(&str, &str)]>, settings: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
-        let [broker, controller, sasl] = free_ports();
+        let [broker, controller, sasl] = std::array::from_fn(|_| reserved_address().port());
         let mut properties = properties(folder.path(), broker, controller);
         if let Some(users) = users {
             properties.push_str(&sasl_properties((broker, controller, sasl), users));
@@ -306,20 +306,6 @@ impl Drop for Kafka {
     fn drop(&mut self) {
         self.kill();
     }
-}
-
-/// Returns free ports below the range of outgoing connections, since a JVM may take a while before
-/// it listens.
-fn free_ports() -> [u16; 3] {
-    // Test programs that start together have consecutive process ids, so each gets its own range of
-    // ports. So does each broker of one program.
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
-    let first = (std::process::id() * 8 + TAKEN.fetch_add(1_004, Ordering::Relaxed)) % 10_000;
-    let ports = (0..10_000).map(|at| 20_000 + (first + at) % 10_000);
-    let listeners = ports.filter_map(|port| TcpListener::bind(format!("127.0.0.1:{port}")).ok());
-    // All ports are held until all are found, so that they differ.
-    let held: Vec<TcpListener> = listeners.take(3).collect();
-    [0, 1, 2].map(|at| held[at].local_addr().expect("it is bound").port())
 }
 
 /// Returns whether the metadata contains a broker. A Kafka node listens before its controller has

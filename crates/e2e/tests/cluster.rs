@@ -26,6 +26,7 @@ mod workload;
 
 use crate::crash::driver::{Driver, Sent};
 use crate::tour::{markdown, network};
+use millstream_connect::testing::reserved_address;
 use millstream_e2e::{Cluster, Family, Node, binary, eventually, run_program, run_script};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -41,15 +42,6 @@ fn json_lines(text: &str) -> Vec<Value> {
     text.lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect()
-}
-
-/// Returns an address that stays free while its node is down, because other tests listen on
-/// 127.0.0.1.
-fn reserved_address() -> std::net::SocketAddr {
-    std::net::TcpListener::bind("127.0.0.38:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
 }
 
 /// Numbers of the records in `topic` as a read-committed consumer sees them.

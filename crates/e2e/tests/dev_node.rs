@@ -1,6 +1,7 @@
 //! `serve --dev`: its addresses, its end, and a mapped port. `tour.rs` runs the guide's fixture.
 
 use crate::tour::markdown;
+use millstream_connect::testing::reserved_address;
 use millstream_connector_database::testing::{Database, Engine};
 use millstream_e2e::{Family, binary, eventually, run_program};
 use serde_json::{Value, json};
@@ -344,10 +345,7 @@ fn the_first_connection_can_create_a_topic() {
     const REQUEST: &[u8] = b"\0\0\0\x24\0\x13\0\x02\0\0\0\x07\0\0\0\0\0\x01\0\x01t\
         \0\0\0\x01\0\x01\0\0\0\0\0\0\0\0\0\0\x75\x30\0";
     let temporary = tempfile::tempdir().unwrap();
-    // No other test uses this address, so the port stays free.
-    let free = TcpListener::bind("127.0.9.78:0").unwrap();
-    let address = free.local_addr().unwrap();
-    drop(free);
+    let address = reserved_address();
     let mut command = shell(&format!("{NODE} --kafka {address}"), temporary.path());
     let _node = DevNode {
         shell: command.stdout(Stdio::null()).spawn().unwrap(),

@@ -4,7 +4,7 @@
 use crate::bad_input::harness::{
     TIMEOUT, assert_contains, assert_refused, deployment, records, rows,
 };
-use millstream_connect::testing::reserve_port;
+use millstream_connect::testing::reserved_address;
 use millstream_e2e::{Bystander, Family, Node, eventually};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -194,8 +194,7 @@ fn a_throttling_store_is_reported_and_harmless() {
 
 #[test]
 fn an_unreachable_store_is_reported_and_harmless() {
-    let reserved = reserve_port();
-    let address = reserved.local_addr().unwrap();
+    let address = reserved_address();
     assert_refusal_is_harmless(&format!("http://{address}"), &["Connection refused"]);
 }
 

@@ -1,7 +1,8 @@
 //! A machine loses power and reboots while another one is dead.
 
-use crate::cluster::{PARTITIONS, PATIENCE, json_lines, reserved_address, until_exactly_once};
+use crate::cluster::{PARTITIONS, PATIENCE, json_lines, until_exactly_once};
 use crate::crash::driver::Driver;
+use millstream_connect::testing::reserved_address;
 use millstream_e2e::{Cluster, Node, eventually};
 use std::path::Path;
 

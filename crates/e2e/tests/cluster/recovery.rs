@@ -1,7 +1,8 @@
 //! Nodes that return with a restored or incomplete data folder, and what an operator sees while
 //! nodes are missing.
 
-use crate::cluster::{PATIENCE, json_lines, reserved_address, start_error};
+use crate::cluster::{PATIENCE, json_lines, start_error};
+use millstream_connect::testing::reserved_address;
 use millstream_e2e::{Cluster, Family, Node, binary, eventually, kafka_tool, run_program};
 use serde_json::json;
 use std::io::Write;

@@ -1,9 +1,10 @@
 //! `kafka-acls`, OAUTHBEARER and the audit log, with real clients.
 
+use millstream_connect::testing::reserved_address;
 use millstream_e2e::{Node, eventually, kafka_tools, run_script};
 use serde_json::Value;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::time::Duration;
 
 /// Runs `kafka-acls` once per call, and returns the last output.
@@ -25,13 +26,8 @@ fn kafka_acls(node: &Node, calls: &[&str]) -> String {
 
 #[test]
 fn token_user_gets_permissions_from_kafka_acls() {
-    // The provider starts later than the node. Its port is below those that the system assigns
-    // meanwhile.
-    let is_free = |port: &u32| TcpListener::bind(format!("127.0.0.1:{port}")).is_ok();
-    let port = (30_000 + std::process::id() % 2_000..32_768)
-        .find(is_free)
-        .unwrap()
-        .to_string();
+    // The provider starts later than the node.
+    let port = reserved_address().port().to_string();
     let node = Node::start(&[
         "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
         "super.users=User:ANONYMOUS",

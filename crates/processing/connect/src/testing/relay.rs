@@ -1,6 +1,6 @@
 //! A TCP relay, which causes an outage without a restart of the server behind it.
 
-use super::reserve_port;
+use super::{reserve_port, wait_for};
 use parking_lot::Mutex;
 use std::net::UdpSocket;
 use std::thread::JoinHandle;
@@ -41,6 +41,9 @@ impl Relay {
         if let Some((stop, thread)) = running.take() {
             drop(stop);
             thread.join().unwrap();
+            // A process that another thread starts has a copy of the listener until `exec`.
+            let refuses = || std::net::TcpStream::connect(("127.0.0.1", self.port())).is_err();
+            assert!(wait_for(refuses), "the relay's port stays open");
         }
         if !is_open {
             return;

@@ -3,10 +3,12 @@
 use super::wait_for;
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 
 /// Ports below the ephemeral range, so that no connection takes the port of a stopped server.
 const PORTS: std::ops::Range<u16> = 12_000..18_000;
@@ -129,16 +131,28 @@ impl Drop for Server {
 /// Returns a socket that reserves the free TCP port of the same number against other tests.
 #[must_use]
 pub fn reserve_port() -> UdpSocket {
-    // Another process starts elsewhere, so that its clients do not reach our servers.
-    let skipped = std::process::id() as usize * 16 % PORTS.len();
+    // Each process and each call starts elsewhere, so that the clients of a stopped server do not
+    // reach the next one.
+    static CALLS: AtomicUsize = AtomicUsize::new(0);
+    let skipped = std::process::id() as usize * 16 + CALLS.fetch_add(1, Ordering::Relaxed);
     PORTS
         .cycle()
-        .skip(skipped)
+        .skip(skipped % PORTS.len())
         .take(PORTS.len())
         .find_map(|port| {
-            let reservation = UdpSocket::bind(("127.0.0.1", port)).ok()?;
-            TcpListener::bind(("127.0.0.1", port)).ok()?;
-            Some(reservation)
+            let address = SocketAddr::from(([127, 0, 0, 1], port));
+            let reservation = UdpSocket::bind(address).ok()?;
+            // The probe must not listen. A process that another thread starts has a copy of it
+            // until `exec`, and that copy would accept connections and keep the server from binding.
+            let probe = TcpSocket::new_v4().unwrap();
+            probe.set_reuseaddr(true).unwrap();
+            probe.bind(address).ok().map(|()| reservation)
         })
         .unwrap()
+}
+
+/// Returns an address on 127.0.0.1 that no other test takes until this process ends.
+#[must_use]
+pub fn reserved_address() -> SocketAddr {
+    Box::leak(Box::new(reserve_port())).local_addr().unwrap()
 }
