@@ -19,15 +19,16 @@ const PAUSED_AFTER: Duration = Duration::from_millis(100);
 pub(crate) async fn watch_sessions(quorum: Handle) {
     let shared = quorum.shared();
     let clock = &shared.runtime.clock;
-    let mut images = quorum.watch();
-    let mut leaders = shared.raft.server_metrics();
+    // These two decide the leader's term. The image and the server's metrics are published just
+    // before them, so a task that wakes for those can see the old term and never wake again.
+    let mut progress = shared.published.progress.subscribe();
+    let mut metrics = shared.raft.metrics();
     loop {
-        images.borrow_and_update();
         if quorum.leader_term().is_none() || quorum.active_others().is_empty() {
             tokio::select! {
                 biased;
-                changed = images.changed() => if changed.is_err() { return },
-                changed = leaders.changed() => if changed.is_err() { return },
+                changed = progress.changed() => if changed.is_err() { return },
+                changed = metrics.changed() => if changed.is_err() { return },
             }
             continue;
         }

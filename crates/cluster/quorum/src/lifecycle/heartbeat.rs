@@ -87,9 +87,11 @@ async fn heartbeat_loop(quorum: Handle, peers: Arc<dyn Peers>) {
 /// leads no partition.
 pub(crate) async fn unfence_when_fenced(quorum: Handle) {
     let mut images = quorum.watch();
+    let mut is_active = quorum.shared().is_active.subscribe();
     let mut is_withdrawn = quorum.shared().is_withdrawn.subscribe();
     loop {
-        // The handle keeps the sender alive.
+        // The handle keeps the senders alive.
+        let _ = is_active.wait_for(|is_active| *is_active).await.map(drop);
         let _ = is_withdrawn
             .wait_for(|is_withdrawn| !is_withdrawn)
             .await
@@ -99,7 +101,7 @@ pub(crate) async fn unfence_when_fenced(quorum: Handle) {
             let own = image
                 .broker(quorum.node_id())
                 .filter(|own| Some(own.epoch) == quorum.broker_epoch());
-            own.is_some_and(|own| own.fenced) && *quorum.shared().is_active.borrow()
+            own.is_some_and(|own| own.fenced) && *is_active.borrow()
         };
         if is_fenced {
             tracing::warn!("the controller had fenced this broker; the broker returns");

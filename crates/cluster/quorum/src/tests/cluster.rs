@@ -3,6 +3,7 @@
 
 use super::network::{Net, address, kill, settings, start_node};
 use super::{create, read_topics, run_process, topic, topic_names};
+use crate::log::state_machine::Progress;
 use crate::{Config, Error, Handle, QuorumState};
 use millstream_metadata::{Image, brokers, topics};
 use millstream_peer::Api;
@@ -97,6 +98,40 @@ fn an_old_copy_that_reaches_nobody_at_its_start_catches_up() {
             .await
             .unwrap();
         assert_eq!(topic_names(&returned.image()), ["since"]);
+    });
+}
+
+#[test]
+fn a_controller_fences_although_its_progress_is_published_late() {
+    let disks = disks();
+    run_process(1, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
+        let controller = &cluster.nodes[0];
+        runtime.clock.sleep(Duration::from_secs(1)).await;
+        // The state at the start of a term, if the state machine's thread pauses between the image
+        // and the progress.
+        let published = &controller.shared().published;
+        let progress = published.progress.send_replace(Progress::default());
+        published.image.send_modify(|_| ());
+        runtime.clock.sleep(Duration::from_secs(1)).await;
+        published.progress.send_replace(progress);
+        cluster.net.isolate(3);
+        until(&runtime, controller, |image| !image.is_alive(BrokerId(3))).await;
+    });
+}
+
+#[test]
+fn a_broker_that_is_fenced_before_it_counts_as_active_returns() {
+    let disks = disks();
+    run_process(1, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
+        let third = &cluster.nodes[2];
+        // The state of a starting process that pauses before it reads the answer to its heartbeat.
+        third.heartbeat(true).await.unwrap();
+        runtime.clock.sleep(Duration::from_secs(1)).await;
+        assert!(!third.image().is_alive(BrokerId(3)));
+        third.shared().is_active.send_replace(true);
+        until(&runtime, third, |image| image.is_alive(BrokerId(3))).await;
     });
 }
 
