@@ -13,7 +13,7 @@ use crate::reads::{
 use crate::report::partitions_of;
 use crate::{Failure, Router, retention};
 use async_trait::async_trait;
-use millstream_metadata::topics::{Create, Delete, Layout, TopicRef};
+use millstream_metadata::topics::{Create, Delete, Ensure, Layout, TopicRef};
 use millstream_metadata::{AUTOMATIC, Topic};
 use millstream_partition::{CheckTarget, validation_rules};
 use millstream_peer::{Api, Call};
@@ -55,15 +55,20 @@ fn view(topic: &Topic) -> TopicView {
 
 impl Router {
     /// Creates a topic with these numbers of partitions and replicas.
+    ///
+    /// # Errors
+    /// `Conflict` if the topic exists. This node knows the topic by then, also if another call is
+    /// creating it at the same time.
     pub async fn create_replicated(
         &self,
         name: &str,
         (partitions, replication_factor): (i32, i16),
         configs: &BTreeMap<String, String>,
     ) -> Result<TopicView, Error> {
+        let id = new_topic_id(&self.runtime);
         let create = Create {
             name: name.to_owned(),
-            id: new_topic_id(&self.runtime),
+            id,
             layout: Layout::Counts {
                 partitions,
                 replication_factor,
@@ -75,8 +80,14 @@ impl Router {
                 .collect(),
             validate_only: false,
         };
-        let created = self.quorum.ask(create).await;
+        // The controller would refuse `Create` before the existing topic is committed.
+        let created = self.quorum.ask(Ensure(create)).await;
         let created = created.map_err(|error| Error::new(error.kind(), error.to_string()))?;
+        if created.id != id {
+            let name = name.to_owned();
+            let error = millstream_metadata::Error::TopicExists { name };
+            return Err(Error::new(error.kind(), error.to_string()));
+        }
         let first = TopicPartition::new(created.id, PartitionIndex(0));
         self.await_leader(first).await?;
         self.topic(name).ok_or_else(|| {

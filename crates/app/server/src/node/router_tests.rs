@@ -8,6 +8,7 @@ use millstream_record::{Columns, Limits, split};
 use millstream_router::{Router, new_topic_id};
 use millstream_task::{CommittedOffset, RecordCount, Topics};
 use millstream_types::{BrokerId, ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,6 +97,18 @@ async fn contract(router: &Router, name: &str) {
     );
     deleted.unwrap();
     assert_eq!(waited.unwrap_err().kind, ErrorKind::NotFound);
+    concurrent_creators_all_find_the_topic(router, name).await;
+}
+
+async fn concurrent_creators_all_find_the_topic(topics: &dyn Topics, name: &str) {
+    let outcomes = join_all((0..3).map(|_| async {
+        let created = topics.create(name, 1, &BTreeMap::new()).await;
+        assert!(topics.topic(name).is_some(), "{created:?}");
+        created
+    }));
+    let errors = outcomes.await.into_iter().filter_map(Result::err);
+    let kinds: Vec<_> = errors.map(|error| error.kind).collect();
+    assert_eq!(kinds, [ErrorKind::Conflict; 2]);
 }
 
 async fn records_are_read_as_written(topics: &dyn Topics, partition: TopicPartition, now: i64) {
