@@ -80,7 +80,7 @@ impl Router {
                 .collect(),
             validate_only: false,
         };
-        // The controller would refuse `Create` before the existing topic is committed.
+        // `Ensure` waits until this node knows an existing topic. `Create` would fail without waiting.
         let created = self.quorum.ask(Ensure(create)).await;
         let created = created.map_err(|error| Error::new(error.kind(), error.to_string()))?;
         if created.id != id {

@@ -19,8 +19,8 @@ const PAUSED_AFTER: Duration = Duration::from_millis(100);
 pub(crate) async fn watch_sessions(quorum: Handle) {
     let shared = quorum.shared();
     let clock = &shared.runtime.clock;
-    // These two decide the leader's term. The image and the server's metrics are published just
-    // before them, so a task that wakes for those can see the old term and never wake again.
+    // `leader_term` reads these two values, so the task waits for them. The image changes earlier:
+    // a task that waited for it could read the old term and never wake again.
     let mut progress = shared.published.progress.subscribe();
     let mut metrics = shared.raft.metrics();
     loop {
