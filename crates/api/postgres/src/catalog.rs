@@ -25,8 +25,9 @@ use datafusion::catalog::{
 };
 use datafusion::common::Result;
 use datafusion::execution::SessionState;
-use datafusion::sql::sqlparser::ast::{Statement, VisitMut};
+use datafusion::sql::sqlparser::ast::Statement;
 use millstream_sql::{Frontend, Relations};
+use millstream_sql_dialect::walk::walk_mut;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -110,7 +111,7 @@ impl Frontend for PostgresFrontend {
             ..Rewriter::default()
         };
         // The rewriter never stops early.
-        let _ = query.visit(&mut used);
+        let _ = walk_mut(query, &mut used);
         if !used.tables.is_empty() {
             simplify::simplify(query, state);
         }

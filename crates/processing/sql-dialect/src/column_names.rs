@@ -6,6 +6,7 @@ use crate::functions::LABEL;
 use crate::set_returning::call_with;
 use crate::statement::identifier;
 use crate::syntax::{arrays, normalized, plain_arguments, standard_sql};
+use crate::walk::walk_mut;
 use datafusion::common::Result;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::execution::SessionState;
@@ -14,7 +15,7 @@ use datafusion::logical_expr::{Distinct, LogicalPlan};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Ident, Query, Select, SelectItem, SetExpr, Statement as Sql, TableFactor,
-    Value, VisitMut, VisitorMut,
+    Value, VisitorMut,
 };
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -39,7 +40,7 @@ pub(crate) async fn plan(state: &SessionState, mut statement: Statement) -> Resu
     if planned.as_ref().map_or_else(needs_labels, repeats_key_name)
         && let Some(sql) = standard_sql(&mut statement)
     {
-        let ControlFlow::Continue(()) = sql.visit(&mut Labeler);
+        let ControlFlow::Continue(()) = walk_mut(sql, &mut Labeler);
         planned = attempt(statement).await.or(planned);
     }
     planned

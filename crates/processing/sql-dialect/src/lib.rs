@@ -34,6 +34,7 @@ mod subqueries;
 mod syntax;
 mod tokens;
 pub mod value_text;
+pub mod walk;
 
 pub use budget::QueryBudget;
 pub use error::{Error, SqlState};

@@ -14,12 +14,13 @@ use self::relations::{Origin, Relation, Relations, address, unnamed};
 use crate::Error;
 use crate::statement::unsupported;
 use crate::syntax::{normalized, standard_sql, string, using};
+use crate::walk::walk_mut;
 use datafusion::common::Result;
 use datafusion::execution::SessionState;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, Distinct, Expr, GroupByExpr, Ident, JoinConstraint, ObjectName, OrderByKind, Query,
-    Select, SelectItem, SetExpr, TableFactor, TableWithJoins, Value, VisitMut, VisitorMut,
+    Select, SelectItem, SetExpr, TableFactor, TableWithJoins, Value, VisitorMut,
 };
 use millstream_schema::layout::{METADATA, TYPED_KEY};
 use std::collections::{HashSet, VecDeque};
@@ -59,7 +60,7 @@ fn visit(
     statement: &mut Statement,
     visitor: &mut impl VisitorMut<Break = Error>,
 ) -> Result<(), Error> {
-    let error = standard_sql(statement).and_then(|sql| sql.visit(visitor).break_value());
+    let error = standard_sql(statement).and_then(|sql| walk_mut(sql, visitor).break_value());
     error.map_or(Ok(()), Err)
 }
 

@@ -5,11 +5,12 @@
 use crate::Error;
 use crate::grammar::Postgres;
 use crate::statement::unsupported;
+use crate::walk::{walk_expressions_mut, walk_mut};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident,
     ObjectName, Select, SelectItem, TableAlias, TableAliasColumnDef, TableFactor,
-    TableFunctionArgs, VisitMut, VisitorMut, visit_expressions_mut,
+    TableFunctionArgs, VisitorMut,
 };
 use datafusion::sql::sqlparser::parser::Parser;
 use std::ops::ControlFlow;
@@ -34,7 +35,7 @@ const PAIRS: &str = "LATERAL (SELECT get_field(__pair, 'key') AS key, get_field(
 pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
     match statement {
         Statement::Explain(explain) => rewrite(&mut explain.statement),
-        Statement::Statement(sql) => match sql.visit(&mut Rewriter) {
+        Statement::Statement(sql) => match walk_mut(sql, &mut Rewriter) {
             ControlFlow::Continue(()) => Ok(()),
             ControlFlow::Break(name) => Err(unsupported(
                 &format!("this argument of {name}"),
@@ -129,7 +130,7 @@ impl VisitorMut for Rewriter {
 fn pairs(mut call: Vec<Expr>, given: Option<TableAlias>) -> Option<TableFactor> {
     let mut parser = Parser::new(&Postgres).try_with_sql(PAIRS).ok()?;
     let mut table = parser.parse_table_factor().ok()?;
-    let _ = visit_expressions_mut(&mut table, |expr| {
+    let _ = walk_expressions_mut(&mut table, |expr| {
         if expr.to_string() == "NULL"
             && let Some(call) = call.pop()
         {

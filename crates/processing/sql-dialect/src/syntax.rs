@@ -20,11 +20,12 @@ pub(crate) mod using;
 use crate::Error;
 use crate::set_returning::call_with;
 use crate::statement::{identifier, unsupported};
+use crate::walk::{walk_expressions, walk_expressions_mut, walk_mut};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, LimitClause,
     OrderByKind, Query, Select, SetExpr, Statement as Sql, TableAliasColumnDef, TableFactor, Value,
-    Visit, VisitMut, VisitorMut, visit_expressions, visit_expressions_mut,
+    Visit, VisitMut, VisitorMut,
 };
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -40,14 +41,14 @@ pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
         _ => return Ok(()),
     };
     let columns = column_names(&*sql);
-    VisitMut::visit(sql, &mut Rewriter { columns })
+    walk_mut(sql, &mut Rewriter { columns })
         .break_value()
         .map_or(Ok(()), Err)
 }
 
 /// Changes all expressions in a part of a statement, the inner ones first.
 fn for_each(part: &mut impl VisitMut, change: impl Fn(&mut Expr)) {
-    let ControlFlow::Continue(()) = visit_expressions_mut(part, |expr| {
+    let ControlFlow::Continue(()) = walk_expressions_mut(part, |expr| {
         change(expr);
         ControlFlow::<Infallible>::Continue(())
     });
@@ -65,7 +66,7 @@ pub(crate) fn standard_sql(statement: &mut Statement) -> Option<&mut Sql> {
 /// Returns the names that a part of a statement uses as columns.
 fn column_names(part: &impl Visit) -> HashSet<String> {
     let mut columns = HashSet::new();
-    let ControlFlow::Continue(()) = visit_expressions(part, |expr| {
+    let ControlFlow::Continue(()) = walk_expressions(part, |expr| {
         columns.extend(match expr {
             Expr::Identifier(column) => Some(normalized(column)),
             Expr::CompoundIdentifier(path) => path.last().map(normalized),

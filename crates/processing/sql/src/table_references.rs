@@ -14,10 +14,11 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     Expr, Ident, Join, JoinConstraint, JoinOperator, ObjectName, Query, Select, SelectItem,
-    SelectItemQualifiedWildcardKind, TableAlias, TableFactor, TableWithJoins, Visit, VisitMut,
-    Visitor, VisitorMut, WildcardAdditionalOptions,
+    SelectItemQualifiedWildcardKind, TableAlias, TableFactor, TableWithJoins, Visitor, VisitorMut,
+    WildcardAdditionalOptions,
 };
 use datafusion::sql::sqlparser::parser::Parser;
+use millstream_sql_dialect::walk::{walk, walk_mut};
 use millstream_sql_dialect::{
     LATEST_SUFFIX, Postgres, identifier, merge_using_columns, resolve_names, unsupported,
 };
@@ -79,7 +80,7 @@ fn rewrite(statement: &mut Statement, context: &Context, purpose: Purpose) -> Re
         hidden: METADATA.to_vec(),
         ..Usage::default()
     };
-    let ControlFlow::Continue(()) = Visit::visit(&*sql, &mut usage);
+    let ControlFlow::Continue(()) = walk(&*sql, &mut usage);
     if usage.has_locks {
         return Err(unsupported(
             "FOR UPDATE or FOR SHARE",
@@ -97,7 +98,7 @@ fn rewrite(statement: &mut Statement, context: &Context, purpose: Purpose) -> Re
         scopes: Vec::new(),
         has_wildcard: Vec::new(),
     };
-    let ControlFlow::Continue(()) = VisitMut::visit(sql, &mut rewriter);
+    let ControlFlow::Continue(()) = walk_mut(sql, &mut rewriter);
     Ok(rewriter.usage.names_value)
 }
 

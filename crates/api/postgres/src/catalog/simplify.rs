@@ -7,15 +7,16 @@ use super::{syntax, tables};
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::{
     self, Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select, SelectItem,
-    SetExpr, TableFactor, TableWithJoins, VisitMut, Visitor, VisitorMut,
+    SetExpr, TableFactor, TableWithJoins, Visitor, VisitorMut,
 };
+use millstream_sql_dialect::walk::{walk, walk_mut};
 use millstream_sql_dialect::{call_with, cast};
 use std::collections::HashSet;
 use std::ops::ControlFlow;
 
 pub(super) fn simplify(query: &mut Query, state: &SessionState) {
     // The visitor never stops early.
-    let _ = query.visit(&mut Simplifier(state));
+    let _ = walk_mut(query, &mut Simplifier(state));
 }
 
 struct Simplifier<'a>(&'a SessionState);
@@ -72,7 +73,7 @@ impl Simplifier<'_> {
             state: self.0,
             depth: 0,
         };
-        select.having.is_some() || ast::Visit::visit(&select.projection, &mut finder).is_break()
+        select.having.is_some() || walk(&select.projection, &mut finder).is_break()
     }
 
     /// Wraps the value of a lookup in a catalog table in `max`. The engine runs correlated

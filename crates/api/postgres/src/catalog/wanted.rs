@@ -8,8 +8,9 @@ use arrow::array::StringArray;
 use arrow::compute::like;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
-    JoinConstraint, JoinOperator, Query, Select, TableFactor, Value, Visit, Visitor,
+    JoinConstraint, JoinOperator, Query, Select, TableFactor, Value, Visitor,
 };
+use millstream_sql_dialect::walk::walk;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -24,7 +25,7 @@ pub(super) fn tables(query: &Query, snapshot: &Snapshot) -> BTreeSet<i32> {
         oids: BTreeSet::new(),
         unexamined: 0,
     };
-    let ControlFlow::Continue(()) = query.visit(&mut finder);
+    let ControlFlow::Continue(()) = walk(query, &mut finder);
     match finder.unexamined {
         0 => finder.oids,
         _ => snapshot.tables.keys().copied().collect(),

@@ -2,9 +2,9 @@
 
 use super::normalized;
 use crate::Error;
+use crate::walk::walk_expressions_mut;
 use datafusion::sql::sqlparser::ast::{
     Expr, NamedWindowDefinition, NamedWindowExpr, Select, VisitMut, WindowSpec, WindowType,
-    visit_expressions_mut,
 };
 use std::ops::ControlFlow;
 
@@ -24,7 +24,7 @@ pub(super) fn resolve(
     clause: &mut impl VisitMut,
     named: &[NamedWindowDefinition],
 ) -> ControlFlow<Error> {
-    visit_expressions_mut(clause, |expr| {
+    walk_expressions_mut(clause, |expr| {
         if let Expr::Function(call) = expr
             && let Some(WindowType::WindowSpec(spec)) = &mut call.over
         {

@@ -1,10 +1,11 @@
 //! A schema is a prefix of names: rewrites `ada.orders` to `"ada.orders" AS orders`.
 
 use super::normalized;
+use crate::walk::walk_mut;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     Expr, Ident, ObjectName, Select, SelectItem, SelectItemQualifiedWildcardKind, Statement as Sql,
-    TableAlias, TableFactor, VisitMut, VisitorMut,
+    TableAlias, TableFactor, VisitorMut,
 };
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -51,9 +52,9 @@ pub(crate) fn rewrite(statement: &mut Statement) {
                 join(name);
             }
             let mut tables = Tables::default();
-            let ControlFlow::Continue(()) = sql.visit(&mut tables);
+            let ControlFlow::Continue(()) = walk_mut(sql, &mut tables);
             if !tables.0.is_empty() {
-                let ControlFlow::Continue(()) = sql.visit(&mut Qualifiers(tables.0));
+                let ControlFlow::Continue(()) = walk_mut(sql, &mut Qualifiers(tables.0));
             }
         }
         _ => {}

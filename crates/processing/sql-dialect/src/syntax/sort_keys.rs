@@ -3,7 +3,8 @@
 
 use super::{column_names, normalized};
 use crate::Error;
-use datafusion::sql::sqlparser::ast::{Expr, Select, SelectItem, Value, visit_expressions};
+use crate::walk::walk_expressions;
+use datafusion::sql::sqlparser::ast::{Expr, Select, SelectItem, Value};
 use std::collections::HashSet;
 use std::ops::ControlFlow;
 
@@ -48,7 +49,7 @@ pub(super) fn rewrite(
         *key = Expr::Identifier(alias);
         return ControlFlow::Continue(());
     }
-    let found = visit_expressions(&*key, |expr| match expr {
+    let found = walk_expressions(&*key, |expr| match expr {
         Expr::Identifier(column) if hidden.contains(&normalized(column)) => {
             ControlFlow::Break(normalized(column))
         }
@@ -65,7 +66,7 @@ pub(super) fn rewrite(
 }
 
 fn has_own_scope(key: &Expr) -> bool {
-    let found = visit_expressions(key, |expr| match expr {
+    let found = walk_expressions(key, |expr| match expr {
         Expr::Subquery(_) | Expr::Exists { .. } | Expr::InSubquery { .. } => ControlFlow::Break(()),
         Expr::Function(call)
             if AGGREGATES.contains(&call.name.to_string().to_ascii_lowercase().as_str()) =>

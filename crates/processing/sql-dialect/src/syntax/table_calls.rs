@@ -4,10 +4,10 @@
 
 use crate::Error;
 use crate::statement::identifier;
+use crate::walk::walk_mut;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, TableAlias, TableFactor, VisitMut,
-    VisitorMut,
+    Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, TableAlias, TableFactor, VisitorMut,
 };
 use std::ops::ControlFlow;
 
@@ -20,7 +20,9 @@ pub const PARQUET_SUFFIX: &str = "$parquet";
 pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
     match statement {
         Statement::Explain(explain) => rewrite(&mut explain.statement),
-        Statement::Statement(sql) => sql.visit(&mut Rewriter).break_value().map_or(Ok(()), Err),
+        Statement::Statement(sql) => walk_mut(sql, &mut Rewriter)
+            .break_value()
+            .map_or(Ok(()), Err),
         _ => Ok(()),
     }
 }

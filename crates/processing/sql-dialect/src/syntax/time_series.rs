@@ -2,10 +2,10 @@
 //! steps in UTC while it plans, so it becomes the function that returns a list.
 
 use crate::set_returning::{alias_of, call_with};
+use crate::walk::walk_mut;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArg, FunctionArgExpr, Ident, TableAliasColumnDef, TableFactor, VisitMut,
-    VisitorMut,
+    Expr, FunctionArg, FunctionArgExpr, Ident, TableAliasColumnDef, TableFactor, VisitorMut,
 };
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -16,7 +16,7 @@ pub(crate) fn rewrite(statement: &mut Statement) {
     match statement {
         Statement::Explain(explain) => rewrite(&mut explain.statement),
         Statement::Statement(sql) => {
-            let ControlFlow::Continue(()) = VisitMut::visit(sql, &mut Rewriter);
+            let ControlFlow::Continue(()) = walk_mut(sql, &mut Rewriter);
         }
         _ => {}
     }

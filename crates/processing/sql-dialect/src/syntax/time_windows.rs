@@ -2,9 +2,10 @@
 //! DataFusion looks up tables before it plans, and finds only those after a FROM.
 
 use crate::grammar::Postgres;
+use crate::walk::walk_mut;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArg, FunctionArgExpr, TableFactor, VisitMut, VisitorMut,
+    Expr, FunctionArg, FunctionArgExpr, TableFactor, VisitorMut,
 };
 use datafusion::sql::sqlparser::parser::Parser;
 use std::convert::Infallible;
@@ -15,7 +16,7 @@ pub(crate) fn rewrite(statement: &mut Statement) {
     match statement {
         Statement::Explain(explain) => rewrite(&mut explain.statement),
         Statement::Statement(sql) => {
-            let ControlFlow::Continue(()) = sql.visit(&mut Rewriter);
+            let ControlFlow::Continue(()) = walk_mut(sql, &mut Rewriter);
         }
         _ => {}
     }

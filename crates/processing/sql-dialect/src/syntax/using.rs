@@ -6,10 +6,11 @@ use super::normalized;
 use crate::Error;
 use crate::set_returning::call_with;
 use crate::statement::unsupported;
+use crate::walk::walk_mut;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, ExceptSelectItem, Expr, Ident, JoinConstraint, JoinOperator, OrderByKind,
     Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableFactor,
-    TableWithJoins, VisitMut, VisitorMut, WildcardAdditionalOptions,
+    TableWithJoins, VisitorMut, WildcardAdditionalOptions,
 };
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -35,7 +36,7 @@ pub fn rewrite(query: &mut Query) -> Result<(), Error> {
             query.order_by.as_mut().map(|order| &mut order.kind)
         {
             for key in keys.iter_mut().filter(|key| !is_alias(&key.expr, select)) {
-                let ControlFlow::Continue(()) = key.expr.visit(&mut merged);
+                let ControlFlow::Continue(()) = walk_mut(&mut key.expr, &mut merged);
             }
         }
         return Ok(());
@@ -130,12 +131,12 @@ fn resolve(mut select: Select) -> Option<(Select, MergedColumns)> {
     for join in &mut from.joins {
         let table = table_name(&join.relation)?;
         let (kind, constraint) = parts(&mut join.join_operator)?;
-        let ControlFlow::Continue(()) = constraint.visit(&mut merged);
+        let ControlFlow::Continue(()) = walk_mut(constraint, &mut merged);
         merged.join(table, kind, constraint)?;
     }
     let items = select.projection.iter().map(|item| merged.items(item));
     select.projection = items.collect::<Option<Vec<_>>>()?.concat();
-    let ControlFlow::Continue(()) = select.visit(&mut merged);
+    let ControlFlow::Continue(()) = walk_mut(select, &mut merged);
     select.from = vec![from];
     Some((select, merged))
 }

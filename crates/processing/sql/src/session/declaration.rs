@@ -8,9 +8,10 @@ use crate::worker::statement::Call;
 use crate::{Engine, Error};
 use datafusion::execution::SessionState;
 use datafusion::sql::parser::Statement;
-use datafusion::sql::sqlparser::ast::{TableFactor, Visit, Visitor};
+use datafusion::sql::sqlparser::ast::{TableFactor, Visitor};
 use datafusion::sql::sqlparser::tokenizer::Token;
 use futures::future::BoxFuture;
+use millstream_sql_dialect::walk::walk;
 use millstream_sql_dialect::{PARQUET_SUFFIX, identifier, parse_continuous_query, topic_name};
 use millstream_task::ErrorPolicy;
 use serde::{Deserialize, Serialize};
@@ -121,7 +122,7 @@ fn names(state: &SessionState, query: &str) -> Result<QueryNames, Error> {
     let statement = parse_continuous_query(query)?;
     let mut named = Tables::default();
     if let Statement::Statement(sql) = &statement {
-        let ControlFlow::Continue(()) = Visit::visit(&**sql, &mut named);
+        let ControlFlow::Continue(()) = walk(&**sql, &mut named);
     }
     // These references leave out the tables of WITH, but include table functions.
     let references = state.resolve_table_references(&statement);

@@ -9,9 +9,10 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr as Planned, ExprSchemable, LogicalPlan};
-use datafusion::sql::sqlparser::ast::{Array, Expr, Statement, Value, visit_expressions_mut};
+use datafusion::sql::sqlparser::ast::{Array, Expr, Statement, Value};
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::Token;
+use millstream_sql_dialect::walk::walk_expressions_mut;
 use millstream_sql_dialect::{Postgres, cast};
 use serde_json::Value as Json;
 use std::ops::ControlFlow;
@@ -80,7 +81,7 @@ pub(super) fn bind(
         }
         Ok(())
     };
-    let visited = visit_expressions_mut(statement, |expr| {
+    let visited = walk_expressions_mut(statement, |expr| {
         replace(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue)
     });
     visited.break_value().map_or(Ok(()), Err)

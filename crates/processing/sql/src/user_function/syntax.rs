@@ -5,9 +5,10 @@ use crate::Error;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     Expr, FunctionArg, FunctionArguments, Ident, ObjectName, TableAlias, TableFactor,
-    TableFunctionArgs, Visit, VisitMut, Visitor, VisitorMut, visit_expressions_mut,
+    TableFunctionArgs, Visitor, VisitorMut,
 };
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
+use millstream_sql_dialect::walk::{walk, walk_expressions_mut, walk_mut};
 use millstream_sql_dialect::{Postgres, identifier, topic_name, unsupported};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -19,7 +20,7 @@ pub(super) fn called_names(statement: &Statement) -> BTreeSet<String> {
         Statement::Explain(explain) => called_names(&explain.statement),
         Statement::Statement(sql) => {
             let mut names = CalledNames::default();
-            let ControlFlow::Continue(()) = Visit::visit(sql, &mut names);
+            let ControlFlow::Continue(()) = walk(sql, &mut names);
             names.0
         }
         _ => BTreeSet::new(),
@@ -34,7 +35,7 @@ pub(super) fn rewrite_tables(
 ) -> Result<(), Error> {
     match statement {
         Statement::Explain(explain) => rewrite_tables(&mut explain.statement, function),
-        Statement::Statement(sql) => VisitMut::visit(sql, &mut TableRewriter(function))
+        Statement::Statement(sql) => walk_mut(sql, &mut TableRewriter(function))
             .break_value()
             .map_or(Ok(()), Err),
         _ => Ok(()),
@@ -142,7 +143,7 @@ impl TableRewriter<'_> {
             .try_with_sql(&sql)
             .map_err(internal)?;
         let mut subquery = parser.parse_table_factor().map_err(internal)?;
-        let ControlFlow::Continue(()) = visit_expressions_mut(&mut subquery, |expr| {
+        let ControlFlow::Continue(()) = walk_expressions_mut(&mut subquery, |expr| {
             if let Expr::Function(call) = expr
                 && let FunctionArguments::List(list) = &mut call.args
                 && list.args.is_empty()
