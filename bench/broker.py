@@ -10,7 +10,7 @@ warmed), load (all rows) and lifecycle (start, restart and many partitions); --o
 measures only the rows whose names match; --full doubles record counts and durations; --passes N measures the other rows N times (default
 3); --before BINARY adds an earlier build to `produce`. The brokers take their passes in turn, and the tables have medians.
 
-Environment: MILLSTREAM_BINARY (target/dist/millstream), BENCH_DIR (data; default ~/.cache/millstream/bench), PEERS_LIBS (a folder
+Environment: MILLSTREAM_BINARY (target/release/millstream), BENCH_DIR (data; default ~/.cache/millstream/bench), PEERS_LIBS (a folder
 for Kafka's jars). Nothing else should run meanwhile.
 """
 import argparse
@@ -146,7 +146,7 @@ class Millstream:
     settings = ("group.initial.rebalance.delay.ms=0",)
 
     def __init__(self, folder="millstream"):
-        self.binary = variable("MILLSTREAM_BINARY", "the path of the binary, such as target/dist/millstream")
+        self.binary = variable("MILLSTREAM_BINARY", "the path of the binary, such as target/release/millstream")
         self.data = DIR / folder
         self.port_file = DIR / f"{folder}.port"
         shutil.rmtree(self.data, ignore_errors=True)

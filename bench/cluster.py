@@ -38,7 +38,7 @@ def millstream():
 @contextlib.contextmanager
 def nodes(count, settings=(), data=None):
     """Runs a cluster, whose first node starts with a copy of the folder `data`. Yields the listeners and the processes."""
-    binary = broker.variable("MILLSTREAM_BINARY", "the path of the binary, such as target/dist/millstream")
+    binary = broker.variable("MILLSTREAM_BINARY", "the path of the binary, such as target/release/millstream")
     shutil.rmtree(NODES, ignore_errors=True)
     NODES.mkdir(parents=True)
     if data:

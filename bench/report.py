@@ -56,7 +56,7 @@ def measured(files):
 
 
 def origin(run):
-    """Names the binary and the date. Users get the profile `dist`."""
+    """Names the binary and the date."""
     binary = run["binary"]
     return f"`{binary['profile']}` binary of commit {binary['commit']}, {run['date']}"
 

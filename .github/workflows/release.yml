@@ -42,14 +42,14 @@ jobs:
         run: |
           docker run --rm --user "$(id -u):$(id -g)" --volume "$PWD:/source" --workdir /source \
             --volume "$(rustc --print sysroot):/rust:ro" --env PATH=/rust/bin:/usr/bin:/bin --env CARGO_HOME=/tmp/cargo \
-            buildpack-deps:bullseye cargo build --locked --profile dist --package millstream-cli
+            buildpack-deps:bullseye cargo build --locked --release --package millstream-cli
       - name: Build on macOS
         if: runner.os == 'macOS'
         env:
           # The version in the wheel's tag. Without it, the C code is built for the runner's version.
           MACOSX_DEPLOYMENT_TARGET: "11.0"
-        run: cargo build --locked --profile dist --package millstream-cli
-      - run: cargo xtask dist --binary target/dist/millstream
+        run: cargo build --locked --release --package millstream-cli
+      - run: cargo xtask dist --binary target/release/millstream
       - name: Run the demo from the archive on Debian 11
         if: runner.os == 'Linux'
         run: |

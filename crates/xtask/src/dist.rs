@@ -81,11 +81,11 @@ pub fn run(root: &Path, binary: Option<PathBuf>) -> Result<(), String> {
 fn build(root: &Path, target: &Path) -> Result<PathBuf, String> {
     passes(
         plain("cargo")
-            .args(["build", "--locked", "--profile", "dist"])
+            .args(["build", "--locked", "--release"])
             .args(["--package", "millstream-cli"])
             .current_dir(root),
     )?;
-    Ok(target.join("dist/millstream"))
+    Ok(target.join("release/millstream"))
 }
 
 fn check_chart_version(root: &Path) -> Result<(), String> {

@@ -111,7 +111,6 @@ pub fn check(root: &Path) -> Result<Vec<String>, String> {
 }
 
 impl Package {
-    /// Returns `None` for a patched library, which has the name of the original.
     fn place(&self) -> Option<Crate<'_>> {
         let mut folders = self
             .manifest_path
@@ -121,7 +120,7 @@ impl Package {
             .filter_map(|folder| folder.to_str());
         let name = folders.next()?;
         let part = folders.next()?;
-        (part != "patches").then_some(Crate { part, name })
+        Some(Crate { part, name })
     }
 }
 

@@ -1,6 +1,5 @@
 //! Finds patches that cargo ignores. Cargo at most warns about them, and the first build then takes
-//! minutes longer. Our patches are workspace members, so `Cargo.lock` lists them also when no
-//! dependency uses them.
+//! minutes longer. A patch also counts as ignored if only our own crates use it.
 
 /// An entry of `Cargo.lock`.
 struct Package<'a> {

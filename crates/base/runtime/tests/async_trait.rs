@@ -1,4 +1,5 @@
-//! Methods behave like those of the published macro, and match signatures written by hand.
+//! Tests `patches/async-trait`, which is outside the workspace. Its methods behave like those of the
+//! published macro, and match signatures written by hand.
 
 use async_trait::async_trait;
 use std::fmt::Display;
