@@ -15,14 +15,14 @@ mod debezium;
 
 pub use debezium::Debezium;
 
-use millstream_connect::testing::reserve_port;
+use millstream_testing::{fixture, own_port, server_folder};
 use std::fs::{self, File};
 use std::io::Write;
-use std::net::UdpSocket;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -69,14 +69,13 @@ pub enum Engine {
     Mysql,
 }
 
-/// A database server. Dropping it kills the server and deletes its folder.
+/// A database server. Dropping it kills the server and deletes its data.
 pub struct Database {
     engine: Engine,
     /// Folder with the programs, or `None` for those in the `PATH`.
     programs: Option<PathBuf>,
     folder: TempDir,
-    /// Reserves the TCP port of the same number against other tests while the server is stopped.
-    reservation: UdpSocket,
+    port: u16,
     options: Vec<(String, String)>,
     running: Option<Running>,
 }
@@ -103,13 +102,13 @@ impl Database {
         let mut database = Self {
             engine,
             programs: programs(engine),
-            folder: TempDir::with_prefix("millstream-database-").unwrap(),
-            reservation: reserve_port(),
+            folder: server_folder("database"),
+            port: own_port(),
             options: Vec::new(),
             running: None,
         };
         database.give_to_server(database.folder());
-        database.initialize();
+        database.create_data();
         match engine {
             Engine::Postgres => database.set_options(POSTGRES_OPTIONS),
             Engine::Mysql => database.set_options(MYSQL_FAMILY_OPTIONS),
@@ -137,7 +136,7 @@ impl Database {
     /// Returns the port on 127.0.0.1, which stays the same across restarts.
     #[must_use]
     pub fn port(&self) -> u16 {
-        self.reservation.local_addr().unwrap().port()
+        self.port
     }
 
     /// Returns the folder with `data`, the socket and `server.log`.
@@ -238,6 +237,34 @@ impl Database {
             let name = name.replace('-', "_");
             self.options.retain(|(known, _)| *known != name);
             self.options.push((name, (*value).to_owned()));
+        }
+    }
+
+    /// Copies the data folder from a fixture if possible, which takes a tenth of the time.
+    fn create_data(&self) {
+        let Some(fixture) = self.fixture_name().and_then(fixture) else {
+            return self.initialize();
+        };
+        let data = self.folder().join("data");
+        if fixture.exists() {
+            return copy_folder(&fixture, &data);
+        }
+        self.initialize();
+        let partial = self.folder().join("fixture");
+        copy_folder(&data, &partial);
+        // This fails if another job has made the fixture in the meantime.
+        let _ = fs::rename(partial, fixture);
+    }
+
+    /// Returns `None` if the server must not be a copy. The data of PostgreSQL and MySQL has an
+    /// identity, in which two servers of one test must differ.
+    fn fixture_name(&self) -> Option<&'static str> {
+        static IS_FIRST: AtomicBool = AtomicBool::new(true);
+        match self.engine {
+            Engine::Postgres => IS_FIRST
+                .swap(false, Ordering::Relaxed)
+                .then_some("postgres"),
+            Engine::Mysql => self.is_mariadb().then_some("mariadb"),
         }
     }
 
@@ -411,7 +438,14 @@ impl Database {
 impl Drop for Database {
     fn drop(&mut self) {
         self.kill();
+        // The runner keeps the folder until the job ends, and some jobs start dozens of servers.
+        let _ = fs::remove_dir_all(self.folder().join("data"));
     }
+}
+
+/// Copies a folder with its owners and permissions.
+fn copy_folder(from: &Path, to: &Path) {
+    run(Command::new("cp").arg("-a").args([from, to]), "").unwrap();
 }
 
 /// Returns the folder with the programs of a server. Debian has PostgreSQL's outside of the `PATH`.

@@ -7,11 +7,12 @@
 mod sink;
 
 use millstream_connect::ConnectorTypes;
-use millstream_connect::testing::{TestNode, key, merged, reserved_address, until_state};
+use millstream_connect::testing::{TestNode, key, merged, until_state};
 use millstream_connector_http::{HttpSink, HttpSource};
 use millstream_runtime::Runtime;
 use millstream_task::{DeploymentKey, DeploymentStatus, Host, State};
 use millstream_task_memory::Operation;
+use millstream_testing::own_address;
 use millstream_types::ErrorKind;
 use reqwest::Client;
 use serde_json::{Value, json};
@@ -67,7 +68,7 @@ impl Node {
 
     /// Deploys a source and waits until it listens.
     async fn listen(&self, settings: Value) -> SocketAddr {
-        let address = reserved_address();
+        let address = own_address();
         let settings = merged(json!({ "listen": address }), settings);
         self.host
             .deploy(

@@ -2,12 +2,13 @@
 
 #![cfg(test)]
 
-use millstream_connect::testing::{Process, TOPIC, check_sink, merged, reserve_port};
+use millstream_connect::testing::{Process, TOPIC, check_sink, merged};
 use millstream_connect::{ConnectorTypes, Severity};
 use millstream_connector_redis::RedisSink;
 use millstream_connector_redis::testing::Redis;
 use millstream_schema::SchemaType;
 use millstream_task::State;
+use millstream_testing::own_port;
 use serde_json::{Value, json};
 
 fn types() -> ConnectorTypes {
@@ -283,8 +284,7 @@ fn probe_warns_of_topics_with_one_prefix() {
 
 #[test]
 fn a_cluster_is_refused() {
-    let bus = reserve_port();
-    let bus_port = bus.local_addr().unwrap().port().to_string();
+    let bus_port = own_port().to_string();
     let rig = Rig::new(&["--cluster-enabled", "yes", "--cluster-port", &bus_port]);
     assert_has(&rig.probe(json!({})), &["error", "Redis Cluster"]);
     rig.deploy(json!({}));
@@ -304,8 +304,7 @@ fn tls_checks_both_certificates() {
     let certificate = write("own.crt", own.cert.pem());
     let key = write("own.key", own.signing_key.serialize_pem());
     let stranger = write("other.crt", certified().cert.pem());
-    let reserved = reserve_port();
-    let port = reserved.local_addr().unwrap().port().to_string();
+    let port = own_port().to_string();
     let arguments = format!(
         "--tls-port {port} --tls-cert-file {certificate} --tls-key-file {key} --tls-ca-cert-file {certificate}"
     );

@@ -1,7 +1,7 @@
 //! A cluster of several nodes, each the real binary in its own process.
 
-use crate::node::reserve_port;
 use crate::{Node, binary, eventually, run_program};
+use millstream_testing::own_address;
 use serde_json::Value;
 use std::process::Command;
 use std::time::Duration;
@@ -20,7 +20,7 @@ impl Cluster {
     /// are in the order of their ids.
     #[must_use]
     pub fn start(size: usize, settings: &[&str]) -> Self {
-        let (ports, addresses): (Vec<_>, Vec<_>) = (0..size).map(|_| reserve_port()).unzip();
+        let addresses = Vec::from_iter((0..size).map(|_| own_address().to_string()));
         let join = format!("cluster.join={}", addresses.join(","));
         let token = join_token();
         let start = |address: &String| {
@@ -37,9 +37,6 @@ impl Cluster {
             started.collect()
         });
         let mut cluster = Self { nodes };
-        for (node, port) in cluster.nodes.iter_mut().zip(ports) {
-            node.reserved.push(port);
-        }
         cluster.nodes.sort_by_key(node_id);
         if size > 1 {
             cluster.until_in_sync(size);

@@ -3,7 +3,7 @@
 use crate::client::clients_folder;
 use crate::program::run;
 use crate::wait::eventually;
-use millstream_connect::testing::reserved_address;
+use millstream_testing::{own_port, server_folder};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{Read, Write};
@@ -194,8 +194,8 @@ impl Kafka {
     }
 
     fn start_with_users(users: Option<&[(&str, &str)]>, settings: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
-        let [broker, controller, sasl] = std::array::from_fn(|_| reserved_address().port());
+        let folder = server_folder("kafka");
+        let [broker, controller, sasl] = std::array::from_fn(|_| own_port());
         let mut properties = properties(folder.path(), broker, controller);
         if let Some(users) = users {
             properties.push_str(&sasl_properties((broker, controller, sasl), users));
@@ -236,7 +236,7 @@ impl Kafka {
 
     /// Starts the node again after [`Self::stop`], with the same ports and folder.
     pub fn restart(&mut self) {
-        let out = self.folder.path().join("out");
+        let out = self.folder.path().join("kafka.log");
         let log = File::options()
             .create(true)
             .append(true)
@@ -298,7 +298,7 @@ impl Kafka {
     /// Returns the log output so far.
     #[must_use]
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("out")).unwrap_or_default()
+        std::fs::read_to_string(self.folder.path().join("kafka.log")).unwrap_or_default()
     }
 }
 

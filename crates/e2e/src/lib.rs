@@ -11,6 +11,7 @@
 mod bystander;
 mod client;
 mod cluster;
+mod compiled;
 pub mod guest;
 mod kafka;
 mod meter;

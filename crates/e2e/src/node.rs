@@ -1,40 +1,17 @@
 //! A Millstream node: the real binary in its own process, with a temporary data folder.
 
+use crate::compiled;
+use millstream_testing::{own_address, server_folder};
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpSocket;
 
 /// File in the folder of a test with the offset of the node's clock.
 const CLOCK_FILE: &str = "clock-offset";
-
-/// Makes nodes choose a free port for their cluster listener. A node that got the default port
-/// could lose it to another test during a restart, and its members would not find it again.
-fn occupy_default_cluster_port() {
-    static LISTENER: OnceLock<TcpListener> = OnceLock::new();
-    // The port is in use already if this fails.
-    if let Ok(listener) = TcpListener::bind("127.0.0.1:9093") {
-        LISTENER.get_or_init(|| listener);
-    }
-}
-
-/// Binds an address without listening. Connections are refused, and only a node that names the
-/// address can get it.
-fn reserve(address: &str) -> Option<TcpSocket> {
-    let socket = TcpSocket::new_v4().ok()?;
-    socket.set_reuseaddr(true).ok()?;
-    socket.bind(address.parse().ok()?).ok().map(|()| socket)
-}
-
-/// Reserves a free port, and returns the socket that holds it and its address.
-pub(crate) fn reserve_port() -> (TcpSocket, String) {
-    let socket = reserve("127.0.0.1:0").expect("there is a free port");
-    let address = socket.local_addr().expect("it is bound").to_string();
-    (socket, address)
-}
+const CLUSTER_VARIABLE: &str = "MILLSTREAM_TEST_CLUSTER_ADDRESS";
+const POSTGRES_VARIABLE: &str = "MILLSTREAM_POSTGRES_LISTENER";
 
 /// Returns the binary under test: `MILLSTREAM_BINARY`, or the one that cargo has built next to this
 /// test. Panics if there is none, so run `cargo build` first.
@@ -77,15 +54,11 @@ fn serve(folder: &tempfile::TempDir, options: &StartOptions, kafka: &str, http: 
         .any(|setting| setting.starts_with("listeners="))
     {
         command.args(["--kafka", kafka]);
-    } else if !options
-        .settings
-        .iter()
-        .any(|setting| setting.starts_with("cluster.listener="))
-    {
-        // On the default port, the nodes of another test could take this one for a member that has
-        // lost its disk.
-        command.args(["--set", "cluster.listener=127.0.0.1:0"]);
     }
+    // The settings of a test override these addresses.
+    command
+        .env(CLUSTER_VARIABLE, own_address().to_string())
+        .env(POSTGRES_VARIABLE, &options.postgres);
     command
         .args(["--set", "group.initial.rebalance.delay.ms=0"])
         .stdin(Stdio::null());
@@ -106,6 +79,8 @@ struct StartOptions {
     settings: Vec<String>,
     /// Program with arguments that runs the binary, or empty to run the binary directly.
     runner: Vec<String>,
+    /// Address for PostgreSQL's clients.
+    postgres: String,
 }
 
 /// A running node.
@@ -113,9 +88,6 @@ pub struct Node {
     process: Child,
     folder: Arc<tempfile::TempDir>,
     options: StartOptions,
-    /// Sockets that keep the node's ports from being given to other tests. They are also held while
-    /// the node runs, because a node that stops closes its listeners before its process ends.
-    pub(crate) reserved: Vec<TcpSocket>,
     /// Address of the Kafka listener.
     pub kafka: String,
     /// Addresses of all listeners, in the order of the `listeners` setting.
@@ -124,7 +96,7 @@ pub struct Node {
     pub http: String,
     /// Address for other nodes.
     pub cluster: String,
-    /// Address for PostgreSQL's clients. It can change at a restart.
+    /// Address for PostgreSQL's clients.
     pub postgres: String,
 }
 
@@ -140,15 +112,24 @@ impl Node {
     /// contain the data folder `data`, and returns the program with its arguments.
     #[must_use]
     pub fn start_with_runner(runner: impl FnOnce(&Path) -> Vec<String>, settings: &[&str]) -> Self {
-        let folder = Arc::new(tempfile::tempdir().expect("a temporary folder can be made"));
+        let folder = Arc::new(server_folder("node"));
         let options = StartOptions {
             settings: settings.iter().map(|text| (*text).to_owned()).collect(),
             runner: runner(folder.path()),
+            postgres: own_address().to_string(),
         };
-        let ((kafka_port, kafka), (http_port, http)) = (reserve_port(), reserve_port());
-        let mut node = Self::start_in(folder, options, &kafka, &http);
-        node.reserved = vec![kafka_port, http_port];
+        let kafka = own_address().to_string();
+        let http = own_address().to_string();
+        let node = Self::start_in(folder, options, &kafka, &http);
+        compiled::lend(&node.data());
         node
+    }
+
+    /// Starts a node that tries the default ports for PostgreSQL's clients and for other nodes.
+    #[must_use]
+    pub fn start_on_default_ports() -> Self {
+        let runner = ["env", "-u", CLUSTER_VARIABLE, "-u", POSTGRES_VARIABLE];
+        Self::start_with_runner(|_| runner.map(str::to_owned).into(), &[])
     }
 
     /// Starts a node whose clock [`Self::set_clock_ahead`] moves. It needs a dev build.
@@ -180,7 +161,6 @@ impl Node {
             .append(true)
             .open(folder.path().join("node.log"))
             .expect("a log file can be made");
-        occupy_default_cluster_port();
         let mut command = serve(&folder, &options, kafka, http);
         let mut process = command
             .stdout(Stdio::piped())
@@ -210,7 +190,6 @@ impl Node {
             process,
             folder,
             options,
-            reserved: Vec::new(),
             kafka: listeners[0].clone(),
             listeners,
             http,
@@ -229,17 +208,6 @@ impl Node {
     pub fn kill(&mut self) {
         self.process.kill().expect("a child can be killed");
         self.process.wait().expect("a killed child ends");
-        self.reserve_ports();
-    }
-
-    /// Reserves all ports of an ended process, also those that the node chose itself.
-    fn reserve_ports(&mut self) {
-        self.reserved = self
-            .listeners
-            .iter()
-            .chain([&self.http, &self.cluster])
-            .filter_map(|address| reserve(address))
-            .collect();
     }
 
     /// Starts the node again after it was killed or stopped, with the same settings, folder and
@@ -247,9 +215,7 @@ impl Node {
     pub fn restart(&mut self) {
         let kafka = self.kafka.clone();
         let http = self.http.clone();
-        let mut next = Self::start_in(self.folder.clone(), self.options.clone(), &kafka, &http);
-        next.reserved = std::mem::take(&mut self.reserved);
-        *self = next;
+        *self = Self::start_in(self.folder.clone(), self.options.clone(), &kafka, &http);
     }
 
     /// Restarts the node with another setting, as `NAME=VALUE`.
@@ -297,7 +263,6 @@ impl Node {
     /// it exited successfully.
     pub fn wait_for_success(&mut self) -> bool {
         let status = self.process.wait().expect("a stopped child ends");
-        self.reserve_ports();
         status.success()
     }
 
@@ -440,5 +405,6 @@ impl Drop for Node {
         // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
+        compiled::collect(&self.data());
     }
 }

@@ -26,8 +26,8 @@ mod workload;
 
 use crate::crash::driver::{Driver, Sent};
 use crate::tour::{markdown, network};
-use millstream_connect::testing::reserved_address;
 use millstream_e2e::{Cluster, Family, Node, binary, eventually, run_program, run_script};
+use millstream_testing::own_address;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -209,7 +209,7 @@ fn a_node_with_data_grows_to_three_under_load_and_is_killed() {
     ]);
     // A client refreshes its metadata only every five minutes, so it needs the address of a future
     // node.
-    let second = reserved_address();
+    let second = own_address();
     let mut driver = Driver::start(
         &format!("{},{second}", cluster.bootstrap()),
         "input",

@@ -1,9 +1,9 @@
 //! `serve --dev`: its addresses, its end, and a mapped port. `tour.rs` runs the guide's fixture.
 
 use crate::tour::markdown;
-use millstream_connect::testing::reserved_address;
 use millstream_connector_database::testing::{Database, Engine};
 use millstream_e2e::{Family, binary, eventually, run_program};
+use millstream_testing::own_address;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -345,7 +345,7 @@ fn the_first_connection_can_create_a_topic() {
     const REQUEST: &[u8] = b"\0\0\0\x24\0\x13\0\x02\0\0\0\x07\0\0\0\0\0\x01\0\x01t\
         \0\0\0\x01\0\x01\0\0\0\0\0\0\0\0\0\0\x75\x30\0";
     let temporary = tempfile::tempdir().unwrap();
-    let address = reserved_address();
+    let address = own_address();
     let mut command = shell(&format!("{NODE} --kafka {address}"), temporary.path());
     let _node = DevNode {
         shell: command.stdout(Stdio::null()).spawn().unwrap(),

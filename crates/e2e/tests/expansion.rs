@@ -1,10 +1,11 @@
 //! Small inputs that claim, or decompress to, a lot of memory. `expansion.py` has the cases.
 
 use millstream_e2e::Node;
+use millstream_testing::own_address;
 
 #[test]
 fn every_http_entry_decodes_up_to_its_limit() {
-    Node::start(&[]).check_with("expansion.py", &["encodings"]);
+    Node::start(&[]).check_with("expansion.py", &["encodings", &own_address().to_string()]);
 }
 
 #[test]

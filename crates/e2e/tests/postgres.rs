@@ -223,10 +223,11 @@ fn users_log_in_over_tls_and_have_only_their_rights() {
 #[test]
 fn only_the_default_port_falls_back_and_remote_clients_need_users() {
     let nodes = [
-        Node::start(&[]),
-        Node::start(&[]),
+        Node::start_on_default_ports(),
+        Node::start_on_default_ports(),
         Node::start(&["postgres.listener=off"]),
     ];
+    assert_ne!(nodes[0].cluster, nodes[1].cluster);
     assert!(nodes[0].postgres != nodes[1].postgres && nodes[2].postgres.is_empty());
     for (address, words) in [
         (nodes[0].postgres.as_str(), "--postgres HOST:PORT"),

@@ -390,6 +390,7 @@ fn all_readers_find_the_schema_in_a_header() {
         guest.to_str().unwrap(),
         folder.path().to_str().unwrap(),
         other.http.as_str(),
+        &millstream_testing::own_port().to_string(),
     ];
     Node::start(&[]).check_with("schema_headers.py", &args);
 }

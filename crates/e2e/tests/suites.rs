@@ -287,6 +287,9 @@ fn java(run: &Run, folder: &Path) -> Command {
         folder.join("nodes.log").display()
     ));
     command.arg(format!("-Dmillstream.several={}", run.has_several_brokers));
+    let ports = millstream_testing::own_ports();
+    command.arg(format!("-Dmillstream.port.start={}", ports.start));
+    command.arg(format!("-Dmillstream.port.count={}", ports.len()));
     if let Ok(wire) = std::env::var("MILLSTREAM_WIRE") {
         command.arg(format!("-Dmillstream.wire={wire}"));
     }

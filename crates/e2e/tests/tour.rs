@@ -77,7 +77,7 @@ const NOT_RUN: &[(&str, &str)] = &[
 
 #[test]
 fn readme_runs_as_printed() {
-    run_page(README);
+    paste_into(Terminal::with_ports(&[9092, 9080]), README).stop_node();
 }
 
 #[test]

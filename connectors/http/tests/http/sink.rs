@@ -1,6 +1,6 @@
 //! The http sink against a scripted receiver.
 
-use crate::{Node, reserved_address};
+use crate::{Node, own_address};
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State as Shared;
@@ -509,7 +509,7 @@ async fn a_wrong_address_stops_the_sink_and_an_unreachable_one_is_retried() {
     sink(&node, &url, json!({}), "skip").await;
     until_state(&node.host, State::Failed).await;
     assert_eq!(node.status().error.unwrap().kind, ErrorKind::Unauthorized);
-    let nobody = reserved_address();
+    let nobody = own_address();
     sink(
         &node,
         &format!("http://{nobody}/"),

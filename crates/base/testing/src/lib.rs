@@ -1,14 +1,18 @@
-//! Seeded random numbers, and the two environment variables that make tests longer or replay them.
-//! Only tests use this crate.
+//! Ports, folders and seeded random numbers, and the two environment variables that change the length
+//! of tests or replay them. Only tests use this crate.
 //!
 //! - `MILLSTREAM_SEEDS` is a count `N`, which runs the seeds below it, or a range `A..B`, which
-//!   replays these seeds.
+//!   replays these seeds. A share such as `10%` replays the first of each simulation's usual seeds.
 //! - `MILLSTREAM_SCALE` is a factor on the rounds, kills, rows or frames of a test.
 //!
 //! A malformed value is a panic.
 
+mod folders;
+mod ports;
 mod rng;
 
+pub use folders::{FIXTURES_VARIABLE, fixture, server_folder};
+pub use ports::{own_address, own_port, own_ports};
 pub use rng::Rng;
 
 use std::num::NonZeroU64;
@@ -25,8 +29,9 @@ pub enum Seeds {
 
 /// Returns the seeds of a simulation that runs `default` seeds unless the variable is set.
 pub fn seeds(default: u64) -> Seeds {
-    let expected = "a count such as 1000, or a range such as 7..8";
-    variable("MILLSTREAM_SEEDS", expected, Seeds::parse).unwrap_or(Seeds::Count(default))
+    let expected = "a count such as 1000, a range such as 7..8, or a share such as 10%";
+    let parse = |text: &str| Seeds::parse(text, default);
+    variable("MILLSTREAM_SEEDS", expected, parse).unwrap_or(Seeds::Count(default))
 }
 
 /// Returns the seed of a test that has only one: the start of a range, or `default`. Prints the
@@ -79,7 +84,11 @@ impl Seeds {
         }
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    fn parse(text: &str, default: u64) -> Option<Self> {
+        if let Some(percent) = text.strip_suffix('%') {
+            let percent = percent.parse::<NonZeroU64>().ok()?.get();
+            return Some(Self::Replay(0..default.checked_mul(percent)?.div_ceil(100)));
+        }
         let Some((start, end)) = text.split_once("..") else {
             return Some(Self::Count(text.parse::<NonZeroU64>().ok()?.get()));
         };
@@ -123,8 +132,12 @@ mod tests {
 
     #[test]
     fn a_count_starts_at_zero_and_a_range_is_half_open() {
-        for (text, seeds, count) in [("2", [0, 1], Some(2)), ("7..9", [7, 8], None)] {
-            let parsed = Seeds::parse(text).unwrap();
+        for (text, seeds, count) in [
+            ("2", [0, 1], Some(2)),
+            ("7..9", [7, 8], None),
+            ("10%", [0, 1], None),
+        ] {
+            let parsed = Seeds::parse(text, 11).unwrap();
             assert_eq!(Vec::from_iter(parsed.iter()), seeds);
             assert_eq!(parsed.count(), count);
         }
@@ -132,8 +145,8 @@ mod tests {
 
     #[test]
     fn a_value_without_seeds_is_refused() {
-        for text in ["", "0", "all", "-1", "7..", "7..7", "7..=8"] {
-            assert_eq!(Seeds::parse(text), None, "{text}");
+        for text in ["", "0", "0%", "all", "-1", "7..", "7..7", "7..=8"] {
+            assert_eq!(Seeds::parse(text, 11), None, "{text}");
         }
     }
 }

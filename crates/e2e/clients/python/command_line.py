@@ -1,22 +1,11 @@
 """The node of a script whose last arguments are the binary, the node's HTTP address and its Kafka address."""
 import json
-import socket
 import subprocess
 import sys
 import time
 
 BINARY, HTTP, KAFKA = sys.argv[-3:]
 URL = f"http://{HTTP}"
-RESERVED = []
-
-
-def reserve_port():
-    """Returns a port that stays bound without listening, so that only a server that names it can get it."""
-    reserved = socket.socket()
-    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    reserved.bind(("127.0.0.1", 0))
-    RESERVED.append(reserved)
-    return reserved.getsockname()[1]
 
 
 def run(line, *more, stdin="", http=HTTP):

@@ -10,7 +10,7 @@ import zlib
 import requests
 import zstandard
 
-from command_line import URL, equal, eventually, parsed, reserve_port, run
+from command_line import URL, equal, eventually, parsed, run
 
 http = requests.Session()
 http.trust_env = False
@@ -26,7 +26,7 @@ def long(n):
 
 
 def encodings():
-    address = f"127.0.0.1:{reserve_port()}"
+    address = sys.argv[2]
     run("topic create in --partitions 1")
     run(f"connector create in --type http-source --topic in --set listen={address}")
     run("bus create shop")

@@ -17,9 +17,9 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.rpc.error_details_pb2 import LocalizedMessage
 from pyiceberg.catalog.rest import RestCatalog
 
-from command_line import KAFKA, URL, equal, eventually, parsed, reserve_port, run, sql
+from command_line import KAFKA, URL, equal, eventually, parsed, run, sql
 
-GUEST, FOLDER, OTHER = sys.argv[1:4]
+GUEST, FOLDER, OTHER, REDIS_PORT = sys.argv[1:5]
 IN_HEADER = {"schema.id.serializer": header_schema_id_serializer}
 ADA, BOB = {"user": "ada", "email": "a@x"}, {"user": "bob", "email": "b@x"}
 producer = Producer({"bootstrap.servers": KAFKA})
@@ -139,12 +139,11 @@ def sinks_decode():
     file = eventually(lambda: next(pathlib.Path(FOLDER).rglob("*.parquet"), None))
     equal(pq.ParquetFile(file).read(list(ADA)).to_pylist(), [ADA, BOB])
     run("connector delete files")
-    port = str(reserve_port())
-    redis = subprocess.Popen(["redis-server", "--bind", "127.0.0.1", "--port", port, "--save", ""], stdout=subprocess.PIPE, cwd=FOLDER)
+    redis = subprocess.Popen(["redis-server", "--bind", "127.0.0.1", "--port", REDIS_PORT, "--save", ""], stdout=subprocess.PIPE, cwd=FOLDER)
     try:
         next(line for line in redis.stdout if b"Ready to accept" in line)
-        run(f"connector create cache --type redis --topic avro --set url=redis://127.0.0.1:{port}")
-        equal(json.loads(subprocess.check_output(["redis-cli", "-p", port, "get", "avro:ada"])), ADA)
+        run(f"connector create cache --type redis --topic avro --set url=redis://127.0.0.1:{REDIS_PORT}")
+        equal(json.loads(subprocess.check_output(["redis-cli", "-p", REDIS_PORT, "get", "avro:ada"])), ADA)
         run("connector delete cache")
     finally:
         redis.kill()

@@ -4,8 +4,8 @@
 use crate::bad_input::harness::{
     TIMEOUT, assert_contains, assert_refused, deployment, records, rows,
 };
-use millstream_connect::testing::reserved_address;
 use millstream_e2e::{Bystander, Family, Node, eventually};
+use millstream_testing::own_address;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -194,7 +194,7 @@ fn a_throttling_store_is_reported_and_harmless() {
 
 #[test]
 fn an_unreachable_store_is_reported_and_harmless() {
-    let address = reserved_address();
+    let address = own_address();
     assert_refusal_is_harmless(&format!("http://{address}"), &["Connection refused"]);
 }
 

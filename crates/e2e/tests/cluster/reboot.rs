@@ -2,8 +2,8 @@
 
 use crate::cluster::{PARTITIONS, PATIENCE, json_lines, until_exactly_once};
 use crate::crash::driver::Driver;
-use millstream_connect::testing::reserved_address;
 use millstream_e2e::{Cluster, Node, eventually};
+use millstream_testing::own_address;
 use std::path::Path;
 
 /// File in the node's folder that the node reads as the boot id of its machine.
@@ -59,7 +59,7 @@ pub fn start_machine(settings: &[&str]) -> Node {
         ];
         words.map(str::to_owned).into()
     };
-    let listener = format!("cluster.listener={}", reserved_address());
+    let listener = format!("cluster.listener={}", own_address());
     Node::start_with_runner(runner, &[settings, &[listener.as_str()]].concat())
 }
 

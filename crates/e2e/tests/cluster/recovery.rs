@@ -2,8 +2,8 @@
 //! nodes are missing.
 
 use crate::cluster::{PATIENCE, json_lines, start_error};
-use millstream_connect::testing::reserved_address;
 use millstream_e2e::{Cluster, Family, Node, binary, eventually, kafka_tool, run_program};
+use millstream_testing::own_address;
 use serde_json::json;
 use std::io::Write;
 use std::net::TcpStream;
@@ -42,7 +42,7 @@ pub fn probe(http: &str, path: &str) -> String {
 }
 
 fn node_with_a_record(settings: &[&str]) -> Cluster {
-    let listener = format!("cluster.listener={}", reserved_address());
+    let listener = format!("cluster.listener={}", own_address());
     let node = Node::start(&[settings, &[listener.as_str()]].concat());
     node.ok(&["topic", "create", "numbers", "--partitions", "1"]);
     produce(&node, "1\n");
@@ -56,7 +56,7 @@ fn killed_at_once() -> Cluster {
     for _ in 0..2 {
         cluster.nodes.push(Node::start(&[
             &join,
-            &format!("cluster.listener={}", reserved_address()),
+            &format!("cluster.listener={}", own_address()),
         ]));
     }
     cluster.until_in_sync(3);
@@ -304,7 +304,7 @@ fn a_disk_snapshot_of_the_last_in_sync_replica_loses_no_records() {
 fn a_single_node_grows_with_the_template_of_three() {
     let mut first = node_with_a_record(&[]).nodes.remove(0);
     assert!(first.stop());
-    let new = [reserved_address(), reserved_address()];
+    let new = [own_address(), own_address()];
     let join = format!("cluster.join={},{},{}", first.cluster, new[0], new[1]);
     first.restart_with(&join);
     let [second, third] = std::thread::scope(|scope| {

@@ -1,7 +1,7 @@
 //! `kafka-acls`, OAUTHBEARER and the audit log, with real clients.
 
-use millstream_connect::testing::reserved_address;
 use millstream_e2e::{Node, eventually, kafka_tools, run_script};
+use millstream_testing::own_port;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -27,7 +27,7 @@ fn kafka_acls(node: &Node, calls: &[&str]) -> String {
 #[test]
 fn token_user_gets_permissions_from_kafka_acls() {
     // The provider starts later than the node.
-    let port = reserved_address().port().to_string();
+    let port = own_port().to_string();
     let node = Node::start(&[
         "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
         "super.users=User:ANONYMOUS",

@@ -38,7 +38,8 @@ impl Network {
             let free = TcpListener::bind(("127.0.0.1", *port));
             assert!(
                 free.is_ok(),
-                "port {port} is taken ({free:?}) and this user may not make a network namespace"
+                "port {port} is taken ({free:?}), and this user may not make a network namespace: \
+                 stop the program that listens there"
             );
         }
         Self::Host

@@ -78,7 +78,12 @@ pub struct Terminal {
 impl Terminal {
     /// Opens a terminal in an empty folder.
     pub fn open() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        Self::with_ports(&[9092, 9080, 5432, 5433, 6379, 9000, 1883, 4318])
+    }
+
+    /// Opens a terminal for commands that need only these ports.
+    pub fn with_ports(needed: &[u16]) -> Self {
+        let folder = millstream_testing::server_folder("terminal");
         let tools = folder.path().join("tools");
         std::fs::create_dir_all(folder.path().join("tour")).unwrap();
         std::fs::create_dir(&tools).unwrap();
@@ -125,7 +130,7 @@ exec '{python}/bin/duckdb' "$@"
         let path = format!("{}:{}", tools.display(), std::env::var("PATH").unwrap());
         let ports = std::fs::File::create(PORTS).unwrap();
         ports.lock().unwrap();
-        let network = Network::with_free(&[9092, 9080, 5432, 5433, 6379, 9000, 1883, 4318]);
+        let network = Network::with_free(needed);
         let ports = matches!(network, Network::Host).then_some(ports);
         Self {
             network,
@@ -308,7 +313,7 @@ exec '{python}/bin/duckdb' "$@"
         let log = std::fs::File::options()
             .create(true)
             .append(true)
-            .open(self.folder.path().join("log"))
+            .open(self.folder.path().join("servers.log"))
             .unwrap();
         self.shell(command)
             .stdout(Stdio::piped())
@@ -318,7 +323,7 @@ exec '{python}/bin/duckdb' "$@"
     }
 
     fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+        std::fs::read_to_string(self.folder.path().join("servers.log")).unwrap_or_default()
     }
 
     /// Runs one command. Its output must match the start of `expected`, or all of it if this is the

@@ -19,7 +19,7 @@ mod sinks;
 pub use process::Process;
 pub use queues::{Queue, check_queue};
 pub use relay::Relay;
-pub use server::{Server, reserve_port, reserved_address};
+pub use server::Server;
 pub use sinks::{Compacted, Guarantees, Row, Target, check_sink};
 
 use crate::{

@@ -180,7 +180,7 @@ async fn bind(settings: &ClusterSettings, last: Option<SocketAddr>) -> Result<Li
             .iter()
             .any(|member| is_local(member, settings.listener.port()))
     };
-    let address = match last.filter(|_| settings.is_default) {
+    let address = match last.or_else(test_address).filter(|_| settings.is_default) {
         Some(last) => last,
         None if settings.is_default && joins_default() => {
             SocketAddr::new(settings.listener.ip(), 0)
@@ -198,6 +198,13 @@ async fn bind(settings: &ClusterSettings, last: Option<SocketAddr>) -> Result<Li
         }
         bound => bound.map_err(failed),
     }
+}
+
+/// Returns the address that a test gives a dev build in place of the default one. Setting
+/// `cluster.listener` would not do, because a node with that setting expects other members.
+fn test_address() -> Option<SocketAddr> {
+    let text = std::env::var("MILLSTREAM_TEST_CLUSTER_ADDRESS").ok()?;
+    text.parse().ok().filter(|_| cfg!(debug_assertions))
 }
 
 /// Returns whether `member` is this machine's loopback address with this port.

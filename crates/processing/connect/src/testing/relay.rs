@@ -1,8 +1,8 @@
 //! A TCP relay, which causes an outage without a restart of the server behind it.
 
-use super::{reserve_port, wait_for};
+use super::wait_for;
+use millstream_testing::own_port;
 use parking_lot::Mutex;
-use std::net::UdpSocket;
 use std::thread::JoinHandle;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 /// Forwards connections to a port of this machine, on a thread of its own.
 pub struct Relay {
     server_port: u16,
-    reservation: UdpSocket,
+    port: u16,
     /// The thread ends when the sender is dropped.
     running: Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>,
 }
@@ -22,7 +22,7 @@ impl Relay {
     pub fn to(port: u16) -> Self {
         let relay = Self {
             server_port: port,
-            reservation: reserve_port(),
+            port: own_port(),
             running: Mutex::new(None),
         };
         relay.set_open(true);
@@ -32,7 +32,7 @@ impl Relay {
     /// Returns the port for clients.
     #[must_use]
     pub fn port(&self) -> u16 {
-        self.reservation.local_addr().unwrap().port()
+        self.port
     }
 
     /// Cuts all connections. A relay that is not open also refuses new ones.

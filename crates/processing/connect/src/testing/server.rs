@@ -1,26 +1,23 @@
-//! A throw-away server process, in a temporary folder and on a reserved port.
+//! A throw-away server process, in a temporary folder and on a port of its own.
 
 use super::wait_for;
+use millstream_testing::{own_port, server_folder};
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream, UdpSocket};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use tempfile::TempDir;
-use tokio::net::TcpSocket;
 
-/// Ports below the ephemeral range, so that no connection takes the port of a stopped server.
-const PORTS: std::ops::Range<u16> = 12_000..18_000;
 const LOG: &str = "server.log";
 
 type CommandFactory = dyn Fn(&Path, u16) -> Command + Send + Sync;
 
-/// A server process. Dropping it kills the process and deletes its folder. All calls block.
+/// A server process. Dropping it kills the process. All calls block.
 pub struct Server {
     command: Box<CommandFactory>,
     folder: TempDir,
-    reservation: UdpSocket,
+    port: u16,
     running: Option<Running>,
 }
 
@@ -36,8 +33,8 @@ impl Server {
     pub fn start(command: impl Fn(&Path, u16) -> Command + Send + Sync + 'static) -> Self {
         let mut server = Self {
             command: Box::new(command),
-            folder: TempDir::with_prefix("millstream-server-").unwrap(),
-            reservation: reserve_port(),
+            folder: server_folder("server"),
+            port: own_port(),
             running: None,
         };
         server.restart();
@@ -47,7 +44,7 @@ impl Server {
     /// Returns the port on 127.0.0.1, which stays the same across restarts.
     #[must_use]
     pub fn port(&self) -> u16 {
-        self.reservation.local_addr().unwrap().port()
+        self.port
     }
 
     /// Returns the working directory of the process.
@@ -126,33 +123,4 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.kill();
     }
-}
-
-/// Returns a socket that reserves the free TCP port of the same number against other tests.
-#[must_use]
-pub fn reserve_port() -> UdpSocket {
-    // Each process and each call starts elsewhere, so that the clients of a stopped server do not
-    // reach the next one.
-    static CALLS: AtomicUsize = AtomicUsize::new(0);
-    let skipped = std::process::id() as usize * 16 + CALLS.fetch_add(1, Ordering::Relaxed);
-    PORTS
-        .cycle()
-        .skip(skipped % PORTS.len())
-        .take(PORTS.len())
-        .find_map(|port| {
-            let address = SocketAddr::from(([127, 0, 0, 1], port));
-            let reservation = UdpSocket::bind(address).ok()?;
-            // The probe must not listen. A process that another thread starts has a copy of it
-            // until `exec`, and that copy would accept connections and keep the server from binding.
-            let probe = TcpSocket::new_v4().unwrap();
-            probe.set_reuseaddr(true).unwrap();
-            probe.bind(address).ok().map(|()| reservation)
-        })
-        .unwrap()
-}
-
-/// Returns an address on 127.0.0.1 that no other test takes until this process ends.
-#[must_use]
-pub fn reserved_address() -> SocketAddr {
-    Box::leak(Box::new(reserve_port())).local_addr().unwrap()
 }

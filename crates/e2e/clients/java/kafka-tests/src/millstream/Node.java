@@ -2,7 +2,6 @@ package millstream;
 
 import java.io.File;
 import java.io.IOException;
-import java.net.InetSocketAddress;
 import java.net.Socket;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -30,6 +29,9 @@ public final class Node {
     private static final File LOG = new File(System.getProperty("millstream.log"));
     private static final Set<String> KNOWN = known();
     private static final long PATIENCE_S = 20;
+    private static final int PORT_START = Integer.getInteger("millstream.port.start");
+    private static final int PORT_COUNT = Integer.getInteger("millstream.port.count");
+    private static int portsTaken;
 
     private final int id;
     private final String listener;
@@ -41,7 +43,6 @@ public final class Node {
     private final String clusterAddress;
     /** Node that forms the cluster, or null for that node itself. */
     private final Node first;
-    private final List<Socket> reserved = new ArrayList<>();
     private Process process;
 
     public Node(int id, String listener, Map<String, String> options, Node first) {
@@ -53,8 +54,8 @@ public final class Node {
         });
         try {
             folder = Files.createTempDirectory("millstream-kafka-tests");
-            inner = reservePort();
-            clusterAddress = "127.0.0.1:" + reservePort();
+            inner = nextPort();
+            clusterAddress = "127.0.0.1:" + nextPort();
         } catch (IOException error) {
             throw new IllegalStateException(error);
         }
@@ -62,13 +63,13 @@ public final class Node {
         port = wire == null ? inner : Wire.before(inner, wire);
     }
 
-    /** Returns a port that stays bound without listening, so that only a node that names it can get it. */
-    private int reservePort() throws IOException {
-        Socket socket = new Socket();
-        socket.setReuseAddress(true);
-        socket.bind(new InetSocketAddress("127.0.0.1", 0));
-        reserved.add(socket);
-        return socket.getLocalPort();
+    /** Counts through the ports of this process. The tests start more nodes than it has ports, and do not stop all of them. */
+    private static synchronized int nextPort() {
+        for (int tried = 0; tried < PORT_COUNT; tried++) {
+            int port = PORT_START + portsTaken++ % PORT_COUNT;
+            if (!listens(port)) return port;
+        }
+        throw new IllegalStateException("running nodes use all " + PORT_COUNT + " ports of this process");
     }
 
     private static Set<String> known() {
@@ -100,7 +101,7 @@ public final class Node {
         all.put("listeners", listener + "://127.0.0.1:" + inner);
         all.put("advertised.listeners", listener + "://" + address());
         all.put("listener.security.protocol.map", listener + ":PLAINTEXT");
-        if (SEVERAL) all.put("cluster.listener", clusterAddress);
+        all.put("cluster.listener", SEVERAL ? clusterAddress : "127.0.0.1:0");
         if (first != null) all.put("cluster.join", first.clusterAddress);
         all.forEach((name, value) -> command.addAll(List.of("--set", name + "=" + value)));
         try {
@@ -108,7 +109,7 @@ public final class Node {
             // Some tests do not stop their brokers.
             Runtime.getRuntime().addShutdownHook(new Thread(process::destroyForcibly));
             long end = System.nanoTime() + TimeUnit.SECONDS.toNanos(PATIENCE_S);
-            while (!listens() || SEVERAL && !StandIn.isAlive(this, id)) {
+            while (!listens(inner) || SEVERAL && !StandIn.isAlive(this, id)) {
                 if (!process.isAlive() || System.nanoTime() > end) throw new IllegalStateException("the node does not listen: see " + LOG);
                 Thread.sleep(5);
             }
@@ -117,8 +118,8 @@ public final class Node {
         }
     }
 
-    private boolean listens() {
-        try (Socket ignored = new Socket("127.0.0.1", inner)) {
+    private static boolean listens(int port) {
+        try (Socket ignored = new Socket("127.0.0.1", port)) {
             return true;
         } catch (IOException notYet) {
             return false;

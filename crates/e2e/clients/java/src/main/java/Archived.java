@@ -1,7 +1,6 @@
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.ByteArrayInputStream;
 import java.io.IOException;
-import java.net.ServerSocket;
 import java.net.Socket;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -25,12 +24,6 @@ public final class Archived {
         Tools.main(new String[0]);
     }
 
-    static int freePort() throws IOException {
-        try (ServerSocket socket = new ServerSocket(0)) {
-            return socket.getLocalPort();
-        }
-    }
-
     static boolean listens(int port) {
         try (Socket socket = new Socket("127.0.0.1", port)) {
             return socket.isConnected();
@@ -41,8 +34,8 @@ public final class Archived {
 
     public static void main(String[] args) throws Exception {
         Path folder = Path.of(args[0]);
-        int broker = freePort();
-        int controller = freePort();
+        int broker = Integer.parseInt(args[1]);
+        int controller = Integer.parseInt(args[2]);
         String settings = Files.write(folder.resolve("server.properties"), List.of(
             "process.roles=broker,controller",
             "node.id=1",
