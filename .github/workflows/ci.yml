@@ -1,4 +1,4 @@
-# Runs what a change must pass, on a public host. `.ci/run` installs the clients and servers that the tests need.
+# Runs what a change must pass, on a public host: the lints, and all of `cargo xtask test --full` in shards.
 name: ci
 on:
   push:
@@ -9,9 +9,21 @@ permissions:
   contents: read
 
 jobs:
+  lint:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/set-up
+      - run: cargo xtask lint
+
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2, 3]
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/set-up
@@ -20,9 +32,17 @@ jobs:
           path: |
             ~/.cache/millstream
             ~/.cargo/registry
+            target
           key: millstream-${{ hashFiles('Cargo.lock', 'crates/e2e/clients/**') }}-${{ github.run_id }}
           restore-keys: millstream-${{ hashFiles('Cargo.lock', 'crates/e2e/clients/**') }}-
-      - run: .ci/run --install
+      - run: cargo xtask test --install --full --shard ${{ matrix.shard }}/${{ strategy.job-total }}
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-${{ matrix.shard }}
+          path: |
+            /tmp/millstream-job-*/output.txt
+            /tmp/millstream-job-*/*/*.log
 
   macos:
     runs-on: macos-15

@@ -43,7 +43,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/set-up
-      - run: cargo xtask programs --install e2e
+      - run: cargo xtask test --install --full
         env:
           MILLSTREAM_PAUSE_SEED: ${{ github.run_number }}${{ matrix.digit }}
 

@@ -9,8 +9,7 @@ runs:
       shell: bash
       run: |
         sudo rm -rf /usr/local/lib/android /usr/local/.ghcup /usr/share/dotnet /usr/share/swift /opt/hostedtoolcache/CodeQL
-        echo CARGO_INCREMENTAL=0 >> "$GITHUB_ENV"
-    # Ubuntu restricts user namespaces, in which the tests make their networks and small disks.
+    # Ubuntu restricts user namespaces, in which the tests of `--full` make their networks and small disks.
     - name: Allow user namespaces
       shell: bash
       run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0

@@ -2,7 +2,9 @@
 //! repeated only when its requirements change.
 
 use crate::command::passes;
+use crate::test::Set;
 use crate::times;
+use millstream_testing::own_port;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -10,14 +12,11 @@ use std::process::{Command, Stdio};
 /// Environment variable with the path of the clients, read by the end-to-end tests.
 pub const VARIABLE: &str = "MILLSTREAM_E2E_CLIENTS";
 
-/// Installs all clients into [`folder`], which then contains `python/bin/python`,
-/// `node/node_modules`, `go/client`, `go/franz-go.test`, `java/libs`, `java/programs.jar`,
-/// `java/kafka-tests`, `java/event-ruler`, `java/jdbc` and `moto-tests`.
-pub fn install(root: &Path) -> Result<(), String> {
+/// Installs the clients that a set of tests needs into [`folder`].
+pub fn install(root: &Path, set: Set) -> Result<(), String> {
     let sources = root.join("crates/e2e/clients");
     let cache = folder()?;
     install_python(root, "python", "python")?;
-    install_moto_tests(&cache, &sources)?;
     step(
         &cache,
         "node",
@@ -35,12 +34,19 @@ pub fn install(root: &Path) -> Result<(), String> {
         },
     )?;
     install_go(&cache, &sources.join("go"))?;
-    install_pgx(&cache, &sources.join("pgx"))?;
     install_java(root)?;
     install_programs(&cache, &sources.join("java"))?;
-    install_kafka_tests(&cache, &sources.join("java/kafka-tests"))?;
-    install_java_program(&cache, &sources, "event-ruler", "EventRuler")?;
-    install_java_program(&cache, &sources, "jdbc", "Jdbc")
+    install_java_program(&cache, &sources, "jdbc", "Jdbc")?;
+    if set >= Set::Full {
+        install_moto_tests(&cache, &sources)?;
+        install_pgx(&cache, &sources.join("pgx"))?;
+        install_java_program(&cache, &sources, "event-ruler", "EventRuler")?;
+    }
+    if set == Set::All {
+        install_go_tests(&cache, &sources.join("go"))?;
+        install_kafka_tests(&cache, &sources.join("java/kafka-tests"))?;
+    }
+    Ok(())
 }
 
 /// Creates a Python environment with the `requirements.txt` of a folder of the clients, and
@@ -56,8 +62,9 @@ pub fn install_python(root: &Path, name: &str, source: &str) -> Result<PathBuf, 
                 .arg(&python),
         )?;
         passes(
+            // Python compiles the few modules that the tests import.
             Command::new(python.join("bin/pip"))
-                .args(["install", "-q", "-r"])
+                .args(["install", "-q", "--no-compile", "-r"])
                 .arg(&requirements),
         )
     })?;
@@ -103,7 +110,7 @@ fn install_pgx(cache: &Path, source: &Path) -> Result<(), String> {
     })
 }
 
-/// Builds the Go client programs and the tests of franz-go.
+/// Builds the Go client programs.
 fn install_go(cache: &Path, go: &Path) -> Result<(), String> {
     let module = read(&go.join("go.mod"))?;
     let programs = [
@@ -123,8 +130,12 @@ fn install_go(cache: &Path, go: &Path) -> Result<(), String> {
                 .arg(".")
                 .current_dir(go),
         )
-    })?;
-    step(cache, "go-tests", &module, || {
+    })
+}
+
+/// Builds the tests of franz-go.
+fn install_go_tests(cache: &Path, go: &Path) -> Result<(), String> {
+    step(cache, "go-tests", &read(&go.join("go.mod"))?, || {
         let compile = ["test", "-c", "-o"];
         let tests = "github.com/twmb/franz-go/pkg/kgo";
         passes(
@@ -214,6 +225,7 @@ fn install_programs(clients: &Path, sources: &Path) -> Result<(), String> {
                 archived
                     .args(["-cp", &path, "Archived"])
                     .arg(&node)
+                    .args([own_port(), own_port()].map(|port| port.to_string()))
                     .stdout(Stdio::null()),
             )?;
             fs::remove_dir_all(&node).map_err(|error| format!("{}: {error}", node.display()))

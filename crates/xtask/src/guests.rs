@@ -3,9 +3,16 @@
 //! The scripts `functions/toolchain.sh` and `functions/build.sh` do the work. They can also be run
 //! by hand.
 
-use crate::command::{passes, target_folder};
+use crate::command::passes;
 use std::path::Path;
 use std::process::Command;
+
+/// Names and folders of the crates outside the workspace that have tests.
+pub const TESTED: [(&str, &str); 3] = [
+    ("sdk", "crates/sdk/rust"),
+    ("filter", "functions/filter"),
+    ("flights-enrich", "functions/flights-enrich"),
+];
 
 /// Installs a toolchain for Rust guests if there is none: the target from rustup, or a standard
 /// library for Debian's compiler. Neither needs root.
@@ -25,31 +32,11 @@ pub fn build(root: &Path, names: &[&str]) -> Result<(), String> {
     run(root, "build.sh", names)
 }
 
-/// Runs the tests of the guest SDK and of the functions, which are outside the workspace.
-///
-/// # Errors
-/// Returns the first folder whose tests fail.
-pub fn test(root: &Path) -> Result<(), String> {
-    let target = target_folder(root).join("guests");
-    for folder in [
-        "crates/sdk/rust",
-        "functions/filter",
-        "functions/flights-enrich",
-    ] {
-        let mut command = Command::new("cargo");
-        command
-            .current_dir(root.join(folder))
-            .args(["test", "--quiet"])
-            .env("CARGO_TARGET_DIR", &target);
-        passes(&mut command)?;
-    }
-    Ok(())
-}
-
 fn run(root: &Path, script: &str, arguments: &[&str]) -> Result<(), String> {
     let mut command = Command::new("bash");
     command
         .arg(root.join("functions").join(script))
-        .args(arguments);
+        .args(arguments)
+        .env_remove("RUSTC_WORKSPACE_WRAPPER");
     passes(&mut command)
 }

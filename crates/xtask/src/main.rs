@@ -26,12 +26,12 @@ mod platforms;
 mod prerequisites;
 mod programs;
 mod shapes;
+mod supervisor;
 mod test;
 mod tidy;
 mod times;
 
 use clap::{Parser, Subcommand};
-use prerequisites::Prerequisites;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -44,24 +44,14 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Step {
-    /// Installs the test dependencies and runs all tests.
-    Test {
-        #[command(flatten)]
-        selection: test::Selection,
-        /// Also run the long tests: 10,000 seeds, 50 kills, a million frames, mutants. Takes
-        /// several hours.
-        #[arg(long)]
-        all: bool,
-        #[command(flatten)]
-        prerequisites: Prerequisites,
-    },
-    /// Runs some tests of the workspace, in the same way as `test`.
-    Programs {
-        /// Parts of the names that `test` prints, such as `group/group` or `cluster::` [default: all]
-        names: Vec<String>,
-        #[command(flatten)]
-        prerequisites: Prerequisites,
-    },
+    /// Installs what the tests need, and runs their first set, which `crates/xtask/first-set.txt`
+    /// lists.
+    Test(test::Test),
+    /// Runs some jobs, in the same way as `test`.
+    Programs(test::Programs),
+    /// Runs one job for `test` and `programs`.
+    #[command(hide = true)]
+    Supervise(supervisor::Supervisor),
     /// Checks the format, and runs `tidy`, `deny` and clippy on all crates.
     Lint {
         #[command(flatten)]
@@ -106,7 +96,7 @@ enum Step {
     /// Makes the archive, the Debian package, the Python wheel, the Helm chart and their checksums,
     /// and runs the demo from them (needs Python and npm, and on Linux dpkg-deb).
     Dist {
-        /// Binary to package [default: a build with the profile `dist`, which takes over an hour]
+        /// Binary to package [default: a build with the profile `release`, which takes over an hour]
         #[arg(long, value_name = "FILE")]
         binary: Option<PathBuf>,
     },
@@ -119,19 +109,9 @@ enum Step {
 
 fn main() -> ExitCode {
     let outcome = match Args::parse().step {
-        Step::Test {
-            selection,
-            all,
-            prerequisites,
-        } => prerequisites
-            .ensure(&root(), all)
-            .and_then(|()| test::run(&root(), &selection, all)),
-        Step::Programs {
-            names,
-            prerequisites,
-        } => prerequisites
-            .ensure(&root(), false)
-            .and_then(|()| test::run_programs(&root(), &names)),
+        Step::Test(test) => test.run(&root()),
+        Step::Programs(programs) => programs.run(&root()),
+        Step::Supervise(supervisor) => return supervisor.run(),
         Step::Lint { selection } => test::lint(&root(), &selection),
         Step::Docs => docs::run(&root()),
         Step::Shapes { jar } => shapes::run(

@@ -5,7 +5,8 @@ mod needs;
 
 use crate::clients;
 use crate::command::{output, passes, target_folder};
-use needs::{MICROMAMBA, NAMESPACE_PROBE, NAMESPACE_SETTINGS, NEEDS, Need, Remedy};
+use crate::test::Set;
+use needs::{FULL_NEEDS, MICROMAMBA, NAMESPACE_PROBE, NAMESPACE_SETTINGS, NEEDS, Need, Remedy};
 use std::fs;
 use std::io::{IsTerminal, stdin};
 use std::path::Path;
@@ -54,9 +55,9 @@ struct Missing {
 }
 
 impl Prerequisites {
-    /// Succeeds if nothing is missing any more. `all` includes the needs of the long tests.
-    pub fn ensure(&self, root: &Path, all: bool) -> Result<(), String> {
-        let missing = Missing::find(root, all)?;
+    /// Succeeds if nothing is missing any more for a set of tests.
+    pub fn ensure(&self, root: &Path, set: Set) -> Result<(), String> {
+        let missing = Missing::find(root, set)?;
         if missing.packages.is_empty() {
             return missing.verdict();
         }
@@ -79,7 +80,7 @@ impl Prerequisites {
         install.args(&missing.packages).stdin(Stdio::null());
         passes(&mut install)?;
         // A package can be too old, and some needs have none.
-        Missing::find(root, all)?.verdict()
+        Missing::find(root, set)?.verdict()
     }
 
     fn action(&self, caller: Caller) -> Action {
@@ -93,15 +94,17 @@ impl Prerequisites {
 }
 
 impl Missing {
-    fn find(root: &Path, all: bool) -> Result<Self, String> {
+    fn find(root: &Path, set: Set) -> Result<Self, String> {
         let system = System::parse(&fs::read_to_string("/etc/os-release").unwrap_or_default());
         let mut missing = Self::default();
-        for need @ Need(name, probe, _) in NEEDS.iter().chain(all.then_some(&MICROMAMBA)) {
+        let full = FULL_NEEDS.iter().filter(|_| set >= Set::Full);
+        let long = (set == Set::All).then_some(&MICROMAMBA);
+        for need @ Need(name, probe, _) in NEEDS.iter().chain(full).chain(long) {
             if !shell(probe, &[]).is_some_and(|printed| is_recent(name, &printed)) {
                 missing.add(*need, system);
             }
         }
-        if shell(NAMESPACE_PROBE, &[]).is_none() {
+        if set >= Set::Full && !has_namespaces() {
             missing.lines.push(namespace_advice(|name| {
                 let path = Path::new("/proc/sys").join(name.replace('.', "/"));
                 fs::read_to_string(path).unwrap_or_default()
@@ -166,6 +169,11 @@ impl Caller {
             Self::Script
         }
     }
+}
+
+/// Returns whether this user may make namespaces.
+pub fn has_namespaces() -> bool {
+    shell(NAMESPACE_PROBE, &[]).is_some()
 }
 
 fn is_confirmed() -> bool {

@@ -1,109 +1,261 @@
 //! Runs the tests of the workspace like `cargo test`, but in parallel processes, since tests that
 //! start nodes and clients mostly wait.
+//!
+//! A *job* is a test program, a part of one, or one end-to-end test. Each job has a temporary folder,
+//! which stays if it fails, and a supervisor, which enforces its time limit and ends its processes.
+//! Its ports come from `millstream_testing::own_port`.
 
-use crate::clients;
-use crate::command::{output, passes, plain, target_folder};
+pub mod first_set;
+mod job;
+mod load;
+mod schedule;
+
+pub use job::{Job, build};
+pub use schedule::Schedule;
+
+use crate::command::{plain, target_folder};
 use crate::times::{self, Table, Time};
-use serde_json::Value;
-use std::fs::{self, File};
-use std::net::TcpListener;
+use crate::{clients, files, prerequisites, supervisor};
+use first_set::FirstSet;
+use schedule::Limit;
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::ScopedJoinHandle;
 use std::time::Duration;
+use tempfile::TempDir;
 
-/// Each test of this program runs as a process of its own, so its tests share no memory.
-const END_TO_END: &str = "e2e";
-/// Beginnings of the names of the slowest jobs. They start first, so that none runs alone at the
-/// end.
-const FIRST: &[&str] = &[
-    "e2e tour::",
-    "e2e differential::",
-    "e2e browser::",
-    "e2e verbs::",
-    "e2e cluster::faults::",
-    "e2e sdks::",
-    "function/",
-    "coordinator/",
-    "quorum",
-    "connector-",
-    "sql",
-    "e2e cluster::",
-];
-/// One job per core always runs. More jobs start, up to this number per core, while the machine has
-/// idle time.
-const JOBS_PER_CORE_MAX: usize = 4;
-/// Share of idle CPU time during the last [`LOAD_INTERVAL`] that lets one more job start.
-const IDLE_PERCENT_MIN: u64 = 15;
-const LOAD_INTERVAL: Duration = Duration::from_millis(500);
+/// Name of the file in a job's folder with all that it has printed.
+const OUTPUT: &str = "output.txt";
 
-/// One process: a test program, or one test of [`END_TO_END`].
-#[derive(Clone)]
-pub struct Job {
-    /// The package without `millstream-`, and the target of integration tests: `sql`, `sql/sql`.
-    program: String,
-    test: Option<String>,
-    /// Folder of the package, the working directory of the tests.
-    folder: PathBuf,
-    executable: PathBuf,
+pub struct Runner<'a> {
+    root: &'a Path,
+    schedule: &'a Schedule,
+    first_set: &'a FirstSet,
+    fixtures: TempDir,
+    clients: PathBuf,
+    /// Keeps the output of each job.
+    outputs: PathBuf,
 }
 
-/// Builds the test programs and returns their jobs.
-pub fn build(root: &Path) -> Result<Vec<Job>, String> {
-    let path = output_folder(root)?.join("build.json");
-    let failed = |error| format!("{}: {error}", path.display());
-    passes(
-        plain("cargo")
-            .args(["test", "--workspace", "--no-run"])
-            .arg("--message-format=json-render-diagnostics")
-            .stdout(File::create(&path).map_err(failed)?)
-            .current_dir(root),
-    )?;
-    let mut jobs = Vec::new();
-    let messages = fs::read_to_string(&path).map_err(failed)?;
-    for job in messages.lines().filter_map(Job::from_message) {
-        if job.program == END_TO_END {
-            jobs.extend(job.split_by_test()?);
+/// The outcomes of jobs.
+#[derive(Default)]
+pub struct Report {
+    /// CPU time by the job's name, with that of all its descendants.
+    pub cpu: BTreeMap<String, Duration>,
+    passed: usize,
+    failures: Vec<String>,
+    not_run: Vec<String>,
+}
+
+enum Outcome {
+    Passed,
+    Failed(String),
+    /// The time of the whole run was over.
+    Stopped,
+}
+
+impl<'a> Runner<'a> {
+    pub fn new(
+        root: &'a Path,
+        schedule: &'a Schedule,
+        first_set: &'a FirstSet,
+    ) -> Result<Self, String> {
+        Ok(Self {
+            root,
+            schedule,
+            first_set,
+            fixtures: temporary_folder("millstream-fixtures-")?,
+            clients: clients::folder()?,
+            outputs: output_folder(root)?,
+        })
+    }
+
+    /// Starts the jobs in this order. Without namespaces, those on the default ports run alone.
+    pub fn run(&self, jobs: &[Job]) -> Report {
+        let shares_network = !prerequisites::has_namespaces();
+        let is_alone = |job: &&Job| shares_network && job.uses_default_ports();
+        let (alone, together): (Vec<_>, Vec<_>) = jobs.iter().partition(is_alone);
+        let ended = AtomicUsize::new(0);
+        let progress = || {
+            format!(
+                "{:3}/{}",
+                ended.fetch_add(1, Ordering::Relaxed) + 1,
+                jobs.len()
+            )
+        };
+        let mut report = Report::default();
+        for group in alone.chunks(1).chain([together.as_slice()]) {
+            self.run_together(group, &progress, &mut report);
+        }
+        report
+    }
+
+    /// Writes the time of every test so far to `times.txt`.
+    pub fn write_times(&self) -> Result<(), String> {
+        let path = self.outputs.join("times.txt");
+        fs::write(&path, times::format(Table::Tests, usize::MAX)).map_err(files::failed(&path))
+    }
+
+    fn run_together(
+        &self,
+        jobs: &[&Job],
+        progress: &(impl Fn() -> String + Sync),
+        report: &mut Report,
+    ) {
+        let run = &|job: &Job, limit| {
+            let (outcome, time) = times::measure(|| self.run_job(job, limit));
+            let outcome = outcome.unwrap_or_else(Outcome::Failed);
+            let [wall, cpu] = [time.wall, time.cpu].map(|it| it.as_secs_f64());
+            let word = outcome.word();
+            println!(
+                "{} {word} {wall:5.1} s, CPU {cpu:5.1} s  {}",
+                progress(),
+                job.name()
+            );
+            (job.name(), outcome, time.cpu)
+        };
+        std::thread::scope(|scope| {
+            let mut threads: Vec<ScopedJoinHandle<_>> = Vec::new();
+            for job in jobs {
+                load::wait_for_room(|| threads.iter().filter(|it| !it.is_finished()).count());
+                let Some(limit) = self.schedule.limit() else {
+                    break;
+                };
+                threads.push(scope.spawn(move || run(job, limit)));
+            }
+            report
+                .not_run
+                .extend(jobs[threads.len()..].iter().map(|job| job.name()));
+            for thread in threads {
+                let (name, outcome, cpu) = thread.join().expect("a job does not panic");
+                times::count_cpu(cpu);
+                report.add(name, outcome, cpu);
+            }
+        });
+    }
+
+    fn run_job(&self, job: &Job, limit: Limit) -> Result<Outcome, String> {
+        let folder = temporary_folder("millstream-job-")?;
+        let path = folder.path().join(OUTPUT);
+        let file = File::create(&path).map_err(files::failed(&path))?;
+        let mut command = self.command(job, limit, folder.path());
+        command.stdout(file.try_clone().map_err(files::failed(&path))?);
+        let (status, time) = times::measure(|| times::status(command.stderr(file)));
+        let status = status.map_err(|error| format!("its supervisor did not start: {error}"))?;
+        let printed = fs::read(&path).map_err(files::failed(&path))?;
+        let printed = String::from_utf8_lossy(&printed);
+        add_times(job, time, &printed);
+        let name = job.name().replace("::", ".").replace([' ', '/'], ".");
+        let copy = self.outputs.join(format!("{name:.200}.out"));
+        fs::write(&copy, &*printed).map_err(files::failed(&copy))?;
+        let mut outcome = Outcome::of(status, limit);
+        if let Outcome::Failed(reason) = &mut outcome {
+            let kept = folder.keep();
+            *reason += &format!(
+                "; its output and its servers' logs are in {}",
+                kept.display()
+            );
+            println!("\n== FAILED: {}: {reason}\n{printed}", job.name());
+        }
+        Ok(outcome)
+    }
+
+    fn command(&self, job: &Job, limit: Limit, folder: &Path) -> Command {
+        let (Limit::Job(limit) | Limit::Run(limit)) = limit;
+        // The build of the tests can replace the file of this program.
+        let mut command = plain("/proc/self/exe");
+        command.args(["supervise", &limit.as_secs().to_string()]);
+        job.add_to(&mut command, self.root);
+        if self.first_set.contains(job) && !job.uses_default_ports() {
+            let hiding = self.root.join("crates/xtask/no-namespaces");
+            let path = std::env::var("PATH").unwrap_or_default();
+            command.env("PATH", format!("{}:{path}", hiding.display()));
+        }
+        command
+            .env("TMPDIR", folder)
+            .env(millstream_testing::FIXTURES_VARIABLE, self.fixtures.path())
+            .env(clients::VARIABLE, &self.clients)
+            // Ctrl-C must not reach the supervisor. It ends the job when its input closes.
+            .process_group(0)
+            .stdin(Stdio::piped());
+        command
+    }
+}
+
+impl Report {
+    /// Prints the jobs that did not run to their end, and the counts.
+    ///
+    /// # Errors
+    /// Returns a line for each failed job.
+    pub fn conclude(&self) -> Result<(), String> {
+        if !self.not_run.is_empty() {
+            let count = self.not_run.len();
+            println!(
+                "No time was left for {count} jobs:\n  {}",
+                self.not_run.join("\n  ")
+            );
+        }
+        let [failed, skipped] = [&self.failures, &self.not_run].map(Vec::len);
+        println!(
+            "jobs: {} passed, {failed} failed, {skipped} skipped",
+            self.passed
+        );
+        if failed == 0 {
+            Ok(())
         } else {
-            jobs.push(job);
+            Err(format!(
+                "These jobs failed, see above:\n  {}",
+                self.failures.join("\n  ")
+            ))
         }
     }
-    Ok(jobs)
+
+    fn add(&mut self, name: String, outcome: Outcome, cpu: Duration) {
+        match outcome {
+            Outcome::Passed => self.passed += 1,
+            Outcome::Failed(reason) => self.failures.push(format!("{name}: {reason}")),
+            Outcome::Stopped => self.not_run.push(format!("{name} (stopped)")),
+        }
+        self.cpu.insert(name, cpu);
+    }
 }
 
-/// Runs the jobs whose name contains one of `names`, or all jobs if `names` is empty. The output of
-/// a job is printed if it fails, and stays in the folder `test-output` of the target folder.
-///
-/// # Errors
-/// Returns the names of all failed jobs.
-pub fn run(root: &Path, mut jobs: Vec<Job>, names: &[String]) -> Result<(), String> {
-    jobs.retain(|job| names.is_empty() || names.iter().any(|name| job.name().contains(name)));
-    if jobs.is_empty() {
-        return Err(format!("no test program or test matches {names:?}"));
-    }
-    jobs.sort_by_cached_key(Job::start_order);
-    let folder = &output_folder(root)?;
-    // Every end-to-end test occupies the default cluster port, so that its nodes choose free ones.
-    // Without this listener, the port would become free whenever such a process ends.
-    let _cluster_port = TcpListener::bind("127.0.0.1:9093");
-    let mut errors = Vec::new();
-    std::thread::scope(|scope| {
-        let mut threads: Vec<std::thread::ScopedJoinHandle<_>> = Vec::new();
-        for job in &jobs {
-            wait_for_room(|| threads.iter().filter(|it| !it.is_finished()).count());
-            threads.push(scope.spawn(move || times::measure(|| job.run(folder))));
+impl Outcome {
+    fn of(supervisor: ExitStatus, limit: Limit) -> Self {
+        let has_timed_out = supervisor.code() == Some(supervisor::TIMED_OUT.into());
+        match limit {
+            _ if supervisor.success() => Self::Passed,
+            _ if !has_timed_out => Self::Failed("a test failed".to_owned()),
+            Limit::Job(limit) => Self::Failed(format!(
+                "it did not end within {} s (--job-limit)",
+                limit.as_secs()
+            )),
+            Limit::Run(_) => Self::Stopped,
         }
-        for thread in threads {
-            let (outcome, time) = thread.join().expect("a job does not panic");
-            times::count_cpu(time.cpu);
-            errors.extend(outcome.err());
-        }
-    });
-    let all_tests = times::format(Table::Tests, usize::MAX);
-    fs::write(folder.join("times.txt"), all_tests).map_err(|error| error.to_string())?;
-    if errors.is_empty() {
-        Ok(())
-    } else {
-        Err(format!("tests failed, see above:\n{}", errors.join("\n")))
     }
+
+    fn word(&self) -> &'static str {
+        match self {
+            Self::Passed => "ok",
+            Self::Failed(_) => "FAILED",
+            Self::Stopped => "stopped",
+        }
+    }
+}
+
+/// The folder is not in the target folder, because the path of a Unix socket must be short, and
+/// because root runs PostgreSQL as another user, who must reach it.
+fn temporary_folder(prefix: &str) -> Result<TempDir, String> {
+    let folder = TempDir::with_prefix(prefix)
+        .map_err(|error| format!("{error}; set TMPDIR to a writable folder"))?;
+    let path = folder.path();
+    fs::set_permissions(path, Permissions::from_mode(0o755)).map_err(files::failed(path))?;
+    Ok(folder)
 }
 
 fn output_folder(root: &Path) -> Result<PathBuf, String> {
@@ -112,123 +264,21 @@ fn output_folder(root: &Path) -> Result<PathBuf, String> {
     Ok(folder)
 }
 
-impl Job {
-    /// Parses a line of cargo's JSON output. Returns `None` unless it announces a test program.
-    fn from_message(line: &str) -> Option<Self> {
-        let message: Value = serde_json::from_str(line).ok()?;
-        let is_test = message["profile"]["test"] == true;
-        let executable = PathBuf::from(message["executable"].as_str().filter(|_| is_test)?);
-        let folder = Path::new(message["manifest_path"].as_str()?).parent()?;
-        // The id ends with `/NAME#VERSION` or, if the folder has another name, `#NAME@VERSION`.
-        let mut id = message["package_id"].as_str()?.rsplit(['/', '#', '@']);
-        let package = id.nth(1)?.trim_start_matches("millstream-");
-        let target = message["target"]["name"].as_str()?;
-        let program = if message["target"]["kind"][0] == "test" && target != END_TO_END {
-            format!("{package}/{target}")
-        } else {
-            package.to_owned()
-        };
-        Some(Self {
-            program,
-            test: None,
-            folder: folder.to_owned(),
-            executable,
-        })
+fn add_times(job: &Job, time: Time, printed: &str) {
+    let program = &job.program;
+    if let Some(module) = job.module() {
+        times::add(Table::Programs, &format!("{program} {module}::"), time);
+        times::add(Table::Tests, &job.name(), time);
+        return;
     }
-
-    /// Returns one job for each test that is not ignored.
-    fn split_by_test(&self) -> Result<Vec<Self>, String> {
-        let list = |options: &[&str]| {
-            let mut program = plain(&self.executable);
-            output(program.args(["--list", "--format=terse"]).args(options))
-        };
-        let ignored = list(&["--ignored"])?;
-        let jobs: Vec<Self> = list(&[])?
-            .lines()
-            .filter(|line| !ignored.lines().any(|ignored| ignored == *line))
-            .filter_map(|line| line.strip_suffix(": test"))
-            .map(|test| Self {
-                test: Some(test.to_owned()),
-                ..self.clone()
-            })
-            .collect();
-        if jobs.is_empty() {
-            return Err(format!("{} lists no tests", self.executable.display()));
-        }
-        Ok(jobs)
-    }
-
-    fn name(&self) -> String {
-        match &self.test {
-            Some(test) => format!("{} {test}", self.program),
-            None => self.program.clone(),
-        }
-    }
-
-    /// The programs of the other crates come last, because most of them are short.
-    fn start_order(&self) -> (usize, bool, String) {
-        let name = self.name();
-        let first = FIRST.iter().position(|start| name.starts_with(start));
-        (first.unwrap_or(FIRST.len()), self.test.is_none(), name)
-    }
-
-    fn run(&self, output_folder: &Path) -> Result<(), String> {
-        let name = self.name();
-        let failed = |error: std::io::Error| format!("{name}: {error}");
-        // The output goes to a file, because reading a pipe would also wait for processes that the
-        // test has left running.
-        let path = output_folder.join(name.replace("::", ".").replace([' ', '/'], ".") + ".out");
-        let file = File::create(&path).map_err(failed)?;
-        let mut program = plain(&self.executable);
-        match &self.test {
-            Some(test) => program.args(["--exact", test]),
-            // The harness of a stable compiler reports the time of tests only with this variable.
-            None => program
-                .args(["-Zunstable-options", "--report-time"])
-                .env("RUSTC_BOOTSTRAP", "1")
-                // With pauses, a simulation would not replay from its own seed.
-                .env_remove("MILLSTREAM_PAUSE_SEED"),
-        };
-        // A fixed seed, so that a failure is caused by the change under test. `all-properties` uses
-        // random seeds.
-        program
-            .env("PROPTEST_RNG_SEED", "1")
-            .env(clients::VARIABLE, clients::folder()?)
-            .current_dir(&self.folder)
-            .stdin(std::process::Stdio::null())
-            .stdout(file.try_clone().map_err(failed)?)
-            .stderr(file);
-        let (status, time) = times::measure(|| times::status(&mut program));
-        let status = status.map_err(failed)?;
-        let printed = fs::read(&path).map_err(failed)?;
-        let printed = String::from_utf8_lossy(&printed);
-        self.add_times(time, &printed);
-        if status.success() {
-            println!("ok {:6.1} s  {name}", time.wall.as_secs_f64());
-            Ok(())
-        } else {
-            println!("\n== FAILED: {name} ({status})\n{printed}");
-            Err(name)
-        }
-    }
-
-    fn add_times(&self, time: Time, printed: &str) {
-        let program = &self.program;
-        if let Some(test) = &self.test {
-            let module = test.split("::").next().unwrap_or(test);
-            times::add(Table::Programs, &format!("{program} {module}::"), time);
-            times::add(Table::Tests, &self.name(), time);
-            return;
-        }
-        times::add(Table::Programs, program, time);
-        for (test, wall) in printed.lines().filter_map(reported_time) {
-            let cpu = Duration::ZERO;
-            times::add(
-                Table::Tests,
-                &format!("{program} {test}"),
-                Time { wall, cpu },
-            );
-        }
+    times::add(Table::Programs, program, time);
+    for (test, wall) in printed.lines().filter_map(reported_time) {
+        let cpu = Duration::ZERO;
+        times::add(
+            Table::Tests,
+            &format!("{program} {test}"),
+            Time { wall, cpu },
+        );
     }
 }
 
@@ -237,45 +287,6 @@ fn reported_time(line: &str) -> Option<(&str, Duration)> {
     let (test, outcome) = line.strip_prefix("test ")?.split_once(" ... ")?;
     let (_, seconds) = outcome.strip_suffix("s>")?.rsplit_once('<')?;
     Some((test, Duration::from_secs_f64(seconds.parse().ok()?)))
-}
-
-/// Returns when the next job may start. `running` counts the jobs that have not ended.
-fn wait_for_room(running: impl Fn() -> usize) {
-    const POLLS: u32 = 10;
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    loop {
-        let before = cpu_ticks();
-        for _ in 0..POLLS {
-            if running() < cores {
-                return;
-            }
-            std::thread::sleep(LOAD_INTERVAL / POLLS);
-        }
-        // Without `/proc` the load is unknown, and no further job starts.
-        let is_idle = before.zip(cpu_ticks()).is_some_and(|(before, now)| {
-            now.idle.saturating_sub(before.idle) * 100
-                >= now.total.saturating_sub(before.total) * IDLE_PERCENT_MIN
-        });
-        if is_idle && running() < cores * JOBS_PER_CORE_MAX {
-            return;
-        }
-    }
-}
-
-/// CPU time of the machine since its start.
-struct Ticks {
-    idle: u64,
-    total: u64,
-}
-
-fn cpu_ticks() -> Option<Ticks> {
-    let stat = fs::read_to_string("/proc/stat").ok()?;
-    let fields = stat.lines().next()?.split_whitespace();
-    let ticks: Vec<u64> = fields.filter_map(|field| field.parse().ok()).collect();
-    Some(Ticks {
-        idle: *ticks.get(3)?,
-        total: ticks.iter().sum(),
-    })
 }
 
 #[cfg(test)]

@@ -1,26 +1,20 @@
 //! `cargo xtask test` and `cargo xtask lint`: their named steps, in order.
 
-mod filters;
+pub mod filters;
 mod selection;
+mod sets;
 
 pub use selection::Selection;
+pub use sets::{Programs, Set, Test};
 
 use crate::command::{plain, target_folder};
-use crate::programs::{self, Job};
-use crate::{clients, guests, times};
+use crate::{clients, times};
 use std::path::Path;
 
 /// A check: its name, and its command line as a shell would get it, with environment variables in
 /// front. Words are separated by spaces; there are no quotes. The names in [`SERVERS`] and
 /// [`JAVA_PROGRAMS`] stand for their folders.
 struct Check(&'static str, &'static str);
-
-/// A step of `cargo xtask test`.
-enum Step {
-    Tests,
-    Guests,
-    Long(&'static Check),
-}
 
 /// Servers and tools from conda-forge, which are installed for the checks that name them, as in
 /// `MILLSTREAM_TEST_MYSQL={mysql}`.
@@ -60,9 +54,6 @@ const LINTS: &[Check] = &[
         "cargo clippy --workspace --all-targets -- -D warnings",
     ),
 ];
-
-/// Builds the binary that the end-to-end tests start. `cargo run -- demo` does the same build.
-const BUILD: Check = Check("build", "cargo build --bin millstream");
 
 /// Long checks: the same tests with more seeds, rounds and frames. A filter selects every test whose
 /// name contains it, so `clients::` also selects `link_clients::`.
@@ -429,55 +420,8 @@ const LONG: &[Check] = &[
 
 /// Runs the selected lints.
 pub fn lint(root: &Path, selection: &Selection) -> Result<(), String> {
-    let lints = selection.apply(LINTS, |check| check.0)?;
+    let lints = selection.share(selection.apply(LINTS, |check| check.0)?);
     all_passed(lints.iter().map(|check| check.run(root)))
-}
-
-/// Builds the tests, then runs the selected steps, also after one has failed. `all` includes the
-/// long checks.
-pub fn run(root: &Path, selection: &Selection, all: bool) -> Result<(), String> {
-    let mut steps = vec![Step::Tests, Step::Guests];
-    if all {
-        steps.extend(LONG.iter().map(Step::Long));
-    }
-    let steps = selection.apply(&steps, Step::name)?;
-    let jobs = prepare(root)?;
-    all_passed(steps.iter().map(|step| match step {
-        Step::Tests => times::step(step.name(), || programs::run(root, jobs.clone(), &[])),
-        Step::Guests => {
-            eprintln!("== guests: the tests of the guest SDK and of the functions' own sources");
-            times::step(step.name(), || guests::test(root))
-        }
-        Step::Long(check) => check.run(root),
-    }))
-}
-
-/// Builds the tests, then runs the test programs and end-to-end tests that match one of `names`.
-pub fn run_programs(root: &Path, names: &[String]) -> Result<(), String> {
-    let jobs = prepare(root)?;
-    times::step("tests", || programs::run(root, jobs, names))
-}
-
-/// Builds the binary and the tests. Meanwhile it installs the clients and the guest toolchain,
-/// which mostly waits for the network.
-fn prepare(root: &Path) -> Result<Vec<Job>, String> {
-    let install = || {
-        clients::install(root)
-            .and_then(|()| times::step("  install guest toolchain", || guests::install(root)))
-            .inspect_err(|error| {
-                eprintln!(
-                    "{error}
-the build continues, but no test will run"
-                )
-            })
-    };
-    std::thread::scope(|scope| {
-        let installed = scope.spawn(|| times::step("install, beside the builds", install));
-        BUILD.run(root)?;
-        let jobs = times::step("build of the tests", || programs::build(root))?;
-        installed.join().expect("an installation does not panic")?;
-        Ok(jobs)
-    })
 }
 
 fn all_passed(outcomes: impl Iterator<Item = Result<(), String>>) -> Result<(), String> {
@@ -486,16 +430,6 @@ fn all_passed(outcomes: impl Iterator<Item = Result<(), String>>) -> Result<(), 
         Ok(())
     } else {
         Err(errors.join("\n"))
-    }
-}
-
-impl Step {
-    fn name(&self) -> &'static str {
-        match self {
-            Self::Tests => "tests",
-            Self::Guests => "guests",
-            Self::Long(check) => check.0,
-        }
     }
 }
 

@@ -1,5 +1,5 @@
 //! Checks the rules that the compiler does not: dependencies between crates, patches, sizes, names,
-//! links in Markdown, and the list of pages.
+//! links in Markdown, the list of pages, and the budget of the tests.
 
 pub mod contents;
 mod dependencies;
@@ -8,6 +8,7 @@ mod patches;
 mod sources;
 
 use crate::files;
+use crate::programs::first_set::FirstSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -30,6 +31,7 @@ pub fn run(root: &Path) -> Result<(), String> {
     let lock = files::read(&root.join("Cargo.lock"))?;
     violations.extend(patches::check(&manifest, &lock));
     violations.extend(sources::check(&read_files(root, "rs")?));
+    violations.extend(FirstSet::read(root)?.violations());
     let pages = read_files(root, "md")?;
     violations.extend(links::check(root, &pages));
     violations.extend(contents::check(&pages));

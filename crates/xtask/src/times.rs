@@ -7,8 +7,8 @@ use std::process::{Command, ExitStatus};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// Number of rows in the table of the slowest tests.
-const SLOWEST_TESTS: usize = 10;
+/// Number of rows in the tables of the slowest programs and tests.
+const SLOWEST_ROWS: usize = 10;
 
 static ROWS: Mutex<Vec<Row>> = Mutex::new(Vec::new());
 
@@ -61,7 +61,9 @@ pub fn measure<T>(work: impl FnOnce() -> T) -> (T, Time) {
 /// descendants that their parents have waited for.
 #[expect(unsafe_code, reason = "std does not return a child's resource usage")]
 pub fn status(command: &mut Command) -> io::Result<ExitStatus> {
-    let pid = command.spawn()?.id().cast_signed();
+    // A piped input of the child stays open until it has ended.
+    let child = command.spawn()?;
+    let pid = child.id().cast_signed();
     let mut status = 0;
     // SAFETY: `rusage` consists of integers, for which zero is valid.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
@@ -102,8 +104,8 @@ pub fn add(table: Table, name: &str, time: Time) {
 
 /// Prints the tables that have rows.
 pub fn print() {
-    eprint!("{}", format(Table::Programs, usize::MAX));
-    eprint!("{}", format(Table::Tests, SLOWEST_TESTS));
+    eprint!("{}", format(Table::Programs, SLOWEST_ROWS));
+    eprint!("{}", format(Table::Tests, SLOWEST_ROWS));
     eprint!("{}", format(Table::Steps, usize::MAX));
 }
 
@@ -119,7 +121,7 @@ pub fn format(table: Table, rows_max: usize) -> String {
     }
     let title = match table {
         Table::Steps => "step",
-        Table::Programs => "test program (for a module of e2e: the sum of its tests)",
+        Table::Programs => "slowest programs (for a module of e2e: the sum of its tests)",
         Table::Tests => "slowest tests",
     };
     let mut text = format!("\n  wall s    CPU s  {title}\n");

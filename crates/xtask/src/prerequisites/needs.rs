@@ -18,20 +18,14 @@ pub enum Remedy {
     Advice(&'static str),
 }
 
-/// A probe looks in the same places as the tests that use the program.
+/// Needs of the first set. A probe looks in the same places as the tests that use the program.
 pub const NEEDS: &[Need] = &[
     Need("curl 7.82 or later", "curl --version", Packages("curl")),
     Need("git", "has git", Packages("git")),
-    Need("ip", "has ip", Packages("iproute2")),
     Need("kcat", "has kcat", Packages("kcat")),
     Need("kill", "env kill -0 $$", Packages("procps")),
     Need("openssl", "has openssl", Packages("openssl")),
     Need("zstd", "has zstd", Packages("zstd")),
-    Need(
-        "unshare and nsenter",
-        "has unshare nsenter",
-        Packages("util-linux"),
-    ),
     Need(
         "Python 3.11 or later",
         "python3 --version",
@@ -59,17 +53,6 @@ pub const NEEDS: &[Need] = &[
         "Go 1.21 or later",
         "go version",
         Advice("install it from https://go.dev"),
-    ),
-    // Only an attempt shows whether rustup can add the targets, which needs no root.
-    Need(
-        "Rust for WebAssembly",
-        r#"test -d "$(rustc --print target-libdir --target wasm32-unknown-unknown)" ||
-           { has /usr/bin/rustc /usr/bin/cargo && dpkg -s rust-web-src; } ||
-           rustup target add wasm32-unknown-unknown wasm32-wasip2"#,
-        DebianPackages(
-            "rustc-web cargo-web rust-web-src",
-            "run `rustup target add wasm32-unknown-unknown wasm32-wasip2`",
-        ),
     ),
     // Ubuntu's package installs a snap, which needs a running service.
     Need(
@@ -108,6 +91,27 @@ pub const NEEDS: &[Need] = &[
     ),
 ];
 
+/// Further needs of the jobs outside the first set.
+pub const FULL_NEEDS: &[Need] = &[
+    Need("ip", "has ip", Packages("iproute2")),
+    Need(
+        "unshare and nsenter",
+        "has unshare nsenter",
+        Packages("util-linux"),
+    ),
+    // Only an attempt shows whether rustup can add the targets, which needs no root.
+    Need(
+        "Rust for WebAssembly",
+        r#"test -d "$(rustc --print target-libdir --target wasm32-unknown-unknown)" ||
+           { has /usr/bin/rustc /usr/bin/cargo && dpkg -s rust-web-src; } ||
+           rustup target add wasm32-unknown-unknown wasm32-wasip2"#,
+        DebianPackages(
+            "rustc-web cargo-web rust-web-src",
+            "run `rustup target add wasm32-unknown-unknown wasm32-wasip2`",
+        ),
+    ),
+];
+
 /// Installs the servers of the long tests.
 pub const MICROMAMBA: Need = Need(
     "micromamba",
@@ -115,7 +119,7 @@ pub const MICROMAMBA: Need = Need(
     Advice("install it as https://mamba.readthedocs.io says"),
 );
 
-/// The tests make their networks and small disks in user namespaces.
+/// Tests outside the first set make their networks and small disks in user namespaces.
 pub const NAMESPACE_PROBE: &str = "unshare --map-root-user --net --mount mount -t tmpfs tmpfs /tmp";
 
 /// Kernel settings, each with the value that forbids user namespaces and one that allows them.

@@ -28,12 +28,18 @@ pub fn check(root: &Path, arguments: &str) -> Result<(), String> {
     check_list(&words, &listed, &ignored)
 }
 
-fn check_list(words: &[&str], listed: &str, ignored: &str) -> Result<(), String> {
-    let tests: Vec<&str> = listed
+/// Returns the tests in the output of `--list`, without those in the output of `--list --ignored`.
+pub fn runnable<'a>(listed: &'a str, ignored: &str) -> Vec<&'a str> {
+    listed
         .lines()
         .filter(|line| !ignored.lines().any(|ignored| ignored == *line))
         .filter_map(|line| line.strip_suffix(": test"))
-        .collect();
+        .collect()
+}
+
+/// Like [`check`], for the lists that a test program has printed.
+pub fn check_list(words: &[&str], listed: &str, ignored: &str) -> Result<(), String> {
+    let tests = runnable(listed, ignored);
     let mut words = words.iter();
     while let Some(word) = words.next() {
         if WITH_VALUE.contains(word) {

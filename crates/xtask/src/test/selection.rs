@@ -9,7 +9,7 @@ pub struct Selection {
     /// Leave out these steps.
     #[arg(long, value_name = "NAME", num_args = 1..)]
     skip: Vec<String>,
-    /// Run one of several shares of the steps: `2/6` is every sixth step, from the second on.
+    /// Run one of several shares of the jobs and long checks: `2/6` is every sixth, from the second on.
     #[arg(long, value_name = "N/COUNT", default_value = "1/1", value_parser = Shard::parse)]
     shard: Shard,
 }
@@ -38,13 +38,17 @@ impl Selection {
         };
         let skipped = positions(&names, &self.skip)?;
         chosen.retain(|at| !skipped.contains(at));
-        let Shard { index, count } = self.shard;
-        let share = chosen.into_iter().skip(index).step_by(count);
-        let selected: Vec<&T> = share.map(|at| &steps[at]).collect();
+        let selected: Vec<&T> = chosen.into_iter().map(|at| &steps[at]).collect();
         if selected.is_empty() {
-            return Err("`--skip` and `--shard` leave no step".to_owned());
+            return Err("`--skip` leaves no step".to_owned());
         }
         Ok(selected)
+    }
+
+    /// Returns the items that belong to the selected shard.
+    pub fn share<T>(&self, items: impl IntoIterator<Item = T>) -> Vec<T> {
+        let Shard { index, count } = self.shard;
+        items.into_iter().skip(index).step_by(count).collect()
     }
 }
 
@@ -94,7 +98,7 @@ mod tests {
         let words = ["xtask"].into_iter().chain(options.split_whitespace());
         let selection = Args::try_parse_from(words).ok()?.selection;
         let steps = ["log", "log-kills", "view-kills", "fuzz"];
-        let selected = selection.apply(&steps, |name| name).ok()?;
+        let selected = selection.share(selection.apply(&steps, |name| name).ok()?);
         Some(Vec::from_iter(selected.into_iter().copied()).join(" "))
     }
 
@@ -110,7 +114,7 @@ mod tests {
             ("--skip lake", None),
             ("--shard 0/2", None),
             ("--shard 3/2", None),
-            ("--shard 5/5", None),
+            ("--only log --skip log", None),
         ] {
             assert_eq!(select(options).as_deref(), expected, "{options}");
         }
