@@ -5,6 +5,7 @@ use crate::{Cancel, OtherNodes, Ports};
 use futures::{FutureExt, StreamExt, stream};
 use millstream_access::{Caller, Right, Target, Transfer};
 use millstream_quorum::Handle as Quorum;
+use millstream_runtime::Publish;
 use millstream_sql::system_rows::QueryRow;
 use millstream_sql::{Error, QueryStream, Rows, batch_bytes};
 use millstream_types::{ErrorKind, TimestampMs};
@@ -143,7 +144,7 @@ impl Queries {
 
     fn end(&self, running_query: &RunningQuery, reason: Error) {
         self.running.lock().remove(&running_query.row.id);
-        running_query.cancelled.send_replace(Some(reason));
+        running_query.cancelled.publish(Some(reason));
         running_query.query.lock().take();
     }
 

@@ -10,6 +10,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use millstream_metadata::Image;
 use millstream_peer::{Api, Call};
+use millstream_runtime::Publish;
 use millstream_task::Error;
 use millstream_types::{BrokerId, Offset, TopicPartition};
 use parking_lot::Mutex;
@@ -175,7 +176,7 @@ impl State {
                 self.known.insert(position.0, bounds);
             }
             if let Some(waiters) = self.waiters.remove(&position) {
-                waiters.send_replace(Some(outcome.map(drop)));
+                waiters.publish(Some(outcome.map(drop)));
             }
         }
         for position in sent {

@@ -10,6 +10,7 @@ mod compute;
 mod disk;
 mod folder_lock;
 mod pause;
+mod publish;
 mod random;
 mod real_disk;
 mod reserve;
@@ -23,6 +24,7 @@ pub use compute::{Compute, ComputeError};
 pub use disk::{Disk, DiskFile, DiskWork, EntryKind, FileRange, OpenMode};
 pub use folder_lock::{LOCK_FILE, lock_folder};
 pub use pause::Pause;
+pub use publish::Publish;
 pub use random::{Random, SeededRandom, SystemRandom};
 pub use real_disk::{RealDisk, create_private_folder};
 pub use reserve::{

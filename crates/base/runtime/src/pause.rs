@@ -12,7 +12,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-const PORTS: usize = Pause::Database as usize + 1;
+const PORTS: usize = Pause::Publication as usize + 1;
 
 static GENERATORS: LazyLock<Option<[SeededRandom; PORTS]>> = LazyLock::new(|| {
     let seed = std::env::var_os("MILLSTREAM_PAUSE_SEED").filter(|seed| !seed.is_empty())?;
@@ -32,6 +32,8 @@ pub enum Pause {
     ObjectStore,
     /// A connector's query of a database.
     Database,
+    /// A new value in a `watch` channel: see [`crate::Publish`].
+    Publication,
 }
 
 impl Pause {
@@ -54,7 +56,7 @@ impl Pause {
         }
     }
 
-    fn next(self) -> Option<Duration> {
+    pub(crate) fn next(self) -> Option<Duration> {
         self.draw(GENERATORS.as_ref()?)
     }
 
@@ -66,6 +68,7 @@ impl Pause {
             Self::Disk => (40, 40),
             Self::ObjectStore => (8, 80),
             Self::Database => (8, 60),
+            Self::Publication => (3, 10),
         };
         let random = &generators[self as usize];
         (random.below(one_in) == 0).then(|| Duration::from_millis(1 + random.below(ms_max)))

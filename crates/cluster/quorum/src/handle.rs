@@ -14,7 +14,7 @@ use crate::restore::member_check::{StartState, forked};
 use crate::rpc::inbound::{Inbound, IncomingSnapshot};
 use crate::{BalancerState, Config, Error};
 use millstream_metadata::{Decision, Image, brokers};
-use millstream_runtime::{DiskFile, Runtime, Tasks};
+use millstream_runtime::{DiskFile, Publish, Runtime, Tasks};
 use millstream_types::{
     BrokerEpoch, BrokerId, ClusterId, DirectoryId, FolderIdentity, TimestampMs,
 };
@@ -297,7 +297,7 @@ impl Handle {
     pub async fn heartbeat(&self, want_fence: bool) -> Result<bool, Error> {
         let epoch = self.broker_epoch().unwrap_or(BrokerEpoch::NONE);
         if want_fence {
-            self.0.is_active.send_replace(false);
+            self.0.is_active.publish(false);
         }
         let request = brokers::Heartbeat {
             broker: self.node_id(),
@@ -310,7 +310,7 @@ impl Handle {
             Err(Error::Unknown) => self.ask(request).await?,
             outcome => outcome?,
         };
-        self.0.is_active.send_replace(!want_fence);
+        self.0.is_active.publish(!want_fence);
         Ok(is_fenced)
     }
 

@@ -9,7 +9,7 @@ use crate::shard::{JobRunner, Shard};
 use crate::slot::Slot;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use millstream_runtime::Clock;
+use millstream_runtime::{Clock, Publish};
 use millstream_types::PartitionIndex;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -35,19 +35,19 @@ impl<S: Shard> Driver<S> {
                 Ok(shard) => {
                     let count = shard.count();
                     self.slot.install(shard);
-                    self.changes.send_modify(|count| *count += 1);
+                    self.changes.publish_with(|count| *count += 1);
                     tracing::debug!(topic = S::TOPIC, partition = %self.index, count, "{} loaded", S::ENTRY_NAME);
                     backoff.reset();
                     let cause = self.drive().await;
                     tracing::warn!(topic = S::TOPIC, partition = %self.index, %cause, "{} are loaded again after a failed write", S::ENTRY_NAME);
                     self.slot.unload();
-                    self.changes.send_modify(|count| *count += 1);
+                    self.changes.publish_with(|count| *count += 1);
                 }
                 Err(cause) => {
                     tracing::error!(topic = S::TOPIC, partition = %self.index, %cause, "{} could not be loaded; trying again", S::ENTRY_NAME);
                     if let LogError::Corrupt(cause) = cause {
                         self.slot.set_damaged(cause);
-                        self.changes.send_modify(|count| *count += 1);
+                        self.changes.publish_with(|count| *count += 1);
                     }
                 }
             }

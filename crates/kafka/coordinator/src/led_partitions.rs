@@ -10,7 +10,7 @@ use crate::remote::{Remote, Stamp, Target};
 use crate::shard::{JobRunner, Shard, Unavailable};
 use crate::slot::Slot;
 use millstream_peer::Call;
-use millstream_runtime::{Runtime, Tasks};
+use millstream_runtime::{Publish, Runtime, Tasks};
 use millstream_types::PartitionIndex;
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
@@ -74,7 +74,7 @@ impl<S: Shard> LedPartitions<S> {
         self.led
             .write()
             .insert(index, LedPartition { slot, log, tasks });
-        self.ports.changes.send_modify(|count| *count += 1);
+        self.ports.changes.publish_with(|count| *count += 1);
     }
 
     /// Stops leading partition `index`.
@@ -84,7 +84,7 @@ impl<S: Shard> LedPartitions<S> {
         };
         led.tasks.stop();
         led.slot.close();
-        self.ports.changes.send_modify(|count| *count += 1);
+        self.ports.changes.publish_with(|count| *count += 1);
     }
 
     /// Returns whether this node has taken over partition `index`.

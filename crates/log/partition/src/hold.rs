@@ -4,6 +4,7 @@
 use crate::partition::Partition;
 use crate::{PartitionHandle, Partitions};
 use async_trait::async_trait;
+use millstream_runtime::Publish;
 use millstream_storage::{Cleanup, Positions, Removal};
 use millstream_types::{Offset, TopicPartition};
 use std::sync::Arc;
@@ -32,7 +33,7 @@ impl Partitions {
     /// Connects or disconnects the port of [`crate::Config::has_readers`].
     pub fn set_readers(&self, readers: Option<Arc<dyn Readers>>) {
         if let Some(port) = &self.0.readers {
-            port.send_replace(readers);
+            port.publish(readers);
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::leader::throttle::Backlog;
 use crate::leader::waiting_appends::WaitingAppends;
 use crate::{Bounds, ColdReader, Error, Meter, producers};
 use millstream_replica::{Assignment, Change, Replica};
-use millstream_runtime::Runtime;
+use millstream_runtime::{Publish, Runtime};
 use millstream_storage::{Cleanup, Log};
 use millstream_txn::Producers;
 use millstream_types::{BrokerId, Offset, TopicConfig, TopicPartition};
@@ -210,7 +210,7 @@ impl Partition {
             self.update_first_unstable(&producers);
         }
         let mut moved = false;
-        self.high_watermark.send_if_modified(|published| {
+        self.high_watermark.publish_if(|published| {
             moved = *published != now && !self.closed.load(Ordering::Acquire);
             if moved {
                 *published = now;
@@ -251,7 +251,7 @@ impl Partition {
     /// Closes the partition on this broker. Waiting requests fail with `Closed`.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
-        self.high_watermark.send_replace(Offset::NONE);
+        self.high_watermark.publish(Offset::NONE);
         self.waiting_appends.wake_all();
         self.observers.note(true);
     }

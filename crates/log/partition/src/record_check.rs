@@ -14,6 +14,7 @@ use crate::writer::{self, Entry};
 use crate::{Error, Partitions};
 use async_trait::async_trait;
 use millstream_record::{Batch, Columns};
+use millstream_runtime::Publish;
 use millstream_txn::Verdict;
 use millstream_types::{PartitionIndex, ProducerEpoch, ProducerId, TopicConfig};
 use std::collections::VecDeque;
@@ -79,7 +80,7 @@ pub(crate) struct CheckQueue {
 impl Partitions {
     /// Connects the check. Until then, appends to the topics that need it wait.
     pub fn set_record_check(&self, check: Arc<dyn RecordCheck>) {
-        self.0.record_check.send_replace(Some(check));
+        self.0.record_check.publish(Some(check));
     }
 
     /// Returns the check if it is connected.

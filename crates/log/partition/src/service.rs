@@ -20,7 +20,7 @@ use crate::{
 };
 use futures::future::join_all;
 use millstream_metadata::Image;
-use millstream_runtime::{Runtime, Tasks};
+use millstream_runtime::{Publish, Runtime, Tasks};
 use millstream_telemetry::Metrics;
 use millstream_types::{PartitionIndex, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
@@ -401,7 +401,7 @@ impl Partitions {
     /// The first error. The next start recovers the logs of that data folder.
     pub async fn close(&self) -> Result<(), Error> {
         // The ports refer to these partitions.
-        self.0.record_check.send_replace(None);
+        self.0.record_check.publish(None);
         self.set_readers(None);
         let in_time = self.0.tasks.stop_and_wait(STOP_LIMIT).await;
         let closing = self
@@ -433,7 +433,7 @@ impl Shared {
 
     /// Notifies the receivers of [`Partitions::changes`].
     pub(crate) fn changed(&self) {
-        self.changes.send_modify(|count| *count += 1);
+        self.changes.publish_with(|count| *count += 1);
     }
 }
 

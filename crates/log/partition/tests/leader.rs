@@ -12,7 +12,7 @@ use millstream_partition::{
     LeaderSession, Leaders, Origin, PartitionHandle, Partitions,
 };
 use millstream_record::{Batch, BatchBuilder, Codec};
-use millstream_runtime::{Runtime, SimDisk};
+use millstream_runtime::{Publish, Runtime, SimDisk};
 use millstream_telemetry::Metrics;
 use millstream_types::{
     BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId,
@@ -96,7 +96,7 @@ impl Controller for TestController {
 impl TestController {
     fn decide(&self, records: &[Record]) {
         self.image
-            .send_modify(|image| Arc::make_mut(image).replay_all(records).unwrap());
+            .publish_with(|image| Arc::make_mut(image).replay_all(records).unwrap());
     }
 }
 

@@ -9,7 +9,7 @@ use millstream_partition::{
     PartitionHandle, Partitions, ReadRequest,
 };
 use millstream_record::{Batch, BatchBuilder, Codec};
-use millstream_runtime::{Runtime, SimDisk};
+use millstream_runtime::{Publish, Runtime, SimDisk};
 use millstream_telemetry::Metrics;
 use millstream_types::{
     BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch,
@@ -168,7 +168,7 @@ impl Node {
         let mut changes = self.partitions.changes();
         changes.borrow_and_update();
         self.image
-            .send_modify(|image| Arc::make_mut(image).replay_all(records).unwrap());
+            .publish_with(|image| Arc::make_mut(image).replay_all(records).unwrap());
         tokio::time::timeout(Duration::from_secs(60), changes.changed())
             .await
             .expect("followed in time")

@@ -19,7 +19,7 @@ use millstream_partition::{
 };
 use millstream_record::Batch;
 use millstream_replica::Error as Refused;
-use millstream_runtime::{Fault, Runtime, SimDisk};
+use millstream_runtime::{Fault, Publish, Runtime, SimDisk};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition};
 use std::sync::Arc;
 use std::time::Duration;
@@ -371,7 +371,7 @@ async fn a_new_topic_is_opened_with_its_options() {
     ));
     let limit = Duration::from_secs(5);
     let (ready, _) = tokio::join!(node.partitions.ready(partition, limit), async {
-        node.image.send_replace(Arc::new(next))
+        node.image.publish(Arc::new(next))
     });
     let handle = ready.unwrap();
     assert_eq!(handle.validation_rules().batch_bytes_max, 1_048_588);

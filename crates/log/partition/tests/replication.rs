@@ -18,7 +18,7 @@ use millstream_partition::{
 };
 use millstream_record::{Batch, BatchBuilder, Codec, split};
 use millstream_replica::Acks;
-use millstream_runtime::{Disk, Fault};
+use millstream_runtime::{Disk, Fault, Publish};
 use millstream_txn::{Marker, Outcome, VerificationRequest, Version};
 use millstream_types::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId,
@@ -580,7 +580,7 @@ async fn a_disk_that_does_not_answer_delays_no_failover() {
     cluster.elect(B, &[A, B]).await;
     cluster.produce(B, &["served"]).await;
     assert!(cluster.partitions(B).get(NEW).is_err());
-    disk.is_released.send_replace(true);
+    disk.is_released.publish(true);
     cluster.equal(NEW).await;
 }
 

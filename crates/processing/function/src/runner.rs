@@ -4,6 +4,7 @@ use crate::pool::Mode;
 use crate::{Caller, FunctionSpec, Ports};
 use async_trait::async_trait;
 use millstream_record::{Columns, Outcome};
+use millstream_runtime::Publish;
 use millstream_task::{
     Deployment, DeploymentKind, Error, FunctionReference, FunctionRunner, FunctionUse,
     OpenFunction, OperatorError, Origin,
@@ -124,7 +125,7 @@ impl Runner {
     async fn keep_open(self, key: Key, opened: watch::Sender<Opening>) {
         let clock = &self.ports.engine.runtime().clock;
         let result = self.prepare(&key).await;
-        opened.send_replace(Some(result.clone()));
+        opened.publish(Some(result.clone()));
         loop {
             clock.sleep(TICK).await;
             let Ok(caller) = &result else {

@@ -4,7 +4,7 @@
 use crate::Error;
 use crate::limits::WAITING_MAX;
 use futures::future::BoxFuture;
-use millstream_runtime::{Claimant, Clock, NoSlot, Slot, Slots};
+use millstream_runtime::{Claimant, Clock, NoSlot, Publish, Slot, Slots};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -116,7 +116,7 @@ impl Admission {
             let evicted = idlest
                 .filter(|permit| permit.idle_time() >= Some(self.idle_max))
                 .ok_or(refusal)?;
-            evicted.is_evicted.send_replace(true);
+            evicted.is_evicted.publish(true);
             evicted.slot.lock().take();
             self.slots.take(claimant)
         });

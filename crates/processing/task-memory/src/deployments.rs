@@ -1,6 +1,7 @@
 //! In-memory deployment store.
 
 use async_trait::async_trait;
+use millstream_runtime::Publish;
 use millstream_task::{Deployment, DeploymentKey, DeploymentStore, Error};
 use millstream_types::ErrorKind;
 use tokio::sync::watch;
@@ -34,7 +35,7 @@ impl DeploymentStore for MemoryDeployments {
 
     async fn put(&self, deployment: Deployment) -> Result<(), Error> {
         let mut outcome = Ok(());
-        self.stored.send_if_modified(|stored| {
+        self.stored.publish_if(|stored| {
             let place = stored.binary_search_by(|each| each.key.cmp(&deployment.key));
             let before = place.ok().map(|at| stored[at].generation);
             let follows = match before {
@@ -57,7 +58,7 @@ impl DeploymentStore for MemoryDeployments {
     }
 
     async fn delete(&self, key: &DeploymentKey) -> Result<(), Error> {
-        let found = self.stored.send_if_modified(|stored| {
+        let found = self.stored.publish_if(|stored| {
             let before = stored.len();
             stored.retain(|each| each.key != *key);
             stored.len() < before

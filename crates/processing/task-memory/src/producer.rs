@@ -4,6 +4,7 @@ use crate::log::TxnState;
 use crate::topics::{Operation, State};
 use async_trait::async_trait;
 use millstream_record::Columns;
+use millstream_runtime::Publish;
 use millstream_task::{CommittedOffset, Error, Producer};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
 use parking_lot::Mutex;
@@ -106,7 +107,7 @@ impl Producer for MemoryProducer {
         }
         let answered = state.fault(Operation::Ended);
         drop(state);
-        self.changed.send_modify(|count| *count += 1);
+        self.changed.publish_with(|count| *count += 1);
         answered
     }
 

@@ -4,6 +4,7 @@ use crate::log::{Log, TxnState};
 use crate::producer::{MemoryProducer, ProducerState};
 use async_trait::async_trait;
 use millstream_record::Columns;
+use millstream_runtime::Publish;
 use millstream_task::{
     Bounds, CommittedOffset, Compaction, Error, Fetched, Producer, TopicView, Topics,
 };
@@ -229,7 +230,7 @@ impl MemoryTopics {
     }
 
     fn tick(&self) {
-        self.changed.send_modify(|count| *count += 1);
+        self.changed.publish_with(|count| *count += 1);
     }
 }
 

@@ -3,7 +3,7 @@
 //! test can check the results for that time.
 
 use async_trait::async_trait;
-use millstream_runtime::{Clock, SystemClock};
+use millstream_runtime::{Clock, Publish, SystemClock};
 use millstream_types::TimestampMs;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,13 +66,13 @@ impl TestClock {
 
     /// Moves the wall time.
     pub fn set(&self, now: TimestampMs) {
-        self.shared.send_modify(|shared| shared.now = now);
+        self.shared.publish_with(|shared| shared.now = now);
     }
 
     /// Returns when every running stateful task has read its inputs to their end, fired its due
     /// timers, flushed at the present time and committed.
     pub async fn round(&self) -> Round {
-        self.shared.send_modify(|shared| shared.round += 1);
+        self.shared.publish_with(|shared| shared.round += 1);
         self.until(|shared| shared.members.keys().all(|id| !shared.awaits(*id)))
             .await;
         let shared = self.shared.borrow();
@@ -86,7 +86,7 @@ impl TestClock {
 
     pub(crate) fn join(self: &Arc<Self>) -> Member {
         let mut id = 0;
-        self.shared.send_modify(|shared| {
+        self.shared.publish_with(|shared| {
             shared.last_member += 1;
             id = shared.last_member;
             shared.members.insert(id, Report::default());
@@ -151,7 +151,7 @@ impl Member {
             commits,
             next_timer,
         };
-        self.clock.shared.send_modify(|shared| {
+        self.clock.shared.publish_with(|shared| {
             shared.members.insert(self.id, report);
         });
     }
@@ -159,7 +159,7 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        self.clock.shared.send_modify(|shared| {
+        self.clock.shared.publish_with(|shared| {
             shared.members.remove(&self.id);
         });
     }

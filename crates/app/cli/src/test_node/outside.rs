@@ -7,6 +7,7 @@
 
 use crate::error::Error;
 use bytes::Bytes;
+use millstream_runtime::Publish;
 use millstream_server::Environment;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,12 +39,12 @@ struct State {
 impl Outside {
     pub fn add_answers(&self, answers: &BTreeMap<String, Answer>) {
         self.0
-            .send_modify(|state| state.answers.extend(answers.clone()));
+            .publish_with(|state| state.answers.extend(answers.clone()));
     }
 
     pub fn set_variables(&self, variables: &BTreeMap<String, String>) {
         self.0
-            .send_modify(|state| state.variables.clone_from(variables));
+            .publish_with(|state| state.variables.clone_from(variables));
     }
 
     pub(super) fn environment(self: Arc<Self>) -> Environment {
@@ -105,7 +106,7 @@ impl Outside {
         let answer = best.map(|(_, answer)| answer.clone());
         drop(state);
         if answer.is_none() {
-            self.0.send_modify(|state| {
+            self.0.publish_with(|state| {
                 state.unanswered.get_or_insert(request);
             });
         }

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use millstream_metadata::deployments::{Delete, Put, has_tasks};
 use millstream_metadata::{DeploymentKey as StoredKey, DeploymentRecord, Image, links};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
-use millstream_runtime::Tasks;
+use millstream_runtime::{Publish, Tasks};
 use millstream_task::{Deployment, DeploymentKey, DeploymentStore, Error};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
@@ -44,7 +44,7 @@ impl QuorumDeployments {
         let image = self.quorum.image();
         let changed = known.deployments().changed_keys(image.deployments());
         if !changed.is_empty() {
-            self.current.send_modify(|all| {
+            self.current.publish_with(|all| {
                 for key in changed {
                     if let Some(old) = stored_deployment(&known, key)
                         && let Ok(at) = all.binary_search_by(|one| one.key.cmp(&old.key))

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use millstream_operations::{ComputedGauges, GroupDetail, Problem};
 use millstream_quorum::Handle as Quorum;
 use millstream_router::Router;
+use millstream_runtime::Publish;
 use millstream_telemetry::{GaugeDef, Metrics, Readings, catalogue};
 use millstream_types::BrokerId;
 use std::collections::BTreeMap;
@@ -225,6 +226,6 @@ impl ComputedGauges for NodeGauges {
         };
         let (survey, ()) = tokio::join!(survey, self.refresh_groups_and_topics());
         let local = self.problems.local().await;
-        self.found.send_replace((local, survey));
+        self.found.publish((local, survey));
     }
 }

@@ -17,7 +17,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use millstream_admin::{Hosts, Node as Api, Peer};
 use millstream_net::Tls;
-use millstream_runtime::{Clock, Runtime, Tasks};
+use millstream_runtime::{Clock, Publish, Runtime, Tasks};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -148,7 +148,7 @@ impl Routers {
         self.clients.0.store(other.clients.0.load_full());
         self.probes.0.store(other.probes.0.load_full());
         self.nodes.0.store(other.nodes.0.load_full());
-        self.replaced.send_replace(true);
+        self.replaced.publish(true);
     }
 }
 

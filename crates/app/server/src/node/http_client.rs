@@ -3,7 +3,7 @@
 use super::admission::Ticket;
 use millstream_access::Caller;
 use millstream_admin::ClientConnection;
-use millstream_runtime::{Shutdown, Slot, Slots};
+use millstream_runtime::{Publish, Shutdown, Slot, Slots};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
@@ -85,7 +85,7 @@ impl ClientConnection for HttpClient {
             *slot = Some((claimant.user, taken));
         }
         self.ticket.logged_in();
-        self.caller.send_replace(Some(caller.clone()));
+        self.caller.publish(Some(caller.clone()));
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use crate::raft_types::{Peer, ReplicaId};
 use crate::rpc::network::listener_address;
 use crate::{Error, Handle, Unfence};
 use millstream_metadata::{Error as Refusal, brokers};
+use millstream_runtime::Publish;
 use millstream_types::{BrokerId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -165,7 +166,7 @@ impl Handle {
                 }
                 Ok(epoch) => {
                     self.note_majority();
-                    shared.broker_epoch.send_replace(Some(epoch));
+                    shared.broker_epoch.publish(Some(epoch));
                     return Ok(());
                 }
                 // The same incarnation can register again, so an unknown outcome does no harm.

@@ -9,6 +9,7 @@
 use crate::{Error, Handle};
 use futures::future::join_all;
 use millstream_metadata::Image;
+use millstream_runtime::Publish;
 use millstream_types::BrokerId;
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
@@ -69,7 +70,7 @@ impl Handle {
             let is_lasting = health.blocks_metadata
                 && earlier.is_some_and(|earlier| earlier.health.blocks_metadata);
             let withdraws = is_lasting && self.others_can_take_over().await;
-            match (shared.is_withdrawn.send_replace(withdraws), withdraws) {
+            match (shared.is_withdrawn.publish(withdraws), withdraws) {
                 (false, true) => {
                     tracing::error!(
                         problem = health.problem,

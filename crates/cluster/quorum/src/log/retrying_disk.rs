@@ -5,7 +5,9 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_runtime::{Clock, Disk, DiskFile, DiskWork, EntryKind, OpenMode, release_reserve};
+use millstream_runtime::{
+    Clock, Disk, DiskFile, DiskWork, EntryKind, OpenMode, Publish, release_reserve,
+};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
@@ -41,7 +43,7 @@ impl FreeSpace {
 
     /// Sets whether writes wait for free space or fail.
     pub(crate) fn set_waits(&self, waits: bool) {
-        self.waits.send_replace(waits);
+        self.waits.publish(waits);
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -69,13 +71,13 @@ impl FreeSpace {
                 }
                 Err(error) if is_full(&error) && *waits.borrow_and_update() => error,
                 outcome => {
-                    if outcome.is_ok() && self.is_full() && self.is_full.send_replace(false) {
+                    if outcome.is_ok() && self.is_full() && self.is_full.publish(false) {
                         tracing::info!(folder = %self.folder.display(), "the metadata can be written again");
                     }
                     return outcome;
                 }
             };
-            if !self.is_full.send_replace(true) {
+            if !self.is_full.publish(true) {
                 tracing::error!(folder = %self.folder.display(), %error, "the disk is full: topics, deployments and other metadata can't be changed until there is free space");
             }
             tokio::select! {

@@ -8,7 +8,7 @@ use crate::raft_types::{
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use millstream_metadata::{Image, Record};
-use millstream_runtime::Runtime;
+use millstream_runtime::{Publish, Runtime};
 use millstream_types::ControllerEpoch;
 use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -106,10 +106,8 @@ impl StateMachine {
     }
 
     fn publish(&self) {
-        self.published
-            .image
-            .send_replace(Arc::new(self.image.clone()));
-        self.published.progress.send_replace(self.progress);
+        self.published.image.publish(Arc::new(self.image.clone()));
+        self.published.progress.publish(self.progress);
     }
 
     /// Applies one entry. After an error the state is unchanged.

@@ -19,7 +19,7 @@ use crate::{Config, Error, Handle};
 use futures::future::join_all;
 use millstream_metadata::{Image, Partition, Record};
 use millstream_peer::Api;
-use millstream_runtime::{Disk, EntryKind};
+use millstream_runtime::{Disk, EntryKind, Publish};
 use millstream_types::{BrokerEpoch, BrokerId, DirectoryId, FolderIdentity};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
@@ -345,7 +345,7 @@ impl Handle {
             {
                 tracing::warn!(%error, "could not store that the data folder is an old copy");
             }
-            shared.diverged.send_replace(true);
+            shared.diverged.publish(true);
         }
         Err(self.old_copy())
     }
@@ -373,7 +373,7 @@ impl Handle {
         {
             tracing::warn!(%error, "could not store that the cluster has overwritten committed entries of this node");
         }
-        shared.forked.send_replace(true);
+        shared.forked.publish(true);
         Err(forked(&shared.config))
     }
 

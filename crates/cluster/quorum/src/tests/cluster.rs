@@ -7,7 +7,7 @@ use crate::log::state_machine::Progress;
 use crate::{Config, Error, Handle, QuorumState};
 use millstream_metadata::{Image, brokers, topics};
 use millstream_peer::Api;
-use millstream_runtime::{Clock, Runtime, SimDisk};
+use millstream_runtime::{Clock, Publish, Runtime, SimDisk};
 use millstream_types::{BrokerId, TimestampMs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,10 +111,10 @@ fn a_controller_fences_although_its_progress_is_published_late() {
         // The state at the start of a term, if the state machine's thread pauses between the image
         // and the progress.
         let published = &controller.shared().published;
-        let progress = published.progress.send_replace(Progress::default());
-        published.image.send_modify(|_| ());
+        let progress = published.progress.publish(Progress::default());
+        published.image.publish_with(|_| ());
         runtime.clock.sleep(Duration::from_secs(1)).await;
-        published.progress.send_replace(progress);
+        published.progress.publish(progress);
         cluster.net.isolate(3);
         until(&runtime, controller, |image| !image.is_alive(BrokerId(3))).await;
     });
@@ -130,7 +130,7 @@ fn a_broker_that_is_fenced_before_it_counts_as_active_returns() {
         third.heartbeat(true).await.unwrap();
         runtime.clock.sleep(Duration::from_secs(1)).await;
         assert!(!third.image().is_alive(BrokerId(3)));
-        third.shared().is_active.send_replace(true);
+        third.shared().is_active.publish(true);
         until(&runtime, third, |image| image.is_alive(BrokerId(3))).await;
     });
 }

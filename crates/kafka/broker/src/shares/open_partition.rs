@@ -4,6 +4,7 @@ use crate::codes::Failure;
 use crate::shares::writes::Queue;
 use millstream_group::share::{Acknowledgement, ShareKey, SharePartition};
 use millstream_partition::PartitionHandle;
+use millstream_runtime::Publish;
 use millstream_types::LeaderEpoch;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -111,7 +112,7 @@ impl OpenPartition {
 
     /// Notifies waiting requests that new records may be available.
     pub(super) fn notify_readers(&self) {
-        self.records_available.send_modify(|count| *count += 1);
+        self.records_available.publish_with(|count| *count += 1);
     }
 
     /// Applies acknowledgements of `member`. The receiver returns the result of the write; it is

@@ -12,7 +12,7 @@ use millstream_metadata::{
 };
 use millstream_partition::{ClusterPorts, Config, Controller, Deps, Folders, Layout, Partitions};
 use millstream_peer::{Error as CallError, Handlers, Request, Transport};
-use millstream_runtime::{Clock, Random, Runtime};
+use millstream_runtime::{Clock, Publish, Random, Runtime};
 use millstream_telemetry::Metrics;
 use millstream_types::{
     BrokerEpoch, BrokerId, DirectoryId, PartitionIndex, TopicId, TopicPartition,
@@ -90,8 +90,8 @@ impl Process {
                 self.host.sleep(RETRY_PAUSE).await;
                 continue;
             }
-            self.image.send_replace(image);
-            self.applied.send_replace(commits);
+            self.image.publish(image);
+            self.applied.publish(commits);
             log.changed().await.unwrap();
         }
     }

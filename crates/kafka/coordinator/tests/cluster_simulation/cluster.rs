@@ -11,7 +11,7 @@ use millstream_metadata::brokers::FormCluster;
 use millstream_metadata::topics::{Create, Layout};
 use millstream_metadata::{AUTOMATIC, Partition, PartitionChange, Record};
 use millstream_partition::{Bounds, PartitionHandle};
-use millstream_runtime::{Random, SeededRandom, SimDisk};
+use millstream_runtime::{Publish, Random, SeededRandom, SimDisk};
 use millstream_types::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_types::{BrokerId, ClusterId, Offset, PartitionIndex, TopicId, TopicPartition};
 use parking_lot::Mutex;
@@ -176,7 +176,7 @@ impl Cluster {
             .process
             .get_or_insert_with(start)
             .state
-            .send_replace(State::Running);
+            .publish(State::Running);
     }
 
     /// Ends a process without closing anything.
@@ -184,7 +184,7 @@ impl Cluster {
         let mut machine = self.machines[host_index].lock();
         machine.broker = None;
         if let Some(host) = machine.process.take() {
-            host.state.send_replace(State::Dead);
+            host.state.publish(State::Dead);
             host.tasks.stop();
         }
     }

@@ -4,7 +4,7 @@
 use crate::cluster_simulation::network::{Host, State, text};
 use millstream_metadata::brokers::{Fence, Heartbeat};
 use millstream_metadata::{Command, Image, Record};
-use millstream_runtime::Clock;
+use millstream_runtime::{Clock, Publish};
 use millstream_types::BrokerId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -56,7 +56,7 @@ impl Controller {
     }
 
     pub fn commit(&self, records: &[Record]) {
-        self.log.send_modify(|(commits, image)| {
+        self.log.publish_with(|(commits, image)| {
             Arc::make_mut(image).replay_all(records).unwrap();
             *commits += 1;
         });

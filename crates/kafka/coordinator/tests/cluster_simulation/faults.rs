@@ -3,7 +3,7 @@
 use crate::cluster_simulation::DURATION;
 use crate::cluster_simulation::cluster::{BROKERS, CLIENTS, Cluster};
 use crate::cluster_simulation::network::{Links, State};
-use millstream_runtime::{Clock, Disk, Fault, Random, SeededRandom};
+use millstream_runtime::{Clock, Disk, Fault, Publish, Random, SeededRandom};
 use millstream_types::Offset;
 use std::path::Path;
 use std::sync::Arc;
@@ -67,12 +67,12 @@ impl Faults<'_> {
             }
             5 | 6 => {
                 if let Some(host) = &cluster.machines[host_index].lock().process {
-                    host.state.send_replace(State::Frozen);
+                    host.state.publish(State::Frozen);
                 }
                 "freeze"
             }
             7 => {
-                cluster.controller.host.state.send_replace(State::Frozen);
+                cluster.controller.host.state.publish(State::Frozen);
                 "no controller"
             }
             8 | 9 => {
@@ -144,11 +144,7 @@ impl Faults<'_> {
 
     fn heal(&self) {
         *self.cluster.network.links.lock() = Links::default();
-        self.cluster
-            .controller
-            .host
-            .state
-            .send_replace(State::Running);
+        self.cluster.controller.host.state.publish(State::Running);
         self.cluster.machines.iter().for_each(|machine| {
             machine
                 .lock()

@@ -18,7 +18,7 @@ pub(crate) use remains::{collect, resolve, restart_interrupted};
 use crate::folders::folder::Folder;
 use crate::service::Shared;
 use crate::{Error, PartitionHandle, Partitions};
-use millstream_runtime::{Runtime, Tasks};
+use millstream_runtime::{Publish, Runtime, Tasks};
 use millstream_storage::{CopyProgress, Pace, promote_copy};
 use millstream_types::{PartitionIndex, TopicPartition};
 use parking_lot::Mutex;
@@ -117,7 +117,7 @@ fn set_target(shared: &Arc<Shared>, id: TopicPartition, folder: &Arc<Folder>) {
     let target = (!is_there).then(|| folder.clone());
     let mut all = shared.moves.all.lock();
     match (all.get(&id).cloned(), target) {
-        (Some(known), target) => drop(known.target.send_replace(target)),
+        (Some(known), target) => drop(known.target.publish(target)),
         (None, None) => {}
         (None, target) => {
             let this_move = Arc::new(Move {
@@ -201,7 +201,7 @@ impl Move {
 
     /// Clears the target after an attempt, unless a new target was set.
     fn end(&self, folder: &Arc<Folder>) {
-        self.target.send_if_modified(|target| {
+        self.target.publish_if(|target| {
             let ends = target
                 .as_ref()
                 .is_some_and(|target| Arc::ptr_eq(target, folder));

@@ -8,7 +8,7 @@ use crate::maintenance::eligibility;
 use crate::partition::Partition;
 use crate::service::Shared;
 use crate::{Error, PartitionHandle};
-use millstream_runtime::{Clock, Runtime, Tasks};
+use millstream_runtime::{Clock, Publish, Runtime, Tasks};
 use millstream_storage::{Cleaned, CleaningBudget, Dirty, Error as LogError, LastRecord, Pace};
 use millstream_telemetry::Metrics;
 use millstream_telemetry::catalogue::{
@@ -86,7 +86,7 @@ impl Cleaners {
     pub(crate) fn configure(&self, config: CleanerConfig) {
         self.pace.set(config.io_bytes_per_second);
         self.config
-            .send_if_modified(|before| std::mem::replace(before, config) != config);
+            .publish_if(|before| std::mem::replace(before, config) != config);
     }
 
     /// Stores the cleaner checkpoint of a data folder until its logs are opened.

@@ -14,7 +14,7 @@ use millstream_partition::{
 };
 use millstream_record::Batch;
 use millstream_replica::{Acks, Error as Refused};
-use millstream_runtime::{Disk, Runtime, SimDisk, Tasks};
+use millstream_runtime::{Disk, Publish, Runtime, SimDisk, Tasks};
 use millstream_storage::Intact;
 use millstream_telemetry::Metrics;
 use millstream_types::{
@@ -116,10 +116,10 @@ impl Cluster {
     /// Starts the only running broker. Its image is empty at first, as after a restart of its node.
     pub async fn run_behind(&mut self, broker: BrokerId) {
         let world = self.world.clone();
-        let current = world.image.send_replace(Arc::default());
+        let current = world.image.publish(Arc::default());
         let catch_up = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            world.image.send_replace(current);
+            world.image.publish(current);
         };
         tokio::join!(self.run(broker), catch_up);
     }
@@ -454,7 +454,7 @@ fn registration(broker: BrokerId) -> Record {
 impl SharedState {
     fn decide(&self, records: &[Record]) {
         self.image
-            .send_modify(|image| Arc::make_mut(image).replay_all(records).unwrap());
+            .publish_with(|image| Arc::make_mut(image).replay_all(records).unwrap());
     }
 }
 
@@ -476,7 +476,7 @@ impl Controller for Link {
             changes,
         };
         let mut answer = Err("the controller refused the request".to_owned());
-        self.world.image.send_if_modified(|image| {
+        self.world.image.publish_if(|image| {
             let Ok(decision) = command.decide(image) else {
                 return false;
             };

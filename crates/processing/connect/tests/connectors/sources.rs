@@ -9,6 +9,7 @@ use millstream_connect::{
     SourceReader,
 };
 use millstream_record::Columns;
+use millstream_runtime::Publish;
 use millstream_schema::{MemorySchemas, SchemaLookup, SchemaType};
 use millstream_task::{Host, Producer, ResetTo, State, Topics};
 use millstream_task_memory::Operation;
@@ -155,7 +156,7 @@ impl Test {
     }
 
     fn change(&self, changes: &[Change]) {
-        self.database.log.send_modify(|log| log.extend(changes));
+        self.database.log.publish_with(|log| log.extend(changes));
     }
 
     fn handle(&self) -> SourceHandle {

@@ -9,6 +9,7 @@ use super::Message;
 use super::message::malformed;
 use crate::Error;
 use bytes::{BufMut, Bytes};
+use millstream_runtime::Publish;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
@@ -126,7 +127,7 @@ impl Link {
         let mut state = self.0.state.lock();
         state.frames.clear();
         for (_, inlet) in state.channels.drain() {
-            inlet.failure.send_replace(Some(error.clone()));
+            inlet.failure.publish(Some(error.clone()));
         }
         state.failure.get_or_insert(error);
     }
@@ -229,7 +230,7 @@ impl Link {
     /// Closes this side of a channel. Returns `None` if it was closed before.
     fn remove(&self, id: u64, failure: Option<Error>) -> Option<Inlet> {
         let inlet = self.0.state.lock().channels.remove(&id)?;
-        inlet.failure.send_replace(failure);
+        inlet.failure.publish(failure);
         Some(inlet)
     }
 

@@ -7,7 +7,7 @@ use super::{Filter, Lane, Selector};
 use crate::context::Context;
 use crate::input::{Batch, Input};
 use crate::{Bounds, Error, LastError};
-use millstream_runtime::{Clock, Tasks};
+use millstream_runtime::{Clock, Publish, Tasks};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -399,7 +399,7 @@ impl Feed {
                 let update = |known: &mut i32| {
                     std::mem::replace(known, topic.partitions) != topic.partitions
                 };
-                self.filters.partitions.send_if_modified(update);
+                self.filters.partitions.publish_if(update);
             }
         }
     }

@@ -10,6 +10,7 @@ use crate::source::positions::{Bases, transactional_id};
 use crate::source::task::SourceJob;
 use crate::status::Progress;
 use crate::{Boundary, Error, Snapshot, SourceBatch};
+use millstream_runtime::Publish;
 use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -260,7 +261,7 @@ impl SourceCommit {
     fn publish(&self, position: Option<Value>) {
         self.progress
             .update(|task| task.position.clone_from(&position));
-        self.committed.send_replace(position);
+        self.committed.publish(position);
     }
 }
 
