@@ -31,10 +31,12 @@ pub struct BalancerState {
 /// Changes the quorum's members while this node is the controller.
 pub(crate) async fn reconcile_members(quorum: Handle) {
     let shared = quorum.shared();
-    let mut images = quorum.watch();
+    // `leader_term` reads the progress, which also follows each image. The metrics change at each
+    // tick of the Raft library, so they cover the members' silence and the balancer's state.
+    let mut progress = shared.published.progress.subscribe();
     let mut metrics = shared.raft.metrics();
     loop {
-        images.borrow_and_update();
+        progress.mark_unchanged();
         match quorum.change_members().await {
             Ok(true) => continue,
             Ok(false) => {}
@@ -49,7 +51,7 @@ pub(crate) async fn reconcile_members(quorum: Handle) {
         }
         tokio::select! {
             biased;
-            changed = images.changed() => if changed.is_err() { return },
+            changed = progress.changed() => if changed.is_err() { return },
             changed = metrics.changed() => if changed.is_err() { return },
         }
     }

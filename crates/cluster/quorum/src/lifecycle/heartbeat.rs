@@ -47,10 +47,14 @@ struct Controller {
 pub(crate) async fn send_heartbeats(quorum: Handle) {
     let shared = quorum.shared();
     let mut leaders = shared.raft.server_metrics();
+    // The controller's address can come from the image.
+    let mut images = quorum.watch();
     // A single-node cluster needs no heartbeat thread.
     while quorum.other_controller().is_none() {
-        if leaders.changed().await.is_err() {
-            return;
+        tokio::select! {
+            biased;
+            changed = leaders.changed() => if changed.is_err() { return },
+            changed = images.changed() => if changed.is_err() { return },
         }
     }
     let thread = shared.runtime.compute.low_latency("heartbeats");
@@ -63,6 +67,7 @@ async fn heartbeat_loop(quorum: Handle, peers: Arc<dyn Peers>) {
     let shared = quorum.shared();
     let mut leaders = shared.raft.server_metrics();
     let mut epochs = shared.broker_epoch.subscribe();
+    let mut images = quorum.watch();
     loop {
         let epoch = *epochs.borrow_and_update();
         if let (Some(controller), Some(epoch)) = (quorum.other_controller(), epoch) {
@@ -77,6 +82,7 @@ async fn heartbeat_loop(quorum: Handle, peers: Arc<dyn Peers>) {
                 biased;
                 changed = leaders.changed() => if changed.is_err() { return },
                 changed = epochs.changed() => if changed.is_err() { return },
+                changed = images.changed() => if changed.is_err() { return },
             }
         }
     }
@@ -101,8 +107,11 @@ pub(crate) async fn unfence_when_fenced(quorum: Handle) {
             let own = image
                 .broker(quorum.node_id())
                 .filter(|own| Some(own.epoch) == quorum.broker_epoch());
-            own.is_some_and(|own| own.fenced) && *is_active.borrow()
+            own.is_some_and(|own| own.fenced)
         };
+        if !*is_active.borrow() {
+            continue;
+        }
         if is_fenced {
             tracing::warn!("the controller had fenced this broker; the broker returns");
             if let Err(error) = quorum.heartbeat(false).await {
