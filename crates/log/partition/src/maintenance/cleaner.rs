@@ -213,7 +213,8 @@ async fn run_cleaner(shared: Arc<Shared>, number: usize) {
     let shutdown = shared.tasks.shutdown();
     let mut changes = shared.cleaners.config.subscribe();
     while shared.cleaners.keeps_running(number) {
-        let backoff = changes.borrow_and_update().backoff;
+        // Marking the settings as seen here would hide a change since `keeps_running`.
+        let backoff = changes.borrow().backoff;
         tokio::select! {
             biased;
             () = shutdown.requested() => return,
