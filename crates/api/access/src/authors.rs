@@ -94,8 +94,8 @@ impl Access {
     /// Makes `host` check the authors of its deployments. The returned future repeats the check at
     /// each change of the metadata.
     pub fn watch_authors(self: &Arc<Self>, host: Host) -> impl Future<Output = ()> + Send + use<> {
-        host.set_author_rights(self.clone());
         let mut images = self.config.quorum.watch();
+        host.set_author_rights(self.clone());
         async move {
             while images.changed().await.is_ok() {
                 host.check_authors();

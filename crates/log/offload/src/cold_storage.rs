@@ -16,6 +16,7 @@ use millstream_types::{Offset, TimestampMs, TopicPartition};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// Longest time that a start waits for the manifests in the object store. If the store is
 /// unavailable, loading is retried later.
@@ -116,7 +117,9 @@ impl ColdStorage {
             .run_rounds(quorum.clone(), partitions.clone(), deletions.clone());
         tasks.spawn_until_stopped("deleted topics", deletions.clone().follow_image());
         tasks.spawn_until_stopped("cold storage", rounds);
-        let reloads = self.clone().reload_for_new_leaders(partitions.clone());
+        let reloads = self
+            .clone()
+            .reload_for_new_leaders(partitions.clone(), partitions.changes());
         tasks.spawn_until_stopped("manifests of new leaders", reloads);
     }
 
@@ -163,8 +166,11 @@ impl ColdStorage {
         Ok(recovered)
     }
 
-    async fn reload_for_new_leaders(self, partitions: Partitions) {
-        let mut changes = partitions.changes();
+    async fn reload_for_new_leaders(
+        self,
+        partitions: Partitions,
+        mut changes: watch::Receiver<u64>,
+    ) {
         while changes.changed().await.is_ok() {
             let tier = &self.tier;
             let led = partitions

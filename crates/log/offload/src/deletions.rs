@@ -79,10 +79,12 @@ impl Deletions {
         }
     }
 
-    pub(crate) async fn follow_image(self) {
+    pub(crate) fn follow_image(self) -> impl Future<Output = ()> + Send {
         let mut images = self.quorum.watch();
-        while images.changed().await.is_ok() {
-            self.flush().await;
+        async move {
+            while images.changed().await.is_ok() {
+                self.flush().await;
+            }
         }
     }
 
