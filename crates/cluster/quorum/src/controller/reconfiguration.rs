@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// Pause after a change of members that failed.
 const MEMBERS_RETRY: Duration = Duration::from_secs(1);
+/// Delay of a check that only the Raft metrics cause, unless a learner may be ready for a vote.
+const METRICS_DELAY: Duration = Duration::from_millis(200);
 /// Number of missing log entries up to which a learner counts as caught up.
 const LAG_MAX: u64 = 100;
 
@@ -49,10 +51,17 @@ pub(crate) async fn reconcile_members(quorum: Handle) {
                 continue;
             }
         }
+        let metrics_changed = async {
+            let is_running = metrics.changed().await.is_ok();
+            if is_running && quorum.state().learners.is_empty() {
+                shared.runtime.clock.sleep(METRICS_DELAY).await;
+            }
+            is_running
+        };
         tokio::select! {
             biased;
             changed = progress.changed() => if changed.is_err() { return },
-            changed = metrics.changed() => if changed.is_err() { return },
+            is_running = metrics_changed => if !is_running { return },
         }
     }
 }

@@ -19,12 +19,27 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) async fn watch_clocks(quorum: Handle) {
     let shared = quorum.shared();
-    let mut members = shared.raft.server_metrics();
+    let mut metrics = shared.raft.server_metrics();
     loop {
+        let known = metrics.borrow_watched().clone();
         let has_others = quorum.compare_clocks().await;
+        let lacks_time = quorum.majority_time().is_none();
+        // A follower's metrics change with each Raft heartbeat, and a comparison calls all voters.
+        let changed = async {
+            while metrics.changed().await.is_ok() {
+                let now = metrics.borrow_watched();
+                if lacks_time
+                    || now.current_leader != known.current_leader
+                    || now.membership_config != known.membership_config
+                {
+                    return true;
+                }
+            }
+            false
+        };
         tokio::select! {
             biased;
-            changed = members.changed() => if changed.is_err() { return },
+            is_running = changed => if !is_running { return },
             () = async { shared.runtime.clock.sleep(INTERVAL).await }, if has_others => {}
         }
     }

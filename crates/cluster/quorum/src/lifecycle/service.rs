@@ -326,7 +326,7 @@ fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
 /// Pauses the Raft library's clock while it is not needed: a leader that is the only member sends
 /// no heartbeats and needs no election. The ticks would cause most of the CPU use of an idle node.
 async fn tick_while_needed(raft: Raft<TypeConfig, StateMachine>) {
-    let mut metrics = raft.metrics();
+    let mut metrics = raft.server_metrics();
     let mut is_ticking = true;
     loop {
         let is_alone = {
