@@ -6,10 +6,12 @@ use crate::openapi;
 use crate::ports::Node;
 use crate::route_doc::{Operation, RouteDoc};
 use axum::Router;
+use axum::extract::Request;
 use axum::handler::Handler;
 use axum::http::header;
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{self, MethodRouter};
+use futures::future::BoxFuture;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +39,7 @@ macro_rules! methods {
                 H: Handler<T, Arc<Node>>,
                 T: 'static,
             {
+                let handler = BoxedHandler::new(handler);
                 self.add(HttpMethod::$method, path.into(), routing::$name(handler), doc)
             }
         )*
@@ -91,6 +94,28 @@ impl Api {
     #[cfg(test)]
     pub fn operations(&self) -> &[Operation] {
         &self.operations
+    }
+}
+
+/// Gives all handlers one type, so that axum's services are compiled once and not for each route.
+#[derive(Clone)]
+struct BoxedHandler(Arc<HandlerFn>);
+
+type HandlerFn = dyn Fn(Request, Arc<Node>) -> BoxFuture<'static, Response> + Send + Sync;
+
+impl BoxedHandler {
+    fn new<T>(handler: impl Handler<T, Arc<Node>>) -> Self {
+        Self(Arc::new(move |request, node| {
+            Box::pin(handler.clone().call(request, node))
+        }))
+    }
+}
+
+impl Handler<(), Arc<Node>> for BoxedHandler {
+    type Future = BoxFuture<'static, Response>;
+
+    fn call(self, request: Request, node: Arc<Node>) -> Self::Future {
+        self.0(request, node)
     }
 }
 
