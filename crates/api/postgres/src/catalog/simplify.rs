@@ -6,8 +6,8 @@ use super::syntax::{array, boolean, is_null, item_name, null, sql_type, take};
 use super::{syntax, tables};
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::{
-    self, Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select, SelectItem,
-    SetExpr, TableFactor, TableWithJoins, Visitor, VisitorMut,
+    Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select, SelectItem, SetExpr,
+    TableFactor, TableWithJoins, Visitor, VisitorMut,
 };
 use millstream_sql_dialect::walk::{walk, walk_mut};
 use millstream_sql_dialect::{call_with, cast};

@@ -136,7 +136,7 @@ fn resolve(mut select: Select) -> Option<(Select, MergedColumns)> {
     }
     let items = select.projection.iter().map(|item| merged.items(item));
     select.projection = items.collect::<Option<Vec<_>>>()?.concat();
-    let ControlFlow::Continue(()) = walk_mut(select, &mut merged);
+    let ControlFlow::Continue(()) = walk_mut(&mut select, &mut merged);
     select.from = vec![from];
     Some((select, merged))
 }
