@@ -66,7 +66,9 @@ pub(crate) fn java(heap: &str, class: &str) -> Command {
         "-XX:+UseSerialGC",
         "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
     ]);
-    command.args(["-cp", &path, class]);
+    // Java ignores TMPDIR.
+    let temporary = format!("-Djava.io.tmpdir={}", std::env::temp_dir().display());
+    command.args([&temporary, "-cp", &path, class]);
     command
 }
 

@@ -55,7 +55,8 @@ fn serve(folder: &tempfile::TempDir, options: &StartOptions, kafka: &str, http: 
     {
         command.args(["--kafka", kafka]);
     }
-    // The settings of a test override these addresses.
+    // The settings of a test override these addresses. A node with data keeps its cluster address,
+    // and one without gets a new one.
     command
         .env(CLUSTER_VARIABLE, own_address().to_string())
         .env(POSTGRES_VARIABLE, &options.postgres);
@@ -406,5 +407,9 @@ impl Drop for Node {
         let _ = self.process.kill();
         let _ = self.process.wait();
         compiled::collect(&self.data());
+        // The runner keeps the folder until the job ends. After a restart, another node has it.
+        if Arc::strong_count(&self.folder) == 1 && !std::thread::panicking() {
+            let _ = std::fs::remove_dir_all(self.data());
+        }
     }
 }

@@ -55,7 +55,7 @@ public final class Node {
         try {
             folder = Files.createTempDirectory("millstream-kafka-tests");
             inner = nextPort();
-            clusterAddress = "127.0.0.1:" + nextPort();
+            clusterAddress = "127.0.0.1:" + (SEVERAL ? nextPort() : 0);
         } catch (IOException error) {
             throw new IllegalStateException(error);
         }
@@ -101,7 +101,7 @@ public final class Node {
         all.put("listeners", listener + "://127.0.0.1:" + inner);
         all.put("advertised.listeners", listener + "://" + address());
         all.put("listener.security.protocol.map", listener + ":PLAINTEXT");
-        all.put("cluster.listener", SEVERAL ? clusterAddress : "127.0.0.1:0");
+        all.put("cluster.listener", clusterAddress);
         if (first != null) all.put("cluster.join", first.clusterAddress);
         all.forEach((name, value) -> command.addAll(List.of("--set", name + "=" + value)));
         try {
