@@ -153,7 +153,7 @@ impl<'a> Runner<'a> {
         let name = job.name().replace("::", ".").replace([' ', '/'], ".");
         let copy = self.outputs.join(format!("{name:.200}.out"));
         fs::write(&copy, &*printed).map_err(files::failed(&copy))?;
-        let mut outcome = Outcome::of(status, limit);
+        let mut outcome = Outcome::of(status, limit, &printed);
         if let Outcome::Failed(reason) = &mut outcome {
             let kept = folder.keep();
             *reason += &format!(
@@ -200,11 +200,10 @@ impl Report {
                 self.not_run.join("\n  ")
             );
         }
-        let [failed, skipped] = [&self.failures, &self.not_run].map(Vec::len);
-        println!(
-            "jobs: {} passed, {failed} failed, {skipped} skipped",
-            self.passed
-        );
+        let failed = self.failures.len();
+        if self.passed + failed > 0 {
+            println!("jobs: {} passed, {failed} failed", self.passed);
+        }
         if failed == 0 {
             Ok(())
         } else {
@@ -226,11 +225,13 @@ impl Report {
 }
 
 impl Outcome {
-    fn of(supervisor: ExitStatus, limit: Limit) -> Self {
+    fn of(supervisor: ExitStatus, limit: Limit, printed: &str) -> Self {
         let has_timed_out = supervisor.code() == Some(supervisor::TIMED_OUT.into());
         match limit {
             _ if supervisor.success() => Self::Passed,
-            _ if !has_timed_out => Self::Failed("a test failed".to_owned()),
+            _ if !has_timed_out || printed.contains(" ... FAILED") => {
+                Self::Failed("a test failed".to_owned())
+            }
             Limit::Job(limit) => Self::Failed(format!(
                 "it did not end within {} s (--job-limit)",
                 limit.as_secs()
@@ -292,6 +293,22 @@ fn reported_time(line: &str) -> Option<(&str, Duration)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_end_of_the_run_excuses_a_job() {
+        let own = Limit::Job(Duration::ZERO);
+        let run = Limit::Run(Duration::ZERO);
+        for (code, limit, printed, word) in [
+            (0, run, "", "ok"),
+            (1, run, "", "FAILED"),
+            (124, own, "", "FAILED"),
+            (124, run, "test a ... ok", "stopped"),
+            (124, run, "test a ... FAILED", "FAILED"),
+        ] {
+            let status = std::os::unix::process::ExitStatusExt::from_raw(code << 8);
+            assert_eq!(Outcome::of(status, limit, printed).word(), word);
+        }
+    }
 
     #[test]
     fn reported_times_are_parsed() {

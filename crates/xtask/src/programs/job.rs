@@ -14,6 +14,13 @@ pub const END_TO_END: &str = "e2e";
 const GUESTS: &str = "guests/";
 /// Beginnings of the names of the jobs that run pages as printed, with the default ports.
 const ON_DEFAULT_PORTS: [&str; 2] = ["e2e tour::", "e2e cluster::documented_"];
+/// Modules of end-to-end tests, with folders outside the crates that they test.
+const TESTED_FOLDERS: [(&str, &str); 4] = [
+    ("tour", "docs"),
+    ("tour", "examples"),
+    ("browser", "console"),
+    ("sdks", "crates/sdk"),
+];
 
 #[derive(Clone)]
 pub struct Job {
@@ -35,6 +42,8 @@ pub fn build(root: &Path) -> Result<Vec<Job>, String> {
         plain("cargo")
             .args(["test", "--workspace", "--no-run"])
             .arg("--message-format=json-render-diagnostics")
+            // Huge pages in the compiler's allocator save a tenth of its time.
+            .env("MALLOC_CONF", "thp:always,metadata_thp:always")
             .stdout(File::create(&path).map_err(files::failed(&path))?)
             .current_dir(root),
     )?;
@@ -103,12 +112,15 @@ impl Job {
         test.split("::").next()
     }
 
-    /// Returns whether a file is in the job's crate, or in the module of its end-to-end test.
-    pub fn has_source(&self, file: &Path) -> bool {
-        file.with_extension("").starts_with(match self.module() {
-            Some(module) => self.folder.join("tests").join(module),
-            None => self.folder.clone(),
-        })
+    /// Returns whether a file is in the job's crate, or belongs to the module of its end-to-end test.
+    pub fn has_source(&self, root: &Path, file: &Path) -> bool {
+        let path = root.join(file).with_extension("");
+        let Some(module) = self.module() else {
+            return path.starts_with(&self.folder);
+        };
+        let is_tested = |(tester, folder)| tester == module && file.starts_with(folder);
+        path.starts_with(self.folder.join("tests").join(module))
+            || TESTED_FOLDERS.into_iter().any(is_tested)
     }
 
     /// Adds the job's program, arguments and variables to the command that runs it.

@@ -27,7 +27,7 @@ const SLOWEST: &[&str] = &[
 #[derive(clap::Args, Default)]
 pub struct Schedule {
     /// Time after which a job is stopped and fails. Raise it for many seeds or a large scale.
-    #[arg(long, value_name = "SECONDS", default_value_t = 900)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 1200)]
     job_limit: u64,
     /// Start no job after this Unix time, and stop the running ones five minutes later. Those jobs
     /// are listed, and do not fail.
@@ -56,8 +56,7 @@ impl Schedule {
             rank.unwrap_or(SLOWEST.len())
         });
         jobs.rotate_left(self.rotate % jobs.len().max(1));
-        let changed = Vec::from_iter(self.changed.iter().map(|file| root.join(file)));
-        jobs.sort_by_cached_key(|job| !changed.iter().any(|file| job.has_source(file)));
+        jobs.sort_by_cached_key(|job| !self.changed.iter().any(|file| job.has_source(root, file)));
     }
 
     /// Returns the limit of a job that starts now, or `None` if it is too late to start one.

@@ -1,7 +1,7 @@
 //! The commands `test` and `programs`: they choose jobs and checks, and install what those need.
 
 use super::{LONG, Selection, all_passed};
-use crate::prerequisites::Prerequisites;
+use crate::prerequisites::{Prerequisites, has_namespaces};
 use crate::programs::first_set::{BUDGET_SECONDS, FirstSet};
 use crate::programs::{self, Job, Runner, Schedule};
 use crate::{clients, guests, times};
@@ -121,13 +121,19 @@ impl Programs {
         let first_set = FirstSet::read(root)?;
         self.prerequisites.ensure(root, Set::First)?;
         let mut jobs = self.choose(times::step("build", || programs::build(root))?)?;
-        if jobs
+        let outside = Vec::from_iter(jobs.iter().filter(|job| !first_set.contains(job)));
+        if outside
             .iter()
-            .any(|job| job.is_end_to_end() && !first_set.contains(job))
+            .any(|job| job.is_end_to_end() || job.program.starts_with("function/"))
         {
-            clients::install(root, Set::Full)?;
+            if has_namespaces() {
+                self.prerequisites.ensure(root, Set::Full)?;
+            } else {
+                eprintln!("This machine denies user namespaces, so the jobs that need them fail.");
+            }
+            install(root, Set::Full)?;
         } else if jobs.iter().any(Job::is_end_to_end) {
-            clients::install(root, Set::First)?;
+            install(root, Set::First)?;
         }
         self.schedule.sort(root, &mut jobs);
         let jobs = vec![jobs; self.repeat.get()].concat();
@@ -159,13 +165,7 @@ impl Programs {
 /// Installs the clients and the guest toolchain during the build, because they mostly wait for the
 /// network.
 fn build_and_install(root: &Path, set: Set) -> Result<Vec<Job>, String> {
-    let install = || {
-        clients::install(root, set)?;
-        if set >= Set::Full {
-            times::step("  install guest toolchain", || guests::install(root))?;
-        }
-        Ok(())
-    };
+    let install = || install(root, set);
     let warn = |error: &String| eprintln!("{error}\nthe build continues, but no test will run");
     std::thread::scope(|scope| {
         let installed =
@@ -174,4 +174,12 @@ fn build_and_install(root: &Path, set: Set) -> Result<Vec<Job>, String> {
         installed.join().expect("an installation does not panic")?;
         Ok(jobs)
     })
+}
+
+fn install(root: &Path, set: Set) -> Result<(), String> {
+    clients::install(root, set)?;
+    if set >= Set::Full {
+        times::step("  install guest toolchain", || guests::install(root))?;
+    }
+    Ok(())
 }
