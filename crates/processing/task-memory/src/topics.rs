@@ -25,6 +25,8 @@ pub enum Operation {
     Read,
     /// [`Topics::append`], before anything is written.
     Append,
+    /// Like [`Self::Append`], for one topic.
+    AppendTo(TopicId),
     /// [`Topics::commit`], before anything is stored.
     Commit,
     /// [`Producer::commit`], before the decision: the transaction stays open.
@@ -268,6 +270,7 @@ impl State {
         txn_state: TxnState,
     ) -> Result<Offset, Error> {
         self.fault(Operation::Append)?;
+        self.fault(Operation::AppendTo(partition.topic))?;
         self.check_size(records)?;
         Ok(self
             .logs

@@ -3,7 +3,7 @@
 
 use super::{DEAD_LETTERS, Process, TOPIC, key, merged};
 use crate::ConnectorTypes;
-use millstream_task::State;
+use millstream_task::{State, Topics};
 use millstream_task_memory::Operation;
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
@@ -58,9 +58,11 @@ pub fn check_queue(types: ConnectorTypes, queue: &mut dyn Queue) {
         topics.records(DEAD_LETTERS, 0).len() == 1
     });
 
-    // A kill between a refusal and its dead letter loses nothing.
-    topics.fail_next(Operation::Append, 1, ErrorKind::Invalid);
-    topics.fail_next(Operation::Append, 10_000, ErrorKind::Unavailable);
+    // A kill between a refusal and its dead letter loses nothing. The source can store its position
+    // at any time, and that append must not take the refusal.
+    let append_to = |name| Operation::AppendTo(topics.topic(name).unwrap().id);
+    topics.fail_next(append_to(TOPIC), 10_000, ErrorKind::Invalid);
+    topics.fail_next(append_to(DEAD_LETTERS), 10_000, ErrorKind::Unavailable);
     queue.send(&["6"]);
     process.until_error(State::Retrying);
     process.kill();
