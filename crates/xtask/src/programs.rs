@@ -98,7 +98,7 @@ impl<'a> Runner<'a> {
     /// Writes the time of every test so far to `times.txt`.
     pub fn write_times(&self) -> Result<(), String> {
         let path = self.outputs.join("times.txt");
-        fs::write(&path, times::format(Table::Tests, usize::MAX)).map_err(files::failed(&path))
+        files::write(&path, &times::format(Table::Tests, usize::MAX))
     }
 
     fn run_together(
@@ -147,12 +147,11 @@ impl<'a> Runner<'a> {
         command.stdout(file.try_clone().map_err(files::failed(&path))?);
         let (status, time) = times::measure(|| times::status(command.stderr(file)));
         let status = status.map_err(|error| format!("its supervisor did not start: {error}"))?;
-        let printed = fs::read(&path).map_err(files::failed(&path))?;
-        let printed = String::from_utf8_lossy(&printed);
+        let printed = files::read(&path)?;
         add_times(job, time, &printed);
         let name = job.name().replace("::", ".").replace([' ', '/'], ".");
         let copy = self.outputs.join(format!("{name:.200}.out"));
-        fs::write(&copy, &*printed).map_err(files::failed(&copy))?;
+        files::write(&copy, &printed)?;
         let mut outcome = Outcome::of(status, limit, &printed);
         if let Outcome::Failed(reason) = &mut outcome {
             let kept = folder.keep();

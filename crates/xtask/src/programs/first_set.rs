@@ -82,9 +82,8 @@ impl FirstSet {
             }
             Line::Comment(text) => format!("{text}\n"),
         };
-        let path = root.join(FILE);
         let text = String::from_iter(self.lines.iter().map(format));
-        std::fs::write(&path, text).map_err(files::failed(&path))
+        files::write(&root.join(FILE), &text)
     }
 
     fn parse(text: &str) -> Result<Self, String> {
