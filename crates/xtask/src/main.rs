@@ -36,7 +36,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 #[derive(Parser)]
-#[command(about = "The project's own build steps.")]
+#[command(bin_name = "cargo xtask", about = "The project's own build steps.")]
 struct Args {
     #[command(subcommand)]
     step: Step,
@@ -45,7 +45,7 @@ struct Args {
 #[derive(Subcommand)]
 enum Step {
     /// Installs what the tests need, and runs their first set, which `crates/xtask/first-set.txt`
-    /// lists.
+    /// lists. `cargo xtask programs NAME` runs single jobs.
     Test(test::Test),
     /// Runs some jobs, in the same way as `test`.
     Programs(test::Programs),

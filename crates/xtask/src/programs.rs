@@ -77,6 +77,8 @@ impl<'a> Runner<'a> {
 
     /// Starts the jobs in this order. Without namespaces, those on the default ports run alone.
     pub fn run(&self, jobs: &[Job]) -> Report {
+        let outputs = self.outputs.display();
+        println!("jobs: {} to run; {outputs} gets their output", jobs.len());
         let shares_network = !prerequisites::has_namespaces();
         let is_alone = |job: &&Job| shares_network && job.uses_default_ports();
         let (alone, together): (Vec<_>, Vec<_>) = jobs.iter().partition(is_alone);

@@ -84,7 +84,10 @@ impl Job {
             return Ok(job);
         }
         let mut words = name.split(' ').peekable();
-        let mut part = words.next().and_then(whole).ok_or("there is no such job")?;
+        let mut part = words
+            .next()
+            .and_then(whole)
+            .ok_or("there is no such job; `cargo xtask programs --list` prints their names")?;
         part.seeds = words.next_if(|it| it.ends_with('%')).map(str::to_owned);
         let words = Vec::from_iter(words);
         part.filters = words.iter().map(|word| (*word).to_owned()).collect();

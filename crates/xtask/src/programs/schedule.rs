@@ -28,10 +28,11 @@ const SLOWEST: &[&str] = &[
 pub struct Schedule {
     /// Time after which a job is stopped and fails. Raise it for many seeds or a large scale.
     #[arg(long, value_name = "SECONDS", default_value_t = 1200)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     job_limit: u64,
     /// Start no job after this Unix time, and stop the running ones five minutes later. Those jobs
     /// are listed, and do not fail.
-    #[arg(long, value_name = "SECONDS", help_heading = "For CI")]
+    #[arg(long, value_name = "UNIX_TIME", help_heading = "For CI")]
     start_until: Option<u64>,
     /// Start with the jobs of the crates that have these files.
     #[arg(long, value_name = "FILE", num_args = 0.., help_heading = "For CI")]

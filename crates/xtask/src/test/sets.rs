@@ -43,11 +43,15 @@ pub struct Test {
 
 #[derive(clap::Args)]
 pub struct Programs {
-    /// Parts of the names that `test` prints, such as `group/group` or `cluster::` [default: all]
+    /// Parts of the names of jobs, such as `group/group` or `cluster::`; or a program and some of its
+    /// tests, such as "group/group share" [default: all jobs of `test --full`]
     names: Vec<String>,
     /// Run each job this many times. The runs overlap, and so put each other under load.
     #[arg(long, value_name = "N", default_value = "1")]
     repeat: NonZeroUsize,
+    /// Print the names of the jobs, and run none.
+    #[arg(long)]
+    list: bool,
     #[command(flatten)]
     prerequisites: Prerequisites,
     #[command(flatten)]
@@ -121,6 +125,10 @@ impl Programs {
         let first_set = FirstSet::read(root)?;
         self.prerequisites.ensure(root, Set::First)?;
         let mut jobs = self.choose(times::step("build", || programs::build(root))?)?;
+        if self.list {
+            jobs.iter().for_each(|job| println!("{}", job.name()));
+            return Ok(());
+        }
         let outside = Vec::from_iter(jobs.iter().filter(|job| !first_set.contains(job)));
         if outside
             .iter()
