@@ -33,7 +33,7 @@ import broker
 import results
 
 INPUT, PARTITIONS, SEED = "small", 4, 1
-FUNCTIONS = pathlib.Path(__file__).resolve().parent.parent / "functions"
+FUNCTIONS = pathlib.Path(__file__).resolve().parent.parent / "tests/guests"
 USERS = 10_000
 # For each comparison: its title, the spec of the conformance guest, and the engines.
 COMPARISONS = {

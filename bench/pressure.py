@@ -22,7 +22,7 @@ import time
 import results
 from broker import DIR, Millstream, cpu_s, free_port, peak_mib, rss_mib, until
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "crates/e2e/clients/python/differential"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "tests/clients/python/differential"))
 import batch  # noqa: E402
 
 KIB, MIB = 1 << 10, 1 << 20

@@ -3,9 +3,9 @@ import { createHash } from 'node:crypto'
 import { readFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { defineConfig, type Plugin } from 'vite'
 
-const output = '../crates/api/admin/console'
+const output = '../crates/api/http/console'
 
-/** Writes the hash of the sources next to the built files. A test of the crate `admin` compares it. */
+/** Writes the hash of the sources next to the built files. A test of the crate `http` compares it. */
 function sources(): Plugin {
   return {
     name: 'sources',

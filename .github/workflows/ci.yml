@@ -33,8 +33,8 @@ jobs:
             ~/.cache/millstream
             ~/.cargo/registry
             target
-          key: millstream-${{ hashFiles('Cargo.lock', 'patches/**', 'crates/e2e/clients/**') }}-${{ github.run_id }}
-          restore-keys: millstream-${{ hashFiles('Cargo.lock', 'patches/**', 'crates/e2e/clients/**') }}-
+          key: millstream-${{ hashFiles('Cargo.lock', 'patches/**', 'tests/clients/**') }}-${{ github.run_id }}
+          restore-keys: millstream-${{ hashFiles('Cargo.lock', 'patches/**', 'tests/clients/**') }}-
       # DataFusion depends on the patches, so their new times would make cargo compile it again.
       - run: touch -t 202001010000 patches/*/src/*
       - run: cargo xtask test --install --full --shard ${{ matrix.shard }}/${{ strategy.job-total }}

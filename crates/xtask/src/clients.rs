@@ -14,7 +14,7 @@ pub const VARIABLE: &str = "MILLSTREAM_E2E_CLIENTS";
 
 /// Installs the clients that a set of tests needs into [`folder`].
 pub fn install(root: &Path, set: Set) -> Result<(), String> {
-    let sources = root.join("crates/e2e/clients");
+    let sources = root.join("tests/clients");
     let cache = folder()?;
     install_python(root, "python", "python")?;
     step(
@@ -54,7 +54,7 @@ pub fn install(root: &Path, set: Set) -> Result<(), String> {
 pub fn install_python(root: &Path, name: &str, source: &str) -> Result<PathBuf, String> {
     let cache = folder()?;
     let python = cache.join(name);
-    let requirements = root.join(format!("crates/e2e/clients/{source}/requirements.txt"));
+    let requirements = root.join(format!("tests/clients/{source}/requirements.txt"));
     step(&cache, name, &read(&requirements)?, || {
         passes(
             Command::new("python3")
@@ -151,7 +151,7 @@ fn install_go_tests(cache: &Path, go: &Path) -> Result<(), String> {
 /// Installs Apache Kafka's clients and tools.
 fn install_java(root: &Path) -> Result<(), String> {
     let cache = folder()?;
-    let java = root.join("crates/e2e/clients/java");
+    let java = root.join("tests/clients/java");
     let libraries = cache.join("java/libs");
     step(&cache, "java-libs", &read(&java.join("pom.xml"))?, || {
         let target = format!("-DoutputDirectory={}", libraries.display());
@@ -303,13 +303,13 @@ fn install_kafka_tests(clients: &Path, sources: &Path) -> Result<(), String> {
 /// Installs a program that only long checks need, and returns its folder.
 pub fn install_program(root: &Path, name: &str, class: &str) -> Result<PathBuf, String> {
     let cache = folder()?;
-    install_java_program(&cache, &root.join("crates/e2e/clients"), name, class)?;
+    install_java_program(&cache, &root.join("tests/clients"), name, class)?;
     Ok(cache.join("java").join(name))
 }
 
 /// Installs Spark with Iceberg's jars and REST catalog, and returns Spark's Python environment.
 pub fn install_spark(root: &Path) -> Result<PathBuf, String> {
-    let sources = root.join("crates/e2e/clients");
+    let sources = root.join("tests/clients");
     install_java_program(&folder()?, &sources, "iceberg", "Catalog")?;
     install_python(root, "spark", "python/spark")
 }

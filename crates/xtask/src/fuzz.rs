@@ -1,4 +1,4 @@
-//! `cargo xtask fuzz`: runs the targets of `crates/fuzz` with libFuzzer, each for a given CPU time,
+//! `cargo xtask fuzz`: runs the targets of `tests/fuzz` with libFuzzer, each for a given CPU time,
 //! and prints a table of the results.
 //!
 //! The results stay in the target folder: inputs with new coverage in `fuzz/corpus/TARGET`, which
@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-const MANIFEST: &str = "crates/fuzz/libfuzzer/Cargo.toml";
+const MANIFEST: &str = "tests/fuzz/libfuzzer/Cargo.toml";
 /// Compiler flags that instrument edges and comparisons for libFuzzer.
 const FLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
@@ -80,7 +80,7 @@ pub fn run(root: &Path, only: &str, seconds: u64) -> Result<(), String> {
 
 /// Returns the names of all targets. Each target has a program of the same name.
 fn names(root: &Path) -> Result<Vec<String>, String> {
-    let folder = root.join("crates/fuzz/libfuzzer/fuzz_targets");
+    let folder = root.join("tests/fuzz/libfuzzer/fuzz_targets");
     let entries =
         fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     let paths = entries.filter_map(Result::ok).map(|entry| entry.path());
@@ -93,7 +93,7 @@ fn names(root: &Path) -> Result<Vec<String>, String> {
 
 fn build(root: &Path, target: &Path, name: &str) -> Result<(), String> {
     // The fuzz build uses the dependency versions of the product.
-    let lock = root.join("crates/fuzz/libfuzzer/Cargo.lock");
+    let lock = root.join("tests/fuzz/libfuzzer/Cargo.lock");
     if !lock.exists() {
         fs::copy(root.join("Cargo.lock"), &lock)
             .map_err(|error| format!("{}: {error}", lock.display()))?;

@@ -1,6 +1,6 @@
 //! Installs the toolchain for Wasm guests and builds the functions of this repository.
 //!
-//! The scripts `functions/toolchain.sh` and `functions/build.sh` do the work. They can also be run
+//! The scripts `tests/guests/toolchain.sh` and `tests/guests/build.sh` do the work. They can also be run
 //! by hand.
 
 use crate::command::passes;
@@ -9,9 +9,9 @@ use std::process::Command;
 
 /// Names and folders of the crates outside the workspace that have tests.
 pub const TESTED: [(&str, &str); 3] = [
-    ("sdk", "crates/sdk/rust"),
-    ("filter", "functions/filter"),
-    ("flights-enrich", "functions/flights-enrich"),
+    ("sdk", "functions/sdk/rust"),
+    ("filter", "tests/guests/filter"),
+    ("flights-enrich", "examples/flights/flights-enrich"),
 ];
 
 /// Installs a toolchain for Rust guests if there is none: the target from rustup, or a standard
@@ -35,7 +35,7 @@ pub fn build(root: &Path, names: &[&str]) -> Result<(), String> {
 fn run(root: &Path, script: &str, arguments: &[&str]) -> Result<(), String> {
     let mut command = Command::new("bash");
     command
-        .arg(root.join("functions").join(script))
+        .arg(root.join("tests/guests").join(script))
         .args(arguments)
         .env_remove("RUSTC_WORKSPACE_WRAPPER");
     passes(&mut command)

@@ -67,7 +67,7 @@ enum Step {
     },
     /// Builds the functions of this repository next to their sources.
     Guests {
-        /// Folders in `functions/` [default: all]
+        /// Folders in `tests/guests/`, or `flights-enrich` [default: all]
         names: Vec<String>,
     },
     /// Applies known bugs to a copy of the source, one at a time, and fails unless the simulations

@@ -29,7 +29,7 @@ const SERVERS: [(&str, &[&str]); 8] = [
     ("prometheus", &["prometheus"]),
 ];
 
-/// Programs in `crates/e2e/clients/java` that are installed in the same way, with their classes.
+/// Programs in `tests/clients/java` that are installed in the same way, with their classes.
 const JAVA_PROGRAMS: [(&str, &str); 3] = [
     ("debezium", "Embedded"),
     ("flink", "Job"),
@@ -66,7 +66,7 @@ const LONG: &[Check] = &[
     Check(
         "all-without-sql-and-functions",
         "cargo clippy --workspace --no-default-features --all-targets --exclude millstream-sql \
-         --exclude millstream-sql-dialect --exclude millstream-statements --exclude millstream-postgres \
+         --exclude millstream-sql-dialect --exclude millstream-statements --exclude millstream-pgwire \
          --exclude millstream-function --exclude millstream-wasm -- -D warnings",
     ),
     Check("all-macos", "cargo xtask cross aarch64-apple-darwin"),

@@ -1,7 +1,7 @@
 //! Debezium's embedded engine, whose records the format `debezium` must equal.
 //!
 //! `MILLSTREAM_TEST_DEBEZIUM` names the folder with its `libs` and `classes`, which
-//! `cargo xtask test --all` installs from `crates/e2e/clients/java/debezium`.
+//! `cargo xtask test --all` installs from `tests/clients/java/debezium`.
 
 use super::{DEADLINE, Database, Engine};
 use millstream_record::Columns;

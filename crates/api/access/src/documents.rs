@@ -1,7 +1,7 @@
 //! Named settings in the cluster's metadata that have no tasks, such as connections and webhooks.
 
 use crate::{Access, Caller, Target};
-use millstream_bus::{Connection, Connections, Destination, Webhook, WorkQueue};
+use millstream_events::{Connection, Connections, Destination, Webhook, WorkQueue};
 use millstream_metadata::deployments::{DOCUMENT_PREFIX, Delete, Put};
 use millstream_metadata::{DeploymentKey, DeploymentRecord};
 use millstream_task::{Author, Error};

@@ -2,7 +2,7 @@
 //! the stored specs.
 
 use crate::{Access, Caller, Intent, Right};
-use millstream_bus::Buses;
+use millstream_events::Buses;
 use millstream_metadata::deployments::DOCUMENT_PREFIX;
 use millstream_metadata::{DeploymentKey as StoredKey, Image};
 use millstream_quorum::Handle as Quorum;

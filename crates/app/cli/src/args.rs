@@ -2,8 +2,8 @@
 //! call a running node.
 
 use crate::commands;
-use crate::output::Format;
 use clap::{Args as ClapArgs, Parser, Subcommand};
+use millstream_command::output::Format;
 
 /// Heading in `--help` of the options in [`Node`].
 const CONNECTION_HEADING: &str = "Connection and output";
@@ -76,7 +76,7 @@ pub struct Node {
     /// The node's HTTP address, with https:// for TLS, or several separated by commas.
     /// `millstream profile` changes the default.
     #[arg(long, global = true, value_name = "HOST:PORT", help_heading = CONNECTION_HEADING)]
-    #[arg(env = "MILLSTREAM_HTTP", hide_env_values = true, default_value_t = crate::profiles::default_address())]
+    #[arg(env = "MILLSTREAM_HTTP", hide_env_values = true, default_value_t = millstream_command::profiles::default_address())]
     pub http: String,
     /// The output format.
     #[arg(long, short, global = true, value_enum, default_value_t = Format::Table)]

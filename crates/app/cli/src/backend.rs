@@ -1,12 +1,12 @@
 //! The operations of `topic` and `group`, over a node's HTTP API or Kafka's protocol. Both use the
 //! API's JSON.
 
-use crate::error::Error;
-use crate::http::{self, rows, segment};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::LocalBoxStream;
-use millstream_client::{Client, Log};
+use millstream_command::Error;
+use millstream_command::http::{self, rows, segment};
+use millstream_kafka_client::{Client, Log};
 use millstream_operations::{Consume, Records};
 use millstream_runtime::Runtime;
 use millstream_schema::{Registered, SchemaLookup};
@@ -131,7 +131,7 @@ impl Backend {
                 "--where needs the SQL engine of a Millstream node: name one with --http, or select with --key, --since and --until, or pipe `-o json --decode` to jq".to_owned(),
             )),
             Self::Kafka(client) => {
-                let failed = |error: millstream_client::Error| Error::of_kind(error.kind, error.message);
+                let failed = |error: millstream_kafka_client::Error| Error::of_kind(error.kind, error.message);
                 let log = open(client, name).await.map_err(failed)?;
                 let reader = records(log).read(name, query, None).await.map_err(failed)?;
                 let pieces = futures::stream::try_unfold(reader, move |mut reader| async move {
@@ -217,7 +217,7 @@ fn convert_via_json<T: DeserializeOwned>(body: &impl Serialize) -> Result<T, Err
     converted.map_err(|error| Error::Local(error.to_string()))
 }
 
-async fn open(client: &Client, name: &str) -> Result<Arc<Log>, millstream_client::Error> {
+async fn open(client: &Client, name: &str) -> Result<Arc<Log>, millstream_kafka_client::Error> {
     Log::open(client, BTreeSet::from([name.to_owned()]))
         .await
         .map(Arc::new)

@@ -6,23 +6,15 @@
 mod args;
 mod backend;
 mod commands;
-mod duration;
-mod error;
 mod help;
-mod http;
-mod output;
-mod profiles;
-mod project;
 mod prompt;
 #[cfg(test)]
 mod reference;
 mod target;
-mod temporary;
-mod test_node;
 
 use args::{Args, Command};
 use clap::FromArgMatches;
-use error::Error;
+use millstream_command::Error;
 use millstream_os::use_short_time_slice;
 use std::process::ExitCode;
 

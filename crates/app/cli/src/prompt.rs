@@ -1,7 +1,7 @@
 //! Reads secrets from standard input, because other users of the machine can see the arguments of a
 //! process.
 
-use crate::error::Error;
+use millstream_command::Error;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use std::io;
 

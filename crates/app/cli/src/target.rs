@@ -3,12 +3,13 @@
 
 use crate::args::Node;
 use crate::backend::Backend;
-use crate::error::Error;
-use crate::profiles::variable;
-use crate::{http, prompt};
+use crate::prompt;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use millstream_client::{Client, Login, Mechanism, Security, Wording};
+use millstream_command::Error;
+use millstream_command::http;
+use millstream_command::profiles::variable;
+use millstream_kafka_client::{Client, Login, Mechanism, Security, Wording};
 use millstream_tls::ClientTls;
 use std::io::IsTerminal;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Runs the demo on the first rows of its data. `crates/e2e` compares the results for all rows with
+//! Runs the demo on the first rows of its data. `tests/e2e` compares the results for all rows with
 //! those of DuckDB.
 
 #![cfg(test)]

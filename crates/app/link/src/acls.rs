@@ -1,7 +1,7 @@
 //! Compares the ACLs of the source with ours. A link only adds ACLs.
 
 use crate::link::Link;
-use millstream_client::ListedAcl;
+use millstream_kafka_client::ListedAcl;
 use millstream_metadata::access::{
     ANONYMOUS, Acl, Operation, PatternType, Permission, ResourceType, WILDCARD, check_acl,
 };

@@ -4,7 +4,7 @@
 //! partition, the source must have the same record at that offset, unless it has removed it.
 
 use crate::link::Link;
-use millstream_client::{Cursor, Polled, Poller, Survey};
+use millstream_kafka_client::{Cursor, Polled, Poller, Survey};
 use millstream_record::{Batch, Crc32c, Limits, split};
 use millstream_task::{Error, Topics};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TimestampMs, TopicPartition};

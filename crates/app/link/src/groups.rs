@@ -6,7 +6,7 @@ use crate::position::Bookmark;
 use crate::selection::{is_of_deployment, selects_group, selects_topic};
 use crate::state::{Presence, State, TopicCopy};
 use futures::StreamExt;
-use millstream_client::{GroupList, GroupListing, GroupProgress};
+use millstream_kafka_client::{GroupList, GroupListing, GroupProgress};
 use millstream_operations::{LinkGroup, LinkGroupState};
 use millstream_record::Crc32c;
 use millstream_task::{CommittedOffset, Error, is_pattern};

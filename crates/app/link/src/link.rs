@@ -4,7 +4,7 @@ use crate::Settings;
 use crate::partition::Time;
 use crate::report::report;
 use crate::state::State;
-use millstream_client::Client;
+use millstream_kafka_client::Client;
 use millstream_operations::LinkReport;
 use millstream_router::Router;
 use millstream_runtime::Tasks;

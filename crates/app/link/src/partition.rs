@@ -9,7 +9,7 @@
 //! Fetches run ahead of the appends, so that a long poll need not leave out a partition.
 
 use crate::stop::Cause;
-use millstream_client::{Leader, Polled, Survey};
+use millstream_kafka_client::{Leader, Polled, Survey};
 use millstream_record::Batch;
 use millstream_runtime::Backoff;
 use millstream_task::{Error, TombstoneWatch};

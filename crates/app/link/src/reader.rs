@@ -6,10 +6,10 @@ use crate::position::Position;
 use crate::state::State;
 use crate::{NodeLinks, Settings};
 use async_trait::async_trait;
-use millstream_client::Client;
 use millstream_connect::{
     Lag, OperatorError, Phase, SourceBatch, SourceHandle, SourceProgress, SourceReader,
 };
+use millstream_kafka_client::Client;
 use millstream_runtime::Backoff;
 use millstream_schema_import::Mirror;
 use millstream_task::Error;

@@ -5,7 +5,7 @@
 
 use crate::link::Link;
 use crate::state::{Work, Write};
-use millstream_client::{Cursor, POLL_BYTES_MAX, Poller};
+use millstream_kafka_client::{Cursor, POLL_BYTES_MAX, Poller};
 use millstream_record::{Batch, BatchBuilder, Codec, Limits, gapless};
 use millstream_schema::wire;
 use millstream_task::Error;

@@ -1,7 +1,7 @@
 //! Decides which topics, options and groups a link copies.
 
 use crate::Settings;
-use millstream_client::Options;
+use millstream_kafka_client::Options;
 use millstream_router::LINKED_OPTIONS;
 use millstream_task::{DeploymentKind, matches_pattern};
 use millstream_types::TopicConfig;

@@ -1,7 +1,7 @@
 //! Settings of a link.
 
-use millstream_client::{Client, Login, Security, Wording};
 use millstream_connect::Problem;
+use millstream_kafka_client::{Client, Login, Security, Wording};
 use millstream_sasl::{Mechanism, Scram};
 use millstream_schema_import::{Address, Source};
 use millstream_secret::has_reference;

@@ -7,7 +7,7 @@ use crate::position::{
     Bookmarks, Memos, Position, Promoted, TopicPosition, storable, storable_bookmarks,
 };
 use crate::stop::{Cause, Stop};
-use millstream_client::{Cursor, Leader, ListedTopic, POLL_BYTES_MAX, Polled, Survey};
+use millstream_kafka_client::{Cursor, Leader, ListedTopic, POLL_BYTES_MAX, Polled, Survey};
 use millstream_metadata::{Image, Topic, links};
 use millstream_operations::LinkGroup;
 use millstream_record::Batch;

@@ -6,7 +6,7 @@ use crate::position::TOPICS_MAX;
 use crate::selection::{choose_options, is_internal, selects_topic, stream_group};
 use crate::state::{Presence, Refusal};
 use futures::StreamExt;
-use millstream_client::{ListedTopic, Options};
+use millstream_kafka_client::{ListedTopic, Options};
 use millstream_router::SourceTopic;
 use millstream_task::{Error, is_pattern};
 use millstream_types::{Offset, TopicPartition};

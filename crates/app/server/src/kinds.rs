@@ -23,7 +23,7 @@ pub fn registry() -> Registry {
     let kinds = kinds.with(millstream_function::FunctionObjects);
     #[cfg(feature = "sql")]
     let kinds = millstream_sql::objects::register(kinds);
-    millstream_bus::register(kinds.with(connectors::types())).with(LakeObjects)
+    millstream_events::register(kinds.with(connectors::types())).with(LakeObjects)
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ fn component(path: &str) -> Bytes {
     Bytes::from(
         std::fs::read(
             PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-                .join("../../../functions")
+                .join("../../../tests/guests")
                 .join(path),
         )
         .unwrap(),
@@ -400,7 +400,9 @@ async fn function_logs_can_be_read() {
 async fn an_invalid_deploy_is_refused_with_a_reason() {
     let node = Node::start();
     let filter = node.upload("filter/filter.wasm").await;
-    let flights = node.upload("flights-enrich/flights-enrich.wasm").await;
+    let flights = node
+        .upload("../../examples/flights/flights-enrich/flights-enrich.wasm")
+        .await;
     let absent = ComponentHash::of(b"nothing").to_string();
     for (spec, kind, words) in [
         (

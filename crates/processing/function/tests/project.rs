@@ -156,7 +156,7 @@ async fn typescript_builds_and_writes_every_kind_of_output() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_that_traps_fails_alone() {
     let path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../functions/hostile/hostile.wasm");
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/guests/hostile/hostile.wasm");
     let trial = trial(
         &path,
         r#"{"deed": "trap-on-seven"}"#,

@@ -4,7 +4,7 @@
 //! ```text
 //! cargo bench -p millstream-wasm --bench guests -- [COMPONENT[=MODE]..]
 //! ```
-//! The default is `functions/filter`. For JavaScript, build `functions/conformance-js`, and pass
+//! The default is `tests/guests/filter`. For JavaScript, build `tests/guests/conformance-js`, and pass
 //! its absolute path with the mode `filter` (`out.json`) or `filter-row` (`out.row`).
 //!
 //! Prints one line per component with the best of several rounds: CPU nanoseconds per record, in
@@ -108,7 +108,7 @@ async fn main() {
         .collect();
     if components.is_empty() {
         let folder = env!("CARGO_MANIFEST_DIR");
-        components.push(format!("{folder}/../../../functions/filter/filter.wasm"));
+        components.push(format!("{folder}/../../../tests/guests/filter/filter.wasm"));
     }
     let engine = Engine::new(
         &Runtime::real(),

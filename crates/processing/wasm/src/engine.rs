@@ -205,8 +205,9 @@ mod tests {
             ..EngineLimits::default()
         };
         let engine = Engine::new(&Runtime::real(), limits, Some(folder.path().into())).unwrap();
-        let component =
-            Bytes::from_static(include_bytes!("../../../../functions/hostile/hostile.wasm"));
+        let component = Bytes::from_static(include_bytes!(
+            "../../../../tests/guests/hostile/hostile.wasm"
+        ));
         engine.compile(component.clone()).await.unwrap();
         let _other = engine.0.compiling.lock().await;
         let again = tokio::time::timeout(

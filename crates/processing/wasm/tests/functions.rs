@@ -163,7 +163,9 @@ async fn flights_are_enriched_routed_and_refused() {
     let engine = engine();
     let mut enrich = instance(
         &engine
-            .compile(component("flights-enrich/flights-enrich.wasm"))
+            .compile(component(
+                "../../examples/flights/flights-enrich/flights-enrich.wasm",
+            ))
             .await
             .unwrap(),
         "{}",

@@ -8,14 +8,14 @@ use millstream_wasm::{
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-/// Reads a built component of `functions/`.
+/// Reads a built component by its path from `tests/guests/`.
 pub fn component(path: &str) -> Bytes {
     let file = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-        .join("../../../functions")
+        .join("../../../tests/guests")
         .join(path);
     Bytes::from(std::fs::read(&file).unwrap_or_else(|error| {
         panic!(
-            "{}: {error}; build it with functions/build.sh",
+            "{}: {error}; build it with tests/guests/build.sh",
             file.display()
         )
     }))

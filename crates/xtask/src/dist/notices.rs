@@ -48,7 +48,7 @@ struct NpmPackage {
 pub fn write(root: &Path, work: &Path) -> Result<PathBuf, String> {
     let mut packages = crates(&root.join("crates/app/cli"), &host()?)?;
     // The binary contains the demo's function.
-    let function = root.join("functions/flights-enrich");
+    let function = root.join("examples/flights/flights-enrich");
     packages.extend(crates(&function, "wasm32-unknown-unknown")?);
     packages.extend(console_packages(root, work)?);
 

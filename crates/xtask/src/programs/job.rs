@@ -19,7 +19,7 @@ const TESTED_FOLDERS: [(&str, &str); 4] = [
     ("tour", "docs"),
     ("tour", "examples"),
     ("browser", "console"),
-    ("sdks", "crates/sdk"),
+    ("sdks", "functions/sdk"),
 ];
 
 #[derive(Clone)]

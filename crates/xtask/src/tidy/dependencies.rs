@@ -214,7 +214,7 @@ mod tests {
                 &rows,
                 TYPES,
                 Crate {
-                    part: "crates",
+                    part: "tests",
                     name: "e2e"
                 }
             )

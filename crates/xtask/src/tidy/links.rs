@@ -6,7 +6,7 @@ use std::path::Path;
 
 /// Text in backticks that starts with one of these folders is a path from the root of the
 /// repository.
-const TOP_FOLDERS: [&str; 10] = [
+const TOP_FOLDERS: [&str; 14] = [
     "bench/",
     "connectors/",
     "console/",
@@ -16,6 +16,10 @@ const TOP_FOLDERS: [&str; 10] = [
     "functions/",
     "packaging/",
     "patches/",
+    "tests/clients/",
+    "tests/e2e/",
+    "tests/fuzz/",
+    "tests/guests/",
     "wit/",
 ];
 

@@ -1,10 +1,10 @@
 //! `millstream acl`: Kafka's access control lists.
 
 use crate::args::Node;
-use crate::error::Error;
-use crate::http::{Client, rows};
-use crate::output::print;
 use clap::{ArgGroup, Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::http::{Client, rows};
+use millstream_command::output::print;
 use reqwest::Method;
 use serde_json::{Value, json};
 

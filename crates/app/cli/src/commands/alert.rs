@@ -3,9 +3,9 @@
 use crate::args::Node;
 use crate::commands::deployments;
 use crate::commands::documents::{self, NewName};
-use crate::error::Error;
-use crate::output::print_result;
 use clap::{Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::output::print_result;
 use serde_json::{Map, json};
 
 const PATH: &str = "/v1/alerts";
@@ -107,7 +107,7 @@ async fn create(node: &Node, options: Create) -> Result<(), Error> {
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
-    let duration = crate::duration::parse(text)?;
+    let duration = millstream_command::duration::parse(text)?;
     let is_whole = duration.subsec_millis() == 0;
     let seconds = is_whole.then_some(duration.as_secs());
     seconds.ok_or_else(|| "expected whole seconds".to_owned())

@@ -2,9 +2,9 @@
 //! consumers can read the outputs.
 
 use crate::commands::source_progress;
-use crate::error::Error;
-use crate::http::{Client, segment};
 use clap::Args;
+use millstream_command::Error;
+use millstream_command::http::{Client, segment};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};

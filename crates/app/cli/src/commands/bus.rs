@@ -1,10 +1,10 @@
 //! `millstream bus`: event buses.
 
 use crate::args::Node;
-use crate::error::Error;
-use crate::http::{Client, rows, segment};
-use crate::output::{print, print_result};
 use clap::{Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::http::{Client, rows, segment};
+use millstream_command::output::{print, print_result};
 use reqwest::Method;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};

@@ -1,10 +1,10 @@
 //! `millstream cluster`: the nodes of the cluster.
 
 use crate::args::Node;
-use crate::error::Error;
-use crate::http::{Client, rows};
-use crate::output::{Format, print, print_result};
 use clap::{Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::http::{Client, rows};
+use millstream_command::output::{Format, print, print_result};
 use millstream_runtime::{RealDisk, Runtime};
 use reqwest::Method;
 use serde_json::{Value, json};

@@ -1,9 +1,9 @@
 //! `millstream completions`: shell completion scripts.
 
 use crate::args::Args;
-use crate::error::Error;
 use clap::{Args as ClapArgs, CommandFactory};
 use clap_complete::Shell;
+use millstream_command::Error;
 
 const EXAMPLES: &str = r"Example:
   millstream completions bash > /etc/bash_completion.d/millstream";

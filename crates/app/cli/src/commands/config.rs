@@ -1,10 +1,10 @@
 //! `millstream config`: prints every option with its default, and its value on a running node.
 
 use crate::args::Node;
-use crate::error::Error;
-use crate::http::{Client, rows};
-use crate::output::{Format, print};
 use clap::{Args, ValueEnum};
+use millstream_command::Error;
+use millstream_command::http::{Client, rows};
+use millstream_command::output::{Format, print};
 use millstream_server::all_definitions;
 use millstream_types::{ConfigDef, TOPIC_CONFIGS};
 use serde_json::{Value, json};

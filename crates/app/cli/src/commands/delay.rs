@@ -3,10 +3,10 @@
 use crate::args::Node;
 use crate::commands::deployments::{self, Deletion, NameArgument, Reset};
 use crate::commands::documents;
-use crate::error::Error;
-use crate::http::{Client, segment};
-use crate::output::{confirm, print_result};
 use clap::{Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::http::{Client, segment};
+use millstream_command::output::{confirm, print_result};
 use reqwest::Method;
 use serde_json::{Value, json};
 

@@ -10,11 +10,12 @@ mod report;
 mod steps;
 mod view;
 
-use crate::commands::serve::{environment, shutdown_signal};
-use crate::error::Error;
-use crate::http::Client;
-use crate::temporary::TemporaryFolder;
+use crate::commands::serve::environment;
 use clap::Args;
+use millstream_command::Error;
+use millstream_command::http::Client;
+use millstream_command::shutdown_signal;
+use millstream_command::temporary::TemporaryFolder;
 use millstream_server::{Node, Settings, Sources};
 use report::Report;
 use std::path::{Path, PathBuf};

@@ -2,10 +2,10 @@
 
 use crate::args::Node;
 use crate::commands::source_progress;
-use crate::error::Error;
-use crate::http::{Client, rows, segment};
-use crate::output::{confirm, print, print_result};
 use clap::{Args as ClapArgs, Subcommand};
+use millstream_command::Error;
+use millstream_command::http::{Client, rows, segment};
+use millstream_command::output::{confirm, print, print_result};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::io::Write;
@@ -244,7 +244,7 @@ pub async fn post_action(
 fn list(node: &Node, mut listed: Vec<Value>) -> Result<(), Error> {
     let mut columns = COLUMNS.to_vec();
     columns.insert(COLUMNS.len() - 1, "node");
-    if node.output == crate::output::Format::Table {
+    if node.output == millstream_command::output::Format::Table {
         for row in &mut listed {
             let progress = source_progress::of(row);
             let warnings = row["warnings"].as_array().map_or(0, Vec::len);
@@ -260,7 +260,7 @@ fn list(node: &Node, mut listed: Vec<Value>) -> Result<(), Error> {
 
 /// Prints the details of one object.
 pub fn describe(node: &Node, one: &Value) -> Result<(), Error> {
-    if node.output == crate::output::Format::Table {
+    if node.output == millstream_command::output::Format::Table {
         if let Some(progress) = source_progress::of(&one["status"]) {
             return source_progress::describe(one, &progress);
         }

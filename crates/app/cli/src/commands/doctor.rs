@@ -3,9 +3,9 @@
 
 use crate::args::OUTPUT_HEADING;
 use crate::commands::serve::NodeOptions;
-use crate::error::Error;
-use crate::output::{Format, print};
 use clap::Args;
+use millstream_command::Error;
+use millstream_command::output::{Format, print};
 use millstream_runtime::{Disk, OpenMode, RealDisk, Runtime};
 use millstream_server::Settings;
 use serde_json::{Value, json};

@@ -3,19 +3,15 @@
 mod project;
 mod settings;
 
-#[cfg(feature = "functions")]
-pub use project::build;
-#[cfg(not(feature = "functions"))]
-pub use project::without_functions;
 pub use project::{Language, scaffold};
 
 use crate::args::Node;
 use crate::commands::backlog::{Deployed, Wait, warn_of_losses};
 use crate::commands::deployments;
-use crate::error::Error;
-use crate::http::{Client, segment};
-use crate::output::{Format, print, print_result};
 use clap::{Args, Subcommand, ValueEnum};
+use millstream_command::Error;
+use millstream_command::http::{Client, segment};
+use millstream_command::output::{Format, print, print_result};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::io::IsTerminal;

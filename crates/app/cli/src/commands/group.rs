@@ -3,11 +3,11 @@
 use super::topic::pairs;
 use crate::args::Node;
 use crate::backend::Backend;
-use crate::error::Error;
-use crate::http::segment;
-use crate::output::{Format, confirm, counted, print, print_result};
 use crate::target::Target;
 use clap::{Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::http::segment;
+use millstream_command::output::{Format, confirm, counted, print, print_result};
 use millstream_types::internal_topics::OFFSETS_TOPIC;
 use reqwest::Method;
 use serde_json::{Value, json};

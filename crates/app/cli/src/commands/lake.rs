@@ -1,10 +1,10 @@
 //! `millstream lake`: the Iceberg tables of topics.
 
 use crate::args::Node;
-use crate::error::Error;
-use crate::http::{Client, rows, segment};
-use crate::output::{Format, confirm, counted, print, print_result};
 use clap::{Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::http::{Client, rows, segment};
+use millstream_command::output::{Format, confirm, counted, print, print_result};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -4,9 +4,9 @@
 mod metadata;
 
 use crate::args::OUTPUT_HEADING;
-use crate::error::Error;
-use crate::output::{Format, counted, print, print_result};
 use clap::{Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::output::{Format, counted, print, print_result};
 use millstream_runtime::{DiskFile, EntryKind, Runtime, lock_folder};
 use millstream_storage::{ClosedPartition, Damage, MarkerFile, parse_folder_name};
 use millstream_types::FolderIdentity;

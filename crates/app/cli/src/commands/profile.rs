@@ -1,12 +1,12 @@
 //! `millstream profile`: logins to nodes.
 
 use crate::args::OUTPUT_HEADING;
-use crate::error::Error;
-use crate::http::Client;
-use crate::output::{Format, print, print_result};
-use crate::profiles::{self, Profiles};
 use crate::prompt;
 use clap::{Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::http::Client;
+use millstream_command::output::{Format, print, print_result};
+use millstream_command::profiles::{self, Profiles};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::PathBuf;

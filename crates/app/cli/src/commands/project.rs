@@ -3,11 +3,11 @@
 pub mod init;
 
 use crate::args::Node;
-use crate::error::Error;
-use crate::http::Client;
-use crate::output::{counted, print_result};
-use crate::project::{self, Files, MANIFEST_SCHEMA, Options, Preview, Project};
 use clap::Args;
+use millstream_command::Error;
+use millstream_command::http::Client;
+use millstream_command::output::{counted, print_result};
+use millstream_project::{self as project, Files, MANIFEST_SCHEMA, Options, Preview, Project};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -211,7 +211,7 @@ pub async fn export(command: Export) -> Result<(), Error> {
 }
 
 async fn existing(client: &Client, name: &str) -> Result<String, Error> {
-    let projects = crate::http::rows(client.get("/v1/projects").await?);
+    let projects = millstream_command::http::rows(client.get("/v1/projects").await?);
     let names = Vec::from_iter(projects.iter().filter_map(|one| one["name"].as_str()));
     if names.contains(&name) {
         return Ok(name.to_owned());

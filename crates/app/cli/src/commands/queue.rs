@@ -1,11 +1,11 @@
 //! `millstream queue`: work queues. All changes are operations of SQS's API.
 
 use crate::args::Node;
-use crate::duration;
-use crate::error::Error;
-use crate::http::{Client, json, rows, segment};
-use crate::output::{Format, confirm, print, print_result};
 use clap::{Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::duration;
+use millstream_command::http::{Client, json, rows, segment};
+use millstream_command::output::{Format, confirm, print, print_result};
 use reqwest::Method;
 use reqwest::header::CONTENT_TYPE;
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! `millstream schema`: the schema registry.
 
 mod functions;
-pub mod import;
+mod import;
 mod infer;
 
 pub use functions::ValueArgs;
@@ -9,10 +9,10 @@ pub use functions::ValueArgs;
 pub use functions::latest_of_topic;
 
 use crate::args::Node;
-use crate::error::Error;
-use crate::http::{Client, rows, segment};
-use crate::output::{Format, print, print_result};
 use clap::{Args, Subcommand, ValueEnum};
+use millstream_command::Error;
+use millstream_command::http::{Client, rows, segment};
+use millstream_command::output::{Format, print, print_result};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

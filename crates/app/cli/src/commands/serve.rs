@@ -2,13 +2,13 @@
 
 mod dev;
 
-use crate::error::Error;
 use clap::{Args, ValueEnum};
+use millstream_command::Error;
+use millstream_command::shutdown_signal;
 use millstream_server::{Node, Settings, Sources, all_definitions};
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::signal::unix::{SignalKind, signal};
 
 const EXAMPLES: &str = r"Examples:
   millstream serve
@@ -232,17 +232,4 @@ async fn serve_until(node: Node, interrupted: impl Future<Output = ()>) -> Resul
     failure
         .or(unclean)
         .map_or(Ok(()), |error| Err(Error::Local(error)))
-}
-
-/// Handles Ctrl-C and SIGTERM from here on. The future returns at the first of them.
-pub fn shutdown_signal() -> Result<impl Future<Output = ()>, Error> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    Ok(async move {
-        tokio::select! {
-            biased;
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
-    })
 }

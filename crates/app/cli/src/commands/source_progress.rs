@@ -1,8 +1,8 @@
 //! The progress of a database source as text, for lists and for the wait after its creation.
 
 use crate::commands::backlog;
-use crate::error::Error;
-use crate::output::{Format, print};
+use millstream_command::Error;
+use millstream_command::output::{Format, print};
 use millstream_task::{Phase, SourceProgress};
 use serde_json::{Value, json};
 use std::io::Write;

@@ -4,12 +4,12 @@ mod follow;
 
 use self::follow::follow;
 use crate::args::Node;
-use crate::error::Error;
-use crate::http::Client;
-use crate::output::Format;
 use clap::Args;
 use http::HeaderMap;
 use http_body_util::BodyExt;
+use millstream_command::Error;
+use millstream_command::http::Client;
+use millstream_command::output::Format;
 use reqwest::Method;
 use rustyline::error::ReadlineError;
 use serde_json::json;
@@ -50,7 +50,7 @@ pub async fn run(command: Sql) -> Result<(), Error> {
         if command.follow {
             return tokio::select! {
                 biased;
-                () = crate::commands::serve::shutdown_signal()? => Ok(()),
+                () = millstream_command::shutdown_signal()? => Ok(()),
                 ended = follow(&client, query) => ended,
             };
         }

@@ -3,10 +3,10 @@
 use crate::args::Node;
 use crate::commands::backlog::{Deployed, Wait};
 use crate::commands::deployments;
-use crate::error::Error;
-use crate::http::Client;
-use crate::output::print_result;
 use clap::{Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::http::Client;
+use millstream_command::output::print_result;
 use reqwest::Method;
 use serde_json::json;
 

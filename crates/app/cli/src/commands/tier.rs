@@ -3,10 +3,10 @@
 mod restore;
 
 use crate::args::Node;
-use crate::error::Error;
-use crate::http::{Client, rows};
-use crate::output::{Format, counted, print, print_result};
 use clap::{Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::http::{Client, rows};
+use millstream_command::output::{Format, counted, print, print_result};
 use reqwest::Method;
 use serde_json::{Value, json};
 

@@ -9,11 +9,11 @@ mod template;
 
 use crate::args::Node;
 use crate::backend::Backend;
-use crate::error::Error;
-use crate::http::{Client, segment};
-use crate::output::{Format, confirm, counted, print, print_result};
 use crate::target::Target;
 use clap::{Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::http::{Client, segment};
+use millstream_command::output::{Format, confirm, counted, print, print_result};
 use serde_json::{Map, Value, json};
 
 const CREATE_EXAMPLES: &str = r"Example:

@@ -1,11 +1,11 @@
 //! `millstream user`: users with their passwords and roles.
 
 use crate::args::Node;
-use crate::error::Error;
-use crate::http::{Client, rows, segment};
-use crate::output::{print, print_result};
 use crate::prompt;
 use clap::{Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::http::{Client, rows, segment};
+use millstream_command::output::{print, print_result};
 use reqwest::Method;
 use serde_json::json;
 

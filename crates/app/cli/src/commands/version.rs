@@ -1,6 +1,6 @@
 //! `millstream version`.
 
-use crate::error::Error;
+use millstream_command::Error;
 
 /// Prints the version and the optional features of this binary.
 pub fn run() -> Result<(), Error> {

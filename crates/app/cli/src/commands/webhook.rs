@@ -2,9 +2,9 @@
 
 use crate::args::Node;
 use crate::commands::documents::{self, NewName};
-use crate::error::Error;
-use crate::output::print_result;
 use clap::{Args, Subcommand};
+use millstream_command::Error;
+use millstream_command::output::print_result;
 use serde_json::json;
 
 const PATH: &str = "/v1/webhooks";

@@ -2,8 +2,8 @@
 
 use super::page::{Page, code_list, link, prose};
 use crate::args::tests::all_commands;
-use crate::profiles::DEFAULT_ADDRESS;
 use clap::{Arg, Command};
+use millstream_command::profiles::DEFAULT_ADDRESS;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub fn page() -> Page {

@@ -1,7 +1,7 @@
 //! The stored connections to S3, for `read_parquet`.
 
 use millstream_access::Access;
-use millstream_bus::{Authorization, Connection};
+use millstream_events::{Authorization, Connection};
 use millstream_secret::{Environment, resolve};
 use millstream_sql::{BucketConnections, BucketKeys, Error};
 use millstream_task::Error as TaskError;

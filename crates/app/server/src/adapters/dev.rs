@@ -8,7 +8,7 @@ use millstream_task::Error;
 pub struct QuorumDevNode(pub Quorum);
 
 #[async_trait]
-impl millstream_admin::DevNode for QuorumDevNode {
+impl millstream_http::DevNode for QuorumDevNode {
     async fn advertise(&self, host: &str, port: u16) -> Result<(), Error> {
         let node = self.0.node_id();
         let decide = |image: &Image| {

@@ -13,8 +13,8 @@ use super::cluster::QuorumCluster;
 use super::nodes::describe_partitions;
 use async_trait::async_trait;
 use millstream_access::Access;
-use millstream_admin::Traffic;
 use millstream_backup::Backup;
+use millstream_http::Traffic;
 use millstream_metadata::Image;
 use millstream_net::Tls;
 use millstream_operations::{

@@ -9,7 +9,7 @@ use axum::http::{Uri, header};
 use axum::response::Response;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
-use millstream_admin::{Connection, Destination, Forwarding, NodeLog};
+use millstream_http::{Connection, Destination, Forwarding, NodeLog};
 use millstream_metadata::Image;
 use millstream_peer::{Channel, Stream};
 use millstream_runtime::Runtime;

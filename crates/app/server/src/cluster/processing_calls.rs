@@ -1,7 +1,7 @@
 //! Calls between the task hosts and the SQL engines of the nodes.
 
 use crate::adapters::deployments::QuorumDeployments;
-use millstream_admin::NodeLog;
+use millstream_http::NodeLog;
 use millstream_operations::Components;
 use millstream_peer::{Api, Call, Handlers, Links, Outcome, Service};
 use millstream_quorum::Handle as Quorum;
@@ -111,7 +111,7 @@ pub struct ProcessingService {
     pub host: Host,
     pub components: Option<Arc<dyn Components>>,
     #[cfg(feature = "sql")]
-    pub postgres: Arc<millstream_postgres::Server>,
+    pub postgres: Arc<millstream_pgwire::Server>,
 }
 
 impl ProcessingService {

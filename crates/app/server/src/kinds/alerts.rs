@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use millstream_access::Access;
-use millstream_bus::{AlertQueries, AlertRows};
+use millstream_events::{AlertQueries, AlertRows};
 use millstream_sql::{Command, split_statements};
 use millstream_statements::Statements;
 use millstream_task::{DeploymentKey, Error, Host};

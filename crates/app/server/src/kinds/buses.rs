@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_bus::{Buses, Config};
+use millstream_events::{Buses, Config};
 use millstream_operations::Buses as Port;
 use millstream_runtime::Runtime;
 use millstream_task::{Error, Topics};

@@ -3,9 +3,9 @@
 use crate::Settings;
 use crate::adapters::schemas::QuorumSchemas;
 use async_trait::async_trait;
-use millstream_admin::{Catalog, TableVersion};
 use millstream_backup::{TableEnd, Tables};
 use millstream_connect::History;
+use millstream_http::{Catalog, TableVersion};
 use millstream_lake::{Cluster, Glue, Lake, TableId, WriterPorts, Writers};
 use millstream_metadata::restore::Fork;
 use millstream_quorum::Handle as Quorum;

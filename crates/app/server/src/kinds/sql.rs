@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use millstream_access::Caller;
-use millstream_admin::Sql;
+use millstream_http::Sql;
 use millstream_operations::{
     Change, Condition, CreatedStream, Export, Format, Proposal, QueryResult,
 };
@@ -48,7 +48,7 @@ pub fn run_as_sql_worker() -> Option<std::io::Result<()>> {
     let setup = arguments.next()?.into_string().ok()?;
     Some(millstream_sql::run_worker(
         &setup,
-        millstream_postgres::load_frontend,
+        millstream_pgwire::load_frontend,
     ))
 }
 

@@ -15,7 +15,7 @@ use hyper::server::conn::http1;
 use hyper::service::Service;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use millstream_admin::{Hosts, Node as Api, Peer};
+use millstream_http::{Hosts, Node as Api, Peer};
 use millstream_net::Tls;
 use millstream_runtime::{Clock, Publish, Runtime, Tasks};
 use std::net::IpAddr;
@@ -124,9 +124,9 @@ pub struct Routers {
 impl Routers {
     pub fn new(api: &Arc<Api>) -> Self {
         Self {
-            clients: SwappableRouter::new(millstream_admin::router(api.clone())),
-            probes: SwappableRouter::new(millstream_admin::router_for_probes(api.clone())),
-            nodes: SwappableRouter::new(millstream_admin::router_for_nodes(api.clone())),
+            clients: SwappableRouter::new(millstream_http::router(api.clone())),
+            probes: SwappableRouter::new(millstream_http::router_for_probes(api.clone())),
+            nodes: SwappableRouter::new(millstream_http::router_for_nodes(api.clone())),
             replaced: watch::Sender::new(false),
         }
     }

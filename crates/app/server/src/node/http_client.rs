@@ -2,7 +2,7 @@
 
 use super::admission::Ticket;
 use millstream_access::Caller;
-use millstream_admin::ClientConnection;
+use millstream_http::ClientConnection;
 use millstream_runtime::{Publish, Shutdown, Slot, Slots};
 use millstream_task::Error;
 use millstream_types::ErrorKind;

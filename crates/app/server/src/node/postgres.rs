@@ -4,7 +4,7 @@ use super::address_quota::{AddressLimit, AddressQuota};
 use super::admission::{Admission, Ticket};
 use crate::{Error, Settings};
 use millstream_net::Tls;
-use millstream_postgres::{Hello, Negotiated, Server, negotiate};
+use millstream_pgwire::{Hello, Negotiated, Server, negotiate};
 use millstream_runtime::Runtime;
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -18,9 +18,9 @@ use crate::cluster::{Forwarder, Links, NodeOwners, ProcessingCalls, ProcessingSe
 use crate::kinds;
 use crate::{Error, Settings, Testing};
 use millstream_access::Access;
-use millstream_admin::{DevNode, Node as Api, Oidc, Traffic, TrafficSources};
-use millstream_bus::{Connections, RulePorts, Rules};
 use millstream_connect::{AllowedFolders, ConnectorHost, Environment};
+use millstream_events::{Connections, RulePorts, Rules};
+use millstream_http::{DevNode, Node as Api, Oidc, Traffic, TrafficSources};
 use millstream_runtime::{Runtime, Tasks};
 use millstream_sender::Sender;
 use millstream_task::{Config as TaskConfig, FunctionRunner, Host, Ports, Topics};
@@ -35,7 +35,7 @@ pub struct Processing {
     /// Running SQL queries.
     pub queries: Tasks,
     #[cfg(feature = "sql")]
-    pub postgres: Arc<millstream_postgres::Server>,
+    pub postgres: Arc<millstream_pgwire::Server>,
 }
 
 /// Services of the node that tasks, queries and the HTTP API use.
@@ -92,9 +92,9 @@ impl Parts {
             metrics: self.metrics.clone(),
         };
         let host = Host::new(ports, config);
-        let schedules = millstream_bus::Schedules::new(schedule_clock, topics.clone());
+        let schedules = millstream_events::Schedules::new(schedule_clock, topics.clone());
         host.register(Arc::new(schedules));
-        host.register(Arc::new(millstream_bus::Delays {
+        host.register(Arc::new(millstream_events::Delays {
             topics: topics.clone(),
             has_test_clock: self.testing.is_some(),
         }));
@@ -150,7 +150,7 @@ impl Parts {
         queries: &Tasks,
         other_nodes: Arc<ProcessingCalls>,
         functions: Arc<dyn FunctionRunner>,
-    ) -> Result<(Api, Arc<millstream_postgres::Server>), Error> {
+    ) -> Result<(Api, Arc<millstream_pgwire::Server>), Error> {
         let deployments = other_nodes.deployments.clone();
         let lake = kinds::lake::start(&self.core.router, &self.settings, &api.host, deployments);
         let catalog = Arc::new(kinds::lake::LakeCatalog {
@@ -177,7 +177,7 @@ impl Parts {
             log_tables: Arc::new(RouterLogTables(self.core.router.clone())),
         };
         let statements = kinds::sql::start(&self.settings, ports)?;
-        api.host.register(Arc::new(millstream_bus::Alerts {
+        api.host.register(Arc::new(millstream_events::Alerts {
             clock: api.runtime.clock.clone(),
             queries: Arc::new(kinds::alerts::AuthorQueries {
                 statements: statements.clone(),
@@ -193,7 +193,7 @@ impl Parts {
             access: self.access.clone(),
             environment: self.environment.clone(),
         }));
-        let postgres = millstream_postgres::Server::new(
+        let postgres = millstream_pgwire::Server::new(
             Runtime {
                 tasks: queries.clone(),
                 ..api.runtime.clone()

@@ -2,7 +2,7 @@
 //! listener.
 
 use super::{SettingsError, Values, listeners};
-use millstream_admin::{OIDC_CALLBACK, OidcConfig};
+use millstream_http::{OIDC_CALLBACK, OidcConfig};
 use millstream_net::{ClientAuth, TlsFiles};
 use millstream_types::ConfigDef;
 use millstream_types::ConfigType::{Int, List, Long, String as Text};

@@ -1,5 +1,5 @@
 //! Builds Go to a component: the standard compiler makes a core module, which takes the place of
-//! the first module in `crates/sdk/go/adapter.wat`.
+//! the first module in `functions/sdk/go/adapter.wat`.
 
 use super::build::{Built, built};
 use super::files::{component_path, invalid, read_built, write};
@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::process::Command;
 
-const ADAPTER: &[u8] = include_bytes!("../../../../sdk/go/adapter.wasm");
+const ADAPTER: &[u8] = include_bytes!("../../../../../functions/sdk/go/adapter.wasm");
 const MODULE: &str = "target/module.wasm";
 
 /// Size of the magic bytes and the version of a module or a component.

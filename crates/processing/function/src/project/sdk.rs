@@ -14,7 +14,7 @@ type Files = &'static [(&'static str, &'static [u8])];
 
 macro_rules! files {
     ($folder:literal: $($path:literal,)*) => {
-        &[$(($path, include_bytes!(concat!("../../../../sdk/", $folder, "/", $path)))),*]
+        &[$(($path, include_bytes!(concat!("../../../../../functions/sdk/", $folder, "/", $path)))),*]
     };
 }
 

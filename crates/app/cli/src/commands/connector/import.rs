@@ -12,10 +12,10 @@ mod source;
 #[cfg(test)]
 mod tests;
 
-use crate::error::Error;
-use crate::output::{Format, counted, print};
 use config::{Config, Rule};
 use login::Engine;
+use millstream_command::Error;
+use millstream_command::output::{Format, counted, print};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::Write;

@@ -1,7 +1,7 @@
 //! The demo's data files: those embedded in the binary, or those of `--flights`.
 
-use crate::error::Error;
-use millstream_admin::demo::TABLES;
+use millstream_command::Error;
+use millstream_http::demo::TABLES;
 use std::borrow::Cow;
 use std::io::{BufRead, BufReader};
 use std::path::Path;

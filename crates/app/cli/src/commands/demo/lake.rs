@@ -3,8 +3,8 @@
 use super::report::{Report, duration};
 use super::steps::{DemoRun, mebibytes};
 use crate::commands::lake::commit;
-use crate::error::Error;
-use crate::output::counted;
+use millstream_command::Error;
+use millstream_command::output::counted;
 use reqwest::Method;
 use serde_json::json;
 use std::time::Duration;

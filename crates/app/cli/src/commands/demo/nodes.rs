@@ -1,8 +1,8 @@
 //! The demo's nodes as separate processes, so that one can be killed.
 
 use crate::commands::cluster::wait_until_safe;
-use crate::error::Error;
-use crate::http::{Client, rows};
+use millstream_command::Error;
+use millstream_command::http::{Client, rows};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;

@@ -1,15 +1,15 @@
 //! The project `examples/flights`, embedded in the binary.
 
-use crate::error::Error;
-use crate::project::{Files, MANIFEST, Project};
-use millstream_admin::demo::{FUNCTION, SCHEMAS};
+use millstream_command::Error;
+use millstream_http::demo::{FUNCTION, SCHEMAS};
+use millstream_project::{Files, MANIFEST, Project};
 use serde_json::Map;
 use std::path::Path;
 
 const DECLARATIONS: &str = include_str!("../../../../../../examples/flights/project.toml");
 pub const STATEMENTS: &str = include_str!("../../../../../../examples/flights/sql/delays.sql");
 /// The `source` of the project's function.
-const FUNCTION_PATH: &str = "../../functions/flights-enrich/flights-enrich.wasm";
+const FUNCTION_PATH: &str = "flights-enrich/flights-enrich.wasm";
 
 /// Returns the project, which reads its data from `folder` and writes Parquet files below it.
 pub fn load(folder: &Path) -> Result<Project, Error> {

@@ -1,6 +1,6 @@
 //! The demo's materialized view, whose first row is printed while the records arrive.
 
-use crate::http::Client;
+use millstream_command::http::Client;
 use reqwest::Method;
 use serde_json::json;
 use std::convert::Infallible;

@@ -4,7 +4,7 @@
 mod run;
 
 #[cfg(feature = "functions")]
-pub use run::{build, run, scaffold};
+pub use run::{run, scaffold};
 
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
@@ -106,17 +106,14 @@ pub struct Test {
 
 /// Fails, because this binary has no Wasm engine.
 #[cfg(not(feature = "functions"))]
-pub async fn run(_node: &crate::args::Node, _verb: Verb) -> Result<(), crate::error::Error> {
-    Err(without_functions())
+pub async fn run(_node: &crate::args::Node, _verb: Verb) -> Result<(), millstream_command::Error> {
+    Err(millstream_project::function_build::without_functions())
 }
 
 #[cfg(not(feature = "functions"))]
-pub fn scaffold(_folder: &std::path::Path, _language: Language) -> Result<(), crate::error::Error> {
-    Err(without_functions())
-}
-
-#[cfg(not(feature = "functions"))]
-pub fn without_functions() -> crate::error::Error {
-    let message = "this binary was built without functions; build it with the feature `functions`";
-    crate::error::Error::Usage(message.into())
+pub fn scaffold(
+    _folder: &std::path::Path,
+    _language: Language,
+) -> Result<(), millstream_command::Error> {
+    Err(millstream_project::function_build::without_functions())
 }

@@ -1,6 +1,6 @@
 //! Parses `--settings`. The node stores their numbers as 64-bit integers or doubles.
 
-use crate::error::Error;
+use millstream_command::Error;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_json::value::RawValue;

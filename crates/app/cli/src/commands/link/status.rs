@@ -1,8 +1,8 @@
 //! Turns the status of a link into text.
 
 use crate::commands::backlog::Progress;
-use crate::error::Error;
-use crate::output::{Format, counted, print, print_result};
+use millstream_command::Error;
+use millstream_command::output::{Format, counted, print, print_result};
 use serde_json::Value;
 
 const TOPIC_COLUMNS: [&str; 5] = ["topic", "state", "partitions", "lag", "reason"];

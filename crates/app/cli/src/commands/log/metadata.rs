@@ -1,7 +1,7 @@
 //! Check and repair of the metadata in a data folder, as part of `millstream log`.
 
-use crate::error::Error;
-use crate::output::{Format, print, print_result};
+use millstream_command::Error;
+use millstream_command::output::{Format, print, print_result};
 use millstream_quorum::{ClosedMetadata, FoundTopic, MetadataDamage};
 use millstream_runtime::Runtime;
 use millstream_server::options_of_lost_topic;

@@ -2,9 +2,9 @@
 
 use super::{name_of, require_empty, write_project};
 use crate::commands::function::{self, Language};
-use crate::error::Error;
-use crate::project::{MANIFEST, MANIFEST_SCHEMA};
 use clap::Args;
+use millstream_command::Error;
+use millstream_project::{MANIFEST, MANIFEST_SCHEMA};
 use std::path::PathBuf;
 
 const EXAMPLES: &str = r"Examples:

@@ -1,8 +1,8 @@
 //! Schemas in the commands for functions.
 
-use crate::error::Error;
-use crate::http::{Client, segment};
 use clap::Args;
+use millstream_command::Error;
+use millstream_command::http::{Client, segment};
 use millstream_schema::{Registered, Schema, SchemaLookup, value_subject};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -33,7 +33,10 @@ impl ValueArgs {
         for option in &self.output_schema {
             let (topics, file) = match option.split_once('=') {
                 Some((topic, file)) => (vec![json!(topic)], file),
-                None => (crate::http::rows(spec["outputs"].clone()), option.as_str()),
+                None => (
+                    millstream_command::http::rows(spec["outputs"].clone()),
+                    option.as_str(),
+                ),
             };
             if topics.is_empty() {
                 return Err(Error::Usage(
@@ -72,7 +75,7 @@ pub async fn latest_of_topic(client: &Client, topic: &str) -> Result<Schema, Err
         let mut found = client.get(&path).await?;
         found["text"] = found["schema"].take();
         found["schema_type"] = json!(found["schemaType"].as_str().unwrap_or("AVRO"));
-        found["references"] = json!(crate::http::rows(found["references"].take()));
+        found["references"] = json!(millstream_command::http::rows(found["references"].take()));
         let registered: Registered =
             serde_json::from_value(found).map_err(|error| unusable(&error))?;
         waiting.extend(

@@ -1,9 +1,9 @@
 //! `millstream schema infer`: a JSON Schema from a sample of a topic.
 
-use crate::error::Error;
-use crate::http::{Client, rows, segment};
-use crate::output::{Format, counted, print, print_result};
 use clap::Args;
+use millstream_command::Error;
+use millstream_command::http::{Client, rows, segment};
+use millstream_command::output::{Format, counted, print, print_result};
 use reqwest::Method;
 use serde_json::json;
 use std::num::NonZeroU32;

@@ -1,8 +1,8 @@
 //! `millstream serve --dev`: a temporary node for the tests of other programs.
 
 use super::{NodeOptions, serve_until, shutdown_signal, start};
-use crate::error::Error;
-use crate::temporary::TemporaryFolder;
+use millstream_command::Error;
+use millstream_command::temporary::TemporaryFolder;
 use millstream_os::{ignores_hangup, is_reader_gone};
 use millstream_server::{Bound, Settings};
 use millstream_task::{DeploymentKind, Host};

@@ -1,8 +1,8 @@
 //! `millstream sql --follow`: prints the changes of a query, and resumes after a lost connection
 //! without a missing or repeated row.
 
-use crate::error::Error;
-use crate::http::Client;
+use millstream_command::Error;
+use millstream_command::http::Client;
 use millstream_types::ErrorKind;
 use reqwest::Method;
 use serde_json::value::RawValue;

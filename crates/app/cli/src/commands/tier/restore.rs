@@ -1,10 +1,10 @@
 //! `millstream tier restore`: lists what the bucket has, and restores it.
 
 use super::duration;
-use crate::error::Error;
-use crate::http::{Client, rows};
-use crate::output::{Format, confirm, counted, print, print_result};
 use clap::Args;
+use millstream_command::Error;
+use millstream_command::http::{Client, rows};
+use millstream_command::output::{Format, confirm, counted, print, print_result};
 use reqwest::Method;
 use serde_json::{Value, json};
 

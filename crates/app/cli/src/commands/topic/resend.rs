@@ -1,10 +1,10 @@
 //! `millstream topic resend`: writes dead letters and other records again.
 
 use crate::args::Node;
-use crate::error::Error;
-use crate::http::{Client, segment};
-use crate::output::print_result;
 use clap::{ArgGroup, Args};
+use millstream_command::Error;
+use millstream_command::http::{Client, segment};
+use millstream_command::output::print_result;
 use reqwest::Method;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use super::record::NewRecord;
 use crate::backend::Appender;
-use crate::error::Error;
+use millstream_command::Error;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 

@@ -1,10 +1,10 @@
 //! The format strings of `topic consume --format`: kcat's tokens, with rpk's for what kcat lacks.
 
 use super::record::{Content, Record};
-use crate::error::Error;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chrono::{DateTime, SecondsFormat};
+use millstream_command::Error;
 use std::io::Write as _;
 
 /// The part of `--help` that explains format strings.

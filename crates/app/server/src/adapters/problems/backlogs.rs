@@ -7,9 +7,9 @@ use super::holds::at_most;
 use super::{NodeProblems, distinct, of_finding};
 use async_trait::async_trait;
 use futures::StreamExt;
-use millstream_admin::TrafficSubject as Subject;
-use millstream_bus::WorkQueue;
 use millstream_coordinator::group::deployment_of;
+use millstream_events::WorkQueue;
+use millstream_http::TrafficSubject as Subject;
 use millstream_operations::{
     GroupDetail, Groups, ObjectHealth, Problem, ProblemKind as Kind, QueueRef, Queues,
 };

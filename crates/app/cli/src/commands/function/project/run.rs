@@ -5,16 +5,17 @@ use crate::args::Node;
 use crate::commands::function::settings;
 use crate::commands::schema::latest_of_topic;
 use crate::commands::topic::record::NewRecord;
-use crate::error::Error;
-use crate::http::Client;
+use millstream_command::Error;
+use millstream_command::http::Client;
 use millstream_function::{StateSpec, Time, project};
 use millstream_operations::RequestContent;
+use millstream_project::function_build::{build, cache};
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use serde_json::value::RawValue;
 use std::io::IsTerminal;
 use std::io::{Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Runs the command.
 pub async fn run(node: &Node, verb: Verb) -> Result<(), Error> {
@@ -85,17 +86,6 @@ fn folder_name(folder: &Path) -> Result<String, Error> {
         .and_then(|name| name.to_str())
         .unwrap_or_default()
         .to_owned())
-}
-
-fn cache() -> Option<PathBuf> {
-    std::env::home_dir().map(|home| home.join(".cache/millstream"))
-}
-
-/// Builds the function in a folder.
-pub fn build(folder: &Path) -> Result<project::Built, Error> {
-    let cache =
-        cache().ok_or_else(|| local("the build needs a home folder for its tools: set HOME"))?;
-    project::build(folder, &cache).map_err(local)
 }
 
 fn print_build(folder: &Path) -> Result<(), Error> {

@@ -1,0 +1,153 @@
+//! Passes on the few requests that one certain node must handle: actions and logs of a deployment,
+//! requests to a link, and events for a bus, whose duplicates one node detects. Every node answers
+//! all others itself.
+
+use crate::middleware::authentication;
+use crate::ports::Node;
+use crate::response::error_response;
+use crate::v1::session;
+use crate::{aws, sqs};
+use async_trait::async_trait;
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::Method;
+use axum::middleware::Next;
+use axum::response::Response;
+use millstream_access::Caller;
+use millstream_events::Webhook;
+use millstream_operations::Components;
+use millstream_task::{DeploymentKey, DeploymentKind, Error, Host, LoggedError};
+use millstream_types::BrokerId;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Paths that a node answers without waiting for any other.
+const LOCAL_PATHS: [&str; 4] = ["/healthz", "/readyz", "/metrics", "/v1/cluster/join-token"];
+
+/// The node that must handle a request.
+pub enum Destination {
+    Any,
+    /// The owner of a deployment.
+    Owner(DeploymentKey),
+    /// The leader of the first partition of a topic.
+    Leader(String),
+}
+
+/// The log of a deployment on one node.
+#[derive(Serialize, Deserialize)]
+pub struct NodeLog {
+    pub(crate) guest: Vec<serde_json::Value>,
+    pub(crate) errors: Vec<LoggedError>,
+}
+
+impl NodeLog {
+    /// Returns the log on this node.
+    #[must_use]
+    pub fn of(host: &Host, components: Option<&dyn Components>, key: &DeploymentKey) -> Self {
+        let components = components.filter(|_| key.kind == DeploymentKind::Function);
+        Self {
+            guest: components
+                .map(|all| all.logs(&key.name))
+                .unwrap_or_default(),
+            errors: host.errors(key),
+        }
+    }
+}
+
+/// Port to the other nodes.
+#[async_trait]
+pub trait Forwarding: Send + Sync + 'static {
+    /// Waits until this node knows the changes that a client may have made through other nodes.
+    async fn catch_up(&self);
+
+    /// Returns the log of a deployment's shards on another node.
+    ///
+    /// # Errors
+    /// The node does not answer.
+    async fn log(&self, node: BrokerId, key: &DeploymentKey) -> Result<NodeLog, Error>;
+
+    /// Connects to the destination, and waits during a failover. Returns `None` for this node.
+    ///
+    /// # Errors
+    /// The destination could not be reached in time.
+    async fn connect(&self, to: &Destination) -> Result<Option<Box<dyn Connection>>, Error>;
+}
+
+/// Connection to another node for one request.
+#[async_trait]
+pub trait Connection: Send {
+    /// Sends the request.
+    ///
+    /// # Errors
+    /// The connection ended. The request may have been handled.
+    async fn send(self: Box<Self>, request: Request) -> Result<Response, Error>;
+}
+
+/// Brings the metadata up to date before the request reads them.
+pub async fn catch_up(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
+    let path = request.uri().path();
+    let is_deferred = aws::has_path(path) && sqs::is_message_request(request.headers());
+    if !is_deferred && !LOCAL_PATHS.contains(&path) {
+        node.forwarding.catch_up().await;
+    }
+    next.run(request).await
+}
+
+/// Handles the request here, unless its destination is another node.
+pub async fn forward(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let path = request.uri().path().to_owned();
+    if LOCAL_PATHS.contains(&path.as_str())
+        || path == "/v1/cluster"
+        || path.starts_with(session::PATH)
+    {
+        return next.run(request).await;
+    }
+    let destination = destination(&node, request.method(), &path);
+    let forwarded = match node.forwarding.connect(&destination).await {
+        Ok(None) => return next.run(request).await,
+        Ok(Some(connection)) => {
+            authentication::forward(&caller, request.headers_mut());
+            connection.send(request).await
+        }
+        Err(error) => Err(error),
+    };
+    forwarded.unwrap_or_else(|error| error_response(&path, error))
+}
+
+/// The names of deployments and buses have no characters that a path escapes.
+fn destination(node: &Node, method: &Method, path: &str) -> Destination {
+    let segments: Vec<&str> = path.splitn(6, '/').collect();
+    if let ["", "v1", "links", name, ..] = segments[..] {
+        return Destination::Owner(DeploymentKey {
+            kind: DeploymentKind::Connector,
+            name: name.to_owned(),
+        });
+    }
+    let ["", "v1", resource, name, action] = segments[..] else {
+        return Destination::Any;
+    };
+    match DeploymentKind::DEPLOYED
+        .into_iter()
+        .find(|kind| resource.strip_suffix('s') == Some(kind.as_str()))
+    {
+        Some(kind) if method == Method::POST || action == "logs" => {
+            Destination::Owner(DeploymentKey {
+                kind,
+                name: name.to_owned(),
+            })
+        }
+        None if resource == "buses" && method == Method::POST => {
+            Destination::Leader(node.buses.topic(name))
+        }
+        None if resource == "webhooks" => match node.access.document::<Webhook>(name) {
+            Ok(webhook) => Destination::Leader(node.buses.topic(&webhook.spec.bus)),
+            Err(_) => Destination::Any,
+        },
+        _ => Destination::Any,
+    }
+}

@@ -1,0 +1,195 @@
+//! `/v1/connector-types` and the creation of connectors with the checks before it.
+
+use crate::api::Api;
+use crate::middleware::authorization::Permission;
+use crate::ports::Node;
+use crate::response::{ApiResult, JsonBody, not_found};
+use crate::route_doc::RouteDoc;
+use crate::v1::deployments::{Deploy, deploy};
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::{Caller, Intent, Right};
+use millstream_connect::{ConnectorType, Finding, Severity, Table};
+use millstream_task::object::ObjectKind;
+use millstream_task::{DeploymentKey, DeploymentKind, Error, is_pattern};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+pub fn routes() -> Api {
+    let file = json!({"type": "file", "topics": ["people"], "settings": {"path": "/data/people.csv", "key": "name"}});
+    let mut named = file.clone();
+    named["name"] = json!("people");
+    named["replace"] = json!(true);
+    let types_doc = RouteDoc::new("List the connector types.").needs(Permission::Login);
+    let kind = json!({"name": "file", "direction": "source", "version": "0.1.0", "description": "Reads a file on the node into a topic.", "needs_admin": true});
+    let schema =
+        json!({"type": "object", "properties": {"path": {"type": "string"}}, "required": ["path"]});
+    let settings_doc = RouteDoc::new("Get the JSON Schema of a connector type's settings.")
+        .needs(Permission::Login);
+    let create_doc = RouteDoc::new("Create a connector, or change its settings.")
+        .needs(Permission::Login)
+        .request::<Connector>(named.clone());
+    let validate_doc = RouteDoc::new("Check a connector's settings and its prerequisites in the external system, without creating anything.")
+        .needs(Permission::Login)
+        .request::<Connector>(named);
+    let finding = json!({"severity": "warning", "message": "max_slot_wal_keep_size is unlimited", "sql": "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB';"});
+    let database = json!({"name": "shop", "type": "postgres-cdc", "settings": {"url": "postgres://app@db/shop"}});
+    let table = json!({"name": "public.orders", "columns": [{"name": "id", "type": "bigint"}], "key": ["id"], "estimated_rows": 1200});
+    let discover_doc = RouteDoc::new("List the tables that a database source can read.")
+        .needs(Permission::Login)
+        .request::<Connector>(database)
+        .response_like(json!([table]));
+    Api::default()
+        .get(
+            "/v1/connector-types",
+            types,
+            types_doc.response_like(json!([kind])),
+        )
+        .get(
+            "/v1/connector-types/{name}",
+            settings,
+            settings_doc.response::<Value>(schema),
+        )
+        .post(
+            "/v1/connectors",
+            create,
+            create_doc
+                .status(201)
+                .response_like(json!({"name": "people", "generation": 1})),
+        )
+        .post(
+            "/v1/connectors/validate",
+            validate,
+            validate_doc
+                .response_like(json!({"name": "people", "valid": true, "findings": [finding]})),
+        )
+        .post("/v1/connectors/discover", discover, discover_doc)
+}
+
+/// A connector as users write it: its name next to the fields of its spec (`type`, `topics`,
+/// `settings` and so on).
+#[derive(Deserialize, ToSchema)]
+struct Connector {
+    /// Name of the connector.
+    name: String,
+    /// `false` refuses the request with status 409 if the name exists with another spec. The
+    /// default is `true`.
+    #[serde(default)]
+    replace: Option<bool>,
+    /// Spec: the connector's type, topics, settings and other fields.
+    #[serde(flatten)]
+    #[schema(value_type = Object)]
+    spec: Map<String, Value>,
+}
+
+async fn types(State(node): State<Arc<Node>>) -> Json<Value> {
+    let row = |kind: ConnectorType| {
+        json!({"name": kind.name, "direction": kind.direction, "version": kind.version, "description": kind.summary,
+            "needs_admin": kind.needs_admin})
+    };
+    Json(node.connector_types.list().into_iter().map(row).collect())
+}
+
+async fn settings(
+    State(node): State<Arc<Node>>,
+    Path(name): Path<String>,
+) -> ApiResult<Json<Value>> {
+    let schema = node
+        .connector_types
+        .describe(&name)
+        .map(|kind| kind.settings);
+    schema.map(Json).ok_or_else(|| {
+        not_found(format!(
+            "connector type {name:?} does not exist; `millstream connector types` lists them"
+        ))
+    })
+}
+
+async fn create(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(connector): JsonBody<Connector>,
+) -> ApiResult<(StatusCode, Json<Value>)> {
+    let Connector {
+        name,
+        replace,
+        spec,
+    } = connector;
+    deploy(
+        &node,
+        &caller,
+        DeploymentKind::Connector,
+        JsonBody(Deploy {
+            name,
+            spec: Value::Object(spec),
+            replace,
+        }),
+    )
+    .await
+}
+
+async fn validate(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(connector): JsonBody<Connector>,
+) -> ApiResult<Json<Value>> {
+    let (key, spec) = authorized_spec(&node, &caller, connector)?;
+    node.host.validate(&key, spec.clone()).await?;
+    let findings = node.connectors.probe(&key.name, &spec).await;
+    let mut findings = findings.map_err(Error::from)?;
+    let inputs = node.connector_types.footprint(&key.name, &spec).inputs;
+    findings.extend(
+        inputs
+            .iter()
+            .filter_map(|name| missing_topic(&node, &caller, name)),
+    );
+    let is_valid = findings.iter().all(|one| one.severity != Severity::Error);
+    Ok(Json(
+        json!({"name": key.name, "valid": is_valid, "findings": findings}),
+    ))
+}
+
+/// Warns of a sink's topic that does not exist. A table is easily taken for the name of its topic.
+fn missing_topic(node: &Node, caller: &Caller, name: &str) -> Option<Finding> {
+    if is_pattern(name) || node.topics.topic(name).is_some() {
+        return None;
+    }
+    let ending = format!(".{name}");
+    let mut names = node.topics.topics().into_iter().map(|topic| topic.name);
+    let similar =
+        names.find(|other| other.ends_with(&ending) && caller.may(Right::Describe(other)));
+    let question = similar.map(|other| format!("; did you mean {other:?}?"));
+    Some(Finding::warning(format!(
+        "topic {name:?} does not exist: create it, or correct the name{}",
+        question.unwrap_or_default()
+    )))
+}
+
+async fn discover(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(connector): JsonBody<Connector>,
+) -> ApiResult<Json<Vec<Table>>> {
+    let (key, spec) = authorized_spec(&node, &caller, connector)?;
+    let tables = node.connectors.discover(&key.name, &spec).await;
+    Ok(Json(tables.map_err(Error::from)?))
+}
+
+/// Checks the rights to deploy a connector, and returns its spec with its stored secrets.
+fn authorized_spec(
+    node: &Node,
+    caller: &Caller,
+    connector: Connector,
+) -> ApiResult<(DeploymentKey, Value)> {
+    let key = DeploymentKey {
+        kind: DeploymentKind::Connector,
+        name: connector.name,
+    };
+    let spec = Value::Object(connector.spec);
+    caller.require_for(Intent::Store(&spec), &key)?;
+    let spec = node.host.with_stored_secrets(&key, spec)?;
+    Ok((key, spec))
+}

@@ -1,0 +1,729 @@
+//! Actions common to all kinds of deployments, under `/v1/functions`, `/v1/streams` and so on.
+
+use crate::api::Api;
+use crate::middleware::authorization::Permission;
+use crate::ports::Node;
+use crate::query::Query;
+use crate::response::{ApiResult, JsonBody, not_found};
+use crate::route_doc::RouteDoc;
+use crate::v1::functions::uses;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use millstream_access::{Caller, Intent, Right};
+use millstream_connect::Direction;
+use millstream_events::{DEAD_LETTER_TOPIC, Delay, RuleSpec, SYSTEM_BUS};
+use millstream_operations::TopicPosition;
+use millstream_schema::value_subject;
+use millstream_task::object::{Object, RepeatFlow, skip_notice};
+use millstream_task::{
+    Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, Error, LoggedError,
+};
+use millstream_types::{ErrorKind, TimestampMs};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+pub fn routes() -> Api {
+    let kinds = DeploymentKind::DEPLOYED.into_iter();
+    kinds.fold(Api::default(), |api, kind| {
+        api.merge(routes_of_kind(&format!("/v1/{}s", kind.as_str()), kind))
+    })
+}
+
+/// Routes of one kind of deployment. The creation differs by kind and has its own file.
+fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
+    let key = move |name: String| DeploymentKey { kind, name };
+    let list = move |State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>| async move {
+        Json(rows(&node, &caller, kind).await)
+    };
+    let describe = move |State(node): State<Arc<Node>>,
+                         Extension(caller): Extension<Caller>,
+                         Path(name): Path<String>| async move {
+        describe(&node, &caller, &key(name)).await
+    };
+    let delete = move |State(node): State<Arc<Node>>,
+                       Extension(caller): Extension<Caller>,
+                       Path(name): Path<String>,
+                       Query(deletion): Query<Deletion>| async move {
+        let key = key(name);
+        caller.require_for(Intent::Delete, &key)?;
+        uses::check_deletion(&node, &caller, &key)?;
+        if kind == DeploymentKind::Rule {
+            super::schedules::delete_of_rule(&node, &caller, &key).await?;
+        }
+        remove(&node, &caller, key, deletion.force).await?;
+        ApiResult::Ok(StatusCode::NO_CONTENT)
+    };
+    let run_action = move |State(node): State<Arc<Node>>,
+                           Extension(caller): Extension<Caller>,
+                           Path((name, verb)): Path<(String, String)>,
+                           body: axum::body::Bytes| async move {
+        let key = key(name);
+        let intent = match verb.as_str() {
+            // A rollback also needs the rights for its spec.
+            "pause" | "resume" | "restart" | "restart-failed" | "accept" | "rollback" => {
+                Intent::Operate
+            }
+            _ => Intent::Control,
+        };
+        let target = caller.target_of(intent, &key);
+        let action = verb.clone();
+        let user = caller.clone();
+        let work = async move { Ok(run_action(&node, &user, key, &verb, &body).await?) };
+        ApiResult::Ok(caller.perform(&action, target, work).await?)
+    };
+    let logs =
+        move |State(node): State<Arc<Node>>,
+              Extension(caller): Extension<Caller>,
+              Path(name): Path<String>| async move { logs(&node, &caller, &key(name)).await };
+    let doc = KindDocs {
+        kind: kind.as_str(),
+    };
+    let one = format!("{path}/{{name}}");
+    Api::default()
+        .merge(super::traffic::deployment_route(&one, kind))
+        .get(path, list, doc.list().needs(Permission::Login))
+        .get(
+            one.as_str(),
+            describe,
+            doc.describe().needs(Permission::Login),
+        )
+        .delete(one.as_str(), delete, doc.delete().needs(Permission::Login))
+        .get(
+            format!("{one}/logs"),
+            logs,
+            doc.logs().needs(Permission::Login),
+        )
+        .post(
+            format!("{one}/{{verb}}"),
+            run_action,
+            doc.run_action().needs(Permission::Login),
+        )
+}
+
+/// Descriptions of the routes of one kind.
+struct KindDocs {
+    kind: &'static str,
+}
+
+impl KindDocs {
+    fn is_delay(&self) -> bool {
+        self.kind == DeploymentKind::Delay.as_str()
+    }
+
+    fn row(&self) -> Value {
+        let mut row = json!({"name": "large", "state": "running", "generation": 1, "tasks": 3, "inputs": ["orders"], "outputs": ["large"],
+            "records_in": 1200, "records_out": 340, "records_failed": 0, "dead_letter_topic": null, "lag": null, "lag_estimated": false, "error": null,
+            "node": 1, "author": null, "pause_reason": null, "warnings": []});
+        if self.is_delay() {
+            row["waiting"] = json!(860);
+            row["next_due"] = json!("2026-01-31T12:00:00.000Z");
+        }
+        row
+    }
+
+    fn list(&self) -> RouteDoc {
+        RouteDoc::new(format!(
+            "List every {} with its state, record counts and lag.",
+            self.kind
+        ))
+        .response_like(json!([self.row()]))
+    }
+
+    fn describe(&self) -> RouteDoc {
+        let mut described = self.row();
+        described["spec"] = json!({});
+        described["group"] = json!(format!("millstream-{}-large", self.kind));
+        described["last_error"] = json!({"time": "2026-01-31T12:00:00.000Z", "kind": "unavailable", "message": "the receiver responded with 503"});
+        described["may_change"] = json!(true);
+        described["has_state"] = json!(false);
+        described["may_operate"] = json!(true);
+        described["may_take_over"] = json!(false);
+        described["warning"] = Value::Null;
+        described["status"] = json!({});
+        described["history"] = json!([]);
+        if self.kind == DeploymentKind::Function.as_str() {
+            described["uses"] = json!([{"kind": "topic", "name": "users", "outdated": false}]);
+        }
+        RouteDoc::new(format!(
+            "Show {}: its spec, tasks, progress, last error and earlier generations.",
+            with_article(self.kind)
+        ))
+        .response_like(described)
+    }
+
+    fn delete(&self) -> RouteDoc {
+        if self.is_delay() {
+            return RouteDoc::new("Stop and delete a delay with its topic `NAME.delayed`. Waiting records give status 409.")
+                .status(204)
+                .query("force", "`true` drops the waiting records.");
+        }
+        let doc = RouteDoc::new(format!(
+            "Stop and delete {}. Its topics are not deleted.",
+            with_article(self.kind)
+        ))
+        .status(204);
+        if self.kind != DeploymentKind::Connector.as_str() {
+            return doc;
+        }
+        doc.query(
+            "force",
+            "`true` skips the cleanup in a database, such as dropping a replication slot.",
+        )
+    }
+
+    fn logs(&self) -> RouteDoc {
+        let line = json!({"time": "2026-01-31T12:00:00.000Z", "level": "info", "message": "began"});
+        RouteDoc::new(format!(
+            "Get the recent log lines and errors of {}. Each error has the time of its first occurrence.",
+            with_article(self.kind)
+        ))
+        .response_like(json!([line]))
+    }
+
+    fn run_action(&self) -> RouteDoc {
+        let own = if self.is_delay() {
+            " `purge` drops the waiting records, which a reset keeps."
+        } else {
+            ""
+        };
+        RouteDoc::new(format!(
+            "Pause, resume, restart, roll back, reset or take over {}. `take-over` makes the caller its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. Without `partition`, a reset deletes the state; `has_state` of the description says whether there is any. `accept-loss` keeps it, and continues after records that were deleted unread, or after a clock was ahead. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a sink empties them and writes their topics again, and with `may_drop` drops those of its own whose key or types must change. `accept` ends the lasting warnings of a database source about its `tables` or about all of them, and those of a sink.{own}",
+            with_article(self.kind)
+        ))
+        .untyped_request("application/json", json!({"to": "earliest"}))
+        .response_like(json!({"name": "large", "generation": 1}))
+    }
+}
+
+/// Returns the name of a kind with its article.
+pub fn with_article(kind: &str) -> String {
+    let article = if kind == "alert" { "an" } else { "a" };
+    format!("{article} {kind}")
+}
+
+/// Describes the route that deploys a `kind`.
+pub fn deploy_doc(kind: &str, name: &str, spec: Value) -> RouteDoc {
+    RouteDoc::new(format!(
+        "Deploy {}, or the next generation of an existing one.",
+        with_article(kind)
+    ))
+    .needs(Permission::Login)
+    .request::<Deploy>(json!({"name": name, "spec": spec, "replace": true}))
+    .status(201)
+    .response_like(json!({"name": name, "generation": 1}))
+}
+
+#[derive(Deserialize, Default)]
+#[serde(deny_unknown_fields)]
+struct Rollback {
+    #[serde(default)]
+    generation: Option<u32>,
+}
+
+#[derive(Deserialize)]
+struct Deletion {
+    #[serde(default)]
+    force: bool,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(deny_unknown_fields)]
+struct Tables {
+    #[serde(default)]
+    tables: Vec<String>,
+    #[serde(default)]
+    may_drop: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Reset {
+    to: String,
+    #[serde(default)]
+    partition: Option<String>,
+}
+
+async fn run_action(
+    node: &Node,
+    caller: &Caller,
+    key: DeploymentKey,
+    verb: &str,
+    body: &[u8],
+) -> ApiResult<Json<Value>> {
+    let mut result = json!({"name": key.name});
+    match verb {
+        "pause" => drop(node.host.pause(&key).await?),
+        "resume" => drop(node.host.resume(&key).await?),
+        "restart" => drop(node.host.restart(&key).await?),
+        "take-over" => {
+            result["author"] = json!(author(&node.host.take_over(&key, caller.author()).await?));
+        }
+        "restart-failed" => {
+            let tasks = node.host.restart_failed(&key).await?;
+            result["restarted"] = json!(tasks);
+        }
+        "rollback" => {
+            let rollback: Rollback = if body.is_empty() {
+                Rollback::default()
+            } else {
+                parse(body)?
+            };
+            let history = node
+                .host
+                .deployment(&key)
+                .map(|stored| stored.history)
+                .unwrap_or_default();
+            let is_wanted = |generation: u32| {
+                rollback
+                    .generation
+                    .is_none_or(|wanted| wanted == generation)
+            };
+            if let Some((_, spec)) = history
+                .iter()
+                .rfind(|(generation, _)| is_wanted(*generation))
+            {
+                caller.require_for(Intent::Store(spec), &key)?;
+                uses::check_generation(node, caller, &key, spec)?;
+            }
+            drop(
+                node.host
+                    .rollback(&key, rollback.generation, caller.author())
+                    .await?,
+            );
+        }
+        "reset" => reset(node, &key, &parse(body)?).await?,
+        "accept-loss" => drop(node.host.accept_loss(&key).await?),
+        "purge" if key.kind == DeploymentKind::Delay => node.host.purge(&key).await?,
+        "snapshot" | "accept" if key.kind == DeploymentKind::Connector => {
+            let request = match body.is_empty() {
+                true => Tables::default(),
+                false => parse(body)?,
+            };
+            if verb == "snapshot" {
+                let readers = skipping(node, caller, &key, &request.tables).await;
+                result["notice"] = json!(skip_notice(&readers));
+            }
+            snapshot_or_accept(node, &key, verb == "snapshot", request).await?;
+        }
+        other => {
+            return Err(not_found(format!(
+                "unknown action {other:?}: expected pause, resume, restart, restart-failed, rollback, reset, accept-loss or take-over"
+            )));
+        }
+    }
+    result["generation"] = json!(
+        node.host
+            .deployment(&key)
+            .map(|deployment| deployment.generation)
+    );
+    Ok(Json(result))
+}
+
+/// Returns the visible readers that skip the repeats of these tables of a source, or of all.
+pub async fn skipping(
+    node: &Node,
+    caller: &Caller,
+    key: &DeploymentKey,
+    tables: &[String],
+) -> Vec<String> {
+    let status = node.host.cluster_status_of(key).await;
+    let mut captured = status.and_then(|it| it.progress).unwrap_or_default().tables;
+    captured.retain(|one| {
+        let is_named =
+            |name: &String| one.table == *name || one.table.ends_with(&format!(".{name}"));
+        tables.is_empty() || tables.iter().any(is_named)
+    });
+    let graph = caller.graph();
+    let objects = graph.objects().as_slice();
+    let flow = RepeatFlow {
+        footprints: objects.iter().map(|one| &one.footprint).collect(),
+        is_compacted: &|name| node.topics.topic(name).is_some_and(|it| it.is_compacted()),
+    };
+    let topics = Vec::from_iter(captured.into_iter().map(|one| one.topic));
+    let found = flow.skipping(&topics).into_iter().map(|at| &objects[at]);
+    let visible = found.filter(|one| caller.may_list(one));
+    visible.map(|one| one.id.to_string()).collect()
+}
+
+/// Copies tables of a database connector again, or accepts its warnings about them.
+async fn snapshot_or_accept(
+    node: &Node,
+    key: &DeploymentKey,
+    is_snapshot: bool,
+    Tables { tables, may_drop }: Tables,
+) -> ApiResult<()> {
+    let spec = node.host.deployment(key).map(|stored| stored.spec);
+    let spec = spec.unwrap_or_default();
+    let types = &node.connector_types;
+    if types.direction(spec["type"].as_str().unwrap_or_default()) != Some(Direction::Sink) {
+        let edit = |position| match is_snapshot {
+            true => Ok(types.snapshot(&spec, position, &tables)?),
+            false => Ok(types.accept(&spec, position, &tables)?),
+        };
+        node.host.edit_positions(key, edit).await?;
+    } else if is_snapshot {
+        node.host.refill(key, &tables, may_drop).await?;
+    } else if tables.is_empty() {
+        node.host.accept_warnings(key).await?;
+    } else {
+        return Err(crate::response::invalid(format!(
+            "connector {:?} is a sink, whose warnings are accepted together: name no table",
+            key.name
+        )));
+    }
+    Ok(())
+}
+
+async fn reset(node: &Node, key: &DeploymentKey, reset: &Reset) -> ApiResult<()> {
+    let position = (reset.to != "skip").then(|| TopicPosition::parse(&reset.to));
+    let to = position.transpose()?.map(TopicPosition::to_reset_target);
+    // The reset of a partition keeps the state, which has the waiting records.
+    let is_delay = key.kind == DeploymentKind::Delay;
+    let only = is_delay.then(|| format!("{}:0", Delay::topic(&key.name)));
+    let partition = reset.partition.as_deref().or(only.as_deref());
+    if let (None, Some(to)) = (partition, to) {
+        node.host.reset(key, to).await?;
+        return Ok(());
+    }
+    let partition = partition.and_then(|text| {
+        let (topic, index) = text.split_once(':')?;
+        Some((topic, index.parse().ok()?))
+    });
+    let partition = partition.ok_or_else(|| {
+        crate::response::invalid("name one partition with its topic, as in --partition orders:2 (\"partition\": \"orders:2\")")
+    })?;
+    node.host.reset_partition(key, partition, to).await?;
+    Ok(())
+}
+
+fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
+    serde_json::from_slice(body)
+        .map_err(|error| crate::response::invalid(format!("the request body is invalid: {error}")))
+}
+
+/// List entries of the deployments of one kind that the caller may see.
+async fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> {
+    let is_visible =
+        |one: &&Deployment| one.key.kind == kind && caller.may(Right::Describe(&one.key.name));
+    let keys = node
+        .host
+        .watch()
+        .borrow()
+        .iter()
+        .filter(is_visible)
+        .map(|one| one.key.clone())
+        .collect();
+    let all = node.host.counted_status_of(keys).await.into_iter();
+    let rows = all.filter_map(|status| {
+        let stored = node.host.deployment(&status.key)?;
+        let status = shown(caller, &stored, status);
+        let mut row = row(&stored, &status);
+        super::alerts::extend_row(node, &stored, &status, &mut row);
+        Some(super::schedules::extend_row(node, &stored, &status, row))
+    });
+    let mut rows: Vec<Value> = rows.collect();
+    if kind == DeploymentKind::Delay {
+        let counts = rows
+            .iter_mut()
+            .map(|row| super::delays::extend_row(node, row));
+        futures::future::join_all(Vec::from_iter(counts)).await;
+    }
+    rows
+}
+
+/// Removes the texts that can quote records, unless the caller may read these records.
+fn shown(caller: &Caller, stored: &Deployment, mut status: DeploymentStatus) -> DeploymentStatus {
+    if caller.may_see(stored) {
+        return status;
+    }
+    let hidden = "the details need the permission to read its inputs";
+    for error in status.error.iter_mut().chain(&mut status.last_error) {
+        stored
+            .pause_reason
+            .as_deref()
+            .unwrap_or(hidden)
+            .clone_into(&mut error.message);
+    }
+    DeploymentStatus {
+        query: None,
+        progress: None,
+        lake: None,
+        tasks: Vec::new(),
+        ..status
+    }
+}
+
+fn author(stored: &Deployment) -> Option<&str> {
+    Some(&stored.author.as_ref()?.user)
+}
+
+fn row(stored: &Deployment, status: &DeploymentStatus) -> Value {
+    let mut warnings = status.task_warnings();
+    let of_source = status.progress.iter().flat_map(|it| &it.warnings);
+    warnings.extend(of_source.map(String::as_str));
+    json!({
+        "name": status.key.name, "state": status.state, "generation": status.generation, "tasks": status.tasks.len(),
+        "inputs": status.inputs, "outputs": status.outputs, "dead_letter_topic": status.dead_letter_topic,
+        "records_in": status.counts.records_in, "records_out": status.counts.records_out, "records_failed": status.counts.records_failed,
+        "lag": status.lag.as_ref().map(|lag| lag.amount), "lag_estimated": status.lag_estimated,
+        "error": status.error.as_ref().map(|error| &error.message),
+        "progress": status.progress, "node": status.node,
+        "author": author(stored), "pause_reason": stored.pause_reason, "warnings": warnings,
+    })
+}
+
+async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Value>> {
+    let missing = || {
+        not_found(format!(
+            "{} {:?} does not exist; `millstream {} list` shows all",
+            key.kind.as_str(),
+            key.name,
+            key.kind.as_str()
+        ))
+    };
+    caller.require_for(Intent::List, key)?;
+    let stored = node.host.deployment(key);
+    let (status, stored) = node
+        .host
+        .counted_status_of(Vec::from_iter(stored.as_ref().map(|_| key.clone())))
+        .await
+        .pop()
+        .zip(stored)
+        .ok_or_else(missing)?;
+    let status = shown(caller, &stored, status);
+    let mut described = row(&stored, &status);
+    super::alerts::extend_row(node, &stored, &status, &mut described);
+    if key.kind == DeploymentKind::Delay {
+        super::delays::extend_row(node, &mut described).await;
+    }
+    described["spec"] = node.host.masked_spec(key.kind, &stored.spec);
+    described["last_error"] = json!(status.last_error.as_ref().map(
+        |last| json!({"time": format_time(last.at), "kind": last.kind, "message": last.message})
+    ));
+    described["group"] = json!((key.kind != DeploymentKind::Rule).then(|| key.group()));
+    described["has_state"] = json!(node.host.has_state(key).await);
+    described["may_change"] = json!(caller.may_change(&stored));
+    described["may_operate"] = json!(caller.allows(&caller.target_of(Intent::Operate, key)));
+    let is_new_author = caller.author().map(|new| new.user).as_deref() != author(&stored);
+    described["may_take_over"] = json!(is_new_author && caller.may_change(&stored));
+    described["warning"] =
+        json!(cycle_warning(node, caller, key).or_else(|| untyped_warning(node, &stored)));
+    if !status.shards.is_empty() {
+        described["shards"] = json!(status.shards);
+    }
+    described["status"] = json!(status);
+    if key.kind == DeploymentKind::Function {
+        described["uses"] = json!(uses::visible(node, caller, &stored));
+    }
+    described["history"] = json!(
+        stored
+            .history
+            .iter()
+            .map(|(generation, spec)| json!({"generation": generation, "spec": node.host.masked_spec(key.kind, spec)}))
+            .collect::<Vec<_>>()
+    );
+    Ok(Json(described))
+}
+
+/// Names an output of a function or rule that lacks a schema although an input has one.
+fn untyped_warning(node: &Node, stored: &Deployment) -> Option<String> {
+    let spec = &stored.spec;
+    let names = |field: &str| serde_json::from_value::<Vec<String>>(spec[field].clone()).ok();
+    let (inputs, outputs) = match stored.key.kind {
+        DeploymentKind::Function if spec["same_schema"] != true => {
+            (names("inputs")?, names("outputs")?)
+        }
+        DeploymentKind::Rule => {
+            let rule: RuleSpec = serde_json::from_value(spec.clone()).ok()?;
+            let plain = rule.all_targets().into_iter().filter(|it| !it.same_schema);
+            (
+                vec![rule.input.topic()],
+                plain.filter_map(|it| it.topic).collect(),
+            )
+        }
+        _ => return None,
+    };
+    let is_typed = |topic: &&String| node.lookup.latest(&value_subject(topic)).is_some();
+    let input = inputs.iter().find(is_typed)?;
+    let output = outputs.iter().find(|topic| !is_typed(topic))?;
+    Some(format!(
+        "{input:?} has a schema and {output:?} has none, so SQL finds no columns there and sinks guess the types: add --same-schema (same_schema in a file) if the fields stay the same, or register a schema"
+    ))
+}
+
+/// Looks for a cycle through this deployment, among those that the caller may see. It is allowed,
+/// because a filter can end it, as in retries.
+fn cycle_warning(node: &Node, caller: &Caller, key: &DeploymentKey) -> Option<String> {
+    let graph = node.access.graph();
+    let start: &Object = graph.find(key.kind.as_str(), &key.name)?;
+    // Rules do not forward an event to a bus that it has passed.
+    let forwards = |one: &Object| {
+        let mut topics = one.footprint.inputs.iter().chain(&one.footprint.outputs);
+        one.id.kind == "rule" && topics.all(|topic| node.buses.bus_of(topic).is_some())
+    };
+    let path = graph.cycle(start, |one| {
+        !(forwards(start) && forwards(one)) && caller.may_list(one)
+    })?;
+    Some(format!(
+        "its output returns to its input ({path}), so records loop forever unless a step drops them; pause one step if this is a mistake"
+    ))
+}
+
+/// Returns the recent log lines and errors of a deployment.
+async fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec<Value>>> {
+    let missing = || {
+        not_found(format!(
+            "{} {:?} does not exist",
+            key.kind.as_str(),
+            key.name
+        ))
+    };
+    caller.require_for(Intent::Inspect, key)?;
+    let stored = node
+        .host
+        .deployment(key)
+        .filter(|stored| caller.may_see(stored))
+        .ok_or_else(missing)?;
+    let status = node.host.cluster_status_of(key).await.ok_or_else(missing)?;
+    let mut log = crate::NodeLog::of(&node.host, node.components.as_deref(), key);
+    let mut others = std::collections::BTreeSet::from_iter(status.shards);
+    others.remove(&status.node);
+    let mut lines = Vec::new();
+    for other in others {
+        match node.forwarding.log(other, key).await {
+            Ok(more) => {
+                log.guest.extend(more.guest);
+                log.errors.extend(more.errors);
+            }
+            Err(error) => lines.push(json!({"level": "warning", "message": error.message})),
+        }
+    }
+    uses::retain_readable(node, caller, &stored, &mut log.guest);
+    lines.extend(log.guest);
+    lines.extend(log.errors.into_iter().map(|LoggedError { since, error }| {
+        json!({"time": format_time(error.at), "since": format_time(since), "level": "error", "message": error.message})
+    }));
+    let notices = status.tasks.into_iter().flat_map(|task| task.notices);
+    lines.extend(
+        notices.map(|notice| json!({"time": format_time(notice.at), "level": "warning", "message": notice.message})),
+    );
+    // All times have the same text format, so text order is time order.
+    lines.sort_by(|a, b| a["time"].as_str().cmp(&b["time"].as_str()));
+    Ok(Json(lines))
+}
+
+pub fn format_time(at: TimestampMs) -> Option<String> {
+    chrono::DateTime::from_timestamp_millis(at.0)
+        .map(|time| time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true))
+}
+
+/// Request to deploy a function, stream, connector or rule.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Deploy {
+    /// Name of the deployment.
+    pub name: String,
+    /// Spec, whose fields depend on the kind. A secret shown as `***` keeps its stored value.
+    #[serde(deserialize_with = "millstream_pattern::distinct")]
+    pub spec: Value,
+    /// `false` refuses the request with status 409 if the name exists with another spec. The
+    /// default is `true`.
+    #[serde(default)]
+    pub replace: Option<bool>,
+}
+
+/// Stores the next generation of a deployment and returns its number.
+pub async fn deploy(
+    node: &Node,
+    caller: &Caller,
+    kind: DeploymentKind,
+    JsonBody(mut deploy): JsonBody<Deploy>,
+) -> ApiResult<(StatusCode, Json<Value>)> {
+    let key = DeploymentKey {
+        kind,
+        name: deploy.name,
+    };
+    add_defaults(node, &key, &key.name, &mut deploy.spec);
+    let target = caller.target_of(Intent::Store(&deploy.spec), &key);
+    caller.check(&target)?;
+    uses::check_generation(node, caller, &key, &deploy.spec)?;
+    if deploy.replace == Some(false)
+        && node
+            .host
+            .deployment(&key)
+            .is_some_and(|stored| stored.spec != deploy.spec)
+    {
+        let kind = key.kind.as_str();
+        let name = &key.name;
+        let message = format!(
+            "{kind} {name:?} already exists with other settings, which `millstream {kind} describe {name}` shows: choose another name, or change it with --replace (\"replace\": true)"
+        );
+        return Err(Error::new(ErrorKind::Conflict, message).into());
+    }
+    let flow = node
+        .access
+        .kinds()
+        .footprint(kind.as_str(), &key.name, &deploy.spec)
+        .flow();
+    let id = format!("{}/{}", kind.as_str(), key.name);
+    let effects = node.host.resumed_inputs(&key, &flow.inputs).await;
+    let losses = caller.harm_of(&node.host, id, flow, effects).await;
+    let host = node.host.clone();
+    let author = caller.author();
+    let work = async move { host.deploy_as(key, deploy.spec, author).await };
+    let stored = caller.perform("deploy", target, work).await?;
+    let mut answer = json!({"name": stored.key.name, "generation": stored.generation});
+    if !losses.is_empty() {
+        answer["losses"] = json!(losses);
+    }
+    if kind == DeploymentKind::Function {
+        answer["uses"] = json!(uses::visible(node, caller, &stored));
+    }
+    Ok((StatusCode::CREATED, Json(answer)))
+}
+
+/// Writes the defaults that follow the prefix of `name` into a spec. A stored deployment without
+/// the field keeps the default that it has had.
+pub fn add_defaults(node: &Node, key: &DeploymentKey, name: &str, spec: &mut Value) {
+    let (field, default) = match key.kind {
+        DeploymentKind::Rule => ("dead_letter_topic", DEAD_LETTER_TOPIC),
+        DeploymentKind::Alert => ("bus", SYSTEM_BUS),
+        _ => return,
+    };
+    if let Some((prefix, _)) = name.split_once('.')
+        && spec.is_object()
+        && spec[field].is_null()
+        && node
+            .host
+            .deployment(key)
+            .is_none_or(|stored| !stored.spec[field].is_null())
+    {
+        spec[field] = json!(format!("{prefix}.{default}"));
+    }
+}
+
+/// Checks the caller's right, and deletes a deployment.
+pub async fn remove(
+    node: &Node,
+    caller: &Caller,
+    key: DeploymentKey,
+    force: bool,
+) -> ApiResult<()> {
+    let target = caller.target_of(Intent::Delete, &key);
+    let host = node.host.clone();
+    let sql = node.sql.clone();
+    let user = caller.clone();
+    let work = async move {
+        match sql {
+            Some(sql) if key.kind == DeploymentKind::Stream => {
+                sql.delete_stream(&user, &key.name).await
+            }
+            _ if force => host.force_delete(&key).await,
+            _ => host.delete(&key).await,
+        }
+    };
+    Ok(caller.perform("delete", target, work).await?)
+}

@@ -1,0 +1,233 @@
+//! Projects: a folder that declares a pipeline, and the steps that make a cluster equal to it.
+//!
+//! `load` reads the folder, `survey` compares each object with the cluster, `plan` checks and orders
+//! the changes, `compile` tries the SQL that depends on them, and `apply` makes them.
+//! `export` goes the other way, and `preview` tries a plan on a copy of the history. `test` runs a
+//! project's test files, each on a `test_node`.
+
+mod apply;
+mod code;
+mod compile;
+mod document;
+mod export;
+pub mod function_build;
+mod keys;
+mod lease;
+mod load;
+mod needs;
+mod plan;
+mod preview;
+mod report;
+mod statements;
+mod survey;
+mod test;
+mod test_node;
+mod topics;
+mod variables;
+
+pub use apply::{Options, apply, diff, find_problems};
+pub use export::{export, write_files};
+pub use preview::{Preview, preview};
+pub use survey::graph;
+pub use test::{TestOptions, run_tests};
+
+use bytes::Bytes;
+use millstream_command::Error;
+use millstream_command::output::counted;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+/// Name of the file that makes a folder a project.
+pub const MANIFEST: &str = "project.toml";
+/// Name of the JSON Schema of [`MANIFEST`], for editors.
+pub const MANIFEST_SCHEMA: &str = "project.schema.json";
+
+/// Contents of files by their paths in a project's folder.
+pub type Files = BTreeMap<String, Vec<u8>>;
+
+/// The objects that a folder declares.
+#[derive(Clone)]
+pub struct Project {
+    pub name: String,
+    pub objects: Vec<Object>,
+    /// Schemas of inputs that the project does not create, which only tests register.
+    pub test_schemas: Vec<Object>,
+}
+
+/// A declared object.
+#[derive(Clone)]
+pub struct Object {
+    pub id: Id,
+    /// Spec of the HTTP API, or the text of a statement. A function's has no component.
+    pub spec: Value,
+    /// File and line of the declaration.
+    pub origin: String,
+    pub code: Option<Code>,
+}
+
+impl Object {
+    #[must_use]
+    pub fn new(kind: Kind, name: &str, spec: Value) -> Self {
+        let id = Id::new(kind, name);
+        Self {
+            origin: id.to_string(),
+            id,
+            spec,
+            code: None,
+        }
+    }
+}
+
+/// Code of a function.
+#[derive(Clone)]
+pub enum Code {
+    /// Sources that have to be built.
+    Folder(PathBuf),
+    Component(Bytes),
+}
+
+/// Kind of an object. Objects that do not depend on each other are applied in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Kind {
+    Acl,
+    Topic,
+    Bus,
+    Schema,
+    Connection,
+    Destination,
+    Queue,
+    Delay,
+    Function,
+    /// A statement, until the node has told its kind and name.
+    Sql,
+    SqlFunction,
+    /// A plain or materialized view.
+    View,
+    Stream,
+    Connector,
+    Rule,
+    Webhook,
+    Schedule,
+    Alert,
+}
+
+impl Kind {
+    /// Names of the kinds, in the order of their declaration.
+    const NAMES: [(Self, &'static str); 18] = [
+        (Self::Acl, "acl"),
+        (Self::Topic, "topic"),
+        (Self::Bus, "bus"),
+        (Self::Schema, "schema"),
+        (Self::Connection, "connection"),
+        (Self::Destination, "destination"),
+        (Self::Queue, "queue"),
+        (Self::Delay, "delay"),
+        (Self::Function, "function"),
+        (Self::Sql, "sql"),
+        (Self::SqlFunction, "sql-function"),
+        (Self::View, "view"),
+        (Self::Stream, "stream"),
+        (Self::Connector, "connector"),
+        (Self::Rule, "rule"),
+        (Self::Webhook, "webhook"),
+        (Self::Schedule, "schedule"),
+        (Self::Alert, "alert"),
+    ];
+
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        Self::NAMES[self as usize].1
+    }
+
+    fn named(name: &str) -> Option<Self> {
+        let found = Self::NAMES.iter().find(|(_, known)| *known == name);
+        found.map(|(kind, _)| *kind)
+    }
+
+    const fn is_sql(self) -> bool {
+        matches!(
+            self,
+            Self::Sql | Self::SqlFunction | Self::View | Self::Stream
+        )
+    }
+
+    /// Returns whether the kind holds or describes records, and processes none.
+    const fn is_storage(self) -> bool {
+        matches!(self, Self::Topic | Self::Bus | Self::Schema)
+    }
+}
+
+/// Identity of an object in a cluster, written as `KIND/NAME`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Id {
+    pub kind: Kind,
+    pub name: String,
+}
+
+impl Id {
+    fn new(kind: Kind, name: &str) -> Self {
+        Self {
+            kind,
+            name: name.to_owned(),
+        }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (kind, name) = text.split_once('/')?;
+        Some(Self::new(Kind::named(kind)?, name))
+    }
+}
+
+impl fmt::Display for Id {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.kind.as_str(), self.name)
+    }
+}
+
+/// Fails with all problems, if there are any.
+pub fn refuse(problems: &[String]) -> Result<(), Error> {
+    match problems {
+        [] => Ok(()),
+        [one] => Err(Error::Local(one.clone())),
+        several => Err(Error::Local(format!(
+            "the project has {}:\n  {}",
+            counted(several.len(), "problem"),
+            several.join("\n  ")
+        ))),
+    }
+}
+
+/// Checks the name of a project.
+pub fn check_name(name: &str) -> Result<(), String> {
+    const BYTES_MAX: usize = 64;
+    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    if name.len() <= BYTES_MAX && name.bytes().all(fits) && !matches!(name, "" | "." | "..") {
+        return Ok(());
+    }
+    Err(format!(
+        "{name:?} can't be the name of a project: expected 1 to {BYTES_MAX} letters, digits, '.', '_' or '-'"
+    ))
+}
+
+/// Returns a question about the known name that is nearest to a misspelled one, if one is near.
+pub fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    let distances = known
+        .into_iter()
+        .map(|one| (strsim::osa_distance(name, one), one));
+    let (distance, nearest) = distances.min()?;
+    (distance <= (name.len() / 3).clamp(2, 4)).then(|| format!("did you mean {nearest:?}?"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_has_its_own_name() {
+        for (kind, name) in Kind::NAMES {
+            assert_eq!(kind.as_str(), name);
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Checks what a plan needs of topics and tables: options for their writers, and keys.
+
+use super::plan::{Plan, Step, fills};
+use super::survey::Survey;
+use super::{Id, Kind};
+use millstream_command::Error;
+use millstream_operations::ExportedObject;
+use millstream_task::object::Refill;
+use reqwest::Method;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+const CLEANUP_POLICY: &str = "cleanup.policy";
+
+/// Adds the options that their writers need to the declared topics. With `may_probe`, the
+/// node may connect to the addresses of sources that are not stored yet.
+pub async fn add_options(
+    survey: &Survey<'_>,
+    steps: &mut [Step],
+    stored: &[ExportedObject],
+    may_probe: bool,
+) -> Result<(), Error> {
+    // The topic of a table is PREFIX.SCHEMA.TABLE.
+    let may_be_table = |id: &Id| id.kind == Kind::Topic && id.name.matches('.').count() > 1;
+    for at in 0..steps.len() {
+        let id = Some(&steps[at].id).filter(|id| may_be_table(id));
+        let needed = id.and_then(|id| needed_options(&id.to_string(), steps, stored));
+        let Some((writer, options)) = needed.filter(|_| steps[at].change.error.is_none()) else {
+            continue;
+        };
+        let source = steps
+            .iter()
+            .find(|one| may_probe && one.id.to_string() == writer);
+        let has_key = has_key(survey, &steps[at].id.name, source).await?;
+        let step = &mut steps[at];
+        let Some(topic) = step.object.as_mut().filter(|_| has_key != Some(false)) else {
+            continue;
+        };
+        let stated = topic.spec["configs"][CLEANUP_POLICY].as_str();
+        if let Some((stated, needed)) = stated
+            .zip(options.get(CLEANUP_POLICY))
+            .filter(|(a, b)| *a != b.as_str())
+        {
+            let text = format!(
+                "it has {CLEANUP_POLICY} = {stated}, but {writer} needs {needed} for a table with a primary key, whose rows would expire: remove the option, or keep every change with retention.ms = -1"
+            );
+            match has_key {
+                _ if topic.spec["configs"]["retention.ms"]
+                    .to_string()
+                    .contains("-1") => {}
+                Some(_) => step.change.error = Some(text),
+                None => step.change.effects.push(format!("warning: {text}")),
+            }
+            continue;
+        }
+        for (option, value) in &options {
+            if topic.spec["configs"][option].is_null() {
+                topic.spec["configs"][option] = json!(value);
+            }
+        }
+        step.change = survey.change(topic).await?;
+        if step.is_change() {
+            step.change
+                .effects
+                .push(format!("with the options that {writer} needs"));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the table of a topic has a primary key, if its schemas or its source tell that.
+async fn has_key(
+    survey: &Survey<'_>,
+    topic: &str,
+    source: Option<&Step>,
+) -> Result<Option<bool>, Error> {
+    for (part, has_key) in [("key", true), ("value", false)] {
+        if survey
+            .latest_schema(&format!("{topic}-{part}"))
+            .await?
+            .is_some()
+        {
+            return Ok(Some(has_key));
+        }
+    }
+    let Some(source) = source.and_then(|step| step.object.as_ref()) else {
+        return Ok(None);
+    };
+    let mut spec = source.spec.clone();
+    spec["name"] = json!(source.id.name);
+    let probed = survey
+        .client
+        .call(Method::POST, "/v1/connectors/validate", &spec)
+        .await;
+    let parts = Vec::from_iter(topic.rsplit('.'));
+    let finding = format!("table {}.{} has no primary key", parts[1], parts[0]);
+    Ok(probed
+        .is_ok_and(|answer| answer.to_string().contains(&finding))
+        .then_some(false))
+}
+
+/// Returns the writer of `topic/NAME` that needs options, and those options.
+fn needed_options(
+    topic: &str,
+    steps: &[Step],
+    stored: &[ExportedObject],
+) -> Option<(String, BTreeMap<String, String>)> {
+    let declared = steps.iter().filter_map(|one| {
+        let writes = fills(&one.object.as_ref()?.spec, &one.change.writes, topic);
+        writes.then(|| (one.id.to_string(), one.change.flow.options.clone()))
+    });
+    let stored = stored
+        .iter()
+        .filter(|it| fills(&it.spec, &it.writes, topic));
+    let mut all = declared.chain(stored.map(|it| (it.id(), it.flow.options.clone())));
+    all.find(|(_, options)| !options.is_empty())
+}
+
+/// Adds a problem for each table that can't be emptied, or whose key does not fit its new topic.
+pub async fn check_refills(
+    survey: &Survey<'_>,
+    plan: &mut Plan,
+    refills: &[Refill],
+) -> Result<(), Error> {
+    for refill in refills {
+        let declared = || plan.steps.iter().filter(|one| !one.is_deletion());
+        let sink = declared().find(|one| one.id.to_string() == refill.sink);
+        let (Some(sink), Some((stored, table))) = (sink, &refill.stored) else {
+            continue;
+        };
+        let writer = declared().find(|one| one.change.flow.outputs.first() == Some(&refill.topic));
+        let key = writer
+            .map(|one| one.change.flow.key.clone())
+            .unwrap_or_default();
+        let name = Id::parse(stored).map(|id| id.name);
+        let proposal =
+            json!({"kind": "refill", "name": name, "spec": {"tables": [table], "key": key}});
+        let error = survey.dry_run(&proposal).await?.error;
+        let problem = error
+            .map(|error| sink.problem(&format!("its table must be filled again, but {error}")));
+        plan.problems.extend(problem);
+    }
+    Ok(())
+}

@@ -1,0 +1,244 @@
+//! Compares a declared topic with the stored one. Only the topic's own options count, because the
+//! defaults differ between clusters.
+
+use millstream_operations::{Action, Change, FieldChange};
+use millstream_types::{LAKE_ENABLE, PRODUCE_FUNCTION, TopicConfig};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+const CLEANUP_POLICY: &str = "cleanup.policy";
+/// End of the options that the cluster sets while replicas move.
+const THROTTLES: &str = ".throttled.replicas";
+
+/// A topic as a project declares it. An absent count stays as it is.
+#[derive(Deserialize)]
+pub struct Declared {
+    partitions: Option<i32>,
+    replicas: Option<i16>,
+    #[serde(default)]
+    configs: BTreeMap<String, Value>,
+}
+
+impl Declared {
+    pub fn parse(spec: &Value) -> Result<Self, String> {
+        let topic = Self::deserialize(spec).map_err(|error| error.to_string())?;
+        if topic.partitions.is_some_and(|count| count < 1) {
+            return Err("partitions must be at least 1".to_owned());
+        }
+        if topic.replicas.is_some_and(|count| count < 1 && count != -1) {
+            return Err("replicas must be at least 1, or -1 for up to three".to_owned());
+        }
+        topic.configs().map(|_| topic)
+    }
+
+    /// Returns the request that creates the topic.
+    pub fn creation(&self, name: &str) -> Result<Value, String> {
+        let configs = self.configs()?;
+        Ok(
+            json!({"name": name, "partitions": self.partitions, "replicas": self.replicas, "configs": configs}),
+        )
+    }
+
+    /// Compares with the node's description of the topic. `defaults` is its list of topic options.
+    pub fn compare(&self, stored: Option<&Value>, defaults: &Value) -> Result<Change, String> {
+        let configs = self.configs()?;
+        let mut change = Change {
+            action: Action::Create,
+            ..Change::default()
+        };
+        let check = configs
+            .get(PRODUCE_FUNCTION)
+            .filter(|name| !name.is_empty());
+        change
+            .reads
+            .extend(check.map(|name| format!("function/{name}")));
+        let Some(stored) = stored else {
+            return Ok(change);
+        };
+        self.compare_counts(stored, &mut change)?;
+        let own = own_options(stored);
+        for name in BTreeSet::from_iter(own.keys().chain(configs.keys())) {
+            let new = json!(configs.get(name));
+            if stored["configs"][name] != new {
+                let before = value_in(&stored["options"], name);
+                let after = new.as_str().unwrap_or_else(|| value_in(defaults, name));
+                change.losses.extend(loss(name, before, after));
+                change
+                    .fields
+                    .push(field(name, stored["configs"][name].clone(), new));
+            }
+        }
+        change.action = if change.fields.is_empty() {
+            Action::None
+        } else {
+            Action::Update
+        };
+        Ok(change)
+    }
+
+    fn compare_counts(&self, stored: &Value, change: &mut Change) -> Result<(), String> {
+        let old = stored["partitions"].as_i64().unwrap_or_default();
+        match self.partitions.map(i64::from) {
+            Some(new) if new < old => {
+                return Err(format!(
+                    "it has {old} partitions, which can't become {new}: write {old}, or use a new topic"
+                ));
+            }
+            Some(new) if new > old => {
+                change
+                    .fields
+                    .push(field("partitions", json!(old), json!(new)));
+                if value_in(&stored["options"], CLEANUP_POLICY).contains("compact") {
+                    let loss =
+                        "keys move to other partitions, where they do not replace their old values";
+                    change.losses.push(loss.to_owned());
+                }
+            }
+            _ => {}
+        }
+        let replicas = stored["partition_details"][0]["replicas"].as_array();
+        let old = json!(replicas.map(Vec::len));
+        if let Some(new) = self.replicas.filter(|new| *new > 0 && old != *new) {
+            change.fields.push(field("replicas", old, json!(new)));
+        }
+        Ok(())
+    }
+
+    /// Returns the options in the form in which the node stores them.
+    fn configs(&self) -> Result<BTreeMap<String, String>, String> {
+        let text = |(name, value): (&String, &Value)| match value {
+            Value::Null => None,
+            Value::String(text) => Some((name.clone(), text.clone())),
+            other => Some((name.clone(), other.to_string())),
+        };
+        let configs = self.configs.iter().filter_map(text).collect();
+        TopicConfig::normalize(&configs).map_err(|error| error.to_string())
+    }
+}
+
+/// Returns the options that a user has set on a stored topic.
+pub fn own_options(stored: &Value) -> Map<String, Value> {
+    let mut own = stored["configs"].as_object().cloned().unwrap_or_default();
+    own.retain(|name, _| !name.ends_with(THROTTLES));
+    own
+}
+
+/// Returns the request that makes the changes of an update.
+pub fn alteration(fields: &[FieldChange]) -> Value {
+    let mut request = json!({});
+    for FieldChange { path, new, .. } in fields {
+        match path.as_str() {
+            "partitions" | "replicas" => request[path] = new.clone(),
+            _ => request["configs"][path] = new.clone(),
+        }
+    }
+    request
+}
+
+fn field(path: &str, old: Value, new: Value) -> FieldChange {
+    FieldChange {
+        path: path.to_owned(),
+        old,
+        new,
+    }
+}
+
+fn value_in<'a>(options: &'a Value, name: &str) -> &'a str {
+    let mut options = options.as_array().into_iter().flatten();
+    let found = options.find(|option| option["name"] == name);
+    found
+        .and_then(|one| one["value"].as_str())
+        .unwrap_or_default()
+}
+
+/// Returns the data that is lost if the value in effect of an option changes.
+fn loss(name: &str, before: &str, after: &str) -> Option<String> {
+    let limit = |text: &str| text.parse::<u64>().unwrap_or(u64::MAX);
+    let is_lower = limit(after) < limit(before);
+    let is_disabled = before == "true" && after != "true";
+    let policies = |text: &str| ["compact", "delete"].map(|policy| text.contains(policy));
+    let age = duration(limit(after));
+    Some(match name {
+        "retention.ms" if is_lower => format!("records older than {age}"),
+        "retention.bytes" if is_lower => format!("records beyond {after} bytes of a partition"),
+        "lake.retention.ms" if is_lower => format!("rows of its table older than {age}"),
+        "delete.retention.ms" if is_lower => format!("tombstones older than {age}"),
+        CLEANUP_POLICY if !after.is_empty() && policies(before) != policies(after) => {
+            format!("the records that the policy {after} deletes")
+        }
+        LAKE_ENABLE if is_disabled => "its Iceberg table".to_owned(),
+        "remote.storage.enable" if is_disabled => "its records in tiered storage".to_owned(),
+        _ => return None,
+    })
+}
+
+fn duration(ms: u64) -> String {
+    let units = [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute")];
+    let unit = units.iter().find(|(length, _)| ms.is_multiple_of(*length));
+    unit.map_or(format!("{ms} ms"), |(length, noun)| {
+        millstream_command::output::counted(ms / length, noun)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_own_options_are_compared_and_losses_follow_the_values_in_effect() {
+        let options = |retention: &str| json!([{"name": "retention.ms", "value": retention}, {"name": CLEANUP_POLICY, "value": "delete"}]);
+        let defaults = options("172800000");
+        let retention = |ms: Value| json!({"retention.ms": ms});
+        let changed = |configs: Value| json!({"configs": configs});
+        let compact = json!({CLEANUP_POLICY: "compact"});
+        // Stored options, declared options, request, loss.
+        for (own, declared, request, lost) in [
+            (json!({}), json!({}), json!({}), ""),
+            (retention(json!("5")), retention(json!(5)), json!({}), ""),
+            (
+                json!({"leader.replication.throttled.replicas": "*"}),
+                json!({}),
+                json!({}),
+                "",
+            ),
+            (
+                retention(json!("5")),
+                json!({}),
+                changed(retention(Value::Null)),
+                "",
+            ),
+            (
+                retention(json!("-1")),
+                json!({}),
+                changed(retention(Value::Null)),
+                "records older than 2 days",
+            ),
+            (
+                json!({}),
+                retention(json!(-1)),
+                changed(retention(json!("-1"))),
+                "",
+            ),
+            (
+                json!({}),
+                retention(json!(7)),
+                changed(retention(json!("7"))),
+                "records older than 7 ms",
+            ),
+            (
+                json!({}),
+                compact.clone(),
+                changed(compact.clone()),
+                "the records that the policy compact deletes",
+            ),
+        ] {
+            let in_effect = options(own["retention.ms"].as_str().unwrap_or("172800000"));
+            let stored = json!({"partitions": 2, "configs": own, "options": in_effect});
+            let topic = Declared::parse(&changed(declared)).unwrap();
+            let change = topic.compare(Some(&stored), &defaults).unwrap();
+            assert_eq!(alteration(&change.fields), request, "{stored}");
+            assert_eq!(change.losses.join(""), lost, "{stored}");
+        }
+    }
+}
