@@ -378,7 +378,7 @@ fn columns_follow_new_types_or_warn_with_clickhouse() {
 #[ignore = "starts ClickHouse"]
 fn only_a_new_table_gets_origins_and_decimals_with_clickhouse() {
     let server = ClickHouse::start();
-    // Release 0.1.0 has made this table.
+    // A sink without metadata columns has made this table, while the fields were text.
     server.query(&format!("CREATE TABLE old (p Nullable(String), b Nullable(String), {OWN} COMMENT 'created by Millstream at 1'"));
     let process = Process::start(types());
     for topic in ["old", "new"] {

@@ -9,8 +9,9 @@ use millstream_connect::{
     Failure, OperatorError, Report, Row, RowField, RowTarget, Rows, SinkContext, TargetIdentity,
 };
 use millstream_runtime::Clock;
+use millstream_task::Bisection;
 use millstream_types::{ErrorKind, Offset};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,22 +66,13 @@ impl RowTarget for Writer {
 
     async fn write(&mut self, rows: &Rows<'_>) -> Result<Vec<Failure>, OperatorError> {
         let fields = fields_of(rows);
-        let types = Vec::from_iter(
-            fields
-                .iter()
-                .filter(|it| it.is_declared)
-                .map(|it| (&it.name, &it.kind)),
-        );
-        let new_types = self.notes.new_types(types).await?;
-        let mut table = self.prepare(&fields, &new_types).await?;
-        for field in &fields {
-            if let Some(&had_type) = new_types.get(&field.name)
-                && let Some(difference) = table.misread(field).filter(|_| had_type || table.is_own)
-            {
-                self.notes.warn_of_type(&difference).await?;
-            }
-        }
-        self.notes.store_types().await?;
+        self.notes.compare_fields(&fields).await?;
+        let mut table = self.prepare(&fields).await?;
+        let checked = fields
+            .iter()
+            .filter(|it| self.notes.must_fit(&it.name, table.is_own));
+        let differences = Vec::from_iter(checked.filter_map(|it| table.misread(it)));
+        self.notes.settle_types(differences).await?;
         self.report_risks(&table, &fields).await?;
         table.declare(&fields);
         let mut batch = Batch {
@@ -135,18 +127,14 @@ impl Writer {
 
     /// Returns the table with a column for each field. It is read for every insert, because a type
     /// that a user has changed meanwhile would change values without an error.
-    async fn prepare(
-        &mut self,
-        fields: &[RowField],
-        new_types: &BTreeMap<String, bool>,
-    ) -> Result<Table, OperatorError> {
+    async fn prepare(&mut self, fields: &[RowField]) -> Result<Table, OperatorError> {
         let mut table = self.server.table(&self.name).await?;
         if table.is_none() {
             self.create(fields).await?;
             table = self.server.table(&self.name).await?;
         }
         for field in fields {
-            let had_type = new_types.get(&field.name).copied();
+            let had_type = self.notes.had_type(&field.name);
             let change = table
                 .as_ref()
                 .and_then(|it| it.type_change(field, had_type));
@@ -283,19 +271,18 @@ impl Writer {
     /// Inserts the lines, and halves each part that ClickHouse refuses.
     async fn insert(&mut self, lines: &[(&Row, Vec<u8>)]) -> Result<Vec<Failure>, OperatorError> {
         let mut failures = Vec::new();
-        let mut parts = vec![lines];
-        while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
+        let mut bisection = Bisection::new(lines.len());
+        while let Some(range) = bisection.next_part() {
+            let part = &lines[range.clone()];
             let body = Vec::from_iter(part.iter().map(|(_, line)| line.as_slice())).concat();
-            match (self.server.insert(&self.name, body).await?, part) {
-                (None, _) => {}
-                (Some(reason), [(row, _)]) => failures.push(row.failure(format!(
+            if let Some(reason) = self.server.insert(&self.name, body).await?
+                && !bisection.split(&range)
+            {
+                let (row, _) = &part[0];
+                failures.push(row.failure(format!(
                     "{reason}; correct the record, or change {} so that it takes the row",
                     self.name
-                ))),
-                (Some(_), _) => {
-                    let (first, second) = part.split_at(part.len() / 2);
-                    parts.extend([second, first]);
-                }
+                )));
             }
         }
         Ok(failures)

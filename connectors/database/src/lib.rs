@@ -3,3 +3,6 @@
 pub mod sink;
 pub mod source;
 pub mod testing;
+mod url;
+
+pub use url::DatabaseUrl;

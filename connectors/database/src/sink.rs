@@ -1,4 +1,4 @@
-//! The part that the database sinks share. A database implements [`Session`].
+//! The part that the database sinks share. A database implements [`Session`] and [`SinkType`].
 //!
 //! Each batch of a partition is one transaction of the target:
 //!
@@ -12,6 +12,7 @@
 //! of its rows early, because that table may wait for them.
 
 mod bisect;
+mod connector;
 mod definition;
 mod foreign_keys;
 mod identity;
@@ -27,11 +28,10 @@ mod setup;
 mod target;
 mod writer;
 
-pub use refill::{empty, target_of};
+pub use connector::{SinkType, connector};
+pub use refill::target_of;
 pub use rows::{Operation, Statement, Value};
 pub use session::{
     Cascade, Column, ForeignKey, Lines, Refusal, Session, Table, TableName, Violation, time_limit,
 };
 pub use settings::{Mode, Settings};
-pub use setup::{cleanup, probe};
-pub use writer::writer;

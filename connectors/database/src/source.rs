@@ -1,13 +1,14 @@
 //! Change data capture for any database: the part that the sources share.
 //!
 //! A database implements [`Database`]: it describes tables, reads its log and reads chunks of rows.
-//! The [`reader`] turns these into records, schemas, positions and progress.
+//! The reader turns these into records, schemas, positions and progress.
 //!
 //! A snapshot runs beside the log. The reader reads a chunk, follows the log up to the chunk's
 //! marker, and then writes the rows whose keys did not change in between. So no row of a snapshot
 //! overwrites a newer change, and the last key of the chunk is enough to resume.
 
 mod capture;
+mod connector;
 mod database;
 pub mod debezium;
 mod encoder;
@@ -24,13 +25,12 @@ mod settings;
 mod sweep;
 mod table;
 
+pub use connector::{SourceType, connector};
 pub use database::{
     Change, Chunk, ChunkRequest, Committed, Context, Database, Event, Operation, Refused, Status,
 };
 pub use millstream_schema::Comparison;
 pub use outline::Part;
-pub use position::{accept, snapshot, stored_progress};
-pub use reader::reader;
 pub use row::{Row, Value};
 pub use scope::Scope;
 pub use settings::{Format, Settings, Tables};

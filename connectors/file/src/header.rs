@@ -36,7 +36,7 @@ impl Header {
         mut fields: Vec<Field>,
     ) -> Result<Self, String> {
         let mut constants = Vec::new();
-        for (name, value) in path_columns(settings, target, path) {
+        for (name, value) in path_columns(settings, path) {
             if fields.iter().all(|field| *field.name() != name) {
                 fields.push(ColumnType::Text.field(&name));
                 constants.push(value);
@@ -49,7 +49,7 @@ impl Header {
         let names = Vec::from_iter(fields.iter().map(|field| field.name().clone()));
         // Another object of a bucket can have the column.
         let mut named = (settings.types.keys().map(|name| ("types", name)))
-            .filter(|_| !target.is_untyped && !path.contains("://"))
+            .filter(|_| !path.contains("://"))
             .chain(settings.record_columns());
         if let Some((setting, name)) = named.find(|(_, name)| !names.contains(name)) {
             let names = names.join(", ");
@@ -118,7 +118,7 @@ impl Header {
         let count = self.names.len() - self.constants.len();
         let open = (0..count).filter(|at| table.columns[self.places[*at]].kind.is_none());
         let mut open = Vec::from_iter(open.map(|at| (at, None::<ColumnType>, false)));
-        if open.is_empty() || self.target.is_untyped {
+        if open.is_empty() {
             return;
         }
         let mut json = Vec::new();
@@ -161,7 +161,6 @@ impl Header {
         let name = &self.names[at];
         match (text, &column.kind) {
             (None, _) => out.extend_from_slice(b"null"),
-            (Some(text), None) if self.target.is_untyped => cell::push_untyped(out, text),
             (Some(text), Some(ColumnType::Json)) if is_embedded(&column.field) => {
                 match cell::is_json(text) {
                     true => out.extend_from_slice(text.as_bytes()),
@@ -214,7 +213,6 @@ impl Header {
                 }
                 table.set(kind.field(name)).is_declared = true;
             }
-            None if self.target.is_untyped => _ = table.set(field.clone()),
             None => match merged(&column.field, field, column.has_long) {
                 Some(merged) => _ = table.set(merged),
                 None if is_embedded(field) || is_embedded(&column.field) => {
@@ -232,8 +230,7 @@ impl Header {
                 && merged(&column.field, field, true).is_none(),
         );
         let is_same = column.kind == Some(ColumnType::of(field)) && !is_embedded(field);
-        self.is_ready
-            .push(is_same || is_embedded(&column.field) || self.target.is_untyped);
+        self.is_ready.push(is_same || is_embedded(&column.field));
         let mut prefix = vec![if self.places.is_empty() { b'{' } else { b',' }];
         cell::push_string(&mut prefix, name);
         prefix.push(b':');
@@ -246,7 +243,7 @@ impl Header {
     fn remedy(&self, table: &Table, place: usize) -> String {
         let column = &table.columns[place];
         let set = format!("for another type, set `types.{}`", column.field.name());
-        match table.is_private || self.target.is_untyped {
+        match table.is_private {
             _ if column.is_foreign => {
                 "the topic's schema says so, and wins over `types`".to_owned()
             }
@@ -260,12 +257,8 @@ impl Header {
 }
 
 /// Returns the columns that the path of a file adds to its rows.
-pub(crate) fn path_columns(
-    settings: &RowSettings,
-    target: &Target,
-    path: &str,
-) -> Vec<(String, Option<String>)> {
-    let mut columns = folder_columns(if target.is_untyped { "" } else { path });
+pub(crate) fn path_columns(settings: &RowSettings, path: &str) -> Vec<(String, Option<String>)> {
+    let mut columns = folder_columns(path);
     let name = settings.path_column.clone();
     columns.extend(name.map(|name| (name, Some(path.to_owned()))));
     columns

@@ -63,7 +63,7 @@ impl RowReader {
             splitter: splitter(&rows, &[]),
             rows,
             policy: target.policy,
-            is_sampled: format != Format::Csv || target.is_untyped,
+            is_sampled: format != Format::Csv,
             header_end: 0,
         }
     }
@@ -72,6 +72,12 @@ impl RowReader {
     #[must_use]
     pub fn needs_sample(&self) -> bool {
         !self.is_sampled && self.buffer.len() < SAMPLE_BYTES
+    }
+
+    /// Lets the first batch decide the types, so that a test gets several batches of a short text.
+    #[doc(hidden)]
+    pub const fn skip_sample(&mut self) {
+        self.is_sampled = true;
     }
 
     /// Consumes a byte order mark and the header. Returns false while they are incomplete.

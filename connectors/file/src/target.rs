@@ -20,7 +20,7 @@ use serde_json::{Map, Value};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Member of a position with the columns that are not registered. Version 0.1.0 did not write it.
+/// Member of a position with the columns that are not registered.
 const STORED: &str = "columns";
 /// Member of a position with the names of the columns that have a [long](cell::is_long) number.
 const LONG: &str = "long";
@@ -35,8 +35,6 @@ pub(crate) type JsonCheck<'a> = Box<dyn FnMut(&[u8]) -> Result<(), String> + 'a>
 pub struct Target {
     /// Handling of invalid rows.
     pub policy: ErrorPolicy,
-    /// Set for a source that version 0.1.0 has started. Its records keep their form until a reset.
-    pub is_untyped: bool,
     /// The steps that give a registered column another type.
     pub(crate) remedy: String,
     pub(crate) table: Mutex<Table>,
@@ -89,15 +87,11 @@ impl Target {
         let subject = value_subject(&topic);
         let mut target = Self {
             policy: context.policy,
-            is_untyped: stored.is_some_and(Value::is_null),
             remedy: format!(
                 "pause the connector, delete the topic {topic} and the schema {subject}, and reset and resume the connector"
             ),
             ..Self::default()
         };
-        if target.is_untyped {
-            return new(context, Arc::new(target));
-        }
         let table = target.table.get_mut();
         for (name, kind) in stored.and_then(Value::as_object).into_iter().flatten() {
             if let Some(kind) = kind.as_str().and_then(ColumnType::parse) {

@@ -27,8 +27,6 @@ pub(crate) struct Buffer {
     /// The table's columns when it was last opened.
     pub columns: SchemaRef,
     pub own: OwnColumns,
-    /// Columns that version 0.1.0 has renamed, with the values of a former type.
-    pub retired: Vec<String>,
     /// A task whose entry is removed must read again from the table's offset.
     pub partitions: BTreeMap<PartitionIndex, Pending>,
 }
@@ -82,7 +80,6 @@ impl Buffer {
             opened: None,
             own: OwnColumns::default(),
             columns: Arc::new(Schema::empty()),
-            retired: Vec::new(),
             partitions: BTreeMap::new(),
         }
     }
@@ -216,7 +213,6 @@ impl Buffer {
         self.columns = columns;
         self.opened = Some(layout);
         self.own = OwnColumns::of(&table.loaded().metadata);
-        self.retired = snapshot.retired_columns();
         Ok(table)
     }
 }

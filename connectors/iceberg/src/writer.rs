@@ -99,9 +99,6 @@ impl Writer {
         let mut buffer = self.buffer.lock().await;
         if is_due(&buffer) {
             buffer.flush().await?;
-            for name in &buffer.retired {
-                self.notes.warn(&format!("has the values of a former type in column {name}, and null in the new column of those rows; query both, or write the topic to a new table")).await?;
-            }
         }
         let pending = buffer.partitions.get(&self.partition());
         self.settled = Some(pending.ok_or_else(|| outdated(&buffer))?.settled);

@@ -1,11 +1,12 @@
 //! Parses the `url` setting: server, user, database and TLS.
 
-use millstream_connect::{LocalPath, Tls};
+use millstream_connect::Tls;
+use millstream_connector_database::DatabaseUrl;
 use mysql_async::{ClientIdentity, OptsBuilder, SslOpts};
 use percent_encoding::percent_decode_str;
 use std::fmt;
 
-const DEFAULT_PORT: u16 = 3306;
+pub(crate) const DEFAULT_PORT: u16 = 3306;
 const FORM: &str = "a URL like mysql://USER:PASSWORD@HOST:3306/DATABASE";
 
 /// The driver ignores a wrong host name only if the text of the error contains this word. Current
@@ -52,13 +53,10 @@ pub struct Address {
     tls: Tls,
 }
 
-impl Address {
+impl DatabaseUrl for Address {
     /// Parses `mysql://USER:PASSWORD@HOST:PORT/DATABASE?ssl-mode=MODE&ssl-ca=FILE`. The scheme may
     /// also be `mariadb`.
-    ///
-    /// # Errors
-    /// The text that follows "expected" in a message. It contains no part of the URL.
-    pub fn parse(url: &str, tls: &Tls) -> Result<Self, String> {
+    fn parse(url: &str, tls: &Tls) -> Result<Self, String> {
         let rest = ["mysql://", "mariadb://"]
             .iter()
             .find_map(|scheme| url.strip_prefix(scheme))
@@ -89,15 +87,17 @@ impl Address {
         Ok(address)
     }
 
-    /// Replaces the password of the URL, if `password` is one.
-    #[must_use]
-    pub fn with_password(mut self, password: Option<&str>) -> Self {
-        if let Some(password) = password {
-            self.password = Some(password.to_owned());
-        }
+    fn with_password(mut self, password: Option<&str>) -> Self {
+        self.password = password.map(str::to_owned).or(self.password);
         self
     }
 
+    fn tls(&self) -> &Tls {
+        &self.tls
+    }
+}
+
+impl Address {
     /// Returns the database in which tables without a qualifier are.
     #[must_use]
     pub fn database(&self) -> &str {
@@ -108,22 +108,6 @@ impl Address {
     #[must_use]
     pub fn user(&self) -> &str {
         &self.user
-    }
-
-    /// Returns the files of the setting `tls`, or else those that the URL names.
-    #[must_use]
-    pub fn local_paths(url: &str, tls: &Tls) -> Vec<LocalPath> {
-        if tls.is_set() {
-            return tls.local_paths();
-        }
-        let named = Self::parse(url, tls).map(|address| address.tls.local_paths());
-        let named = named.into_iter().flatten();
-        named
-            .map(|file| LocalPath {
-                field: "url",
-                ..file
-            })
-            .collect()
     }
 
     pub(crate) fn uses_files(&self) -> bool {

@@ -5,5 +5,14 @@ pub mod connection;
 mod sink;
 mod source;
 
-pub use sink::MysqlSink;
-pub use source::MysqlSource;
+pub use source::mysql_source;
+
+use millstream_connect::ConnectorTypes;
+
+/// Adds the source and the sink. Their generic code is then compiled here, and not with the caller.
+#[must_use]
+pub fn add_types(types: ConnectorTypes) -> ConnectorTypes {
+    types
+        .with_source(mysql_source())
+        .with_sink(sink::mysql_sink())
+}

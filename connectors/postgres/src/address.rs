@@ -1,11 +1,12 @@
 //! The URL of a PostgreSQL database, with libpq's parameters for TLS.
 
-use millstream_connect::{LocalPath, Tls};
+use millstream_connect::Tls;
+use millstream_connector_database::DatabaseUrl;
 use percent_encoding::percent_decode_str;
 use std::fmt;
 
 const FORM: &str = "a URL such as postgres://USER:PASSWORD@HOST:5432/DATABASE";
-const DEFAULT_PORT: u16 = 5432;
+pub(crate) const DEFAULT_PORT: u16 = 5432;
 
 /// libpq's `sslmode`, from the weakest to the strongest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,12 +35,8 @@ pub struct Address {
     pub(crate) application_name: String,
 }
 
-impl Address {
-    /// Parses a URL, and adds the setting `tls`.
-    ///
-    /// # Errors
-    /// A text that follows the word "expected". It never quotes the URL.
-    pub fn parse(url: &str, tls: &Tls) -> Result<Self, String> {
+impl DatabaseUrl for Address {
+    fn parse(url: &str, tls: &Tls) -> Result<Self, String> {
         let rest = ["postgres://", "postgresql://"]
             .iter()
             .find_map(|scheme| url.strip_prefix(scheme))
@@ -70,13 +67,17 @@ impl Address {
         Ok(address)
     }
 
-    /// Replaces the password, if one is given.
-    #[must_use]
-    pub fn with_password(mut self, password: Option<&str>) -> Self {
+    fn with_password(mut self, password: Option<&str>) -> Self {
         self.password = password.map(str::to_owned).or(self.password);
         self
     }
 
+    fn tls(&self) -> &Tls {
+        &self.tls
+    }
+}
+
+impl Address {
     #[must_use]
     pub fn user(&self) -> &str {
         &self.user
@@ -85,22 +86,6 @@ impl Address {
     #[must_use]
     pub fn database(&self) -> &str {
         &self.database
-    }
-
-    /// Returns the files of the setting `tls`, or else those that the URL names.
-    #[must_use]
-    pub fn local_paths(url: &str, tls: &Tls) -> Vec<LocalPath> {
-        if tls.is_set() {
-            return tls.local_paths();
-        }
-        let named = Self::parse(url, tls).map(|address| address.tls.local_paths());
-        let named = named.into_iter().flatten();
-        named
-            .map(|file| LocalPath {
-                field: "url",
-                ..file
-            })
-            .collect()
     }
 
     fn apply_query(&mut self, query: &str, tls: &Tls) -> Result<(), String> {

@@ -5,98 +5,42 @@ mod session;
 mod types;
 mod write;
 
-use crate::address::Address;
+use crate::address::{Address, DEFAULT_PORT};
 use crate::connection::Server;
-use async_trait::async_trait;
-use millstream_connect::{
-    About, Connector, Error, Finding, LocalPath, Operator, Refill, SetupContext, Sink, SinkContext,
-    SinkTarget,
-};
-use millstream_connector_database::sink::{self, Settings};
+use millstream_connect::{Sink, SinkTarget};
+use millstream_connector_database::sink::{self, Settings, SinkType};
 use millstream_runtime::Runtime;
 use session::PostgresSession;
-use std::sync::Arc;
 
-/// The connector type `postgres`.
-pub struct PostgresSink;
-
-#[async_trait]
-impl Connector for PostgresSink {
-    type Settings = Settings;
-
-    fn about(&self) -> About {
-        About {
-            name: "postgres",
-            version: env!("CARGO_PKG_VERSION"),
-            summary: "Writes topics to PostgreSQL tables exactly once, as upserts and deletes or as appended rows. Creates the tables and adds columns.",
-            one_topic: false,
-            needs_admin: true,
-            secret_fields: &["password"],
-        }
-    }
-
-    fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
-        Address::local_paths(&settings.url, &settings.tls)
-    }
-
-    fn check(&self, settings: &Settings) -> Result<(), Error> {
-        settings.check(Address::parse(&settings.url, &settings.tls).err())
-    }
-
-    async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {
-        match server(settings, &context.runtime) {
-            Ok(server) => sink::probe::<PostgresSession>(&server, settings, context).await,
-            Err(error) => vec![Finding::error(error.to_string())],
-        }
-    }
-
-    async fn cleanup(&self, settings: &Settings, context: &SetupContext) -> Result<(), Error> {
-        let server = server(settings, &context.runtime)?;
-        sink::cleanup::<PostgresSession>(&server, settings, context).await
-    }
-
-    fn target(&self, settings: &Settings, topic: &str) -> Option<SinkTarget> {
-        Some(sink::target_of(settings, 5432, topic))
-    }
-
-    async fn empty(
-        &self,
-        settings: &Settings,
-        context: &SetupContext,
-        refill: &Refill,
-    ) -> Result<(), Error> {
-        let server = server(settings, &context.runtime)?;
-        Ok(sink::empty::<PostgresSession>(&server, settings, context, refill).await?)
-    }
+/// Returns the connector type `postgres`.
+pub(crate) fn postgres_sink() -> impl Sink<Settings = Settings> {
+    sink::connector::<PostgresSession>()
 }
 
-impl Sink for PostgresSink {
-    fn writer(
-        &self,
-        settings: &Arc<Settings>,
-        context: SinkContext,
-    ) -> Result<Box<dyn Operator>, Error> {
-        let server = server(settings, &context.runtime)?;
-        Ok(sink::writer::<PostgresSession>(server, settings, context))
-    }
-}
+impl SinkType for PostgresSession {
+    type Url = Address;
 
-fn server(settings: &Settings, runtime: &Runtime) -> Result<Server, Error> {
-    let address = Address::parse(&settings.url, &settings.tls)
-        .map_err(|expected| Settings::url_error(&expected))?;
-    let address = address.with_password(settings.password.as_deref());
-    Ok(Server::new(address, runtime.clone()))
+    const SUMMARY: &'static str = "Writes topics to PostgreSQL tables exactly once, as upserts and deletes or as appended rows. Creates the tables and adds columns.";
+
+    fn server(address: Address, runtime: &Runtime) -> Server {
+        Server::new(address, runtime.clone())
+    }
+
+    fn target(settings: &Settings, topic: &str) -> SinkTarget {
+        sink::target_of(settings, DEFAULT_PORT, topic)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millstream_connect::Connector;
 
     #[test]
     fn all_files_of_the_url_are_local_paths() {
         let url = "postgres://ada@db/shop?sslrootcert=/ca&sslcert=/cert&sslkey=/key";
         let settings = serde_json::from_value(serde_json::json!({"url": url})).unwrap();
-        let paths = PostgresSink.local_paths(&settings);
+        let paths = postgres_sink().local_paths(&settings);
         let paths: Vec<_> = paths.iter().filter_map(|it| it.path.to_str()).collect();
         assert_eq!(paths, ["/ca", "/cert", "/key"]);
     }

@@ -9,7 +9,7 @@ use millstream_connect::http::{Client, Method, Reply, Request, StatusClass};
 use millstream_connect::{
     Failure, OperatorError, Report, Row, RowField, RowTarget, Rows, SinkContext, TargetIdentity,
 };
-use millstream_task::matches_pattern;
+use millstream_task::{Bisection, matches_pattern};
 use millstream_types::{ErrorKind, Offset};
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, HashMap};
@@ -219,11 +219,10 @@ impl RowTarget for Writer {
                 open.push(row);
             }
         }
-        let mut parts = vec![open.as_slice()];
-        while let Some(part) = parts.pop() {
-            if !part.is_empty() && !self.send(part).await? {
-                let (first, second) = part.split_at(part.len() / 2);
-                parts.extend([second, first]);
+        let mut bisection = Bisection::new(open.len());
+        while let Some(range) = bisection.next_part() {
+            if !self.send(&open[range.clone()]).await? {
+                bisection.split(&range);
             }
         }
         let settled = std::mem::take(&mut self.settled);
@@ -311,25 +310,16 @@ impl Writer {
         known: &Value,
         fields: &[RowField],
     ) -> Result<(), OperatorError> {
-        let types = Vec::from_iter(
-            fields
-                .iter()
-                .filter(|it| it.is_declared)
-                .map(|it| (&it.name, &it.kind)),
-        );
-        let new_types = self.notes.new_types(types).await?;
-        for field in fields {
+        self.notes.compare_fields(fields).await?;
+        let checked = fields.iter().filter(|field| {
             // The server guesses text for a number in quotes.
             let is_guessed =
                 mapping::property(known, &field.name)["type"] == "text" && field.kind.is_number();
-            if let Some(&had_type) = new_types.get(&field.name)
-                && (had_type || is_guessed || mapping::is_own(known))
-                && let Some(difference) = mapping::misfit(known, field)
-            {
-                self.notes.warn_of_type(&difference).await?;
-            }
-        }
-        self.notes.store_types().await
+            let is_own = is_guessed || mapping::is_own(known);
+            self.notes.must_fit(&field.name, is_own)
+        });
+        let differences = Vec::from_iter(checked.filter_map(|it| mapping::misfit(known, it)));
+        self.notes.settle_types(differences).await
     }
 
     /// Warns of values that the index takes, but that its queries see differently.

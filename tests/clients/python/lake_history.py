@@ -144,7 +144,7 @@ def only_a_query_of_the_value_reads_the_bytes():
 
 
 def rows_without_bytes_keep_their_values():
-    """Without the option, the rows are those of release 0.1.0."""
+    """Without the option, the rows lack the bytes of their records."""
     def schema(number, odd):
         inner = fields(x=number)
         return fields(n=number, odd=odd, list={"type": "array", "items": inner}, map={"type": "object", "additionalProperties": inner})

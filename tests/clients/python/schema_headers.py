@@ -126,12 +126,6 @@ def a_key_has_one_row_in_all_its_forms():
     put(None, ["email", "user"], {}, "bob")
     expect("3")
     equal(sql(f"SELECT _value FROM latest(forms) WHERE _key = '{key.decode()}'"), [{"_value": "3"}])
-    # A key without a header is stored by its bytes, as version 0.1.0 stored one with a header.
-    equal(send("forms", "old", b"\6eve\6a@x", []), None)
-    run("wait --timeout 120")
-    put("new", ["user", "email"], IN_HEADER, "eve")
-    run("wait --timeout 120")
-    equal(sql("SELECT _value FROM newest ORDER BY 1"), [{"_value": "3"}, {"_value": "new"}])
 
 
 def sinks_decode():

@@ -297,7 +297,11 @@ def secrets():
     for user, call, status in [("writer", {}, 403), ("ann", {"query": {"k": SECRET}}, 403), ("ann", {"headers": {"Host": "other"}}, 403), ("ann", {}, 201)]:
         target = {"id": "1", "destination": {"name": "a.chat"} | call}
         create(user, "rules", "a.r", {"input": {"topic": "a.in"}, "pattern": {"n": [1]}, "targets": [target]}, status)
-    create("ann", "rules", "a.odd", ["no", "object"], 403)
+    create("ann", "rules", "a.odd", ["no", "object"], 400)
+    for kinds, typo in [("functions", "imputs"), ("rules", "patern"), ("schedules", "buss"), ("alerts", "sqll"), ("delays", "fromm")]:
+        for user in ["ann", "root"]:
+            has(create(user, kinds, "a.in", {typo: 1}, 400).text, "did you mean")
+        create("reader", kinds, "a.in", {typo: 1}, 403)
     has(cli("root", "acl create ann --team a.b", fails=True), "overlap")
     assert other[7:] not in str(received), received
 

@@ -1,7 +1,7 @@
 """Content of the archives in tests/upgrade: `create` makes it, and `verify` checks it with a later binary.
 
 A round writes to every input, so the number of rounds determines all results. An archive has the first round,
-and `verify` adds the second. Old archives never change: a check of a new kind must skip those that lack it.
+and `verify` adds the second. Archives never change: a check of a new kind must skip those that lack it.
 
 Nothing may depend on the date: timers wait in paused deployments, and nothing has a retention.
 """
@@ -236,19 +236,13 @@ def consume_in_groups(n):
     assert (received := run("queue receive jobs --wait 20s --delete")) == [str(n)], received
 
 
-def has_objects_of_0_2():
-    """Returns whether the archive has the function with shards and the view over logical types."""
-    return "[function.sharded]" in (FOLDER / "project/project.toml").read_text()
-
-
 def write_round(n):
     orders = [{"id": 10 * n + amount, "item": 1, "amount": amount, "ordered_at": 1000 * n} for amount in [1, 9]]
     run("topic produce orders", stdin="\n".join(map(json.dumps, orders)))
     rows(f"INSERT INTO stock VALUES ({n}, 'item {n}')")
     send("events", [(str(key), "event") for key in range(KEYS)])
-    if has_objects_of_0_2():
-        send("clicks", [(str(key), "click") for key in range(KEYS)], partitioner="murmur2")
-        rows(f"INSERT INTO payments VALUES ('{ACCOUNT}', 1.01, decode('ff00', 'hex'))")
+    send("clicks", [(str(key), "click") for key in range(KEYS)], partitioner="murmur2")
+    rows(f"INSERT INTO payments VALUES ('{ACCOUNT}', 1.01, decode('ff00', 'hex'))")
     for codec in CODECS:
         send("packed", [(None, f"{n} {codec} " * 50)], compression_type=codec)
     for key, value in [("key", "replaced"), ("key", str(n)), (f"round {n}", "last")]:
@@ -279,10 +273,9 @@ def check_rounds(n):
     until_rows("SELECT n, count(*) FROM spilled GROUP BY 1", [f"{n},{KEYS}"])
     until_rows("SELECT id FROM large_ids ORDER BY 1", [f"{one}9" for one in rounds])
     until_rows("SELECT shout(name) FROM stock ORDER BY 1", [f"ITEM {one}" for one in rounds])
-    for counts in ["counts", "click_counts"] if has_objects_of_0_2() else ["counts"]:
+    for counts in ["counts", "click_counts"]:
         until_rows(f"SELECT _value->>'count', count(*) FROM {counts} GROUP BY 1 ORDER BY 1", [f"{one},{KEYS}" for one in rounds])
-    if has_objects_of_0_2():
-        until_rows("SELECT account, encode(receipt, 'hex'), balance FROM balances", [f"{ACCOUNT},ff00,{n}.0{n}"])
+    until_rows("SELECT account, encode(receipt, 'hex'), balance FROM balances", [f"{ACCOUNT},ff00,{n}.0{n}"])
     until_rows('SELECT "round" FROM "history$history" ORDER BY 1', rounds)
     until_equal("the file source", lambda: read("lines"), rounds)
     until_equal("the generator", lambda: [str(json.loads(value)["n"]) for value in read("numbers")], rounds)
@@ -399,7 +392,7 @@ def check_and_continue():
     run("link promote old --force")
     send("linked", [(None, "written")])
     assert (found := read("linked")) == ["copied", "written"], found
-    # The first row is only in the table, and lacks its bytes if release 0.1.0 wrote it.
+    # The first row is only in the table.
     wider = json.dumps({"type": "object", "properties": {"round": {"type": "number"}}})
     call("PUT", "/config/history-value", {"compatibility": "NONE"})
     call("POST", "/subjects/history-value/versions", {"schemaType": "JSON", "schema": wider})

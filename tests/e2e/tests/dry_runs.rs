@@ -250,13 +250,6 @@ fn statements_are_compared_by_tokens(api: &Api) {
     let schema = json!({"schemaType": "JSON", "schema": declared["schema"]});
     api.root
         .expect(200, &format!("POST /subjects/sales-value {schema}"));
-    // Version 0.1.0 created this table from the second statement too.
-    let wide = "CREATE TABLE wide (n bigint, m bigint[])";
-    Shop(api.node).sql(wide);
-    let [stored, narrow] = [wide, "CREATE TABLE wide (n int, m int[])"]
-        .map(|table| api.expect(&sql(table), &json!({"kind": "table"}))["table"].take());
-    assert_eq!(stored, narrow);
-    Shop(api.node).sql("DROP TABLE wide");
     for (noun, name) in [
         ("VIEW", "plain"),
         ("STREAM", "copy"),

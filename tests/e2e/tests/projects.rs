@@ -259,13 +259,13 @@ fn every_kind_is_applied_once_and_exported_to_another_cluster() {
     std::fs::remove_dir_all(&shop.path).unwrap();
     let plan = shop.declare("").expect("diff --prune", 0, &["19 changes"]);
     let losses = plan
-        .split_once("--allow-loss ")
+        .split_once("--accept-loss ")
         .unwrap()
         .1
         .lines()
         .next()
         .unwrap();
-    shop.converge(&format!("apply --prune --allow-loss {losses}"));
+    shop.converge(&format!("apply --prune --accept-loss {losses}"));
     assert_eq!(generations(&shop), [""; 0]);
     assert_eq!(shop.get("/v1/acls"), serde_json::json!([]));
 }

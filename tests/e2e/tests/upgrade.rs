@@ -1,13 +1,29 @@
-//! Every release leaves a data folder and a bucket in `tests/upgrade`, which all later commits must
-//! open. `clients/python/upgrade.py` makes and checks their content.
+//! A release leaves a data folder and a bucket in the folder `upgrade`. Its patch releases must
+//! continue their work, and a release with other formats must refuse them. The script `upgrade.py`
+//! makes and checks their content.
 
-use millstream_e2e::{Node, binary, eventually, run_program, run_script};
+use crate::bad_input::harness::assert_contains;
+use millstream_e2e::{Node, binary, run_program, run_script};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::SystemTime;
 
 const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/upgrade");
+/// Archive of the last release with other formats. All other archives must open.
+const REFUSED: &str = "0.2.0.tar.zst";
+/// A refusal names both versions and the way across.
+const REFUSAL: [&str; 6] = [
+    "has format 2,",
+    "0.2.0",
+    "Millstream 0.3",
+    "millstream link create",
+    "millstream export",
+    "millstream apply",
+];
+const SERVE: &str = "serve --kafka 127.0.0.1:0 --http 127.0.0.1:0 --postgres off \
+    --set cluster.listener=127.0.0.1:0";
 /// Iceberg tables and connectors store absolute paths. So each node has a mount namespace, in which
 /// the folder of its test is always at the same place.
 const MOUNT: &str = r#"mkdir -p /tmp/millstream-upgrade &&
@@ -49,13 +65,6 @@ fn run_step(node: &Node, step: &str, more: &[&str]) {
     let _ = run_script("upgrade.py", &args, &[]);
 }
 
-fn archives() -> Vec<PathBuf> {
-    let entries = fs::read_dir(ARCHIVES).unwrap();
-    let archives: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
-    assert!(archives.iter().any(|path| path.ends_with("0.1.0.tar.zst")));
-    archives
-}
-
 fn unpack(archive: &Path, folder: &Path) {
     println!("{}", archive.display());
     let tar = tempfile::NamedTempFile::new().unwrap();
@@ -65,177 +74,121 @@ fn unpack(archive: &Path, folder: &Path) {
     run_program(command.current_dir(folder), "");
 }
 
-fn start_on_copy(archive: &Path) -> Node {
-    start_node(|folder| {
+/// Returns the time of the last change and the bytes of everything in a folder.
+fn contents(folder: &Path) -> BTreeMap<PathBuf, (SystemTime, Vec<u8>)> {
+    let mut found = BTreeMap::new();
+    let mut pending = vec![folder.to_owned()];
+    while let Some(path) = pending.pop() {
+        let bytes = if path.is_dir() {
+            pending.extend(
+                fs::read_dir(&path)
+                    .unwrap()
+                    .map(|entry| entry.unwrap().path()),
+            );
+            Vec::new()
+        } else {
+            fs::read(&path).unwrap()
+        };
+        let changed = path.metadata().unwrap().modified().unwrap();
+        found.insert(path, (changed, bytes));
+    }
+    found
+}
+
+/// Unpacks the archive [`REFUSED`] without some folders, and checks that `attempts` change nothing.
+fn assert_unchanged(without: &[&str], attempts: impl FnOnce(&Path)) {
+    let old = tempfile::tempdir().unwrap();
+    unpack(&Path::new(ARCHIVES).join(REFUSED), old.path());
+    // A command that takes the lock would create this file again.
+    fs::remove_file(old.path().join("data/.lock")).unwrap();
+    for folder in without {
+        fs::remove_dir_all(old.path().join(folder)).unwrap();
+    }
+    let before = contents(old.path());
+    attempts(old.path());
+    let after = contents(old.path());
+    for path in before.keys().chain(after.keys()) {
+        let is_same = before.get(path) == after.get(path);
+        assert!(is_same, "{} has changed", path.display());
+    }
+}
+
+fn assert_refused(folder: &Path, line: &str) {
+    let mut command = Command::new(binary());
+    command.args(line.split(' ')).current_dir(folder);
+    let output = command.output().unwrap();
+    let error = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{line}: {error}");
+    assert_contains(&error, &REFUSAL);
+}
+
+#[test]
+fn an_old_data_folder_is_refused_and_unchanged() {
+    assert_unchanged(&[], |old| {
+        assert_refused(old, &format!("{SERVE} --data-dir data"));
+        assert_refused(old, "cluster accept-copy data");
+        assert_refused(old, "doctor --data-dir data -o json");
+        assert_refused(old, "log repair data --yes");
+    });
+}
+
+#[test]
+fn an_old_bucket_is_refused_and_unchanged() {
+    assert_unchanged(&[], |old| {
+        let url = format!("tier.url={}", old.join("bucket").display());
+        let mut node = Node::start(&[]);
+        assert_refused(
+            node.folder(),
+            &format!("{SERVE} --data-dir empty --set {url}"),
+        );
+
+        // A cluster that exists already keeps serving its clients.
+        node.ok(&["topic", "create", "kept"]);
+        assert!(node.stop());
+        node.restart_with(&url);
+        assert_contains(&node.fails(&["tier", "restore", "--yes"]), &REFUSAL);
+        assert_contains(&node.fails(&["tier", "backup", "--start"]), &REFUSAL);
+        assert!(node.stop());
+    });
+}
+
+#[test]
+fn an_old_bucket_without_a_backup_is_refused_and_unchanged() {
+    assert_unchanged(&["bucket/millstream=cluster"], |old| {
+        let url = format!("tier.url={}", old.join("bucket").display());
+        let new = tempfile::tempdir().unwrap();
+        assert_refused(new.path(), &format!("{SERVE} --data-dir empty --set {url}"));
+    });
+}
+
+/// Checks that the data folder of an archive continues, and that its bucket restores a cluster.
+fn assert_continues(archive: &Path) {
+    let copy = start_node(|folder| {
         unpack(archive, folder);
         let mut command = Command::new(binary());
         command.args(["cluster", "accept-copy"]);
         run_program(command.arg(folder.join("data")), "");
-    })
-}
-
-#[test]
-fn the_data_folder_of_every_release_continues() {
-    for archive in archives() {
-        run_step(&start_on_copy(&archive), "verify", &[]);
-    }
-}
-
-/// Version 0.1.0 has made the archive from the file `views.sql` in it.
-#[test]
-fn a_view_whose_meaning_has_changed_stops_until_its_reset() {
-    let node = start_on_copy(&Path::new(ARCHIVES).with_file_name("changed_views.tar.zst"));
-    let sql = |query: &str| node.ok(&["sql", "-o", "csv", "-c", query]);
-    let wait_for = |query: &str, words: &str| {
-        eventually(query, Duration::from_mins(1), || {
-            sql(query).contains(words).then_some(())
-        });
-    };
-    sql("INSERT INTO sales SELECT * FROM sales");
-    for (view, row) in [("joined", "Oslo,2"), ("times", "2026-01-01 10:00:00+00,2")] {
-        let status = format!("SELECT * FROM system.materialized_views WHERE name = '{view}'");
-        wait_for(&status, "reset it to earliest");
-        node.ok(&["stream", "reset", view, "--yes", "--to", "earliest"]);
-        wait_for(&status, "running");
-        assert_eq!(
-            sql(&format!("SELECT * FROM {view}"))
-                .lines()
-                .skip(1)
-                .collect::<String>(),
-            row
-        );
-    }
-    wait_for(
-        "SELECT * FROM system.materialized_views WHERE name = 'prices'",
-        "state its decimal places",
-    );
-    sql(
-        "CREATE OR REPLACE MATERIALIZED VIEW prices AS SELECT price::numeric(5, 1)::text AS v, count(*) AS n FROM sales GROUP BY 1",
-    );
-    wait_for("SELECT * FROM prices", "v,n\n1.5,2\n");
-    assert_eq!(sql("SELECT * FROM unchanged"), "v,n\nOslo,2\n");
-}
-
-/// A build before the forms of `row` has made the archive from the file `views.sql` in it.
-#[test]
-fn existing_topics_keep_their_forms_and_keys() {
-    let node = start_on_copy(&Path::new(ARCHIVES).with_file_name("original_forms.tar.zst"));
-    let shop = crate::views::shop::Shop(&node);
-    let project = node.folder().join("project");
-    let statements = fs::read_to_string(node.folder().join("views.sql")).unwrap();
-    let statements = Vec::from_iter(statements.lines());
-    fs::create_dir_all(project.join("sql")).unwrap();
-    fs::write(project.join("project.toml"), "name = 'old'").unwrap();
-    fs::write(project.join("sql/t.sql"), statements[0]).unwrap();
-    let schemas =
-        || ["t-value", "v-key", "v-value", "s-value"].map(|it| node.ok(&["schema", "show", it]));
-    let before = schemas();
-    node.ok(&["apply", "--adopt", "-C", project.to_str().unwrap()]);
-    for statement in &statements[2..] {
-        shop.sql(&statement.replace("CREATE", "CREATE OR REPLACE"));
-    }
-    assert_eq!(schemas(), before);
-    shop.sql(&statements[1].replace(", 1,", ", 2,"));
-    shop.expect("SELECT ratio::int, raws[1] FROM t", &["2,ff00"]);
-    shop.expect("SELECT ratio::int FROM v", &["2"]);
-    shop.expect(
-        "SELECT ratio::int FROM v WHERE at = '2026-01-01 10:00:00.5'",
-        &["2"],
-    );
-    shop.expect("SELECT ratio::int, raw FROM s", &["1,ff00", "2,ff00"]);
-    for statement in &statements[2..] {
-        let nan = statement
-            .replace("max(ratio)", "max(ratio * 'NaN'::float8)")
-            .replace(", ratio FROM", ", ratio * 'NaN'::float8 AS ratio FROM");
-        shop.sql(&nan.replace("CREATE", "CREATE OR REPLACE"));
-    }
-    shop.sql(statements[1]);
-    shop.expect("SELECT ratio::text FROM v", &["NaN"]);
-    shop.expect("SELECT ratio::text FROM s", &["1", "2", "NaN"]);
-    assert_eq!(shop.rows("SELECT to_json(ratio) #>> '{}' FROM v"), ["NaN"]);
-    // The archive's `decimals.sql` has two views over the Protobuf decimals 9.5 and 100.
-    shop.sql("INSERT INTO p (price) VALUES ('20')");
-    shop.expect("SELECT n FROM counted", &["3"]);
-    shop.expect_failure("highest", "reset it to earliest");
-    node.ok(&["stream", "reset", "highest", "--yes", "--to", "earliest"]);
-    shop.expect(
-        "SELECT state FROM system.materialized_views WHERE name = 'highest'",
-        &["running"],
-    );
-    shop.expect("SELECT price FROM highest", &["100"]);
-}
-
-/// The steps get their queries before the input's schema gets its keywords. They are then stored as
-/// version 0.1.0 stored them, which ignored these keywords.
-#[test]
-fn earlier_steps_give_no_wrong_answers_on_inferred_or_encoded_values() {
-    use crate::views::shop::Shop;
-    const PAYS: &str = r#"WHERE pod @> '{"team": "pay"}'"#;
-    let mut node = start_on_copy(&Path::new(ARCHIVES).with_file_name("original_forms.tar.zst"));
-    let mut schema = serde_json::json!({"type": "object", "properties": {
-        "due": {"type": "integer"},
-        "pod": {"type": "object", "properties": {"app": {"type": "string"}}},
-    }});
-    let register = |schema: &serde_json::Value| {
-        let file = node.folder().join("hosts.json");
-        fs::write(&file, schema.to_string()).unwrap();
-        node.ok(&[
-            "schema",
-            "register",
-            "hosts-value",
-            file.to_str().unwrap(),
-            "--type",
-            "json",
-        ]);
-    };
-    node.ok(&["topic", "create", "hosts"]);
-    register(&schema);
-    let shop = Shop(&node);
-    shop.sql("INSERT INTO hosts (due) VALUES (1)");
-    shop.sql("CREATE OR REPLACE STREAM s AS SELECT pod FROM hosts");
-    shop.sql("CREATE OR REPLACE MATERIALIZED VIEW v AS SELECT pod FROM s");
-    shop.sql(&format!(
-        "CREATE MATERIALIZED VIEW paying AS SELECT count(*) AS n FROM s {PAYS}"
-    ));
-    shop.sql("CREATE STREAM days AS SELECT due FROM hosts");
-    node.ok(&["wait", "stream/days", "view/v", "view/paying"]);
-    schema["millstream.inferred"] = true.into();
-    schema["properties"]["due"]["millstream.encoding"] = "io.debezium.time.Date".into();
-    register(&schema);
-    node.kill_and_restart();
-
-    let shop = Shop(&node);
-    for copy in ["s", "v"] {
-        let refusal = node.fails(&["sql", "-c", &format!("SELECT 1 FROM {copy} {PAYS}")]);
-        assert!(refusal.contains("_value->'pod'"), "{refusal}");
-    }
-    shop.expect_failure("paying", "reading pod as JSON");
-    eventually("the stream stops", Duration::from_mins(1), || {
-        let described = node.run(&["stream", "describe", "days", "-o", "json"]);
-        String::from_utf8_lossy(&described.stdout)
-            .contains("Debezium's encoding")
-            .then_some(())
     });
-    shop.sql("INSERT INTO hosts (due) VALUES (2)");
-    shop.sql("CREATE OR REPLACE STREAM days AS SELECT due::bigint AS due FROM hosts");
-    shop.expect("SELECT due FROM days", &["1", "2"]);
-
-    // A struct that the stream builds from plain fields has all of its members.
-    node.ok(&["topic", "create", "apps"]);
-    schema["properties"] = serde_json::json!({"app": {"type": "string"}});
-    shop.register("apps-value", &schema);
-    shop.sql("CREATE OR REPLACE STREAM s AS SELECT named_struct('app', app) AS pod FROM apps");
-    shop.expect(&format!("SELECT count(*) FROM s {PAYS}"), &["0"]);
+    run_step(&copy, "verify", &[]);
+    drop(copy);
+    let empty = start_node(|folder| {
+        unpack(archive, folder);
+        fs::remove_dir_all(folder.join("data")).unwrap();
+    });
+    run_step(&empty, "restore", &[]);
 }
 
 #[test]
-fn the_bucket_of_every_release_restores_a_cluster() {
-    for archive in archives() {
-        let node = start_node(|folder| {
-            unpack(&archive, folder);
-            fs::remove_dir_all(folder.join("data")).unwrap();
-        });
-        run_step(&node, "restore", &[]);
+fn the_archives_of_this_minor_release_continue() {
+    // Between a change of the formats and the next release, this is the only one.
+    let new = tempfile::NamedTempFile::new().unwrap();
+    write_archive(new.path());
+    assert_continues(new.path());
+    for entry in fs::read_dir(ARCHIVES).unwrap() {
+        let archive = entry.unwrap().path();
+        if !archive.ends_with(REFUSED) {
+            assert_continues(&archive);
+        }
     }
 }
 
@@ -248,6 +201,10 @@ fn write_the_fixture() {
         "{} exists, and must never change; raise the version in Cargo.toml first",
         archive.display()
     );
+    write_archive(&archive);
+}
+
+fn write_archive(archive: &Path) {
     let source = Node::start(&[]);
     let mut node = start_node(|_| ());
     run_step(&node, "create", &[&source.kafka]);
@@ -261,6 +218,5 @@ fn write_the_fixture() {
         .args(["bucket", "data", "files", "project", "expected.json"]);
     run_program(command.current_dir(node.folder()), "");
     let tar = File::open(node.folder().join("all.tar")).unwrap();
-    fs::create_dir_all(ARCHIVES).unwrap();
     fs::write(archive, zstd::encode_all(tar, 19).unwrap()).unwrap();
 }

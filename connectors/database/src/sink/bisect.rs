@@ -5,12 +5,13 @@ use super::rows::Rows;
 use super::target::Mapped;
 use super::{Operation, Refusal, Session, Violation};
 use millstream_connect::OperatorError;
+use millstream_task::Bisection;
 
 /// Maximum length of a database's reason in a message. It may quote a whole value.
 const REASON_BYTES_MAX: usize = 500;
 
 /// Rules for the rows that the database refuses.
-pub(super) struct Bisection<'a> {
+pub(super) struct RefusalRules<'a> {
     /// Set if the task stops at the first refused row.
     pub stops: bool,
     /// Set if a row that violates a foreign key waits for the other table.
@@ -32,19 +33,20 @@ pub(super) struct Refused {
     pub has_left_out: bool,
 }
 
-impl Bisection<'_> {
+impl RefusalRules<'_> {
     /// Writes the chosen rows, and halves each part that the database refuses.
     pub async fn run<S: Session>(
         &self,
         session: &mut S,
         rows: &Rows<'_>,
-        chosen: Vec<usize>,
+        mut chosen: Vec<usize>,
     ) -> Result<Refused, OperatorError> {
         let mut refused = Refused::default();
-        let mut parts = vec![chosen];
+        let mut bisection = Bisection::new(chosen.len());
         session.run("set a savepoint", "SAVEPOINT part").await?;
-        while let Some(mut part) = parts.pop() {
-            let (violation, reason) = match write(session, rows, &part).await {
+        while let Some(range) = bisection.next_part() {
+            let part = &chosen[range.clone()];
+            let (violation, reason) = match write(session, rows, part).await {
                 Ok(has_left_out) => {
                     refused.has_left_out |= has_left_out;
                     let next = "RELEASE SAVEPOINT part; SAVEPOINT part";
@@ -56,8 +58,7 @@ impl Bisection<'_> {
             };
             let undo = "ROLLBACK TO SAVEPOINT part";
             session.run("use a savepoint", undo).await?;
-            if part.len() > 1 {
-                parts.extend([part.split_off(part.len() / 2), part]);
+            if bisection.split(&range) {
                 continue;
             }
             let entry = rows.entries[part[0]];
@@ -82,7 +83,9 @@ impl Bisection<'_> {
                 other.is_delete != entry.is_delete
                     && self.replaced.is_some_and(|all| !all.has(other.input))
             };
-            parts = vec![parts.into_iter().rev().flatten().filter(goes_on).collect()];
+            chosen.drain(..range.end);
+            chosen.retain(goes_on);
+            bisection = Bisection::new(chosen.len());
         }
         Ok(refused)
     }

@@ -22,7 +22,7 @@ pub fn target_of(settings: &Settings, default_port: u16, topic: &str) -> SinkTar
 ///
 /// # Errors
 /// A table must be dropped, its deletes would cascade, or the database refuses.
-pub async fn empty<S: Session>(
+pub(super) async fn empty<S: Session>(
     server: &S::Server,
     settings: &Settings,
     context: &SetupContext,

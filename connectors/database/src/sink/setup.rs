@@ -6,7 +6,7 @@ use millstream_task::is_pattern;
 use millstream_types::ErrorKind;
 
 /// Lists what keeps a sink from running, and its risks. Changes nothing.
-pub async fn probe<S: Session>(
+pub(super) async fn probe<S: Session>(
     server: &S::Server,
     settings: &Settings,
     context: &SetupContext,
@@ -58,7 +58,7 @@ pub async fn probe<S: Session>(
 ///
 /// # Errors
 /// The database cannot be reached or refuses. The message has the statement.
-pub async fn cleanup<S: Session>(
+pub(super) async fn cleanup<S: Session>(
     server: &S::Server,
     settings: &Settings,
     context: &SetupContext,

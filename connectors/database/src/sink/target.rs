@@ -8,9 +8,8 @@ use super::rows::Rows;
 use super::setup::has_rows;
 use super::{Mode, Session, Settings, Table, TableName, definition};
 use millstream_connect::changes::{Changes, ColumnNotes, RecordSchema, UNAVAILABLE};
-use millstream_connect::{OperatorError, Report, SinkContext, TargetIdentity};
+use millstream_connect::{OperatorError, SinkContext, TargetIdentity};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,14 +28,11 @@ pub(super) struct Target<S: Session> {
     pub settings: Arc<Settings>,
     pub pool: Arc<Pool<S>>,
     pub context: SinkContext,
-    pub report: Option<Report>,
     /// The table's definition, and the time when it was read.
     pub described: Option<(Arc<Table>, Duration)>,
     pub notes: ColumnNotes,
     /// The latest schema of the values. No column follows an earlier one.
     pub latest: Option<Arc<RecordSchema>>,
-    /// Result of [`ColumnNotes::new_types`] for the changes that are being mapped.
-    new_types: BTreeMap<String, bool>,
     /// Changes of types that the server has refused.
     refused: Vec<String>,
     last_key: Vec<String>,
@@ -71,13 +67,11 @@ impl<S: Session> Target<S> {
         Self {
             notes: ColumnNotes::new(&context, format!("table {name}")),
             latest: None,
-            new_types: BTreeMap::new(),
             refused: Vec::new(),
             name,
             settings: settings.clone(),
             pool,
             context,
-            report: None,
             described: None,
             last_key: Vec::new(),
             was_declared: false,
@@ -139,11 +133,10 @@ impl<S: Session> Target<S> {
                 }
                 _ => "",
             };
-            self.warn(format!(
-                "table {} may lack earlier rows and changes of topic {}, because it was replaced or truncated while its offsets stayed, or the setting `table` has changed{doubt}; {}",
+            self.drift.warn(format!(
+                "table {} may lack earlier rows and changes of topic {}, because it was replaced or truncated while its offsets stayed, or the setting `table` has changed{doubt}",
                 self.name,
-                self.context.topic,
-                self.remedy()
+                self.context.topic
             ))
             .await?;
         }
@@ -152,11 +145,10 @@ impl<S: Session> Target<S> {
 
     /// Warns of a missing table. The warning also covers the next table of that name.
     pub async fn warn_of_lost_rows(&mut self) -> Result<(), OperatorError> {
-        self.warn(format!(
-            "table {} lacks the earlier rows of topic {}, because the table that had them was dropped or the setting `table` has changed; {}",
+        self.drift.warn(format!(
+            "table {} lacks the earlier rows of topic {}, because the table that had them was dropped or the setting `table` has changed",
             self.name,
-            self.context.topic,
-            self.remedy()
+            self.context.topic
         ))
         .await?;
         self.store_identity(None).await
@@ -167,10 +159,9 @@ impl<S: Session> Target<S> {
         if self.remembers(&self.empty_start()).await? {
             return Ok(());
         }
-        self.warn(format!(
-            "records with a former key of the source table are left out, deletes too, so table {} can have rows that the source has deleted; {}",
-            self.name,
-            self.remedy()
+        self.drift.warn(format!(
+            "records with a former key of the source table are left out, deletes too, so table {} can have rows that the source has deleted",
+            self.name
         ))
         .await
     }
@@ -215,15 +206,15 @@ impl<S: Session> Target<S> {
 
     /// Returns whether a fact about the topic is stored. A topic that is created again has none.
     pub async fn remembers(&self, fact: &str) -> Result<bool, OperatorError> {
-        match &self.report {
-            Some(report) => report.remembers(&self.fact(fact)).await,
+        match &self.drift.report {
+            Some(report) => report.remembers(&self.drift.fact(fact)).await,
             None => Ok(false),
         }
     }
 
     pub async fn remember(&self, fact: &str) -> Result<(), OperatorError> {
-        match &self.report {
-            Some(report) => report.remember(&self.fact(fact)).await,
+        match &self.drift.report {
+            Some(report) => report.remember(&self.drift.fact(fact)).await,
             None => Ok(()),
         }
     }
@@ -303,8 +294,7 @@ impl<S: Session> Target<S> {
             .iter()
             .filter(|it| is_latest && it.needs_column);
         let types = Vec::from_iter(fields.map(|it| (&it.name, &it.kind)));
-        self.new_types = self.notes.new_types(types).await?;
-        Ok(())
+        self.notes.compare_types(types).await
     }
 
     /// A column that keeps its type still takes the values that fit, and the others fail.
@@ -403,10 +393,10 @@ impl<S: Session> Target<S> {
     /// and only if the column has no default.
     async fn warn_of_excluded_columns(&mut self, mapped: &Mapped<'_>) -> Result<(), OperatorError> {
         let has_changed = self.has_other_exclusions(mapped.changes);
-        let Some(report) = self.report.as_ref().filter(|_| has_changed) else {
+        let Some(report) = self.drift.report.as_ref().filter(|_| has_changed) else {
             return Ok(());
         };
-        let fact = self.fact(EXCLUDED);
+        let fact = self.drift.fact(EXCLUDED);
         let known: Vec<String> = report.load_fact(&fact).await?.unwrap_or_default();
         for source in &mapped.layout.sources {
             let is_new = source.field.is_excluded && !known.contains(&source.field.name);
@@ -463,13 +453,13 @@ impl<S: Session> Target<S> {
         session: &mut S,
     ) -> Result<(Option<Identity>, Option<Change>), OperatorError> {
         let now = self.read_identity(session).await?;
-        let (Some(report), Some(identity)) = (&self.report, &now) else {
+        let (Some(report), Some(identity)) = (&self.drift.report, &now) else {
             return Ok((now, None));
         };
         if now == self.identity {
             return Ok((now, None));
         }
-        let before: Option<Identity> = report.load_fact(&self.fact(IDENTITY)).await?;
+        let before: Option<Identity> = report.load_fact(&self.drift.fact(IDENTITY)).await?;
         let expected = before.map(|before| self.pool.after_alterations(&self.name, before));
         let change = expected.and_then(|expected| identity.change_since(&expected));
         Ok((now, change))
@@ -480,8 +470,8 @@ impl<S: Session> Target<S> {
     }
 
     async fn store_identity(&mut self, identity: Option<Identity>) -> Result<(), OperatorError> {
-        if let Some(report) = &self.report {
-            let fact = self.fact(IDENTITY);
+        if let Some(report) = &self.drift.report {
+            let fact = self.drift.fact(IDENTITY);
             if report.load_fact::<Identity>(&fact).await? != identity {
                 report.store_fact(&fact, &identity).await?;
             }
@@ -523,11 +513,9 @@ impl<S: Session> Target<S> {
     fn alteration(&self, layout: &Layout<'_>, table: &Table) -> Option<Alteration> {
         // A conversion can change values, and only a compacted topic is sure to still have them.
         let is_copy = self.context.is_compacted && layout.key_len > 0;
-        let retyped = self
-            .new_types
-            .iter()
-            .filter(|(_, had_type)| is_copy && **had_type);
-        let retyped = Vec::from_iter(retyped.map(|(name, _)| name.clone()));
+        let is_retyped = |name: &&String| is_copy && self.notes.had_type(name) == Some(true);
+        let names = layout.sources.iter().map(|source| &source.field.name);
+        let retyped = Vec::from_iter(names.filter(is_retyped).cloned());
         let mut alteration = definition::alteration::<S>(layout, table, &retyped);
         alteration.types.retain(|sql| !self.refused.contains(sql));
         (self.settings.alter_table && alteration != Alteration::default()).then_some(alteration)
@@ -565,14 +553,8 @@ impl<S: Session> Target<S> {
             let times = source.times(changes, table);
             self.notes.check_zones(source.name, &times).await?;
         }
-        let differences = layout.misread::<S>(table, |name| {
-            let new = self.new_types.get(name);
-            new.is_some_and(|had_type| *had_type || table.is_own)
-        });
-        for difference in differences {
-            self.notes.warn_of_type(&difference).await?;
-        }
-        self.notes.store_types().await
+        let differences = layout.misread::<S>(table, |it| self.notes.must_fit(it, table.is_own));
+        self.notes.settle_types(differences).await
     }
 
     /// Returns the fact that the table was empty when the sink began to write it with this key.
@@ -584,23 +566,15 @@ impl<S: Session> Target<S> {
         )
     }
 
-    fn fact(&self, fact: &str) -> String {
-        format!("{} {fact}", self.context.topic_id)
-    }
-
-    fn remedy(&self) -> &str {
-        &self.drift.remedy
-    }
-
     pub async fn warn(&self, message: String) -> Result<(), OperatorError> {
-        match &self.report {
+        match &self.drift.report {
             Some(report) => report.warn(message).await,
             None => Ok(()),
         }
     }
 
     fn notice(&self, message: String) {
-        if let Some(report) = &self.report {
+        if let Some(report) = &self.drift.report {
             report.notice(message);
         }
     }

@@ -1,6 +1,6 @@
 //! Operator of one partition: writes each batch and its offset in one transaction.
 
-use super::bisect::{self, Bisection};
+use super::bisect::{self, RefusalRules};
 use super::offsets::OffsetRow;
 use super::pool::{Lease, Pool};
 use super::replaced::Replaced;
@@ -34,7 +34,7 @@ const CYCLE_WAIT_MAX: Duration = Duration::from_secs(5);
 const ORPHAN_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Creates the operator of one partition, without I/O.
-pub fn writer<S: Session>(
+pub(super) fn writer<S: Session>(
     server: S::Server,
     settings: &Arc<Settings>,
     context: SinkContext,
@@ -107,14 +107,13 @@ enum OnRefusal {
 impl<S: Session> Operator for Writer<S> {
     fn report_to(&mut self, report: Report) {
         self.target.drift.report = Some(report.clone());
-        self.target.notes.report = Some(report.clone());
-        self.target.report = Some(report);
+        self.target.notes.report = Some(report);
     }
 
     async fn start_at(&mut self, committed: Offset) -> Result<Option<Offset>, OperatorError> {
         self.transaction = None;
         self.waiting = None;
-        if let Some(report) = &self.target.report {
+        if let Some(report) = &self.target.drift.report {
             report.show_warnings().await?;
         }
         let fact = format!("offset of partition {}", self.target.context.partition);
@@ -499,13 +498,13 @@ impl<S: Session> Writer<S> {
             }
             return Ok(None);
         }
-        let bisection = Bisection {
+        let rules = RefusalRules {
             stops,
             waits: attempts.waits,
             replaced: has_versions.then_some(replaced),
             has_former_types: is_of_source,
         };
-        let refused = bisection.run(session, &rows, chosen).await?;
+        let refused = rules.run(session, &rows, chosen).await?;
         if refused.has_left_out {
             self.target.warn_of_left_out_rows(session, &rows).await?;
         }

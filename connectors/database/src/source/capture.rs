@@ -174,16 +174,9 @@ impl Capture {
         let revision = (table.storage, std::mem::take(&mut table.revision));
         let is_new = self.position.shape == 0;
         let table_id = table.id;
-        let is_upgraded = !is_new && self.position.key_shape == 0;
         let is_stale = self.adopt::<D>(context, scope, table).await?;
         let position = &mut self.position;
         let mut doubts = position.outline.update(&parts);
-        // A position of 0.1.0 has neither field. The same shape implies the same table.
-        let has_all = position.stage == Stage::Done && position.doubts.is_empty();
-        if is_upgraded && !is_stale && has_all && context.policy == ErrorPolicy::Fail {
-            position.table_id = table_id;
-            position.coverage = Coverage::Complete;
-        }
         let is_replaced = std::mem::replace(&mut position.table_id, table_id) != table_id;
         if !is_new && (is_replaced || !doubts.is_empty()) {
             position.coverage = Coverage::Unknown;

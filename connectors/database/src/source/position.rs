@@ -19,7 +19,6 @@ pub(super) struct Position<P> {
     /// Number of written changes of the next transaction.
     pub changes: u64,
     /// Timestamp of the last records, in milliseconds.
-    #[serde(default)]
     pub time: i64,
     pub tables: BTreeMap<String, TablePosition>,
 }
@@ -52,7 +51,7 @@ pub(super) struct TablePosition {
     pub is_first: bool,
     /// Set if the columns have changed since a snapshot last read all rows.
     pub is_reshaped: bool,
-    /// Hash of all that determines the keys of records. A position of 0.1.0 has 0.
+    /// Hash of all that determines the keys of records.
     pub key_shape: u64,
     /// Like `is_reshaped`, for `key_shape`.
     pub is_rekeyed: bool,
@@ -272,7 +271,7 @@ impl Stage {
 ///
 /// # Errors
 /// A table is not selected or has no key, or the position is invalid.
-pub fn snapshot<D: Database>(
+pub(super) fn snapshot<D: Database>(
     settings: &Settings,
     position: Value,
     tables: &[String],
@@ -297,7 +296,7 @@ pub fn snapshot<D: Database>(
 ///
 /// # Errors
 /// A table is not selected, or the position is invalid.
-pub fn accept<D: Database>(
+pub(super) fn accept<D: Database>(
     settings: &Settings,
     position: Value,
     tables: &[String],
@@ -320,7 +319,7 @@ pub fn accept<D: Database>(
 
 /// Returns the progress and the lasting warnings of a source that does not run.
 #[must_use]
-pub fn stored_progress(
+pub(super) fn stored_progress(
     settings: &Settings,
     connector: &str,
     position: Option<&Value>,

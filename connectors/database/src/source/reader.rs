@@ -38,7 +38,7 @@ const AHEAD_MS_MAX: i64 = 600_000;
 ///
 /// # Errors
 /// The stored position is invalid.
-pub fn reader<D: Database>(
+pub(super) fn reader<D: Database>(
     settings: &Arc<Settings>,
     context: SourceContext,
 ) -> Result<Box<dyn SourceReader>, Error> {
@@ -449,8 +449,7 @@ impl<D: Database> Session<D> {
     /// Takes the timestamp of the next records. Joins order the topics by it, so it is the same for
     /// a whole transaction, and does not decrease on a node whose clock is behind.
     fn advance_time(&mut self) {
-        // A position of 0.1.0 has no time.
-        if self.changes == 0 || self.time == 0 {
+        if self.changes == 0 {
             let now = self.context.runtime.clock.now().0;
             if !(now..now + AHEAD_MS_MAX).contains(&self.time) {
                 self.time = now;

@@ -2,8 +2,10 @@
 
 use super::table::{split_unquoted, unquote};
 use super::{Database, Scope, TableName};
-use millstream_connect::{Error, Problem, Tls};
+use crate::DatabaseUrl;
+use millstream_connect::{Error, OperatorError, Problem, Tls};
 use millstream_secret::has_reference;
+use millstream_types::ErrorKind;
 use millstream_types::internal_topics::is_hidden;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -137,6 +139,18 @@ impl Settings {
                 .filter_map(|text| column(text, default_schema))
                 .collect(),
         }
+    }
+
+    /// Returns the URL with the settings `password` and `tls`.
+    ///
+    /// # Errors
+    /// The URL is invalid.
+    pub fn address<U: DatabaseUrl>(&self) -> Result<U, OperatorError> {
+        let url = U::parse(&self.url, &self.tls).map_err(|expected| {
+            let message = format!("settings.url: expected {expected}");
+            OperatorError::new(ErrorKind::Invalid, message)
+        })?;
+        Ok(url.with_password(self.password.as_deref()))
     }
 
     /// Returns whether the URL refers to a secret, so that it cannot be parsed yet.

@@ -3,8 +3,6 @@
 use millstream_connect::ConnectorTypes;
 use millstream_connect::testing::{TestNode, key, merged, until, until_state};
 use millstream_connector_database::testing::{Database, Engine};
-use millstream_connector_mysql::{MysqlSink, MysqlSource};
-use millstream_connector_postgres::{PostgresSink, PostgresSource};
 use millstream_record::Columns;
 use millstream_schema::{JsonForm, MemorySchemas, Schema, SchemaType, wire};
 use millstream_task::{DeploymentStatus, Host, State, Topics};
@@ -45,11 +43,8 @@ pub fn shared_server() -> Arc<Database> {
 }
 
 pub fn types() -> ConnectorTypes {
-    ConnectorTypes::default()
-        .with_source(PostgresSource)
-        .with_source(MysqlSource)
-        .with_sink(PostgresSink)
-        .with_sink(MysqlSink)
+    let types = millstream_connector_mysql::add_types(ConnectorTypes::default());
+    millstream_connector_postgres::add_types(types)
 }
 
 pub fn node(schemas: &Arc<MemorySchemas>) -> TestNode {

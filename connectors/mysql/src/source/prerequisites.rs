@@ -260,9 +260,7 @@ async fn table_findings(
     };
     let mut findings = Vec::from_iter(described.problem());
     if findings.is_empty() && described.table.key.is_empty() {
-        findings.push(Finding::warning(format!(
-            "table {table} has no primary key, so its topic gets events without keys, which `latest()` and upserts cannot use"
-        )));
+        findings.push(Finding::no_primary_key(table.to_string()));
     }
     if described.table.is_limited {
         findings.push(Finding::warning(format!(

@@ -79,7 +79,8 @@ impl Database for Session {
     const HAS_SCHEMAS: bool = false;
 
     fn default_schema(settings: &Settings) -> String {
-        Address::parse(&settings.url, &settings.tls)
+        settings
+            .address::<Address>()
             .map_or_else(|_| String::new(), |it| it.database().to_owned())
     }
 

@@ -192,17 +192,16 @@ mod tests {
     /// Returns the values after `start`, each with the place after its batch. A fetch gets only
     /// `piece` bytes.
     fn read(object: &[u8], start: Place, piece: usize) -> Vec<(String, Place)> {
-        // A sample would have all rows.
-        let mut target = Target::default();
-        target.is_untyped = true;
         let input = Input {
             settings: Arc::new(serde_json::from_str(r#"{"url": "s3://b"}"#).unwrap()),
-            target: Arc::new(target),
+            target: Arc::new(Target::default()),
             url: "s3://b/a.csv".to_owned(),
             bytes: object.len() as u64,
             start,
         };
         let mut text = Text::new(input, Format::Csv);
+        // A sample would have all rows.
+        text.rows.skip_sample();
         let mut values = Vec::new();
         let mut fetched = None;
         loop {

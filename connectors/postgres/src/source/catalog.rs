@@ -3,7 +3,7 @@
 use super::sql::{Sql, get, qualified};
 use super::types::Types;
 use crate::connection::quote;
-use millstream_connect::{Finding, OperatorError};
+use millstream_connect::{Finding, FindingCause, OperatorError};
 use millstream_connector_database::source::{Column, Comparison, Scope, Table, TableName, Type};
 use std::collections::HashSet;
 use tokio_postgres::Row;
@@ -200,6 +200,7 @@ impl Relation {
             Finding::error(format!(
                 "table {name} has no primary key (a deferrable one or one with generated columns does not count), so its updates and deletes would fail in a publication: add one, or let PostgreSQL log whole rows to capture its changes as events"
             ))
+            .because(FindingCause::NoPrimaryKey(name.to_string()))
             .with_sql(sql)
         } else if let Some(table) = &self.unidentified {
             Finding::error(format!(

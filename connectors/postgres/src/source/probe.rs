@@ -181,9 +181,7 @@ fn table_warnings(relation: &Relation, format: Format) -> Vec<Finding> {
         findings.push(Finding::warning(message).with_sql(statement));
     }
     if relation.table.key.is_empty() && relation.has_full_identity {
-        findings.push(Finding::warning(format!(
-            "table {name} has no primary key, so its topic gets events without keys, which `latest()` and upserts cannot use"
-        )));
+        findings.push(Finding::no_primary_key(name.to_string()));
     }
     if !relation.generated.is_empty() {
         findings.push(Finding::warning(format!(

@@ -1,6 +1,5 @@
 //! The source's connection for queries.
 
-use crate::address::Address;
 use crate::connection::{Connection, Server, quote};
 use millstream_connect::OperatorError;
 use millstream_connector_database::source::{Settings, TableName};
@@ -30,14 +29,7 @@ pub(super) struct Sql {
 
 impl Sql {
     pub async fn connect(settings: &Settings, runtime: &Runtime) -> Result<Self, OperatorError> {
-        let address = Address::parse(&settings.url, &settings.tls).map_err(|expected| {
-            OperatorError::new(
-                ErrorKind::Invalid,
-                format!("settings.url: expected {expected}"),
-            )
-        })?;
-        let address = address.with_password(settings.password.as_deref());
-        let server = Server::new(address, runtime.clone());
+        let server = Server::new(settings.address()?, runtime.clone());
         let connection = server.connect().await?;
         if connection.version < 140_000 {
             let version = connection.version / 10_000;

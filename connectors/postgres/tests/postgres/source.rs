@@ -18,7 +18,7 @@ mod types;
 use millstream_connect::testing::{TestNode, key, merged};
 use millstream_connect::{ConnectorTypes, Finding, Phase, SourceProgress};
 use millstream_connector_database::testing::{Database, Engine};
-use millstream_connector_postgres::PostgresSource;
+use millstream_connector_postgres::postgres_source;
 use millstream_record::Columns;
 use millstream_task::{DeploymentKey, DeploymentStatus, Host, State};
 use parking_lot::Mutex;
@@ -67,7 +67,7 @@ impl Pipeline {
     fn on(server: Arc<Database>, name: &'static str, setup: &str) -> Self {
         server.create_database(name);
         server.sql(name, setup);
-        let mut node = TestNode::new(ConnectorTypes::default().with_source(PostgresSource));
+        let mut node = TestNode::new(ConnectorTypes::default().with_source(postgres_source()));
         node.config.retry_max = Duration::from_millis(200);
         node.config.copies = Some(server.folder().join(format!("copies-{name}")));
         node.folders = vec![server.folder().to_owned()];

@@ -14,8 +14,10 @@ pub struct Target {
     /// `KIND:NAME`, as in the audit log.
     id: String,
     pub(crate) needs: Vec<Need>,
-    /// Set if the new spec can't be parsed.
+    /// Set if the footprint of the new spec is unknown.
     pub(crate) is_unknown: bool,
+    /// Reason why the new spec does not parse.
+    pub(crate) parse_error: Option<String>,
 }
 
 impl Target {
@@ -25,6 +27,7 @@ impl Target {
             id: format!("{kind}:{name}"),
             needs: Vec::new(),
             is_unknown: false,
+            parse_error: None,
         }
     }
 
@@ -59,7 +62,8 @@ impl Caller {
     /// Checks the rights of `target` before work that could reveal something, and audits a refusal.
     ///
     /// # Errors
-    /// `Unauthorized`, with the first missing right.
+    /// `Unauthorized`, with the first missing right. A user with the right on the name gets
+    /// `Invalid` for a spec that does not parse, because no administrator could store it either.
     pub fn check(&self, target: &Target) -> Result<(), Error> {
         for need in &target.needs {
             let Err(error) = self.require_need(need) else {
@@ -68,8 +72,12 @@ impl Caller {
             let (kind, name) = target.id.split_once(':').unwrap_or_default();
             let is_admin =
                 need.resource() == Resource::CLUSTER && self.access.kinds().named(kind).is_some();
+            if is_admin && let Some(reason) = &target.parse_error {
+                let message = format!("{kind} {name:?}: {reason}");
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
             let needs = if is_admin && target.is_unknown {
-                "has an unknown or missing field, and such a spec needs an administrator"
+                "has an unknown type, and such a spec needs an administrator"
             } else if is_admin {
                 "needs an administrator, because it can reach the node's disk, network or secrets"
             } else if need.is_by_name {

@@ -7,7 +7,7 @@ use crate::caller::Need;
 use crate::{Caller, Right, Target};
 use millstream_task::object::Footprint;
 use millstream_task::{Deployment, DeploymentKey, Error};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// A use of an object.
 #[derive(Clone, Copy)]
@@ -37,10 +37,7 @@ impl Caller {
         let kind = named.find(|one| image.deployment(one.about.stored_as, name).is_some());
         let kind = kind.or_else(|| kinds.named(noun));
         let stored_as = kind.map_or(noun, |kind| kind.about.stored_as);
-        let own = kind.map_or_else(
-            || name.to_owned(),
-            |one| one.kind.footprint(name, &json!({})).acl_name,
-        );
+        let own = kind.map_or_else(|| name.to_owned(), |one| one.kind.acl_name(name));
         let of = |spec: &Value| kinds.footprint(stored_as, name, spec);
         let rights = [Right::Describe, Right::Create, Right::Alter, Right::Delete];
         let is_stranger = !rights.into_iter().any(|right| self.may(right(&own)));
@@ -94,6 +91,10 @@ impl Caller {
                 );
                 needs.extend(read_before);
                 target.is_unknown = next.is_unknown;
+                target.parse_error = kind
+                    .filter(|_| next.is_unknown)
+                    .and_then(|one| one.kind.check(spec).err())
+                    .map(|error| millstream_secret::inline_secrets(spec, &[]).mask_in(&error));
             }
         }
         // The needs lack those of the stored spec, and an ACL can arrive before they are checked.
@@ -135,7 +136,7 @@ impl Caller {
 }
 
 /// Returns the rights that the author needs for as long as the object works. They leave out the
-/// name, because deployments of 0.1.0 have names that their authors do not own.
+/// name, whose ACLs only decide who may see and change the object.
 pub(crate) fn to_run(noun: &str, footprint: &Footprint) -> Vec<Need> {
     let mut rights = Vec::from_iter(footprint.needs_admin().then_some(Right::Admin));
     rights.extend(footprint.inputs.iter().map(|topic| Right::Read(topic)));

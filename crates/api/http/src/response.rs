@@ -10,6 +10,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use millstream_task::Error;
+use millstream_task::object::with_nearest_field;
 use millstream_types::ErrorKind;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -127,7 +128,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
             }
             Err(other) => Err(invalid(format!(
                 "the request body is invalid: {}",
-                other.body_text()
+                with_nearest_field(other.body_text())
             ))),
         }
     }

@@ -27,15 +27,15 @@ pub use cluster::{
 pub use deployments::{Buses, Components, DryRun, FunctionState};
 pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupOptions, GroupRow, Groups};
 pub use links::{
-    AclCopy, AclState, LinkAcl, LinkGroup, LinkGroupState, LinkReport, LinkTopic, LinkTopicState,
-    Links, PromotedTopic, Promotion, PromotionRequest,
+    AclCopy, AclState, LinkAcl, LinkGroup, LinkGroupCause, LinkGroupState, LinkReport, LinkTopic,
+    LinkTopicState, Links, PromotedTopic, Promotion, PromotionRequest,
 };
 pub use options::{EffectiveOption, OptionSource};
 pub use position::TopicPosition;
 pub use problems::{ObjectHealth, Problem, ProblemKind, Problems, Severity, utc_minute};
 pub use projects::{
     Action, Change, DeclaredTable, Export, ExportedObject, FieldChange, LEASE_MS, Project,
-    ProjectUpdate, Proposal,
+    ProjectUpdate, Proposal, RefillSpec,
 };
 pub use query::{Condition, CreatedStream, Format, Matches, QueryResult, SkippedRecords};
 pub use queues::{

@@ -59,6 +59,17 @@ pub struct LinkGroup {
     pub members: usize,
     /// Cause of the state, or a limit of the copy.
     pub reason: Option<String>,
+    #[serde(skip)]
+    pub cause: Option<LinkGroupCause>,
+}
+
+/// A reason of a [`LinkGroup`] that decides whether the link warns of the group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LinkGroupCause {
+    /// The group has no offsets in the topics of the link.
+    Unrelated,
+    /// The link can't tell which offsets are right, so consumers could skip records here.
+    Unclear,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]

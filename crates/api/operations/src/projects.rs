@@ -27,6 +27,16 @@ pub struct Proposal {
     pub spec: Option<Value>,
 }
 
+/// Spec of a [`Proposal`] of the kind `refill`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RefillSpec {
+    /// Tables that the sink would empty.
+    pub tables: Vec<String>,
+    /// Key columns of the records that would fill them.
+    pub key: Vec<String>,
+}
+
 /// Step that makes an object equal to its proposal.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -49,6 +59,9 @@ pub struct Change {
     pub fields: Vec<FieldChange>,
     /// Consequences and warnings, in words.
     pub effects: Vec<String>,
+    /// Those of `effects` that do not apply if the sink fills its tables again.
+    #[serde(default)]
+    pub ended_by_refill: Vec<String>,
     /// Records, state and progress that would be deleted, in words.
     pub losses: Vec<String>,
     /// Objects that must exist first, such as `topic/orders` or `function/enrich`.
@@ -121,8 +134,7 @@ pub struct Project {
     pub members: BTreeSet<String>,
     /// Hash of the component that was built from each hash of sources.
     pub components: BTreeMap<String, String>,
-    /// Stem of the `--vars` file of the last apply, which is empty if it had none. Version 0.1.0
-    /// did not store it.
+    /// Stem of the `--vars` file of the last apply, which is empty if it had none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub environment: Option<String>,
     /// Holder of the lease, while it lasts.

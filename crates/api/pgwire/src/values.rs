@@ -93,7 +93,7 @@ impl Values {
         }
         let array = match array.data_type().is_nested() {
             true => Arc::new(
-                Encoder::new()
+                Encoder::for_results()
                     .texts(field, array.as_ref())
                     .map_err(|error| failed(&error))?,
             ),

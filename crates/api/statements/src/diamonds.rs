@@ -4,7 +4,7 @@ use crate::permissions::Client;
 use crate::streams::Streams;
 use millstream_access::Caller;
 use millstream_sql::{Lineage, Request, StreamSpec};
-use millstream_task::Error;
+use millstream_task::{DeploymentSpec, Error};
 use millstream_types::ErrorKind;
 
 impl Streams {

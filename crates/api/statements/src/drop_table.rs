@@ -3,11 +3,10 @@
 use crate::Statements;
 use crate::dispatch::done;
 use crate::permissions::Client;
-use crate::streams::stream_key;
 use crate::tables::require_sql_table;
 use millstream_access::{Caller, Right};
 use millstream_sql::{DropTable, Error, Outcome, StreamSpec};
-use millstream_task::{DeploymentKind, check_not_internal, matches_pattern};
+use millstream_task::{DeploymentKind, DeploymentSpec, check_not_internal, matches_pattern};
 
 impl Statements {
     /// Deletes a topic with its schemas. All checks precede the first deletion.
@@ -85,7 +84,7 @@ impl Statements {
     /// Checks that the caller may drop `views`, and that nothing else uses them or the table.
     fn check_unused(&self, client: &Client, name: &str, views: &[StreamSpec]) -> Result<(), Error> {
         for view in views {
-            if let Some(stored) = self.streams.host.deployment(&stream_key(&view.name)) {
+            if let Some(stored) = self.streams.host.deployment(&StreamSpec::key(&view.name)) {
                 client.require_stored_stream(&stored)?;
             }
         }
@@ -111,7 +110,7 @@ pub(crate) fn dependent(caller: &Caller, name: &str, views: &[StreamSpec]) -> Op
     let user = graph.dependents().find(|one| {
         let reads = one.footprint.inputs.iter().any(is_deleted);
         let is_user = match one.kind.about.deployment {
-            Some(DeploymentKind::Lake) => false,
+            Some(kind) if kind.is_part_of_topic() => false,
             Some(DeploymentKind::Stream) => {
                 (reads || one.footprint.outputs.iter().any(is_deleted))
                     && views.iter().all(|view| view.name != one.id.name)

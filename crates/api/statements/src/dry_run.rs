@@ -7,8 +7,7 @@ use crate::export::{
 use crate::materialized_views::ViewPlan;
 use crate::permissions::Client;
 use crate::queries::Destination;
-use crate::streams::stream_key;
-use crate::tables::{check_name, check_new_name, for_writing};
+use crate::tables::{check_name, check_new_name, for_new_table};
 use millstream_access::{Caller, Right};
 use millstream_operations::{Action, Change, DeclaredTable, FieldChange, Proposal};
 use millstream_sql::{
@@ -16,8 +15,9 @@ use millstream_sql::{
     StreamOutline, StreamSpec, ViewCreation, Words, decide_stream, has_same_tokens, quoted,
     split_statements, table_schema, with_or_replace,
 };
+use millstream_task::function_spec::FunctionSpec;
 use millstream_task::object::{Effect, Flow, TopicFact};
-use millstream_task::{DeploymentKey, DeploymentKind, Error};
+use millstream_task::{DeploymentSpec, Error};
 use millstream_types::{ErrorKind, TopicConfig};
 
 impl Statements {
@@ -117,14 +117,10 @@ impl Statements {
         client.check_no_view(name)?;
         self.streams.topics.check_writable(name)?;
         TopicConfig::parse(&table.configs).map_err(|error| invalid(error.to_string()))?;
-        let request = for_writing(&Request::new(sql));
+        let request = for_new_table(&Request::new(sql));
         let rows = self.rows(client, &request, &table.query, Destination::Topic);
-        let mut columns = rows.await?.schema;
-        if self.streams.topics.topic(name).is_some() {
-            columns = table.with_stored_widths(&columns, self.streams.lookup.as_ref());
-        }
-        let stored = |text: &String| table.stored_equivalent(text, self.streams.lookup.as_ref());
-        let schema = table_schema(&table, &columns)?.map(|text| stored(&text).unwrap_or(text));
+        let columns = rows.await?.schema;
+        let schema = table_schema(&table, &columns)?;
         change.table = Some(DeclaredTable {
             schema,
             partitions: table.partitions,
@@ -235,7 +231,7 @@ impl Statements {
         let spec = compiled?;
         change.flow = spec.flow();
         if !change.recreate {
-            let stored = self.streams.host.deployment(&stream_key(name));
+            let stored = self.streams.host.deployment(&StreamSpec::key(name));
             client.require_new_stream(&spec, stored.as_ref())?;
         }
         if outline.is_view {
@@ -282,13 +278,14 @@ impl Statements {
     }
 
     fn is_current(&self, copy: &SqlFunction) -> bool {
-        let deployed = self.streams.host.deployment(&DeploymentKey {
-            kind: DeploymentKind::Function,
-            name: copy.function.clone(),
-        });
+        let deployed = self
+            .streams
+            .host
+            .deployment(&FunctionSpec::key(&copy.function));
+        let deployed = deployed.as_ref().and_then(FunctionSpec::of);
         let current = self.functions.get(&copy.name).zip(deployed);
         current.is_some_and(|(signature, deployed)| {
-            copy.is_copy_of(signature, deployed.spec["component"].as_str())
+            copy.is_copy_of(signature, Some(deployed.component.as_str()))
         })
     }
 
@@ -300,7 +297,7 @@ impl Statements {
         change: &mut Change,
     ) -> Result<(), Error> {
         let streams = &self.streams;
-        let key = stream_key(&spec.name);
+        let key = StreamSpec::key(&spec.name);
         let existing = streams.existing_names(&client.caller, &key, &spec.output);
         let existing = existing.await?;
         let old = existing.stream.as_ref();
@@ -423,7 +420,7 @@ impl Statements {
         let mut statement = format!("DROP {} {name}", old.noun().to_uppercase());
         let mut drops_topic = old.view.is_some();
         if !drops_topic && !old.shares_topic && !StreamOutline::parse(&old.sql)?.names_topic {
-            let key = stream_key(&old.name);
+            let key = StreamSpec::key(&old.name);
             let existing = self
                 .streams
                 .existing_names(&client.caller, &key, &old.output);
@@ -463,7 +460,7 @@ impl Statements {
     }
 
     pub(crate) fn stored_stream(&self, name: &str) -> Option<StreamSpec> {
-        StreamSpec::of(&self.streams.host.deployment(&stream_key(name))?)
+        StreamSpec::of(&self.streams.host.deployment(&StreamSpec::key(name))?)
     }
 }
 

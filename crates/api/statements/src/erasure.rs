@@ -11,8 +11,7 @@ use millstream_access::{Caller, Right};
 use millstream_operations::utc_minute;
 use millstream_sql::{Error, Modify, Outcome, Request, Rows};
 use millstream_task::{
-    DeploymentKind, Error as TaskError, LakeContent, LakeErasure, LakeTable, TopicView,
-    matches_pattern,
+    Error as TaskError, LakeContent, LakeErasure, LakeTable, TopicView, matches_pattern,
 };
 use millstream_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,8 +19,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Rows per commit. They must fit into the spec of the table's writer.
 const ROWS_PER_REQUEST: usize = 10_000;
 const ROWS_MAX: usize = 1_000_000;
-/// First feature level whose writers keep erased rows out of their tables.
-const LEVEL_ERASURE: i16 = 2;
 
 impl Statements {
     pub(crate) async fn erase(
@@ -98,9 +95,6 @@ impl Statements {
         let instead = match self.streams.topics.topic(name) {
             _ if table.is_upsert => {
                 "its topic is compacted, so delete the key with DELETE or a tombstone; the row leaves the files within a week, or max.compaction.lag.ms"
-            }
-            _ if self.views.0.image().feature_level() < LEVEL_ERASURE => {
-                "older nodes would bring the rows back; upgrade all nodes first"
             }
             Some(topic) => return Ok(topic),
             None => "its topic was deleted; `millstream lake purge` deletes the whole table",
@@ -218,7 +212,10 @@ fn derived_copies(caller: &Caller, name: &str) -> Option<String> {
                 .inputs
                 .iter()
                 .any(|input| matches_pattern(input, &topic));
-            let is_table = object.kind.about.deployment == Some(DeploymentKind::Lake);
+            let is_table = object
+                .key
+                .as_ref()
+                .is_some_and(|key| key.kind.is_part_of_topic());
             if reads && !is_table && found.insert(caller.mention(object)) {
                 found.extend(footprint.writes().map(|topic| format!("topic {topic:?}")));
                 topics.extend(footprint.writes().cloned());

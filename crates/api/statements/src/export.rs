@@ -5,7 +5,7 @@ use millstream_access::{Caller, Right};
 use millstream_operations::{Export, ExportedObject};
 use millstream_sql::{SavedViews, StreamOutline, StreamSpec, quoted};
 use millstream_task::object::{Flow, Graph, ObjectId};
-use millstream_task::{Deployment, Error};
+use millstream_task::{Deployment, DeploymentSpec, Error};
 use millstream_types::ErrorKind;
 
 pub(crate) const TABLE: &str = "table";

@@ -10,8 +10,9 @@ use millstream_metadata::deployments::{Delete, Put, SQL_FUNCTION};
 use millstream_quorum::Handle as Quorum;
 use millstream_sql::system_rows::SqlFunctionRow;
 use millstream_sql::{Error, OnExisting, Outcome, SqlFunction, SqlFunctions};
+use millstream_task::DeploymentSpec;
+use millstream_task::function_spec::FunctionSpec;
 use millstream_task::object::ObjectId;
-use millstream_task::{DeploymentKey, DeploymentKind};
 use millstream_types::ErrorKind;
 use serde::Deserialize;
 use serde_json::json;
@@ -76,10 +77,7 @@ impl Statements {
         const TAG: &str = "CREATE FUNCTION";
         let name = &function.name;
         crate::tables::check_new_name(client, name)?;
-        let key = DeploymentKey {
-            kind: DeploymentKind::Function,
-            name: function.function.clone(),
-        };
+        let key = FunctionSpec::key(&function.function);
         client.require_function(&key.name)?;
         self.streams
             .host

@@ -1,13 +1,13 @@
 //! Creation and deletion of materialized views with their topics and schemas.
 
 use crate::permissions::Client;
-use crate::streams::{Created, Streams, describe_for, schemas_error, stream_key};
+use crate::streams::{Created, Streams, describe_for, schemas_error};
 use millstream_access::Caller;
 use millstream_schema::{key_subject, value_subject};
 use millstream_sql::system_rows::MaterializedViewRow;
 use millstream_sql::{ExistingNames, StreamSpec, ViewCreation, decide_view, refuse_if_read};
 use millstream_task::object::Effect;
-use millstream_task::{Deployment, DeploymentState, DeploymentStatus, Error};
+use millstream_task::{Deployment, DeploymentSpec, DeploymentState, DeploymentStatus, Error};
 use millstream_types::TopicConfig;
 
 /// A validated `CREATE MATERIALIZED VIEW` before its first change.
@@ -28,22 +28,13 @@ impl Streams {
     ) -> Result<ViewPlan, Error> {
         let (mut spec, diamond) = self.without_diamond(client, spec).await?;
         let existing_names = self
-            .existing_names(&client.caller, &stream_key(&spec.name), &spec.output)
+            .existing_names(&client.caller, &StreamSpec::key(&spec.name), &spec.output)
             .await?;
         let old = existing_names.stream.as_ref();
         spec.partitions = spec.partitions.or(old.and_then(|old| old.partitions));
         spec.inherit_starts(old);
         let creation = decide_view(&spec, &existing_names, &self.specs(), self.lookup.as_ref())?;
         if creation != ViewCreation::Exists {
-            if old.is_some_and(|old| spec.renames_columns_of(old))
-                && !self.topics.has_small_commits()
-            {
-                let message = format!(
-                    "the columns of {:?} can be renamed only at feature level 2: finish the upgrade of the cluster first",
-                    spec.name
-                );
-                return Err(Error::new(millstream_types::ErrorKind::Conflict, message));
-            }
             self.check(&spec, old).await?;
         }
         Ok(ViewPlan {
@@ -100,7 +91,10 @@ impl Streams {
             return Ok(self.unchanged(&spec));
         }
         if let Some(old) = &existing_names.stream
-            && let Some(status) = self.host.cluster_status_of(&stream_key(&old.name)).await
+            && let Some(status) = self
+                .host
+                .cluster_status_of(&StreamSpec::key(&old.name))
+                .await
         {
             spec.inherit_rows(old, &status);
         }
@@ -184,7 +178,7 @@ impl Streams {
         spec: &mut StreamSpec,
         (creation, has_rows): (ViewCreation, bool),
     ) -> Result<(), Error> {
-        let stored = self.host.deployment(&stream_key(&old.name));
+        let stored = self.host.deployment(&StreamSpec::key(&old.name));
         let stays = spec.renews_own_topic(old)
             && stored.is_some_and(|stored| stored.state == DeploymentState::Running);
         if let Some(view) = spec.view.as_mut().filter(|_| stays && has_rows) {
@@ -221,14 +215,14 @@ impl Streams {
         let _guard = self.ddl_lock.lock().await;
         let spec = self
             .host
-            .deployment(&stream_key(name))
+            .deployment(&StreamSpec::key(name))
             .as_ref()
             .and_then(StreamSpec::of);
         if let Some(view) = spec.filter(|spec| spec.view.is_some()) {
             self.check_no_readers(caller, &view, "be dropped", &[])
                 .await?;
         }
-        self.host.delete(&stream_key(name)).await
+        self.host.delete(&StreamSpec::key(name)).await
     }
 
     /// Refuses `action` if a deployment other than `except` reads the view.
@@ -289,7 +283,7 @@ impl Streams {
     }
 
     async fn delete_view(&self, view: &StreamSpec) -> Result<(), Error> {
-        self.host.delete(&stream_key(&view.name)).await?;
+        self.host.delete(&StreamSpec::key(&view.name)).await?;
         for topic in std::iter::once(&view.output).chain(&view.late_topic) {
             self.delete_topic(topic).await?;
         }

@@ -1,11 +1,10 @@
 //! Permissions of a caller inside SQL.
 
-use crate::streams::stream_key;
 use millstream_access::{Caller, Intent, Right};
 use millstream_operations::ProblemKind;
 use millstream_runtime::Claimant;
 use millstream_sql::{Access, Error, Right as TableRight, Session, StreamSpec, SystemTable};
-use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Host};
+use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, Host};
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -34,7 +33,7 @@ impl Client {
         stored: Option<&Deployment>,
     ) -> Result<(), Error> {
         self.caller
-            .require_for(Intent::Store(&json!(spec)), &stream_key(&spec.name))?;
+            .require_for(Intent::Store(&json!(spec)), &StreamSpec::key(&spec.name))?;
         // If an empty topic with the view's name exists, the materialized view deletes and
         // recreates that topic.
         if spec.view.is_some() {

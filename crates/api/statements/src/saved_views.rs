@@ -8,9 +8,11 @@ use millstream_access::{Right, Target};
 use millstream_metadata::DeploymentRecord;
 use millstream_metadata::deployments::{Delete, Put, SAVED_VIEW};
 use millstream_quorum::Handle as Quorum;
+use millstream_sql::objects::PlainViewSpec;
 use millstream_sql::system_rows::ViewRow;
 use millstream_sql::{CreateView, Error, OnExisting, Outcome, SavedViews};
 use millstream_task::Author;
+use millstream_task::object::parse_spec;
 use millstream_types::ErrorKind;
 use serde_json::json;
 
@@ -56,11 +58,12 @@ impl QuorumViews {
                 message,
             });
         }
+        let query = query.clone();
         let record = DeploymentRecord {
             kind: SAVED_VIEW.to_owned(),
             name: name.clone(),
             generation,
-            value: json!({"query": query, "author": author}).into(),
+            value: json!(PlainViewSpec { query, author }).into(),
         };
         Ok(Put(record))
     }
@@ -78,9 +81,9 @@ impl SavedViews for QuorumViews {
     }
 
     fn query(&self, name: &str) -> Option<String> {
-        self.0.image().deployment(SAVED_VIEW, name)?.value["query"]
-            .as_str()
-            .map(str::to_owned)
+        let image = self.0.image();
+        let stored = image.deployment(SAVED_VIEW, name)?;
+        Some(parse_spec::<PlainViewSpec>(&stored.value).ok()?.query)
     }
 }
 

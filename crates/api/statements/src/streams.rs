@@ -13,7 +13,7 @@ use millstream_sql::{
     drop_stream_name, drops_view,
 };
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, Host, State, Topics,
+    Deployment, DeploymentKey, DeploymentSpec, Error as TaskError, Host, State, Topics,
     check_not_internal,
 };
 use millstream_types::ErrorKind;
@@ -69,13 +69,6 @@ impl Created {
     }
 }
 
-pub(crate) fn stream_key(name: &str) -> DeploymentKey {
-    DeploymentKey {
-        kind: DeploymentKind::Stream,
-        name: name.to_owned(),
-    }
-}
-
 /// Names a deployment in a message, unless the caller may not see it.
 pub(crate) fn describe_for(caller: &Caller, noun: &str, deployment: &Deployment) -> String {
     if caller.may(Right::Describe(&deployment.key.name)) {
@@ -103,13 +96,13 @@ impl Streams {
         let _guard = self.ddl_lock.lock().await;
         client.require_new_stream(
             &spec,
-            self.host.deployment(&stream_key(&spec.name)).as_ref(),
+            self.host.deployment(&StreamSpec::key(&spec.name)).as_ref(),
         )?;
         client.warnings.lock().extend(spec.schema.contains(keyword::SAMPLED).then(|| {
             format!("objects in {:?} get only the members of the inferred schema; select _value->'FIELD' to keep the others", spec.name)
         }));
         // A view that is replaced keeps its state, or has a check of its history.
-        if spec.view.is_none() || self.host.deployment(&stream_key(&spec.name)).is_none() {
+        if spec.view.is_none() || self.host.deployment(&StreamSpec::key(&spec.name)).is_none() {
             let warnings = spec.truncation_warnings(self.topics.as_ref()).await;
             client.warnings.lock().extend(warnings);
         }
@@ -126,7 +119,7 @@ impl Streams {
             .latest(&spec.subject())
             .map(|latest| latest.version);
         let existing_names = self
-            .existing_names(&client.caller, &stream_key(&spec.name), &spec.output)
+            .existing_names(&client.caller, &StreamSpec::key(&spec.name), &spec.output)
             .await?;
         let Creation::Deploy { mut spec, .. } =
             decide_stream(sql, spec.clone(), &existing_names, self.lookup.as_ref())?
@@ -145,7 +138,7 @@ impl Streams {
         client.warnings.lock().extend(notices);
         let effects = self
             .host
-            .resumed_inputs(&stream_key(&spec.name), spec.inputs())
+            .resumed_inputs(&StreamSpec::key(&spec.name), spec.inputs())
             .await;
         let id = format!("stream/{}", spec.name);
         let harm = client
@@ -172,7 +165,7 @@ impl Streams {
             "stream"
         };
         let _guard = self.ddl_lock.lock().await;
-        let stored = self.host.deployment(&stream_key(&name));
+        let stored = self.host.deployment(&StreamSpec::key(&name));
         stored
             .iter()
             .try_for_each(|stored| client.require_stored_stream(stored))?;
@@ -192,7 +185,7 @@ impl Streams {
                 return Err(TaskError::new(ErrorKind::Invalid, message));
             }
             Some(spec) if spec.view.is_some() => self.drop_view(&client.caller, &spec).await?,
-            Some(_) => self.host.delete(&stream_key(&name)).await?,
+            Some(_) => self.host.delete(&StreamSpec::key(&name)).await?,
         }
         if stored.is_some() {
             steps.done(
@@ -215,7 +208,7 @@ impl Streams {
     pub(crate) fn unchanged(&self, spec: &StreamSpec) -> Created {
         let generation = self
             .host
-            .deployment(&stream_key(&spec.name))
+            .deployment(&StreamSpec::key(&spec.name))
             .map_or(0, |stored| stored.generation);
         Created {
             name: spec.name.clone(),
@@ -257,7 +250,7 @@ impl Streams {
             return Err(TaskError::new(ErrorKind::Conflict, message));
         }
         self.host
-            .validate(&stream_key(&spec.name), json!(spec))
+            .validate(&StreamSpec::key(&spec.name), json!(spec))
             .await
     }
 
@@ -312,7 +305,7 @@ impl Streams {
         }
         let generation = self
             .host
-            .deploy_as(stream_key(&spec.name), json!(spec), caller.author())
+            .deploy_as(StreamSpec::key(&spec.name), json!(spec), caller.author())
             .await?
             .generation;
         Ok(Created {
@@ -335,7 +328,7 @@ impl Streams {
         name: &str,
         generation: u32,
     ) -> Result<(), TaskError> {
-        let key = stream_key(name);
+        let key = StreamSpec::key(name);
         let spec = self.host.deployment(&key).as_ref().and_then(StreamSpec::of);
         let noun = spec.as_ref().map_or("stream", StreamSpec::noun);
         let deadline = self.clock.elapsed() + self.results_timeout;

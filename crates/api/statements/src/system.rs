@@ -5,14 +5,16 @@ use crate::functions::QuorumFunctions;
 use crate::queries::Queries;
 use crate::saved_views::QuorumViews;
 use async_trait::async_trait;
+use millstream_connect::Spec;
+use millstream_events::RuleSpec;
 use millstream_operations::{BrokerRow, MoveStatus, Problem};
 use millstream_schema::value_subject;
 use millstream_sql::system_rows::{
     ConnectorRow, FunctionRow, GroupRow, MoveRow, NodeRow, ObjectRow, ProblemRow, RuleRow,
     StreamRow, TopicRow,
 };
-use millstream_sql::{SystemTable, SystemTables};
-use millstream_task::{Counts, DeploymentKind, DeploymentStatus, Error};
+use millstream_sql::{StreamSpec, SystemTable, SystemTables};
+use millstream_task::{Counts, DeploymentKind, DeploymentSpec, DeploymentStatus, Error};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
@@ -172,14 +174,6 @@ impl System {
         let author = stored
             .as_ref()
             .and_then(|stored| Some(stored.author.as_ref()?.user.clone()));
-        let spec = stored.map_or(Value::Null, |stored| {
-            self.ports.host.masked_spec(stored.key.kind, &stored.spec)
-        });
-        let text = |pointer| {
-            spec.pointer(pointer)
-                .and_then(Value::as_str)
-                .map(str::to_owned)
-        };
         let DeploymentStatus {
             generation,
             state,
@@ -218,7 +212,10 @@ impl System {
             }
             .into(),
             DeploymentKind::Stream => {
-                let sql = text("/sql");
+                let sql = stored
+                    .as_ref()
+                    .and_then(StreamSpec::of)
+                    .map(|spec| spec.sql);
                 StreamRow {
                     name,
                     generation,
@@ -238,7 +235,7 @@ impl System {
                 .into()
             }
             DeploymentKind::Connector => {
-                let r#type = text("/type");
+                let r#type = stored.as_ref().and_then(Spec::of).map(|spec| spec.kind);
                 let direction = r#type
                     .as_ref()
                     .and_then(|name| self.ports.connector_types.direction(name));
@@ -261,8 +258,11 @@ impl System {
                 .into()
             }
             DeploymentKind::Rule => {
-                let bus = text("/input/bus");
-                let pattern = spec.get("pattern").map(Value::to_string);
+                let stored = stored?;
+                let bus = RuleSpec::bus_of(&stored).map(str::to_owned);
+                let pattern = RuleSpec::of(&stored).map(|rule| json!(rule.pattern).to_string());
+                // The targets are shown as they were written, without defaults.
+                let spec = self.ports.host.masked_spec(stored.key.kind, &stored.spec);
                 let several = spec["targets"].as_array().into_iter().flatten();
                 let targets = several
                     .chain(spec.get("target"))

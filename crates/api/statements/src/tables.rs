@@ -96,7 +96,7 @@ impl Statements {
                 .then(|| done(CREATE_TABLE, format!("topic {name} already exists")))
                 .ok_or(Error::AlreadyExists { reason });
         }
-        let request = &for_writing(request);
+        let request = &for_new_table(request);
         let mut rows = self
             .rows(client, request, &table.query, Destination::Topic)
             .await?;
@@ -240,6 +240,13 @@ fn draft_registry(topic: &str, schema: Option<&str>) -> Result<MemorySchemas, Er
         })?;
     }
     Ok(schemas)
+}
+
+pub(crate) fn for_new_table(request: &Request) -> Request {
+    Request {
+        purpose: Purpose::NewTable,
+        ..request.clone()
+    }
 }
 
 pub(crate) fn for_writing(request: &Request) -> Request {

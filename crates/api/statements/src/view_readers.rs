@@ -2,10 +2,10 @@
 
 use crate::drop_table::take_readers;
 use crate::permissions::Client;
-use crate::streams::{Created, Streams, stream_key};
+use crate::streams::{Created, Streams};
 use millstream_access::Steps;
 use millstream_sql::{Request, StreamSpec};
-use millstream_task::{Deployment, DeploymentState, Error};
+use millstream_task::{Deployment, DeploymentSpec, DeploymentState, Error};
 use millstream_types::ErrorKind;
 
 impl Streams {
@@ -132,7 +132,7 @@ impl Streams {
         spec.inherit_starts(Some(old));
         spec.choose_starts(Some(old), &self.host).await?;
         let _guard = self.ddl_lock.lock().await;
-        let key = stream_key(&old.name);
+        let key = StreamSpec::key(&old.name);
         let stored = self.host.deployment(&key);
         if stored.as_ref().and_then(StreamSpec::of).as_ref() != Some(old) {
             let message = "another statement has changed it".to_owned();

@@ -4,6 +4,7 @@ use crate::Backup;
 use millstream_metadata::Command;
 use millstream_metadata::bucket::{Change, Finding, Standing};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
+use millstream_router::tier_error;
 use millstream_runtime::{Backoff, Runtime};
 use millstream_task::Error;
 use millstream_tier::{Error as TierError, StoreError, Tier};
@@ -39,20 +40,24 @@ pub struct Config {
 /// clients can write.
 ///
 /// # Errors
-/// The quorum has stopped, or can't write.
+/// An older release has written the bucket. The quorum has stopped, or can't write.
 pub async fn open_bucket(
     runtime: &Runtime,
     quorum: &Quorum,
     tier: &Tier,
     config: Config,
-) -> Result<(), QuorumError> {
+) -> Result<(), Error> {
     let bucket = loop {
         if let Some(bucket) = quorum.image().bucket() {
             break bucket;
         }
+        let (found, _) = inspect(runtime, tier, FIRST_CHECK_TIMEOUT).await?;
+        if matches!(found, Finding::Nothing) {
+            refuse_older_topics(runtime, tier).await?;
+        }
         let open = Change::Open {
             owner: BucketOwner(Uuid::from_u128(runtime.random.next_u128())),
-            found: inspect(runtime, tier, FIRST_CHECK_TIMEOUT).await.0,
+            found,
             wants_backup: config.wants_backup,
         };
         match quorum.ask(open).await {
@@ -61,7 +66,7 @@ pub async fn open_bucket(
                 | QuorumError::NoMajority { .. }
                 | QuorumError::Unknown,
             ) => runtime.clock.sleep(RETRY_DELAY).await,
-            opened => opened?,
+            opened => opened.map_err(|error| Error::new(error.kind(), error.to_string()))?,
         }
     };
     tier.set_owner(bucket.owner);
@@ -127,7 +132,9 @@ impl Monitor {
 impl Backup {
     /// Reads who owns the bucket, and stores the consequence in the metadata.
     pub(crate) async fn check_bucket(&self) -> Result<Finding, Error> {
-        let (found, error) = inspect(&self.runtime, &self.tier, CHECK_TIMEOUT).await;
+        let inspected = inspect(&self.runtime, &self.tier, CHECK_TIMEOUT).await;
+        // Only another cluster can have written an older format.
+        let (found, error) = inspected.unwrap_or_else(|old| (Finding::Foreign, Some(old.message)));
         self.set_check_error(error);
         self.change_bucket(Change::Found(found)).await?;
         Ok(found)
@@ -149,23 +156,40 @@ async fn change(quorum: &Quorum, request: Change) -> Result<(), QuorumError> {
     quorum.ask(request).await
 }
 
-/// Returns the finding, and the error that has led to it.
-async fn inspect(runtime: &Runtime, tier: &Tier, limit: Duration) -> (Finding, Option<String>) {
+/// Fails if an older release has offloaded topics. No other fault of the store prevents a start.
+async fn refuse_older_topics(runtime: &Runtime, tier: &Tier) -> Result<(), Error> {
+    tokio::select! {
+        biased;
+        checked = tier.check_format() => match checked {
+            Err(error @ TierError::OlderFormat { .. }) => Err(tier_error(error)),
+            _ => Ok(()),
+        },
+        () = runtime.clock.sleep(FIRST_CHECK_TIMEOUT) => Ok(()),
+    }
+}
+
+/// Returns the finding, and the error that has led to it. Fails if the bucket has an older format.
+async fn inspect(
+    runtime: &Runtime,
+    tier: &Tier,
+    limit: Duration,
+) -> Result<(Finding, Option<String>), Error> {
     let outcome = tokio::select! {
         biased;
         outcome = tier.is_owner() => outcome,
         () = runtime.clock.sleep(limit) => {
             let error = format!("{} did not answer within {limit:?}", tier.store_name());
-            return (Finding::Unreachable, Some(error));
+            return Ok((Finding::Unreachable, Some(error)));
         }
     };
-    match outcome {
+    Ok(match outcome {
         Ok(None) => (Finding::Nothing, None),
         Ok(Some(true)) => (Finding::Own, None),
         Ok(Some(false)) => (Finding::Foreign, None),
         Err(error @ TierError::Store(StoreError::Request { .. })) => {
             (Finding::Unreachable, Some(error.to_string()))
         }
+        Err(error @ TierError::OlderFormat { .. }) => return Err(tier_error(error)),
         Err(error) => (Finding::Damaged, Some(error.to_string())),
-    }
+    })
 }

@@ -2,8 +2,10 @@
 //! call a running node.
 
 use crate::commands;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args as ClapArgs, Parser, Subcommand};
 use millstream_command::output::Format;
+use serde::de::DeserializeOwned;
 
 /// Heading in `--help` of the options in [`Node`].
 const CONNECTION_HEADING: &str = "Connection and output";
@@ -82,6 +84,14 @@ pub struct Node {
     #[arg(long, short, global = true, value_enum, default_value_t = Format::Table)]
     #[arg(value_name = "FORMAT", help_heading = CONNECTION_HEADING)]
     pub output: Format,
+}
+
+/// Returns the parser of an option whose values are the names of an enum in a spec.
+pub fn one_of<T>(names: &'static [&'static str]) -> impl TypedValueParser<Value = T>
+where
+    T: DeserializeOwned + Clone + Send + Sync + 'static,
+{
+    PossibleValuesParser::new(names).try_map(|name| serde_json::from_value::<T>(name.into()))
 }
 
 #[cfg(test)]

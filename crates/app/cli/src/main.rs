@@ -10,6 +10,7 @@ mod help;
 mod prompt;
 #[cfg(test)]
 mod reference;
+mod spec;
 mod target;
 
 use args::{Args, Command};

@@ -92,7 +92,7 @@ impl Client {
                 "; if the listener needs a login, add --user NAME and set MILLSTREAM_PASSWORD",
                 "; if the listener needs a login, set `user` and `password`",
             ),
-            _ if error.message.starts_with("no broker answers") => client
+            ErrorKind::Unavailable => client
                 .dialer
                 .wording()
                 .pick("; check --brokers and MILLSTREAM_BROKERS", "; check `url`"),

@@ -7,16 +7,16 @@ use crate::selection::{is_of_deployment, selects_group, selects_topic};
 use crate::state::{Presence, State, TopicCopy};
 use futures::StreamExt;
 use millstream_kafka_client::{GroupList, GroupListing, GroupProgress};
-use millstream_operations::{LinkGroup, LinkGroupState};
+use millstream_operations::{LinkGroup, LinkGroupCause, LinkGroupState};
 use millstream_record::Crc32c;
 use millstream_task::{CommittedOffset, Error, is_pattern};
 use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Reason of a group that the link does not concern.
-pub const UNRELATED: &str = "it has no offsets in the topics of the link";
+const UNRELATED: &str = "it has no offsets in the topics of the link";
 /// Start of the reason of a group whose consumers could skip records here.
-pub const UNCLEAR: &str = "the link can't tell which offsets are right";
+const UNCLEAR: &str = "the link can't tell which offsets are right";
 
 /// The writes for one group, and its state after them.
 struct GroupPlan {
@@ -24,21 +24,43 @@ struct GroupPlan {
     memos: BTreeMap<String, Memo>,
     state: LinkGroupState,
     reason: Option<String>,
+    cause: Option<LinkGroupCause>,
 }
 
 impl GroupPlan {
+    const fn ready() -> Self {
+        Self {
+            writes: Vec::new(),
+            memos: BTreeMap::new(),
+            state: LinkGroupState::Ready,
+            reason: None,
+            cause: None,
+        }
+    }
+
     /// Keeps the worst state, with its reason.
     fn note(&mut self, state: LinkGroupState, reason: Option<String>) {
+        self.note_cause(state, reason, None);
+    }
+
+    fn note_cause(
+        &mut self,
+        state: LinkGroupState,
+        reason: Option<String>,
+        cause: Option<LinkGroupCause>,
+    ) {
         if state > self.state || (state == self.state && self.reason.is_none()) {
             self.state = state;
             self.reason = reason;
+            self.cause = cause;
         }
     }
 
     /// Notes the topics of the group that have no copy, after all others.
     fn note_unlinked(&mut self, topics: &[&str]) {
         if self.memos.is_empty() {
-            self.note(LinkGroupState::NotCopied, Some(UNRELATED.to_owned()));
+            let cause = Some(LinkGroupCause::Unrelated);
+            self.note_cause(LinkGroupState::NotCopied, Some(UNRELATED.to_owned()), cause);
         } else if self.reason.is_none() && !topics.is_empty() {
             self.reason = Some(format!(
                 "it also reads topics that the link does not copy: {}",
@@ -55,7 +77,8 @@ impl GroupPlan {
             let reason = format!(
                 "{UNCLEAR}: the group had moved here, but the deleted copy of topic {topic:?} differed from the source. Set its offsets with `millstream group reset` before its consumers start"
             );
-            self.note(LinkGroupState::NotCopied, Some(reason));
+            let cause = Some(LinkGroupCause::Unclear);
+            self.note_cause(LinkGroupState::NotCopied, Some(reason), cause);
         } else if bookmark.offsets.iter().all(is_copied) {
             for (partition, offset) in &bookmark.offsets {
                 self.write(copy, *partition, *offset, "");
@@ -171,6 +194,7 @@ impl Link {
         Ok(LinkGroup {
             group: name.to_owned(),
             state: plan.state,
+            cause: plan.cause,
             source_members: source.members,
             members,
             reason: plan
@@ -203,12 +227,7 @@ impl Link {
     ) -> GroupPlan {
         let state = &mut *self.state.lock();
         let image = self.router.quorum.image();
-        let mut group = GroupPlan {
-            writes: Vec::new(),
-            memos: BTreeMap::new(),
-            state: LinkGroupState::Ready,
-            reason: None,
-        };
+        let mut group = GroupPlan::ready();
         let mut unlinked = Vec::new();
         let before = state.bookmarks.remove(name).unwrap_or_default();
         let mut bookmarks = before.clone();
@@ -261,7 +280,8 @@ impl Link {
             let is_unclear = plan.state == LinkGroupState::NotCopied;
             let differing = plan.differing.filter(|_| is_unclear || !has_members_here);
             let reason = differing.map(|at| difference(name, topic, &commits[at], is_unclear));
-            group.note(plan.state, reason);
+            let cause = (is_unclear && reason.is_some()).then_some(LinkGroupCause::Unclear);
+            group.note_cause(plan.state, reason, cause);
         }
         if !bookmarks.is_empty() {
             state.bookmarks.insert(name.to_owned(), bookmarks);
@@ -345,5 +365,6 @@ fn not_copied(group: &str, reason: &str) -> LinkGroup {
         source_members: 0,
         members: 0,
         reason: Some(reason.to_owned()),
+        cause: None,
     }
 }

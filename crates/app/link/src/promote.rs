@@ -2,13 +2,13 @@
 
 use crate::NodeLinks;
 use crate::drain::{Drain, Ends};
-use crate::groups::UNRELATED;
 use crate::link::Link;
 use crate::report::stop_reason;
 use crate::state::Presence;
 use millstream_metadata::links;
 use millstream_operations::{
-    LinkGroup, LinkGroupState, LinkTopicState, PromotedTopic, Promotion, PromotionRequest,
+    LinkGroup, LinkGroupCause, LinkGroupState, LinkTopicState, PromotedTopic, Promotion,
+    PromotionRequest,
 };
 use millstream_task::Error;
 use millstream_types::{ErrorKind, TopicId};
@@ -213,9 +213,8 @@ async fn losses(link: Option<&Arc<Link>>, chosen: &Chosen) -> Vec<String> {
 
 fn group_warning(row: &LinkGroup) -> Option<String> {
     let fact = match (row.state, row.reason.as_deref()) {
-        (LinkGroupState::Ready | LinkGroupState::Moved, None) | (_, Some(UNRELATED)) => {
-            return None;
-        }
+        (LinkGroupState::Ready | LinkGroupState::Moved, None) => return None,
+        _ if row.cause == Some(LinkGroupCause::Unrelated) => return None,
         (LinkGroupState::Ready, _) => "is ready",
         (LinkGroupState::Moved, _) => "counts as moved",
         (LinkGroupState::Active | LinkGroupState::Both, _) => {

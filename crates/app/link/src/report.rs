@@ -1,9 +1,10 @@
 //! The status of a link, with its warnings.
 
-use crate::groups::UNCLEAR;
 use crate::partition::PartitionCopy;
 use crate::state::{Presence, State, TopicCopy};
-use millstream_operations::{LinkGroupState, LinkReport, LinkTopic, LinkTopicState};
+use millstream_operations::{
+    LinkGroupCause, LinkGroupState, LinkReport, LinkTopic, LinkTopicState,
+};
 use millstream_types::Offset;
 use std::ops::Range;
 use std::time::Duration;
@@ -65,7 +66,7 @@ pub fn report(state: &State, link: &str, now: Duration) -> LinkReport {
         )
     }));
     for one in &state.groups {
-        let unclear = (one.reason.as_ref()).filter(|reason| reason.starts_with(UNCLEAR));
+        let unclear = (one.reason.as_ref()).filter(|_| one.cause == Some(LinkGroupCause::Unclear));
         let warning = unclear.map(|reason| format!("group {:?}: {reason}", one.group));
         report.warnings.extend(warning);
     }

@@ -13,7 +13,7 @@ use millstream_command::http::Client;
 use millstream_command::output::{Format, counted};
 use millstream_command::shutdown_signal;
 use millstream_operations::{Action, ExportedObject, Project as Stored, ProjectUpdate};
-use serde_json::json;
+use millstream_task::function_spec::FunctionSpec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use step::Runner;
@@ -29,7 +29,7 @@ pub struct Options {
     /// Take objects of other projects, overwrite those of none, and change the environment.
     pub adopt: bool,
     /// Objects whose losses are accepted, as `KIND/NAME`.
-    pub allow_loss: Vec<String>,
+    pub accept_loss: Vec<String>,
     pub no_wait: bool,
     /// Limit of each wait for records; by default a minute.
     pub timeout: Option<Duration>,
@@ -47,7 +47,7 @@ pub async fn diff(client: &Client, project: &Project, options: &Options) -> Resu
         eprintln!("warning: {failure}");
     }
     if let Some(format) = options.report {
-        Report::new(format, &plan).plan(&plan, &options.allow_loss)?;
+        Report::new(format, &plan).plan(&plan, &options.accept_loss)?;
     }
     Ok(plan.changes().next().is_some())
 }
@@ -82,8 +82,8 @@ pub async fn apply(client: &Client, project: &Project, options: &Options) -> Res
     refuse(&plan.refusals())?;
     check(&plan, options)?;
     let mut report = options.report.map(|format| Report::new(format, &plan));
-    if let Some(missing) = missing_options(&plan, &options.allow_loss) {
-        report.map_or(Ok(()), |report| report.plan(&plan, &options.allow_loss))?;
+    if let Some(missing) = missing_options(&plan, &options.accept_loss) {
+        report.map_or(Ok(()), |report| report.plan(&plan, &options.accept_loss))?;
         return Err(Error::Local(format!(
             "nothing was changed: the plan needs {missing}"
         )));
@@ -170,7 +170,8 @@ async fn prepare(
     let mut components = stored.components.clone();
     let (absent, problems) =
         add_components(survey.client, &mut objects, &mut components, work).await?;
-    components.retain(|_, hash| objects.iter().any(|one| one.spec["component"] == *hash));
+    let functions = Vec::from_iter(objects.iter().filter_map(Object::spec_as::<FunctionSpec>));
+    components.retain(|_, hash| functions.iter().any(|one| one.component == *hash));
     let mut steps = survey.steps(objects).await?;
     for step in steps.iter_mut().filter(|step| absent.contains(&step.id)) {
         step.change.error.take_if(|_| step.change.may_resolve);
@@ -202,13 +203,6 @@ async fn prepare(
     let mut plan = Box::pin(whole_plan(survey, steps, &all, &stored.members, compiles)).await?;
     members.extend(refill_markers(&plan));
     plan.check_owners(&project.name, projects, options.adopt);
-    let is_unnamed = stored.environment.is_none() && !stored.members.is_empty();
-    if is_unnamed && !options.adopt && plan.changes().next().is_some() {
-        plan.problems.push(format!(
-            "the project {:?} was applied by a release that did not store its environment: check that --vars fits this cluster, and confirm it once with --adopt",
-            project.name
-        ));
-    }
     plan.problems.extend(problems);
     plan.warnings.extend(warnings);
     let update = ProjectUpdate {
@@ -334,7 +328,7 @@ async fn add_components(
             }
             Err(error) => return Err(error),
         };
-        function.spec["component"] = json!(hash);
+        function.set_component(&hash);
         absent.extend((!is_uploaded).then(|| function.id.clone()));
     }
     Ok((absent, problems))

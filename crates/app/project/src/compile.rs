@@ -10,6 +10,7 @@ use millstream_command::Error;
 use millstream_command::http::segment;
 use millstream_operations::{Action, Change, ExportedObject};
 use millstream_runtime::{Clock, SystemClock};
+use millstream_task::function_spec::{FunctionSpec, Values};
 use millstream_task::object::Effect;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -109,9 +110,10 @@ fn may_register(step: &Step) -> bool {
     let Some(object) = &step.object else {
         return false;
     };
+    let function = object.spec_as::<FunctionSpec>();
     match step.id.kind {
         Kind::Connector => step.is_change(),
-        Kind::Function if object.spec["values"] == "decoded" => {
+        Kind::Function if function.is_some_and(|spec| spec.values == Values::Decoded) => {
             let mut fields = step.change.fields.iter();
             let starts = ["input", "output", "values"];
             step.change.action == Action::Create
@@ -157,9 +159,7 @@ impl Compiler<'_> {
             if !self.prepare(step).await {
                 continue;
             }
-            if step.id.kind == Kind::Alert {
-                object.spec = json!({"sql": object.spec["sql"]});
-            }
+            object.keep_only_query();
             let mut change = survey.change(&object).await?;
             // An edited query may read a column that only the stored records of a stream have.
             if change.error.is_some() && step.change.action != Action::None {

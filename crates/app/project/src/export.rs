@@ -4,11 +4,13 @@ use super::load::SCHEMA_TYPES;
 use super::plan::is_same;
 use super::survey::{Survey, in_parallel, topic_of_subject, typed};
 use super::topics::own_options;
-use super::{Files, Id, Kind, MANIFEST, MANIFEST_SCHEMA, lease};
+use super::{Files, Id, Kind, MANIFEST, MANIFEST_SCHEMA, lease, spec_as, take_component};
 use millstream_command::Error;
 use millstream_command::http::{Client, rows, segment};
+use millstream_connect::Spec as ConnectorSpec;
 use millstream_metadata::access::Acl;
 use millstream_operations::{Export as NodeExport, ExportedObject};
+use millstream_task::function_spec::FunctionSpec;
 use millstream_types::{ADMIN_OPTIONS, internal_topics};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -147,12 +149,16 @@ impl<'a> Exporter<'a> {
             let Some(schema) = schema else { continue };
             let topic = topic_of_subject(subject).unwrap_or_default();
             let registers = |writer: &&ExportedObject| {
-                let declared = &writer.spec["output_schemas"][topic.trim_start_matches("topic/")];
-                manages_topics(writer) || writer.kind == "stream" || !declared.is_null()
+                let function = spec_as::<FunctionSpec>(&writer.kind, &writer.spec);
+                let declared = function.unwrap_or_default().output_schemas;
+                manages_topics(writer)
+                    || writer.kind == "stream"
+                    || declared.contains_key(topic.trim_start_matches("topic/"))
             };
-            let link = self
-                .writers(&format!("schema/{subject}"))
-                .find(|one| one.spec["type"] == "link");
+            let is_link = |one: &&ExportedObject| {
+                spec_as::<ConnectorSpec>(&one.kind, &one.spec).is_some_and(|it| it.kind == "link")
+            };
+            let link = self.writers(&format!("schema/{subject}")).find(is_link);
             let registrar = link.or_else(|| self.writers(&topic).find(registers));
             // No connector runs in a test.
             let is_foreign = registrar.is_none_or(|one| one.kind == "connector" || !self.has(one));
@@ -208,11 +214,9 @@ impl<'a> Exporter<'a> {
                 continue;
             }
             let mut spec = object.spec.clone();
-            if let (Kind::Function, Some(fields)) = (kind, spec.as_object_mut()) {
-                let hash = fields.remove("component").unwrap_or_default();
+            if let (Some(hash), Some(fields)) = (take_component(&mut spec), spec.as_object_mut()) {
                 let source = format!("functions/{name}.wasm");
-                let content =
-                    component(self.survey.client, hash.as_str().unwrap_or_default()).await?;
+                let content = component(self.survey.client, &hash).await?;
                 fields.insert("source".to_owned(), json!(source));
                 self.files.insert(source, content);
             }

@@ -1,7 +1,7 @@
 //! Finds unknown keys with the JSON Schema of `project.toml`. The node checks the values.
 
-use super::did_you_mean;
 use super::document::child;
+use millstream_task::object::did_you_mean;
 use serde_json::Value;
 use std::collections::BTreeSet;
 

@@ -34,7 +34,10 @@ pub use test::{TestOptions, run_tests};
 use bytes::Bytes;
 use millstream_command::Error;
 use millstream_command::output::counted;
-use serde_json::Value;
+use millstream_events::AlertSpec;
+use millstream_task::DeploymentSpec;
+use millstream_task::object::parse_spec;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
@@ -76,6 +79,27 @@ impl Object {
             id,
             spec,
             code: None,
+        }
+    }
+
+    fn spec_as<T: DeploymentSpec>(&self) -> Option<T> {
+        spec_as(self.id.kind.as_str(), &self.spec)
+    }
+
+    /// Sets the component of a function. The other fields stay as they are written, because the node
+    /// compares them with the stored ones.
+    fn set_component(&mut self, hash: &str) {
+        self.spec["component"] = json!(hash);
+    }
+
+    /// Removes the receivers of an alert, which a temporary node lacks.
+    fn keep_only_query(&mut self) {
+        if let Some(AlertSpec { sql, .. }) = self.spec_as() {
+            let query = AlertSpec {
+                sql,
+                ..AlertSpec::default()
+            };
+            self.spec = json!(query);
         }
     }
 }
@@ -211,13 +235,16 @@ pub fn check_name(name: &str) -> Result<(), String> {
     ))
 }
 
-/// Returns a question about the known name that is nearest to a misspelled one, if one is near.
-pub fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<String> {
-    let distances = known
-        .into_iter()
-        .map(|one| (strsim::osa_distance(name, one), one));
-    let (distance, nearest) = distances.min()?;
-    (distance <= (name.len() / 3).clamp(2, 4)).then(|| format!("did you mean {nearest:?}?"))
+/// Parses the spec of an object of this kind. Returns `None` if `T` belongs to another kind, or if
+/// the spec is malformed, which its dry run reports.
+fn spec_as<T: DeploymentSpec>(kind: &str, spec: &Value) -> Option<T> {
+    (kind == T::KIND.as_str()).then(|| parse_spec(spec).ok())?
+}
+
+/// Removes the hash of a function's component, which an apply sets from its code.
+fn take_component(spec: &mut Value) -> Option<String> {
+    let hash = spec.as_object_mut()?.remove("component")?;
+    hash.as_str().map(str::to_owned)
 }
 
 #[cfg(test)]

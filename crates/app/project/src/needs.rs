@@ -2,12 +2,15 @@
 
 use super::plan::{Plan, Step, fills};
 use super::survey::Survey;
+use super::topics::Declared;
 use super::{Id, Kind};
 use millstream_command::Error;
-use millstream_operations::ExportedObject;
+use millstream_command::http::rows;
+use millstream_connect::FindingCause;
+use millstream_operations::{ExportedObject, RefillSpec};
 use millstream_task::object::Refill;
 use reqwest::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
@@ -36,7 +39,9 @@ pub async fn add_options(
         let Some(topic) = step.object.as_mut().filter(|_| has_key != Some(false)) else {
             continue;
         };
-        let stated = topic.spec["configs"][CLEANUP_POLICY].as_str();
+        let mut declared = Declared::parse(&topic.spec).map_err(Error::Local)?;
+        let configs = &mut declared.configs;
+        let stated = configs.get(CLEANUP_POLICY).and_then(Value::as_str);
         if let Some((stated, needed)) = stated
             .zip(options.get(CLEANUP_POLICY))
             .filter(|(a, b)| *a != b.as_str())
@@ -44,20 +49,20 @@ pub async fn add_options(
             let text = format!(
                 "it has {CLEANUP_POLICY} = {stated}, but {writer} needs {needed} for a table with a primary key, whose rows would expire: remove the option, or keep every change with retention.ms = -1"
             );
+            let retention = configs.get("retention.ms");
             match has_key {
-                _ if topic.spec["configs"]["retention.ms"]
-                    .to_string()
-                    .contains("-1") => {}
+                _ if retention.is_some_and(|ms| *ms == -1 || *ms == "-1") => {}
                 Some(_) => step.change.error = Some(text),
                 None => step.change.effects.push(format!("warning: {text}")),
             }
             continue;
         }
         for (option, value) in &options {
-            if topic.spec["configs"][option].is_null() {
-                topic.spec["configs"][option] = json!(value);
+            if configs.get(option).is_none_or(Value::is_null) {
+                configs.insert(option.clone(), json!(value));
             }
         }
+        topic.spec = json!(declared);
         step.change = survey.change(topic).await?;
         if step.is_change() {
             step.change
@@ -93,10 +98,11 @@ async fn has_key(
         .call(Method::POST, "/v1/connectors/validate", &spec)
         .await;
     let parts = Vec::from_iter(topic.rsplit('.'));
-    let finding = format!("table {}.{} has no primary key", parts[1], parts[0]);
-    Ok(probed
-        .is_ok_and(|answer| answer.to_string().contains(&finding))
-        .then_some(false))
+    let table = format!("{}.{}", parts[1], parts[0]);
+    let cause = json!(FindingCause::NoPrimaryKey(table));
+    let findings = rows(probed.unwrap_or_default()["findings"].take());
+    let lacks_key = findings.iter().any(|one| one["cause"] == cause);
+    Ok(lacks_key.then_some(false))
 }
 
 /// Returns the writer of `topic/NAME` that needs options, and those options.
@@ -133,8 +139,9 @@ pub async fn check_refills(
             .map(|one| one.change.flow.key.clone())
             .unwrap_or_default();
         let name = Id::parse(stored).map(|id| id.name);
-        let proposal =
-            json!({"kind": "refill", "name": name, "spec": {"tables": [table], "key": key}});
+        let tables = vec![table.clone()];
+        let spec = RefillSpec { tables, key };
+        let proposal = json!({"kind": "refill", "name": name, "spec": spec});
         let error = survey.dry_run(&proposal).await?.error;
         let problem = error
             .map(|error| sink.problem(&format!("its table must be filled again, but {error}")));

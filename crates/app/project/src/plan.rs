@@ -9,10 +9,10 @@ pub use effects::refill_marker;
 pub use millstream_task::object::{Harm, Loss};
 pub use orphans::{add_orphans, fills};
 
-use super::{Id, Kind, Object, did_you_mean};
+use super::{Id, Kind, Object};
 use millstream_operations::{Action, Change, Project as Stored};
 use millstream_task::matches_pattern;
-use millstream_task::object::Effect;
+use millstream_task::object::{Effect, did_you_mean};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An object with its change. A reader that has to be created again has two steps.

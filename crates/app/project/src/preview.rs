@@ -57,7 +57,7 @@ pub async fn preview(
     let format = options.report.unwrap_or(Format::Table);
     let plan = apply::checked_plan(cluster, project, options).await?;
     if format == Format::Table {
-        Report::new(format, &plan).plan(&plan, &options.allow_loss)?;
+        Report::new(format, &plan).plan(&plan, &options.accept_loss)?;
     }
     let sides = Sides::gather(cluster, &project.name, &plan).await?;
     let scope = Scope::of(&sides);

@@ -90,7 +90,7 @@ impl Report {
         };
         let mut details = details(change);
         // A probe advises the refill that the plan has already.
-        details.retain(|text| step.refills.is_empty() || !text.contains("connector snapshot"));
+        details.retain(|text| step.refills.is_empty() || !change.ended_by_refill.contains(text));
         if !after.is_empty() {
             let is_new = change.action == Action::Create;
             details.extend(is_new.then(|| "new".to_owned()));
@@ -122,7 +122,10 @@ pub fn missing_options(plan: &Plan, accepted: &[String]) -> Option<String> {
         options.push("--adopt".to_owned());
     }
     if !losing.iter().all(|id| accepted.contains(id)) {
-        options.push(format!("--allow-loss {}", Vec::from_iter(losing).join(",")));
+        options.push(format!(
+            "--accept-loss {}",
+            Vec::from_iter(losing).join(",")
+        ));
     }
     (!options.is_empty()).then(|| options.join(" "))
 }
@@ -133,10 +136,9 @@ fn details(change: &Change) -> Vec<String> {
         Value::String(text) if !text.is_empty() && !text.contains('\n') => text.clone(),
         other => other.to_string(),
     };
-    let has_effect = |start: &str| change.effects.iter().any(|one| one.starts_with(start));
     let field = |FieldChange { path, old, new }: &FieldChange| match path.as_str() {
-        "sql" => None,
-        "component" => (!has_effect("new code")).then(|| "new code".to_owned()),
+        // A statement gets lines of its own, and new code is among the effects.
+        "sql" | "component" => None,
         _ => Some(format!("{path}: {} -> {}", text(old), text(new))),
     };
     let fields = change.fields.iter().filter_map(field);

@@ -20,8 +20,6 @@ use serde_json::{Value, json};
 const PARALLEL_REQUESTS: usize = 8;
 /// Keywords of a table's schema that decide which records are the same row.
 const KEY_KEYWORDS: [&str; 2] = ["millstream.primaryKey", "millstream.keyPartitions"];
-/// Start of the error for a schema that the registry has replaced.
-const OLD_VERSION: &str = "it equals version";
 /// Stands for a component that is not built.
 pub const NO_COMPONENT: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
@@ -30,7 +28,7 @@ pub const NO_COMPONENT: &str = "000000000000000000000000000000000000000000000000
 pub async fn graph(client: &Client, project: &Project) -> Result<Vec<Change>, Error> {
     let mut objects = project.objects.clone();
     for function in objects.iter_mut().filter(|one| one.code.is_some()) {
-        function.spec["component"] = json!(NO_COMPONENT);
+        function.set_component(NO_COMPONENT);
     }
     Survey::new(client).await?.changes(&objects).await
 }
@@ -96,15 +94,7 @@ impl<'a> Survey<'a> {
             let topic = Object::new(Kind::Topic, &change.name, topic);
             for mut part in std::iter::once(topic).chain(schema) {
                 part.origin.clone_from(&object.origin);
-                let mut change = self.change(&part).await?;
-                if let Some(error) = &mut change.error
-                    && error.starts_with(OLD_VERSION)
-                {
-                    *error = format!(
-                        "the table had these columns before, and the registry never goes back: keep the later columns in CREATE TABLE; `millstream schema show {}` has them",
-                        part.id.name
-                    );
-                }
+                let change = self.compare(&part, true).await?;
                 steps.push(Step::declared(part, change));
             }
         }
@@ -117,10 +107,15 @@ impl<'a> Survey<'a> {
 
     /// Returns the change that makes the cluster's object equal to the declared one.
     pub async fn change(&self, object: &Object) -> Result<Change, Error> {
+        self.compare(object, false).await
+    }
+
+    /// `is_table` is set for the topic and the schema of a `CREATE TABLE`.
+    async fn compare(&self, object: &Object, is_table: bool) -> Result<Change, Error> {
         let Object { id, spec, .. } = object;
         let compared = match id.kind {
             Kind::Topic => self.topic(&id.name, spec).await?,
-            Kind::Schema => self.schema(&id.name, spec).await?,
+            Kind::Schema => self.schema(&id.name, spec, is_table).await?,
             Kind::Acl if self.acl(&id.name).await?.is_some() => Ok(with_action(Action::None)),
             Kind::Acl => {
                 let proposal = json!({"kind": "acl", "spec": spec});
@@ -229,24 +224,29 @@ impl<'a> Survey<'a> {
         let present = stored
             .as_ref()
             .and_then(|one| one["partition_details"][0]["replicas"].as_array());
-        if let Some(replicas) = spec["replicas"]
-            .as_u64()
-            .filter(|count| *count > present.map_or(1, Vec::len) as u64)
+        let declared = Declared::parse(spec);
+        if let Ok(topic) = &declared
+            && let Some(Ok(replicas)) = topic.replicas.map(usize::try_from)
+            && replicas > present.map_or(1, Vec::len)
         {
             let nodes = millstream_command::http::rows(self.client.get("/v1/cluster").await?).len();
-            if replicas > nodes as u64 {
+            if replicas > nodes {
                 let nodes = millstream_command::output::counted(nodes, "node");
                 return Ok(Err(format!(
                     "it has replicas = {replicas}, but the cluster has {nodes}: write fewer, or -1 for up to three"
                 )));
             }
         }
-        let declared = Declared::parse(spec);
         Ok(declared.and_then(|topic| topic.compare(stored.as_ref(), &self.topic_defaults)))
     }
 
     /// The registry's lookup compares, because equal schemas can differ as text.
-    async fn schema(&self, subject: &str, spec: &Value) -> Result<Result<Change, String>, Error> {
+    async fn schema(
+        &self,
+        subject: &str,
+        spec: &Value,
+        is_table: bool,
+    ) -> Result<Result<Change, String>, Error> {
         let [kind, text] =
             ["schemaType", "schema"].map(|key| spec[key].as_str().unwrap_or_default());
         let parsed = kind
@@ -265,8 +265,13 @@ impl<'a> Survey<'a> {
             if found["id"] == latest["id"] {
                 return Ok(Ok(with_action(Action::None)));
             }
+            if is_table {
+                return Ok(Err(format!(
+                    "the table had these columns before, and the registry never goes back: keep the later columns in CREATE TABLE; `millstream schema show {subject}` has them"
+                )));
+            }
             return Ok(Err(format!(
-                "{OLD_VERSION} {version}, but the latest is {newest}, and the registry never goes back: take the latest from `millstream schema show {subject}`, or delete the later versions with `millstream schema delete {subject} --version N`"
+                "it equals version {version}, but the latest is {newest}, and the registry never goes back: take the latest from `millstream schema show {subject}`, or delete the later versions with `millstream schema delete {subject} --version N`"
             )));
         }
         if has_other_key(latest["schema"].as_str().unwrap_or_default(), text) {

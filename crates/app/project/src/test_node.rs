@@ -4,6 +4,7 @@
 mod isolate;
 mod outside;
 
+pub use isolate::sent_topic;
 pub use outside::{Answer, Outside};
 
 use crate::Project;
@@ -91,6 +92,7 @@ impl TestNode {
             compiled: std::env::home_dir().map(|home| home.join(".cache/millstream/compiled")),
         };
         let node = Node::start_with(settings, outside.clone().environment(), Some(testing));
+        // Inline, this future is too deep for the compiler to lay out those of the callers.
         let node = Box::pin(node).await.map_err(local)?;
         let client = Client::with_profile(Profile {
             url: format!("http://{}", node.bound().http),

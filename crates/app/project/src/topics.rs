@@ -3,7 +3,7 @@
 
 use millstream_operations::{Action, Change, FieldChange};
 use millstream_types::{LAKE_ENABLE, PRODUCE_FUNCTION, TopicConfig};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +12,12 @@ const CLEANUP_POLICY: &str = "cleanup.policy";
 const THROTTLES: &str = ".throttled.replicas";
 
 /// A topic as a project declares it. An absent count stays as it is.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub struct Declared {
-    partitions: Option<i32>,
-    replicas: Option<i16>,
+    pub partitions: Option<i32>,
+    pub replicas: Option<i16>,
     #[serde(default)]
-    configs: BTreeMap<String, Value>,
+    pub configs: BTreeMap<String, Value>,
 }
 
 impl Declared {

@@ -1,6 +1,6 @@
 //! Replaces `${var:NAME}` in specs and statements.
 
-use super::did_you_mean;
+use millstream_task::object::did_you_mean;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 

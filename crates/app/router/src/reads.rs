@@ -139,13 +139,9 @@ impl Call for GetEpochEnd {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct GetCompaction(pub TopicPartition);
 
-/// The cleaned offset, the retention of tombstones, and the cleaner's target from feature level 2.
+/// The cleaned offset, the retention of tombstones, and the cleaner's target.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct CompactionAnswer(
-    pub Offset,
-    pub Option<Duration>,
-    #[serde(default, skip_serializing_if = "Option::is_none")] pub Option<Offset>,
-);
+pub(crate) struct CompactionAnswer(pub Offset, pub Option<Duration>, pub Offset);
 
 impl Call for GetCompaction {
     const API: Api = Api::GetCompaction;
@@ -159,8 +155,7 @@ impl Call for GetCompaction {
         let cleaned_to = handle.log().cleaned_to().unwrap_or(Offset::ZERO);
         let retention_ms = u64::try_from(config.delete_retention_ms).unwrap_or(0);
         let retention = Duration::from_millis(retention_ms);
-        let target =
-            millstream_task::Topics::has_small_commits(node).then(|| handle.log().cleaner_target());
+        let target = handle.log().cleaner_target();
         let retention = config.compact.then_some(retention);
         Ok(CompactionAnswer(cleaned_to, retention, target))
     }

@@ -114,10 +114,6 @@ impl Topics for Router {
             .map(|topic| view(topic))
     }
 
-    fn has_small_commits(&self) -> bool {
-        self.quorum.image().feature_level() >= millstream_metadata::features::LEVEL_SMALL_COMMITS
-    }
-
     fn topics(&self) -> Vec<TopicView> {
         let mut topics: Vec<TopicView> = self
             .quorum
@@ -207,7 +203,7 @@ impl Topics for Router {
         let cleaned_here = local.map(|one| one.log().cleaned_to().unwrap_or(Offset::ZERO));
         Ok(retention.map(|tombstone_retention| Compaction {
             cleaned_to: cleaned_here.unwrap_or(cleaned_to),
-            target: target_here.or(target).unwrap_or(cleaned_to),
+            target: target_here.unwrap_or(target),
             tombstone_retention,
         }))
     }

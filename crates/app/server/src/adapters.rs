@@ -14,6 +14,7 @@ pub mod log_tables;
 pub mod nodes;
 pub mod problems;
 pub mod quotas;
+pub mod readers;
 pub mod readiness;
 pub mod record_check;
 pub mod schemas;

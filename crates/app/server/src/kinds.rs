@@ -45,6 +45,44 @@ mod tests {
     }
 
     #[test]
+    fn a_misspelled_field_is_refused_with_the_nearest_one() {
+        for one in registry().all() {
+            let noun = one.about.noun;
+            let field = match noun {
+                "function" => "inputs",
+                "connector" => "topics",
+                "bus" => "partitions",
+                "rule" => "pattern",
+                "schedule" | "webhook" => "bus",
+                "alert" => "sql",
+                "delay" => "dead_letter_topic",
+                "connection" => "authorization",
+                "destination" => "url",
+                "queue" => "topic",
+                // Only the node writes these specs, from a statement or from a topic's option.
+                "stream" | "view" | "sql-function" | "lake" => continue,
+                other => panic!("add a field of the kind {other} to this table"),
+            };
+            let misspelled = format!("{field}x");
+            let spec = serde_json::json!({misspelled: null});
+            let error = one.kind.check(&spec).unwrap_err();
+            let question = format!("did you mean {field:?}?");
+            assert!(error.ends_with(&question), "{noun}: {error}");
+            let footprint = one.kind.footprint("x", &spec).unwrap();
+            assert!(footprint.needs_admin(), "{noun}");
+        }
+    }
+
+    #[test]
+    fn the_acls_of_a_topic_cover_a_bus_or_queue_with_any_spec() {
+        for (stored_as, topic) in [("", "bus.x"), ("document:queue", "queue.x")] {
+            for spec in [serde_json::json!({}), serde_json::json!([])] {
+                assert_eq!(registry().footprint(stored_as, "x", &spec).acl_name, topic);
+            }
+        }
+    }
+
+    #[test]
     #[cfg(feature = "functions")]
     fn a_footprint_has_every_topic_and_every_way_out() {
         use serde_json::json;

@@ -215,13 +215,6 @@ pub fn check_topic(
             reason: reason.to_owned(),
         })
     };
-    let has_older_nodes = (1..crate::features::LEVEL_HOLD).contains(&image.feature_level());
-    if has_older_nodes && overrides.contains_key("retention.hold.ms") {
-        return refuse("older nodes do not know retention.hold.ms; upgrade all nodes first");
-    }
-    if !crate::features::has_raw_columns(image) && overrides.contains_key("lake.raw.enable") {
-        return refuse("older nodes do not know lake.raw.enable; upgrade all nodes first");
-    }
     if config.remote_storage_enable && config.compact {
         return refuse(
             "remote.storage.enable can't be true for a compacted topic; set cleanup.policy to delete",

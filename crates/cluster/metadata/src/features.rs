@@ -1,25 +1,14 @@
 //! Feature levels: the records and calls that all nodes of a cluster understand.
 //!
 //! A version that adds a kind of record or call raises [`LEVEL_SUPPORTED`], and uses the addition
-//! only when [`Image::feature_level`] has reached that level.
+//! only when [`Image::feature_level`] has reached that level. A release with a new format of the
+//! data folder deletes these checks, because all its clusters are new.
 
 use crate::{Decision, Error, Image, Record};
 use millstream_types::{BrokerEpoch, BrokerId};
 
 /// Highest level that this version supports, and the level of a new cluster.
 pub const LEVEL_SUPPORTED: i16 = 2;
-/// First level with chained commits, patches of positions and short checkpoints.
-pub const LEVEL_SMALL_COMMITS: i16 = 2;
-/// First level with [`Record::Grown`].
-pub(crate) const LEVEL_GROWN: i16 = 2;
-/// First level with the topic option `retention.hold.ms`.
-pub(crate) const LEVEL_HOLD: i16 = 2;
-
-/// Returns whether tables may get raw columns. A node of level 1 would take a bad record for a row.
-#[must_use]
-pub fn has_raw_columns(image: &Image) -> bool {
-    image.feature_level() != 1
-}
 
 /// Raises the level to [`LEVEL_SUPPORTED`] if the registration of every broker is among
 /// `upgraded`. Returns whether the level has changed.

@@ -1,6 +1,5 @@
 //! Adds partitions to a topic.
 
-use crate::features::LEVEL_GROWN;
 use crate::placement::Placer;
 use crate::topics::{PARTITIONS_MAX, TopicRef, check_replicas, find, partition_records};
 use crate::{Decision, Error, Image, Record};
@@ -90,11 +89,10 @@ pub fn create_partitions(image: &Image, request: &Grow) -> Result<Decision<i32>,
     }
     let is_manual = image.is_spread() && request.assignments.is_some();
     let manual = is_manual.then_some(Record::ManualAssignment { topic: topic.id });
-    let grown = (image.feature_level() >= LEVEL_GROWN).then_some(Record::Grown { topic: topic.id });
     Ok(Decision::new(
         partition_records(topic.id, current, placements)
             .chain(manual)
-            .chain(grown)
+            .chain([Record::Grown { topic: topic.id }])
             .collect(),
         request.count,
     ))

@@ -34,7 +34,8 @@ pub enum Channel {
 }
 
 const MAGIC: &[u8; 4] = b"MSTP";
-const VERSION: u8 = 2;
+/// Nodes with different numbers refuse each other. Raise it with the format of the data folder.
+const VERSION: u8 = 3;
 const SIGNED_BYTES: usize = 4 + 1 + 1 + 16 + 16 + 4;
 const GREETING_BYTES: usize = SIGNED_BYTES + SECRET_BYTES;
 const ACCEPTED_BYTES: usize = 16 + 4 + SECRET_BYTES;
@@ -286,7 +287,7 @@ fn check(
     let refused = |reason: String| (REFUSED, reason);
     let channel = Channel::from_code(channel).filter(|_| version == VERSION).ok_or_else(|| {
         refused(format!(
-            "it speaks version {VERSION} of the protocol between nodes, not version {version}; upgrade the older node"
+            "it speaks version {VERSION} of the protocol between nodes, not version {version}; all nodes need the same minor release, see docs/operating/upgrade.md"
         ))
     })?;
     if instance == identity.instance() {

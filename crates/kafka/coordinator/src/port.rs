@@ -197,11 +197,6 @@ pub trait Nodes: Transport {
     /// that has lost a deployment must not fence its successor.
     fn may_fence(&self, node: BrokerId, id: &str) -> bool;
 
-    /// Returns whether all nodes can load a chained commit.
-    fn can_chain(&self) -> bool {
-        true
-    }
-
     /// Waits until this node has all metadata that were committed before the call.
     ///
     /// # Errors

@@ -239,7 +239,7 @@ impl Handle {
             identity,
             version,
         } = transactional_producer.clone();
-        let chains = reserved::is_chained(&id) && self.nodes().can_chain();
+        let chains = reserved::is_chained(&id);
         let end = if chains {
             Shard::end_chained
         } else {

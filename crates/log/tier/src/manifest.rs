@@ -13,8 +13,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use uuid::Uuid;
 
-/// Manifest format of this version. Stored: other formats are refused.
-pub const FORMAT: u32 = 2;
+/// Format of manifests and checkpoints; others are refused. It also stands for the rest of the
+/// bucket, including the metadata and internal topics in a backup.
+pub const FORMAT: u32 = 3;
 /// Start of a manifest whose first field is the CRC-32C of everything after the field's comma.
 const CRC_FIELD: &str = "{\"crc32c\": ";
 
@@ -339,10 +340,12 @@ mod tests {
     #[test]
     fn a_newer_format_is_refused_before_other_checks() {
         let error =
-            Manifest::decode("m/42.json", br#"{"format": 3, "strange": true}"#).unwrap_err();
+            Manifest::decode("m/42.json", br#"{"format": 99, "strange": true}"#).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "object m/42.json has format 3; this version knows up to 2; upgrade this node"
+            format!(
+                "object m/42.json has format 99; this version knows up to {FORMAT}; upgrade this node"
+            )
         );
     }
 

@@ -5,9 +5,35 @@ use crate::config::COMMIT_ATTEMPTS;
 use crate::error::Error;
 use crate::layout;
 use crate::manifest::{FORMAT, TopicDescription, TopicManifest};
-use crate::tier::Shared;
+use crate::tier::{Shared, Tier};
 use millstream_store::Created;
 use object_store::path::Path;
+
+/// Number of top-level folders in which [`Tier::check_format`] looks for a topic.
+const FORMAT_FOLDERS_MAX: usize = 64;
+
+impl Tier {
+    /// Reads the manifest of the first topic in the store. It shows the format of a bucket that has
+    /// no backup, and so no checkpoint.
+    ///
+    /// # Errors
+    /// The manifest has another format or is damaged, or the store fails.
+    pub async fn check_format(&self) -> Result<(), Error> {
+        let store = &self.0.store;
+        let prefix = store.store.prefix();
+        for folder in store.folders(prefix).await?.iter().take(FORMAT_FOLDERS_MAX) {
+            let name = folder.filename().unwrap_or_default();
+            let topics = store.folders(folder).await?;
+            for id in Vec::from_iter(topics.iter().filter_map(layout::topic_id_of)) {
+                let manifests = layout::topic_manifests(prefix, name, id);
+                if self.0.topic_manifest(&manifests).await?.is_some() {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+}
 
 impl Shared {
     /// Writes the topic's manifest if it changed.

@@ -20,8 +20,8 @@ use millstream_secret::{self as secret, Environment, Secrets};
 use millstream_sender::Sender;
 use millstream_task::object::{Effect, Footprint, ObjectKind, RepeatPolicy, texts};
 use millstream_task::{
-    Deployment, DeploymentKind, Emptying, FunctionReference, FunctionRunner, FunctionUse,
-    Guarantee, Impact, Kind, Origin, Plan, SourcePlan, SourceProgress, Topics, Work,
+    Deployment, DeploymentKind, DeploymentSpec, Emptying, FunctionReference, FunctionRunner,
+    FunctionUse, Guarantee, Impact, Kind, Origin, Plan, SourcePlan, SourceProgress, Topics, Work,
 };
 use millstream_types::{ClusterId, ErrorKind, PartitionIndex, TopicPartition};
 use serde_json::Value;
@@ -64,7 +64,7 @@ pub struct ConnectorHost {
 #[async_trait]
 impl Kind for ConnectorHost {
     fn kind(&self) -> DeploymentKind {
-        DeploymentKind::Connector
+        Spec::KIND
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {
@@ -88,7 +88,7 @@ impl Kind for ConnectorHost {
         }
         let name = &deployment.key.name;
         self.check_paths(name, &spec, &paths).await?;
-        for file in secret::referenced_files(&deployment.spec["settings"]) {
+        for file in secret::referenced_files(&Value::Object(spec.settings)) {
             self.check_secret_file(name, &file).await?;
         }
         Ok(())
@@ -99,13 +99,17 @@ impl Kind for ConnectorHost {
         current: &Deployment,
         next: Option<&Deployment>,
     ) -> Result<Impact, millstream_task::Error> {
-        let kind = &current.spec["type"];
-        let direction = self.types.direction(kind.as_str().unwrap_or_default());
+        let (old, new) = match (Spec::of(current), next.map(Spec::of)) {
+            // `validate` reports a malformed spec.
+            (None, _) | (_, Some(None)) => return Ok(Impact::default()),
+            (Some(old), new) => (old, new.flatten()),
+        };
+        let direction = self.types.direction(&old.kind);
         // A position, and what a connector keeps in its external system, belong to its type.
-        if let Some(next) = next.filter(|next| next.spec["type"] == *kind) {
+        if let Some(new) = new.filter(|new| new.kind == old.kind) {
             let name = &current.key.name;
             let effect = match direction {
-                _ if next.spec["settings"]["url"] == current.spec["settings"]["url"] => None,
+                _ if new.setting("url") == old.setting("url") => None,
                 Some(Direction::Sink) => Some(format!(
                     "warning: another target lacks the earlier records, and a sink to another database waits for `millstream connector snapshot {name}`"
                 )),
@@ -115,7 +119,7 @@ impl Kind for ConnectorHost {
             };
             return Ok(Impact {
                 effects: Vec::from_iter(effect),
-                typed: newly_excluded(current, next),
+                typed: newly_excluded(name, &old, &new),
                 ..Impact::default()
             });
         }
@@ -146,10 +150,8 @@ impl Kind for ConnectorHost {
     }
 
     fn is_measured(&self, deployment: &Deployment) -> bool {
-        let kind = deployment.spec["type"].as_str().unwrap_or_default();
-        self.types
-            .get(kind)
-            .is_ok_and(|known| known.declares_topics())
+        let known = Spec::of(deployment).and_then(|spec| self.types.get(&spec.kind).ok());
+        known.is_some_and(|known| known.declares_topics())
     }
 
     async fn measure(
@@ -163,7 +165,7 @@ impl Kind for ConnectorHost {
     }
 
     async fn secrets_version(&self, deployment: &Deployment) -> Option<u64> {
-        let files = secret::referenced_files(&deployment.spec["settings"]);
+        let files = secret::referenced_files(&Value::Object(Spec::of(deployment)?.settings));
         let mut hasher = DefaultHasher::new();
         for file in &files {
             let text = self.read_secret_file(&deployment.key.name, file).await;
@@ -173,7 +175,7 @@ impl Kind for ConnectorHost {
     }
 
     fn claim(&self, deployment: &Deployment) -> Option<String> {
-        let spec: Spec = serde_json::from_value(deployment.spec.clone()).ok()?;
+        let spec = Spec::of(deployment)?;
         self.types
             .get(&spec.kind)
             .ok()?
@@ -181,9 +183,11 @@ impl Kind for ConnectorHost {
     }
 
     fn is_local(&self, deployment: &Deployment) -> bool {
-        let spec = &deployment.spec;
-        let known = self.types.get(spec["type"].as_str().unwrap_or_default());
-        let paths = known.and_then(|known| known.local_paths(&spec["settings"]));
+        let Some(spec) = Spec::of(deployment) else {
+            return false;
+        };
+        let known = self.types.get(&spec.kind);
+        let paths = known.and_then(|known| known.local_paths(&Value::Object(spec.settings)));
         paths.is_ok_and(|paths| !paths.is_empty()) || self.claim(deployment).is_some()
     }
 
@@ -192,7 +196,8 @@ impl Kind for ConnectorHost {
     }
 
     fn footprint(&self, deployment: &Deployment) -> Footprint {
-        self.types.footprint(&deployment.key.name, &deployment.spec)
+        self.types
+            .footprint_of(&deployment.key.name, &deployment.spec)
     }
 
     fn reads_patterns(&self) -> bool {
@@ -430,15 +435,13 @@ impl ConnectorHost {
 }
 
 /// Returns the columns that a database source no longer captures.
-fn newly_excluded(current: &Deployment, next: &Deployment) -> Vec<Effect> {
+fn newly_excluded(name: &str, current: &Spec, next: &Spec) -> Vec<Effect> {
     let [old, new] = [current, next].map(|one| {
-        texts(&one.spec["settings"]["exclude_columns"])
+        texts(one.setting("exclude_columns"))
             .join(",")
             .replace(['"', '`', ' '], "")
     });
-    let prefix = next.spec["settings"]["prefix"]
-        .as_str()
-        .unwrap_or(&next.key.name);
+    let prefix = next.prefix(name);
     let added = new
         .split(',')
         .filter(|entry| old.split(',').all(|it| it != *entry));

@@ -8,10 +8,9 @@
 mod split_keys;
 
 use crate::changes::Reader;
-use crate::{OperatorError, Report, SinkContext};
-use millstream_task::{DeploymentKey, DeploymentKind, TopicView, Topics};
+use crate::{OperatorError, Report, SinkContext, Spec};
+use millstream_task::{DeploymentSpec, TopicView, Topics};
 use millstream_types::{Offset, TopicId, TopicPartition};
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use split_keys::SplitKeys;
 use std::collections::BTreeSet;
@@ -60,20 +59,6 @@ struct Origin {
     has_envelopes: bool,
 }
 
-/// Returns the end of a warning about rows that differ from their topic.
-#[must_use]
-pub fn remedy(connector: &str) -> String {
-    format!(
-        "`millstream connector snapshot {connector}` empties the target and writes it again, and `millstream connector accept {connector}` ends this warning"
-    )
-}
-
-/// Returns the name of the fact with the form of a topic's keys. The target keeps its rows in a
-/// reset, so their ids must not change.
-pub(crate) fn key_form_fact(topic_id: impl std::fmt::Display) -> String {
-    format!("{}form of the keys of {topic_id}", Report::LASTING)
-}
-
 impl TargetIdentity {
     /// Creates the identity of a target that the task has yet to look at.
     #[must_use]
@@ -81,7 +66,10 @@ impl TargetIdentity {
         Self {
             report: None,
             upserts: None,
-            remedy: remedy(&context.connector),
+            remedy: format!(
+                "`millstream connector snapshot {0}` empties the target and writes it again, and `millstream connector accept {0}` ends this warning",
+                context.connector
+            ),
             was_compacted: context.is_compacted,
             connector: context.connector.clone(),
             topics: context.topics.clone(),
@@ -190,23 +178,18 @@ impl TargetIdentity {
         let stored: Option<Origin> = report.load_fact(ORIGIN).await?;
         self.has_envelopes |= stored.is_some_and(|it| it.topic == topic.id && it.has_envelopes);
         let now = self.origin(is_compacted);
-        let earlier = match stored {
-            Some(stored) => Some(stored.topic.to_string()),
-            None => topic_of_first_release(report, topic.id).await?,
-        };
         let name = &topic.name;
-        let is_new = earlier != Some(topic.id.to_string());
-        if is_new && earlier.is_some() && (now.is_table || is_of_source) {
+        let is_new = stored.is_none_or(|it| it.topic != topic.id);
+        if is_new && stored.is_some() && (now.is_table || is_of_source) {
             self.warn(format!("topic {name} was deleted and created again, and the target has the rows of the former one")).await?;
         } else if stored.unwrap_or(self.origin(self.was_compacted)).is_table != now.is_table {
             self.warn(format!("the rows of topic {name} have switched between one for each key and one for each record, as with another cleanup.policy, and the target has those of the earlier kind")).await?;
         }
         if now.is_table {
-            // A sink of version 0.1.0 has no facts about its start, although it was not reset.
-            let is_reset = stored.is_some() && self.is_at_start().await?;
-            self.check_table(report, &topic, is_new || is_reset).await?;
+            let starts_over = is_new || self.is_at_start().await?;
+            self.check_table(report, &topic, starts_over).await?;
         }
-        if (self.has_rows || earlier.is_some()) && stored != Some(now) {
+        if (self.has_rows || stored.is_some()) && stored != Some(now) {
             report.store_fact(ORIGIN, now).await?;
         }
         self.known_origin = Some((now, self.has_rows, topic.partitions));
@@ -255,7 +238,7 @@ impl TargetIdentity {
         self.warn(format!("{target} has lost the columns ({lost}). The sink adds them again, and earlier rows have NULL there")).await
     }
 
-    /// Gives a lasting warning that ends with the [`remedy`].
+    /// Gives a lasting warning that ends with [`Self::remedy`].
     ///
     /// # Errors
     /// The store of facts is unavailable.
@@ -353,7 +336,9 @@ impl TargetIdentity {
         }
     }
 
-    fn fact(&self, fact: &str) -> String {
+    /// Returns the name of a fact about the topic. A topic that is created again has no such facts.
+    #[must_use]
+    pub fn fact(&self, fact: &str) -> String {
         format!("{} {fact}", self.topic_id)
     }
 }
@@ -363,9 +348,7 @@ pub(crate) async fn committed(
     connector: &str,
     partitions: &[TopicPartition],
 ) -> Result<Vec<Option<Offset>>, OperatorError> {
-    let kind = DeploymentKind::Connector;
-    let name = connector.to_owned();
-    let group = DeploymentKey { kind, name }.group();
+    let group = Spec::key(connector).group();
     Ok(topics.committed(&group, partitions).await?)
 }
 
@@ -380,15 +363,4 @@ pub(crate) async fn is_truncated(
         }
     }
     Ok(false)
-}
-
-/// Returns the id of the topic that a sink of version 0.1.0 has written.
-async fn topic_of_first_release(
-    report: &Report,
-    now: TopicId,
-) -> Result<Option<String>, OperatorError> {
-    let of_database: Option<String> = report.load_fact("topic id").await?;
-    let of_rows: Option<String> = report.load_fact("topic of the rows").await?;
-    let form: Option<IgnoredAny> = report.load_fact(&key_form_fact(now)).await?;
-    Ok(of_database.or(of_rows).or(form.map(|_| now.to_string())))
 }

@@ -37,13 +37,13 @@ pub use connector::{
 pub use error::Error;
 pub use history::{Branch, History};
 pub use host::{AllowedFolders, ConnectorHost};
-pub use identity::{TargetIdentity, remedy};
+pub use identity::TargetIdentity;
 pub use json_field::field_text;
 pub use outgoing::{Connections, Outgoing};
 pub use problem::Problem;
 pub use refill::{Refill, SinkTarget, SinkTopic};
 pub use schemas::{Registration, SchemaRegistry, Subject};
-pub use setup::{Finding, SetupContext, Severity, Table, TableColumn};
+pub use setup::{Finding, FindingCause, SetupContext, Severity, Table, TableColumn};
 pub use shared_state::SharedState;
 pub use spec::Spec;
 pub use tls::Tls;

@@ -1,6 +1,7 @@
 //! Validation problems of a spec: field, value and expected value. Validation reports all problems
 //! at once.
 
+use millstream_task::object::did_you_mean;
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt;
@@ -150,11 +151,14 @@ fn unknown_fields(
         problems.extend(unknown.map(|(name, value)| Problem {
             field: child_path(&field, name),
             value: Some(abbreviate(value)),
-            expected: "no such field".to_owned(),
+            expected: match did_you_mean(name, known.keys().map(String::as_str)) {
+                Some(question) => format!("no such field ({question})"),
+                None => "no such field".to_owned(),
+            },
         }));
         if let Some(last) = problems.last_mut() {
             let names: Vec<&str> = known.keys().map(String::as_str).collect();
-            last.expected = format!("no such field; the fields are {}", names.join(", "));
+            last.expected = format!("{}; the fields are {}", last.expected, names.join(", "));
             return problems;
         }
     }

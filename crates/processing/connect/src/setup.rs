@@ -40,6 +40,7 @@ impl SetupContext {
             "{target} has rows of another writer or a deleted sink, which stay even if the topic does not have them; for an exact copy, `millstream connector snapshot {}` deletes them all",
             self.connector
         ))
+        .because(FindingCause::ForeignRows)
     }
 
     /// Warns of compacted topics that get the same target, whose name `target_of` derives from this
@@ -80,6 +81,19 @@ pub struct Finding {
     pub message: String,
     /// Statements that fix the problem.
     pub sql: Option<String>,
+    /// The cause, if the plan of a project depends on it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<FindingCause>,
+}
+
+/// Cause of a [`Finding`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FindingCause {
+    /// The target of a new sink has rows, which a refill deletes.
+    ForeignRows,
+    /// This table of a source, as `SCHEMA.TABLE`, has no primary key.
+    NoPrimaryKey(String),
 }
 
 impl Finding {
@@ -90,6 +104,7 @@ impl Finding {
             severity: Severity::Error,
             message: message.into(),
             sql: None,
+            cause: None,
         }
     }
 
@@ -100,6 +115,22 @@ impl Finding {
             severity: Severity::Warning,
             ..Self::error(message)
         }
+    }
+
+    /// Creates the warning for a captured table without a primary key.
+    #[must_use]
+    pub fn no_primary_key(table: String) -> Self {
+        let message = format!(
+            "table {table} has no primary key, so its topic gets events without keys, which `latest()` and upserts cannot use"
+        );
+        Self::warning(message).because(FindingCause::NoPrimaryKey(table))
+    }
+
+    /// Adds the cause.
+    #[must_use]
+    pub fn because(mut self, cause: FindingCause) -> Self {
+        self.cause = Some(cause);
+        self
     }
 
     /// Adds the statements that fix the problem.

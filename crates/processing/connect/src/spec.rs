@@ -1,7 +1,7 @@
 //! Spec of a connector deployment: type, topics, error policy, and settings of the type.
 
 use millstream_task::object::RepeatPolicy;
-use millstream_task::{ErrorPolicy, StartAt};
+use millstream_task::{DeploymentKind, DeploymentSpec, ErrorPolicy, StartAt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -49,7 +49,38 @@ const fn one() -> i32 {
     1
 }
 
+impl DeploymentSpec for Spec {
+    const KIND: DeploymentKind = DeploymentKind::Connector;
+}
+
 impl Spec {
+    /// Creates the spec of a connector of the type `kind`, with the defaults of all other fields.
+    #[must_use]
+    pub fn new(kind: &str) -> Self {
+        Self {
+            kind: kind.to_owned(),
+            topics: Vec::new(),
+            partitions: one(),
+            on_error: ErrorPolicy::default(),
+            dead_letter_topic: None,
+            transform: None,
+            from: StartAt::default(),
+            repeats: None,
+            settings: Map::new(),
+        }
+    }
+
+    /// Returns a setting of the type, or null if it is not set.
+    #[must_use]
+    pub fn setting(&self, name: &str) -> &Value {
+        self.settings.get(name).unwrap_or(&Value::Null)
+    }
+
+    /// Returns the start of the topic names of a source that names its topics itself.
+    pub(crate) fn prefix<'a>(&'a self, connector: &'a str) -> &'a str {
+        self.setting("prefix").as_str().unwrap_or(connector)
+    }
+
     /// Returns the JSON Schema of a spec, without the settings of its type.
     #[must_use]
     pub fn schema() -> &'static Value {

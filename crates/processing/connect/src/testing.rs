@@ -31,7 +31,7 @@ use millstream_runtime::{Runtime, SimDisk};
 use millstream_schema::MemorySchemas;
 use millstream_sender::{Connection, Sender};
 use millstream_task::{
-    Config, DeploymentKey, DeploymentKind, DeploymentStatus, Host, Ports, State, Topics,
+    Config, DeploymentKey, DeploymentSpec, DeploymentStatus, Host, Ports, State, Topics,
 };
 use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_telemetry::Metrics;
@@ -257,10 +257,7 @@ impl Source for FakeSource {
 /// Returns the key of the connector under test. Its name is `c`.
 #[must_use]
 pub fn key() -> DeploymentKey {
-    DeploymentKey {
-        kind: DeploymentKind::Connector,
-        name: "c".into(),
-    }
+    crate::Spec::key("c")
 }
 
 /// Returns the JSON object `base` with the fields of `overrides`.

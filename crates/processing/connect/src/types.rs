@@ -104,7 +104,8 @@ impl ConnectorTypes {
     }
 
     pub(crate) fn secret_fields(&self, spec: &Value) -> &'static [&'static str] {
-        self.type_of(spec)
+        type_name(spec)
+            .and_then(|name| self.types.get(name))
             .map_or(&[], |known| known.about().secret_fields)
     }
 
@@ -123,15 +124,8 @@ impl ConnectorTypes {
         })
     }
 
-    fn type_of(&self, spec: &Value) -> Option<&dyn ErasedType> {
-        self.types.get(spec["type"].as_str()?).map(Arc::as_ref)
-    }
-
     fn parse(&self, spec: &Value) -> Result<Spec, Error> {
-        let known = spec["type"]
-            .as_str()
-            .map(|name| self.get(name))
-            .transpose()?;
+        let known = type_name(spec).map(|name| self.get(name)).transpose()?;
         let parse = |value: &Value| {
             serde_json::from_value::<Spec>(value.clone())
                 .err()
@@ -184,6 +178,12 @@ impl ConnectorTypes {
         }
         known.check(&Value::Object(parsed.settings.clone()))
     }
+}
+
+/// Returns the type of a spec that need not parse: its secrets are masked, and all of its problems
+/// are reported at once.
+fn type_name(spec: &Value) -> Option<&str> {
+    spec["type"].as_str()
 }
 
 /// Checks that a spec has topics, unless its type names them itself.

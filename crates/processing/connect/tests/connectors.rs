@@ -187,7 +187,7 @@ fn invalid_fields_are_reported_with_value_and_expectation() {
         ),
         (
             json!({"type": "echo", "topics": ["t"], "settings": {"count": 1, "cuont": 2}}),
-            "settings.cuont is 2: expected no such field; the fields are count, mood, text",
+            "settings.cuont is 2: expected no such field (did you mean \"count\"?); the fields are count, mood, text",
         ),
         (
             json!({"type": "echo", "topics": ["t"], "settings": {"count": 1, "mood": "sad"}}),
@@ -247,7 +247,7 @@ fn resources_follow_from_the_type() {
         ("ear", "", sink),
     ] {
         let spec = json!({"type": kind, "topics": ["t"], "settings": {"text": text}});
-        let found = types.footprint("x", &spec);
+        let found = types.footprint_of("x", &spec);
         let needs_admin = found.needs_admin();
         assert_eq!(
             (found.inputs, found.outputs, needs_admin),

@@ -21,13 +21,14 @@ use futures::stream::BoxStream;
 use millstream_runtime::Clock;
 use millstream_secret::{self as secret, Environment, Secrets};
 use millstream_sender::{Sender, Url};
+use millstream_task::object::parse_spec;
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, ErrorPolicy, Kind, Plan,
-    SourcePlan, Work,
+    Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, Error as TaskError, ErrorPolicy,
+    Kind, Plan, SourcePlan, Work,
 };
 use millstream_types::ErrorKind;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -41,26 +42,34 @@ const LAST_ATTEMPTS_MAX: usize = 15;
 const SECONDS_MAX: u32 = 7 * 86_400;
 
 /// Spec of an alert.
-#[derive(Debug, Clone, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AlertSpec {
     /// Query whose rows are the problems. Its first column identifies a row from run to run. By
     /// default, the alert watches `system.problems`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub sql: Option<String>,
     /// URL that gets each message as `{"text": "..."}`. `${env:MILLSTREAM_SECRET_NAME}` refers to
     /// an environment variable of the node.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
     /// Name of a destination that gets the messages, instead of `to`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub destination: Option<String>,
     /// Bus that gets the events: by default `a.system` for a new alert `a.x`, and otherwise `system`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub bus: Option<String>,
     /// URL that gets a request after each run, unless a message waits for its delivery.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub heartbeat: Option<String>,
     /// Seconds between two runs; 30 by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub every_seconds: Option<u32>,
     /// Seconds for which a key must be in every result before it fires; 60 by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub for_seconds: Option<u32>,
     /// Seconds for which a key must be missing before it resolves; 300 by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub resolve_after_seconds: Option<u32>,
 }
 
@@ -74,9 +83,8 @@ impl AlertSpec {
             alert: name.to_owned(),
             problem,
         };
-        let spec = Self::deserialize(spec).map_err(|error| {
-            invalid(secret::inline_secrets(spec, &[]).mask_in(&error.to_string()))
-        })?;
+        let spec: Self = parse_spec(spec)
+            .map_err(|error| invalid(secret::inline_secrets(spec, &[]).mask_in(&error)))?;
         if spec.to.is_some() && spec.destination.is_some() {
             return Err(invalid(
                 "it has both to and destination: remove one".to_owned(),
@@ -183,7 +191,7 @@ impl Alerts {
 #[async_trait]
 impl Kind for Alerts {
     fn kind(&self) -> DeploymentKind {
-        DeploymentKind::Alert
+        AlertSpec::KIND
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {

@@ -6,16 +6,16 @@ mod request;
 mod stored;
 
 use async_trait::async_trait;
-use millstream_task::object::{About, Footprint, ObjectId, ObjectKind};
+use millstream_task::object::{About, Footprint, ObjectId, ObjectKind, parse_spec};
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Impact, Kind, Plan, StartAt,
-    StatefulInput, StatefulMode, StatefulOutput, StatefulPlan, TopicView, Topics, Waiting, Work,
-    committed_waiting,
+    Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, Error, ErrorPolicy, Impact, Kind,
+    Plan, StartAt, StatefulInput, StatefulMode, StatefulOutput, StatefulPlan, TopicView, Topics,
+    Waiting, Work, committed_waiting,
 };
 use millstream_types::ErrorKind;
 use operator::Holder;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -47,10 +47,7 @@ impl Delay {
     /// Returns the key of the deployment.
     #[must_use]
     pub fn key(target: &str) -> DeploymentKey {
-        DeploymentKey {
-            kind: DeploymentKind::Delay,
-            name: target.to_owned(),
-        }
+        DelaySpec::key(target)
     }
 
     /// Returns the topic that producers write to.
@@ -77,19 +74,20 @@ impl Delay {
 }
 
 impl ObjectKind for Delay {
+    type Spec = DelaySpec;
+
     fn about(&self) -> About {
-        About::of_tasks(DeploymentKind::Delay, "delays", &["purge"])
+        About::of_tasks(DelaySpec::KIND, "delays", &["purge"])
     }
 
-    fn footprint(&self, target: &str, spec: &Value) -> Footprint {
-        let named = spec["dead_letter_topic"].as_str().map(str::to_owned);
+    fn footprint(&self, target: &str, spec: &DelaySpec) -> Footprint {
         Footprint {
             inputs: vec![Self::topic(target)],
             outputs: vec![target.to_owned()],
-            dead_letters: vec![named.unwrap_or_else(|| Self::dead_letter_topic(target))],
+            dead_letters: vec![spec.dead_letter_topic(target)],
             owned: vec![Self::topic(target)],
             uses: vec![ObjectId::new("topic", target)],
-            unstated_start: spec["from"].is_null().then_some(STARTS),
+            unstated_start: spec.from.is_none().then_some(STARTS),
             ..Footprint::named(target)
         }
     }
@@ -100,41 +98,42 @@ impl ObjectKind for Delay {
 }
 
 /// Spec of a delay. Its name is the topic that gets the records.
-#[derive(Debug, Clone, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DelaySpec {
     /// Topic for the records that are not delivered; `NAME.delayed.dead-letters` by default.
-    dead_letter_topic: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dead_letter_topic: Option<String>,
     /// Memory for waiting records, beyond which they move to disk; 256 MiB by default.
-    state_bytes: Option<NonZeroU64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state_bytes: Option<NonZeroU64>,
     /// Size of all waiting records, beyond which new ones become dead letters; 1 GiB by default.
-    waiting_bytes: Option<NonZeroU64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_bytes: Option<NonZeroU64>,
     /// Start on topics that a link has copied: "earliest", or a time such as 2027-03-01T09:00:00Z.
     /// Records that were written and due before that time count as delivered.
-    from: Option<String>,
-    #[serde(skip)]
-    from_ms: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
 }
 
 impl DelaySpec {
-    fn of(deployment: &Deployment) -> Result<Self, Error> {
+    fn parse(deployment: &Deployment) -> Result<Self, Error> {
         let invalid = |problem: String| {
             let message = format!("delay {:?}: {problem}", deployment.key.name);
             Error::new(ErrorKind::Invalid, message)
         };
-        // Serde also reads an array, in which the check of permissions would find no topic.
-        if !deployment.spec.is_object() {
-            return Err(invalid("the spec must be an object, such as {}".to_owned()));
-        }
-        let mut spec =
-            Self::deserialize(&deployment.spec).map_err(|error| invalid(error.to_string()))?;
+        let spec: Self = parse_spec(&deployment.spec).map_err(invalid)?;
         if let Some(from) = spec.from.as_ref().filter(|from| *from != "earliest") {
             let expected = "expected \"earliest\", or a time such as 2027-03-01T09:00:00Z";
-            let time = request::parse_time(from.as_bytes());
-            spec.from_ms =
-                Some(time.map_err(|_| invalid(format!("`from` is {from:?}, {expected}")))?);
+            spec.start_ms()
+                .ok_or_else(|| invalid(format!("`from` is {from:?}, {expected}")))?;
         }
         Ok(spec)
+    }
+
+    /// Returns `from` if it is a time.
+    fn start_ms(&self) -> Option<i64> {
+        request::parse_time(self.from.as_ref()?.as_bytes()).ok()
     }
 
     fn dead_letter_topic(&self, target: &str) -> String {
@@ -214,7 +213,7 @@ impl Delays {
 #[async_trait]
 impl Kind for Delays {
     fn kind(&self) -> DeploymentKind {
-        DeploymentKind::Delay
+        DelaySpec::KIND
     }
 
     /// Also creates the topics, so that producers can write as soon as the deploy returns. They take
@@ -231,7 +230,7 @@ impl Kind for Delays {
             larger.insert(MESSAGE_BYTES.to_owned(), with_cause);
             configs.insert(MESSAGE_BYTES.to_owned(), bytes.clone());
         }
-        let dead_letters = DelaySpec::of(deployment)?.dead_letter_topic(name);
+        let dead_letters = DelaySpec::parse(deployment)?.dead_letter_topic(name);
         self.create(&dead_letters, &larger).await?;
         configs.insert(TIMESTAMP_TYPE.to_owned(), APPEND_TIME.to_owned());
         configs.insert(CLEANUP_POLICY.to_owned(), "delete".to_owned());
@@ -242,7 +241,7 @@ impl Kind for Delays {
     async fn dry_run(&self, deployment: &Deployment) -> Result<(), Error> {
         let name = &deployment.key.name;
         let input = Delay::topic(name);
-        let dead_letters = DelaySpec::of(deployment)?.dead_letter_topic(name);
+        let dead_letters = DelaySpec::parse(deployment)?.dead_letter_topic(name);
         if [name, &input, &String::new()].contains(&&dead_letters) {
             let message = format!(
                 "delay {name:?}: the dead-letter topic is {dead_letters:?}, expected another topic than its input and its target"
@@ -278,7 +277,7 @@ impl Kind for Delays {
     }
 
     async fn work(&self, deployment: &Deployment) -> Result<Work, Error> {
-        let spec = DelaySpec::of(deployment)?;
+        let spec = DelaySpec::parse(deployment)?;
         let name = deployment.key.name.clone();
         let delays = self.clone();
         Ok(Work::Stateful(StatefulPlan {
@@ -324,6 +323,6 @@ impl Kind for Delays {
     }
 
     fn footprint(&self, deployment: &Deployment) -> Footprint {
-        Delay.footprint(&deployment.key.name, &deployment.spec)
+        Delay.footprint_of(&deployment.key.name, &deployment.spec)
     }
 }

@@ -66,9 +66,10 @@ impl Fault {
         match error {
             SendError::Refused(reason) => Self::permanent(reason),
             SendError::Token(reason) => Self::temporary(reason),
-            SendError::Unreachable(_) | SendError::Timeout | SendError::Interrupted(_) => {
-                Self::temporary(format!("{url} can't be reached: {error}"))
-            }
+            SendError::Unreachable(_) | SendError::Timeout | SendError::Interrupted(_) => Self {
+                blame: error.blame(),
+                ..Self::temporary(format!("{url} can't be reached: {error}"))
+            },
         }
     }
 

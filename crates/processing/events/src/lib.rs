@@ -43,6 +43,7 @@ pub use connection::{Connections, Destination};
 pub use delay::{Delay, DelaySpec, Delays};
 pub use error::Error;
 pub use millstream_sender::{Authorization, Connection, Parameters};
+pub use objects::BusSpec;
 pub use receive::{EVENT_BYTES_MAX, EVENTS_PER_REQUEST_MAX, receive};
 pub use rules::{Repeat, RulePorts, Rules, test};
 pub use schedule::{Schedule, ScheduleSpec, Schedules};

@@ -1,26 +1,56 @@
 //! The kinds of objects around events.
 
 use crate::{
-    AlertSpec, Buses, Connection, Destination, RuleSpec, SYSTEM_BUS, ScheduleSpec, Target, Webhook,
+    AlertSpec, Buses, Connection, DelaySpec, Destination, RuleSpec, ScheduleSpec, Target, Webhook,
 };
 use millstream_task::object::{About, Footprint, ObjectId, ObjectKind, Repeats};
-use millstream_task::{DeploymentKind, DeploymentStatus};
+use millstream_task::{DeploymentKind, DeploymentSpec, DeploymentStatus, StartAt};
 use millstream_types::TimestampMs;
 use millstream_types::internal_topics::{
     RULE_OFFSETS_TOPIC, RULE_RETRIES_TOPIC, SOURCE_POSITIONS_TOPIC,
 };
 use schemars::schema_for;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+
+impl DeploymentSpec for RuleSpec {
+    const KIND: DeploymentKind = DeploymentKind::Rule;
+}
+
+impl DeploymentSpec for ScheduleSpec {
+    const KIND: DeploymentKind = DeploymentKind::Schedule;
+}
+
+impl DeploymentSpec for AlertSpec {
+    const KIND: DeploymentKind = DeploymentKind::Alert;
+}
+
+impl DeploymentSpec for DelaySpec {
+    const KIND: DeploymentKind = DeploymentKind::Delay;
+}
+
+/// Settings of a bus.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BusSpec {
+    /// Number of partitions. It can only grow.
+    pub partitions: Option<i32>,
+}
 
 pub struct BusObjects;
 
 impl ObjectKind for BusObjects {
+    type Spec = BusSpec;
+
     fn about(&self) -> About {
         About::of_settings("bus", "", "buses")
     }
 
-    fn footprint(&self, name: &str, _: &Value) -> Footprint {
+    fn acl_name(&self, name: &str) -> String {
+        Buses::topic(name)
+    }
+
+    fn footprint(&self, name: &str, _: &BusSpec) -> Footprint {
         Footprint {
             owned: vec![Buses::topic(name)],
             ..Footprint::named(&Buses::topic(name))
@@ -38,19 +68,18 @@ impl ObjectKind for BusObjects {
 pub struct RuleObjects;
 
 impl ObjectKind for RuleObjects {
+    type Spec = RuleSpec;
+
     fn about(&self) -> About {
         About {
             internal_topics: &[RULE_OFFSETS_TOPIC, RULE_RETRIES_TOPIC],
-            ..About::of_tasks(DeploymentKind::Rule, "rules", &[])
+            ..About::of_tasks(RuleSpec::KIND, "rules", &[])
         }
     }
 
-    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
-        let Ok(rule) = RuleSpec::deserialize(spec) else {
-            return Footprint::unknown(name);
-        };
+    fn footprint(&self, name: &str, rule: &RuleSpec) -> Footprint {
         let mut footprint = Footprint::named(name);
-        let starts = "--from earliest routes all events again, and --from latest only new ones";
+        let starts = "--from earliest routes all events again, and --from latest only new ones; a project has the field `from`";
         footprint.unstated_start = rule.from.is_none().then_some(starts);
         footprint.inputs.push(rule.input.topic());
         let sends = rule
@@ -58,9 +87,9 @@ impl ObjectKind for RuleObjects {
             .iter()
             .any(|one| one.receivers().into_iter().any(|it| it.topic().is_none()));
         footprint.behavior.is_pure = !sends;
-        footprint.behavior.reads_stored = spec["from"] != "latest";
-        footprint.behavior.sends_stored = sends && spec["from"] == "earliest";
-        footprint.repeats = Repeats::Pass.unless_processed(spec);
+        footprint.behavior.reads_stored = rule.from != Some(StartAt::Latest);
+        footprint.behavior.sends_stored = sends && rule.from == Some(StartAt::Earliest);
+        footprint.repeats = Repeats::Pass.unless_processed(rule.repeats);
         let short = rule.target.iter().map(|_| "/target".to_owned());
         let pointers = short.chain((0..rule.targets.len()).map(|at| format!("/targets/{at}")));
         for (target, pointer) in rule.all_targets().iter().zip(pointers) {
@@ -68,7 +97,8 @@ impl ObjectKind for RuleObjects {
                 // Only requests resolve references to secrets.
                 match receiver.topic() {
                     Some(topic) => footprint.outputs.push(topic),
-                    None => footprint.add_references(spec, &pointer),
+                    None if pointer == "/target" => footprint.add_references(&receiver, &pointer),
+                    None => footprint.add_references(target, &pointer),
                 }
                 let used = match &receiver {
                     Target::Topic(topic) => Buses::bus_of(topic).map(|bus| ("bus", bus)),
@@ -112,6 +142,8 @@ impl ObjectKind for RuleObjects {
 pub struct ScheduleObjects;
 
 impl ObjectKind for ScheduleObjects {
+    type Spec = ScheduleSpec;
+
     fn stored_time(&self, status: &DeploymentStatus) -> Option<TimestampMs> {
         let seconds = status.tasks.first()?.position.as_ref()?["last"].as_i64()?;
         Some(TimestampMs(seconds.saturating_mul(1_000)))
@@ -120,12 +152,12 @@ impl ObjectKind for ScheduleObjects {
     fn about(&self) -> About {
         About {
             internal_topics: &[SOURCE_POSITIONS_TOPIC],
-            ..About::of_tasks(DeploymentKind::Schedule, "schedules", &[])
+            ..About::of_tasks(ScheduleSpec::KIND, "schedules", &[])
         }
     }
 
-    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
-        of_sender(name, spec)
+    fn footprint(&self, name: &str, spec: &ScheduleSpec) -> Footprint {
+        of_sender(name, &spec.bus)
     }
 
     fn schema(&self) -> Option<Value> {
@@ -136,28 +168,27 @@ impl ObjectKind for ScheduleObjects {
 pub struct AlertObjects;
 
 impl ObjectKind for AlertObjects {
+    type Spec = AlertSpec;
+
     fn about(&self) -> About {
         About {
             internal_topics: &[SOURCE_POSITIONS_TOPIC],
-            ..About::of_tasks(DeploymentKind::Alert, "alerts", &[])
+            ..About::of_tasks(AlertSpec::KIND, "alerts", &[])
         }
     }
 
-    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
+    fn footprint(&self, name: &str, spec: &AlertSpec) -> Footprint {
+        let destination = spec.destination.as_deref();
         let mut footprint = Footprint {
-            outputs: vec![Buses::topic(spec["bus"].as_str().unwrap_or(SYSTEM_BUS))],
-            uses: Vec::from_iter(
-                spec["destination"]
-                    .as_str()
-                    .map(|name| ObjectId::new("destination", name)),
-            ),
-            query: spec["sql"].as_str().map(str::to_owned),
+            outputs: vec![Buses::topic(spec.bus())],
+            uses: Vec::from_iter(destination.map(|name| ObjectId::new("destination", name))),
+            query: spec.sql.clone(),
             ..Footprint::named(name)
         };
-        for pointer in ["/to", "/heartbeat"] {
-            if spec.pointer(pointer).is_some_and(|url| !url.is_null()) {
+        for (pointer, url) in [("/to", &spec.to), ("/heartbeat", &spec.heartbeat)] {
+            if let Some(url) = url {
                 footprint.addresses.push(pointer.to_owned());
-                footprint.add_references(spec, pointer);
+                footprint.add_references(url, pointer);
             }
         }
         footprint
@@ -171,12 +202,14 @@ impl ObjectKind for AlertObjects {
 pub struct WebhookObjects;
 
 impl ObjectKind for WebhookObjects {
+    type Spec = Webhook;
+
     fn about(&self) -> About {
         About::of_settings("webhook", "document:webhook", "webhooks")
     }
 
-    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
-        let mut footprint = of_sender(name, spec);
+    fn footprint(&self, name: &str, spec: &Webhook) -> Footprint {
+        let mut footprint = of_sender(name, &spec.bus);
         footprint.add_references(spec, "");
         footprint
     }
@@ -189,6 +222,8 @@ impl ObjectKind for WebhookObjects {
 pub struct ConnectionObjects;
 
 impl ObjectKind for ConnectionObjects {
+    type Spec = Connection;
+
     fn about(&self) -> About {
         About {
             is_referenced: true,
@@ -196,7 +231,7 @@ impl ObjectKind for ConnectionObjects {
         }
     }
 
-    fn footprint(&self, name: &str, _: &Value) -> Footprint {
+    fn footprint(&self, name: &str, _: &Connection) -> Footprint {
         Footprint {
             addresses: vec!["/authorization".to_owned()],
             secrets: vec!["/authorization".to_owned(), "/parameters".to_owned()],
@@ -212,6 +247,8 @@ impl ObjectKind for ConnectionObjects {
 pub struct DestinationObjects;
 
 impl ObjectKind for DestinationObjects {
+    type Spec = Destination;
+
     fn about(&self) -> About {
         About {
             is_referenced: true,
@@ -219,11 +256,11 @@ impl ObjectKind for DestinationObjects {
         }
     }
 
-    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
+    fn footprint(&self, name: &str, spec: &Destination) -> Footprint {
         let mut footprint = Footprint::named(name);
         footprint.addresses.push("/url".to_owned());
         footprint.add_references(spec, "");
-        footprint.add_connection(spec["connection"].as_str(), "/connection");
+        footprint.add_connection(spec.connection.as_deref(), "/connection");
         footprint
     }
 
@@ -232,11 +269,8 @@ impl ObjectKind for DestinationObjects {
     }
 }
 
-/// Returns the footprint of a spec that sends events to the bus in its field `bus`.
-fn of_sender(name: &str, spec: &Value) -> Footprint {
-    let Some(bus) = spec["bus"].as_str() else {
-        return Footprint::unknown(name);
-    };
+/// Returns the footprint of an object that sends events to a bus.
+fn of_sender(name: &str, bus: &str) -> Footprint {
     Footprint {
         outputs: vec![Buses::topic(bus)],
         uses: vec![ObjectId::new("bus", bus)],

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use millstream_record::Columns;
 use millstream_schema::{Error as SchemaError, IdHeader, value_subject};
 use millstream_task::{
-    Failure, FunctionReference, FunctionUse, ORIGIN_HEADERS, OpenFunction, OperatorError, Origin,
-    Outcome, Output, Span,
+    Bisection, Failure, FunctionReference, FunctionUse, ORIGIN_HEADERS, OpenFunction,
+    OperatorError, Origin, Outcome, Output, Span,
 };
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use std::borrow::Cow;
@@ -280,9 +280,8 @@ impl Route {
             partition,
         };
         let mut results = Output::default();
-        let mut waiting =
-            Vec::from_iter(Some(0..events.inputs.len()).filter(|all| !all.is_empty()));
-        while let Some(range) = waiting.pop() {
+        let mut bisection = Bisection::new(events.inputs.len());
+        while let Some(range) = bisection.next_part() {
             let mut part = Columns::default();
             range
                 .clone()
@@ -295,14 +294,11 @@ impl Route {
                     (&mut results, &mut *failures),
                 ),
                 Err(error) if error.kind != ErrorKind::Guest => return Err(error),
-                Err(error) if range.len() == 1 => failures.push(Failure {
+                Err(_) if bisection.split(&range) => {}
+                Err(error) => failures.push(Failure {
                     input: events.inputs[range.start],
                     message: error.message,
                 }),
-                Err(_) => {
-                    let middle = range.start.midpoint(range.end);
-                    waiting.extend([middle..range.end, range.start..middle]);
-                }
             }
         }
         Ok(results)

@@ -81,17 +81,17 @@ impl Envelope {
 impl Rule {
     /// Parses and validates a spec, except for checks that need the log.
     pub fn parse(name: &str, json: &Value) -> Result<Self, Error> {
+        Self::new(name, &RuleSpec::parse(name, json)?)
+    }
+
+    /// Validates a spec, except for checks that need the log.
+    pub fn new(name: &str, spec: &RuleSpec) -> Result<Self, Error> {
         let in_spec = |problem: String| Error::Spec {
             rule: name.to_owned(),
             problem,
         };
-        let spec = RuleSpec::deserialize(json).map_err(|error| {
-            in_spec(format!(
-                "{error}; `millstream rule create --help` lists the options of a rule"
-            ))
-        })?;
-        let pattern =
-            Pattern::from_value(&json["pattern"]).map_err(|error| in_spec(error.to_string()))?;
+        let pattern = Pattern::from_value(&spec.pattern.clone().into())
+            .map_err(|error| in_spec(error.to_string()))?;
         let of_target = spec.transform.as_ref().map(|_| "transform");
         if let Some(field) = of_target.or(spec.same_schema.then_some("same_schema"))
             && spec.target.is_none()
@@ -100,13 +100,7 @@ impl Rule {
                 "{field} belongs to a target: move it into an entry of targets"
             )));
         }
-        let label = |key: &str| {
-            spec.labels
-                .get(key)
-                .and_then(Value::as_str)
-                .unwrap_or(name)
-                .to_owned()
-        };
+        let label = |key: &str| spec.label(key).unwrap_or(name).to_owned();
         let targets = spec.all_targets();
         let mut rule = Self {
             name: name.to_owned(),
@@ -132,7 +126,7 @@ impl Rule {
                     "a different id for each target, of 1 to 64 letters, digits, '.', '_' and '-'";
                 return Err(rule.invalid("targets", expected, &target.id));
             }
-            let mut checked = rule.target(&spec, target);
+            let mut checked = rule.target(spec, target);
             if let (Err(Error::Field { field, .. }), false) =
                 (&mut checked, spec.targets.is_empty())
             {

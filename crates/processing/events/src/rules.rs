@@ -25,8 +25,9 @@ use millstream_secret::Environment;
 use millstream_sender::Sender;
 use millstream_task::object::{Effect, Footprint, ObjectKind};
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, FanOutPlan, FunctionRunner,
-    FunctionUse, Impact, Kind, Lane, Operator, Plan, Span, StartAt, TopicView, Topics, Work,
+    Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, Error as TaskError, FanOutPlan,
+    FunctionRunner, FunctionUse, Impact, Kind, Lane, Operator, Plan, Span, StartAt, TopicView,
+    Topics, Work,
 };
 use millstream_types::{ErrorKind, TopicPartition};
 use serde::Deserialize;
@@ -42,7 +43,6 @@ const PATTERN_SPAN: &str = ":pattern";
 const DISABLED_SPAN: &str = ":disabled";
 /// Number of such spans that a rule remembers.
 const DISABLED_SPANS_MAX: usize = 16;
-const IS_DISABLED: &str = "the rule is disabled";
 
 /// Ports of rules.
 pub struct RulePorts {
@@ -222,7 +222,7 @@ impl Rules {
 #[async_trait]
 impl Kind for Rules {
     fn kind(&self) -> DeploymentKind {
-        DeploymentKind::Rule
+        RuleSpec::KIND
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {
@@ -263,10 +263,9 @@ impl Kind for Rules {
         current: &Deployment,
         next: Option<&Deployment>,
     ) -> Result<Impact, TaskError> {
-        let parse = |one: &Deployment| RuleSpec::deserialize(&one.spec).ok();
         let mut lost = Vec::new();
         let mut typed = Vec::new();
-        match (parse(current), next.map(parse)) {
+        match (RuleSpec::of(current), next.map(RuleSpec::of)) {
             (_, None) => lost.push("its progress".to_owned()),
             (Some(old), Some(Some(new))) if old.input.topic() != new.input.topic() => {
                 lost.push(format!("its progress in {}", old.input.topic()));
@@ -300,7 +299,8 @@ impl Kind for Rules {
     }
 
     async fn spans(&self, next: &Deployment) -> Result<Vec<Span>, TaskError> {
-        let rule = Rule::parse(&next.key.name, &next.spec)?;
+        let spec = RuleSpec::parse(&next.key.name, &next.spec)?;
+        let rule = Rule::new(&next.key.name, &spec)?;
         let previous = next
             .history
             .last()
@@ -334,8 +334,7 @@ impl Kind for Rules {
             }
         }
         let has_changed = previous.is_some_and(|previous| {
-            Some(&previous.pattern) != next.spec["pattern"].as_object()
-                || previous.envelope != rule.envelope
+            previous.pattern != spec.pattern || previous.envelope != rule.envelope
         });
         if has_changed {
             spans.push(self.span_from_now(&rule, PATTERN_SPAN).await?);
@@ -351,7 +350,7 @@ impl Kind for Rules {
     }
 
     fn footprint(&self, deployment: &Deployment) -> Footprint {
-        crate::objects::RuleObjects.footprint(&deployment.key.name, &deployment.spec)
+        crate::objects::RuleObjects.footprint_of(&deployment.key.name, &deployment.spec)
     }
 
     async fn plan(&self, _: &Deployment) -> Result<Plan, TaskError> {
@@ -409,11 +408,17 @@ impl Kind for Rules {
 /// # Errors
 /// [`Error::Spec`] and [`Error::Field`] for an invalid spec; [`Error::Unreadable`].
 pub fn test(name: &str, spec: &Value, event: &[u8]) -> Result<Vec<String>, Error> {
-    let rule = Rule::parse(name, spec)?;
-    let reasons = millstream_pattern::explain(&spec["pattern"], &rule.envelope.wrap(event));
-    let mut reasons = reasons.map_err(Error::unreadable)?;
-    reasons.extend(rule.is_disabled.then(|| IS_DISABLED.to_owned()));
+    let spec = RuleSpec::parse(name, spec)?;
+    let rule = Rule::new(name, &spec)?;
+    let mut reasons = mismatches(spec, event)?;
+    reasons.extend(rule.is_disabled.then(|| "the rule is disabled".to_owned()));
     Ok(reasons)
+}
+
+/// Returns the reasons why an event does not match the pattern of a valid rule.
+fn mismatches(spec: RuleSpec, event: &[u8]) -> Result<Vec<String>, Error> {
+    let event = spec.envelope.wrap(event);
+    millstream_pattern::explain(&spec.pattern.into(), &event).map_err(Error::unreadable)
 }
 
 fn disabled_spans(spans: &[Span]) -> Vec<Span> {

@@ -9,13 +9,14 @@ use crate::error::Error;
 use async_trait::async_trait;
 use millstream_runtime::Clock;
 use millstream_secret::Secrets;
+use millstream_task::object::parse_spec;
 use millstream_task::{
-    Deployment, DeploymentKind, Error as TaskError, ErrorPolicy, Kind, OperatorError, Plan,
-    SourceBatch, SourceOutput, SourcePlan, SourceReader, Topics, Work,
+    Deployment, DeploymentKind, DeploymentSpec, Error as TaskError, ErrorPolicy, Kind,
+    OperatorError, Plan, SourceBatch, SourceOutput, SourcePlan, SourceReader, Topics, Work,
 };
 use millstream_types::{ErrorKind, TimestampMs};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,23 +28,28 @@ const DELAY_SECONDS_MAX: i64 = 60;
 const SLEEP_MS_MAX: i64 = 10_000;
 
 /// Spec of a schedule.
-#[derive(Debug, Clone, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleSpec {
     /// Bus that gets the events.
-    bus: String,
+    pub bus: String,
     /// Times of the events, such as `rate(1 hour)`, `0 6 * * MON-FRI` or `at(2027-03-01T09:00:00)`.
-    expression: String,
+    pub expression: String,
     /// Time zone of the expression; UTC by default.
-    time_zone: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
     /// Source of the events; `/schedules/NAME` by default.
-    source: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
     /// Type of the events; `Scheduled Event` by default.
-    r#type: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub r#type: Option<String>,
     /// Subject of the events.
-    subject: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
     /// Data of the events.
-    data: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<Value>,
 }
 
 /// A validated schedule.
@@ -60,9 +66,9 @@ impl Schedule {
     /// # Errors
     /// The spec, its expression or its event is invalid.
     pub fn parse(name: &str, spec: &Value) -> Result<Self, Error> {
-        let spec = ScheduleSpec::deserialize(spec).map_err(|error| Error::Schedule {
+        let spec: ScheduleSpec = parse_spec(spec).map_err(|problem| Error::Schedule {
             schedule: name.to_owned(),
-            problem: error.to_string(),
+            problem,
         })?;
         let zone = spec.time_zone.as_deref().unwrap_or("UTC");
         let schedule = Self {
@@ -156,14 +162,16 @@ impl Schedules {
 #[async_trait]
 impl Kind for Schedules {
     fn kind(&self) -> DeploymentKind {
-        DeploymentKind::Schedule
+        ScheduleSpec::KIND
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {
         let schedule = self.checked(deployment)?;
         let is_same = |(_, earlier): &(u32, Value)| {
-            let mut fields = ["expression", "time_zone"].into_iter();
-            fields.all(|field| earlier[field] == deployment.spec[field])
+            ScheduleSpec::deserialize(earlier).is_ok_and(|earlier| {
+                earlier.expression == schedule.spec.expression
+                    && earlier.time_zone == schedule.spec.time_zone
+            })
         };
         // The other fields can change after the last firing.
         if deployment.history.last().is_some_and(is_same) {

@@ -1,4 +1,6 @@
 //! Spec of a rule, stored as JSON in the metadata log.
+//!
+//! The JSON leaves defaults out, because `diff` compares it with the fields that a project states.
 
 use crate::buses::Buses;
 use crate::connection::Destination;
@@ -7,8 +9,8 @@ use crate::transform::Transform;
 use crate::work_queue::WorkQueue;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use millstream_secret as secret;
-use millstream_task::StartAt;
-use millstream_task::object::RepeatPolicy;
+use millstream_task::object::{RepeatPolicy, parse_spec};
+use millstream_task::{Deployment, DeploymentSpec, StartAt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -32,37 +34,40 @@ pub struct RuleSpec {
     /// JSON value of a topic's record.
     pub pattern: Map<String, Value>,
     /// Form in which the pattern and the targets see an event.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(!skip_serializing_if)]
     pub envelope: Envelope,
     /// Set to skip all events. A paused rule keeps them instead.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub disabled: bool,
     /// Receivers of matching events.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub targets: Vec<TargetSpec>,
     /// Short form of one target, whose id is `default`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<Target>,
     /// Content that `target` gets instead of the event.
-    #[serde(default)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub transform: Option<Transform>,
     /// Set to give the topic of `target` the schemas of the input topic.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub same_schema: bool,
     /// Retries of failed HTTP deliveries.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub retry: Retry,
     /// Topic for events that could not be delivered or read, with headers that name the cause.
     /// Without it, such events go to `rules.dead-letters`, or `a.rules.dead-letters` for a new rule `a.x`.
-    #[serde(default)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letter_topic: Option<String>,
     /// Start position of a new target. By default, the topics and buses of a new rule get all stored
     /// events, and other targets only new ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<StartAt>,
     /// With "process", it also gets the unchanged rows that a snapshot of a captured table repeats.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeats: Option<RepeatPolicy>,
     /// Free data about the rule. `name` and `arn` fill EventBridge's variables in templates.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub labels: Map<String, Value>,
 }
 
@@ -86,43 +91,54 @@ pub enum Envelope {
 pub struct TargetSpec {
     /// Name within the rule. The target's progress belongs to it.
     pub id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub bus: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub queue: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub http: Option<Http>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub destination: Option<DestinationCall>,
     /// JSON text to send instead of the event.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub input: Option<String>,
     /// Path of the part of the event to send.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub input_path: Option<String>,
     /// Template to send, with values of the event.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub transform: Option<Transform>,
     /// Deployed function whose result for the event is sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub function: Option<String>,
     /// Set to give `topic` the schemas of the input topic, and to encode its values with them.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub same_schema: bool,
     /// Replaces the retries of the rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<Retry>,
     /// Replaces the dead-letter topic of the rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letter_topic: Option<String>,
     /// Free data about the target.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub labels: Map<String, Value>,
 }
 
 /// Use of an API destination. A value such as `$.data.id` is taken from the event.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DestinationCall {
     /// Name of the destination.
     pub name: String,
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub headers: BTreeMap<String, String>,
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub query: BTreeMap<String, String>,
     /// Value for each `*` in the path of the destination's URL.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub path_values: Vec<String>,
 }
 
@@ -160,23 +176,29 @@ pub struct Http {
     /// environment variable of the node.
     pub url: String,
     /// HTTP method; POST by default.
-    #[serde(default = "method")]
+    #[serde(default = "method", skip_serializing_if = "is_default_method")]
+    #[schemars(!skip_serializing_if)]
     pub method: String,
     /// Name of the connection that authorizes the requests.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub connection: Option<String>,
     /// Maximum number of requests per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub rate_per_second: Option<u32>,
     /// Secret for signatures by the Standard Webhooks specification: `whsec_` and base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub signing_secret: Option<String>,
     /// Headers of every request. Their values are shown as `***`.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub headers: BTreeMap<String, String>,
     /// Timeout of one request in milliseconds.
-    #[serde(default = "timeout_ms")]
+    #[serde(default = "timeout_ms", skip_serializing_if = "is_default_timeout_ms")]
+    #[schemars(!skip_serializing_if)]
     pub timeout_ms: u64,
     /// Maximum number of concurrent requests per input partition. Events with the same subject
     /// still arrive in order.
-    #[serde(default = "parallel")]
+    #[serde(default = "parallel", skip_serializing_if = "is_default_parallel")]
+    #[schemars(!skip_serializing_if)]
     pub parallel: usize,
 }
 
@@ -213,7 +235,32 @@ pub(crate) const fn parallel() -> usize {
     8
 }
 
+fn is_default_timeout_ms(value: &u64) -> bool {
+    *value == timeout_ms()
+}
+
+fn is_default_method(value: &str) -> bool {
+    value == method()
+}
+
+fn is_default_parallel(value: &usize) -> bool {
+    *value == parallel()
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
 impl Input {
+    /// Returns the bus, unless the input is a topic.
+    #[must_use]
+    pub fn bus(&self) -> Option<&str> {
+        match self {
+            Self::Bus(bus) => Some(bus),
+            Self::Topic(_) => None,
+        }
+    }
+
     /// Returns the topic to read.
     #[must_use]
     pub fn topic(&self) -> String {
@@ -253,6 +300,52 @@ impl TargetSpec {
 }
 
 impl RuleSpec {
+    /// Creates a rule without targets.
+    #[must_use]
+    pub fn new(input: Input, pattern: Map<String, Value>) -> Self {
+        Self {
+            input,
+            pattern,
+            envelope: Envelope::default(),
+            disabled: false,
+            targets: Vec::new(),
+            target: None,
+            transform: None,
+            same_schema: false,
+            retry: Retry::default(),
+            dead_letter_topic: None,
+            from: None,
+            repeats: None,
+            labels: Map::new(),
+        }
+    }
+
+    /// Parses the spec of the rule `name`, without a check of its values.
+    ///
+    /// # Errors
+    /// [`Error::Spec`] for a field that is unknown, missing or of the wrong type.
+    pub fn parse(name: &str, json: &Value) -> Result<Self, Error> {
+        let help = "`millstream rule create --help` lists the options of a rule";
+        parse_spec(json).map_err(|error| Error::Spec {
+            rule: name.to_owned(),
+            problem: format!("{error} ({help})"),
+        })
+    }
+
+    /// Returns the bus that a deployment reads, if it is a rule. It does not parse the spec,
+    /// because its callers search thousands of rules.
+    #[must_use]
+    pub fn bus_of(deployment: &Deployment) -> Option<&str> {
+        let bus = deployment.spec["input"]["bus"].as_str();
+        bus.filter(|_| deployment.key.kind == Self::KIND)
+    }
+
+    /// Returns a label whose value is a text.
+    #[must_use]
+    pub fn label(&self, key: &str) -> Option<&str> {
+        self.labels.get(key)?.as_str()
+    }
+
     /// Returns `target` and `targets` in one form.
     #[must_use]
     pub fn all_targets(&self) -> Vec<TargetSpec> {
@@ -287,19 +380,30 @@ impl RuleSpec {
 impl From<Destination> for Http {
     fn from(destination: Destination) -> Self {
         Self {
-            url: destination.url,
             method: destination.method,
             connection: destination.connection,
             rate_per_second: destination.rate_per_second,
+            ..Self::new(destination.url)
+        }
+    }
+}
+
+impl Http {
+    /// Creates an endpoint with the default settings.
+    #[must_use]
+    pub fn new(url: String) -> Self {
+        Self {
+            url,
+            method: method(),
+            connection: None,
+            rate_per_second: None,
             signing_secret: None,
             headers: BTreeMap::new(),
             timeout_ms: timeout_ms(),
             parallel: parallel(),
         }
     }
-}
 
-impl Http {
     pub(crate) fn signing_key(&self) -> Option<Vec<u8>> {
         let secret = self.signing_secret.as_deref()?;
         let key = BASE64_STANDARD
@@ -418,6 +522,7 @@ mod tests {
             json!({"http": {"url": "http://127.0.0.1:1/x"}}),
         ] {
             let spec = json!({"input": {"bus": "shop"}, "pattern": {"type": ["order"]}, "target": target, "dead_letter_topic": "dead"});
+            assert_eq!(json!(RuleSpec::parse("r", &spec).unwrap()), spec);
             let checked = Rule::parse("r", &spec).unwrap();
             assert_eq!(
                 (checked.input.topic().as_str(), checked.targets[0].retry),

@@ -1,6 +1,7 @@
 //! Calls one function for one use. Tasks, SQL, connectors, rules and checks on produce all use it.
 
 use crate::pool::{Mode, NO_TOPIC, Pool};
+use crate::spec::{component_hash, instance_limits};
 use crate::values::Codec;
 use crate::{Error, FunctionSpec, HttpClient, Input, Ports, Session};
 use millstream_record::Columns;
@@ -74,14 +75,14 @@ impl Caller {
             client.answers.clone_from(&ports.answers);
             Some(Arc::new(client))
         };
-        let compiled = ports.compiled(spec.hash(function)?).await?;
+        let compiled = ports.compiled(component_hash(spec, function)?).await?;
         check_needs(function, spec, used_for)?;
         let records_max = http.as_ref().map_or(usize::MAX, |_| HTTP_RECORDS_FIRST);
         let config = InstanceConfig {
             function: function.to_owned(),
             settings: settings.to_string(),
             outputs: used_for.map_or(spec.outputs.len(), |_| 1),
-            limits: spec.limits(),
+            limits: instance_limits(spec),
             log: ports.logs.sink(function, NO_TOPIC, PartitionIndex(0)),
             context: context(spec, used_for),
         };

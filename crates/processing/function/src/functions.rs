@@ -1,20 +1,20 @@
 //! Functions as a kind of task deployment.
 
 use crate::operator::FunctionOperator;
+use crate::spec::checked_spec;
 use crate::stateful::{self, StatefulFunction};
 use crate::values::latest_ids;
 use crate::{Caller, Error, FunctionSpec, KeyState, LogLine, Ports, Values};
 use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome, Output};
 use millstream_secret as secret;
-use millstream_task::object::{Footprint, ObjectKind};
+use millstream_task::object::{Footprint, ObjectKind, parse_spec};
 use millstream_task::{
-    Deployment, DeploymentKind, ErrorPolicy, Impact, InputPartition, Kind, MergedBatch,
-    MergedResult, MergedStop, Operator, Plan, StatefulOperator, Work, check_partitions,
-    stored_shards,
+    Deployment, DeploymentKind, DeploymentSpec, ErrorPolicy, Impact, InputPartition, Kind,
+    MergedBatch, MergedResult, MergedStop, Operator, Plan, StatefulOperator, Work,
+    check_partitions, stored_shards,
 };
 use millstream_telemetry::Metrics;
-use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ impl Functions {
         records: &Columns,
     ) -> Result<(Vec<Outcome>, Vec<LogLine>), Error> {
         let function = &draft.key.name;
-        let mut spec = FunctionSpec::of(draft, self.0.engine.limits())?;
+        let mut spec = checked_spec(draft, self.0.engine.limits())?;
         spec.limits.cpu_ms = spec.limits.cpu_ms.min(DRY_RUN_CPU_MAX.as_secs() * 1000);
         // A dry run has no effects.
         spec.http.clear();
@@ -128,7 +128,7 @@ impl Functions {
         function: &Deployment,
         key: &[u8],
     ) -> Result<Option<KeyState>, Error> {
-        let spec = FunctionSpec::of(function, self.0.engine.limits())?;
+        let spec = checked_spec(function, self.0.engine.limits())?;
         let ttl_ms = spec.state.and_then(|state| state.ttl_ms);
         let state = stateful::read(self.0.topics.as_ref(), &function.key, key).await?;
         Ok(state.map(|state| KeyState {
@@ -154,6 +154,7 @@ impl Functions {
         deployment: &Deployment,
         is_dry_run: bool,
     ) -> Result<(), millstream_task::Error> {
+        // The error of a spec that does not parse must be masked too.
         let secrets = secret::inline_secrets(&deployment.spec["settings"], &[]);
         let masked = |error: Error| {
             millstream_task::Error::new(error.kind(), secrets.mask_in(&error.to_string()))
@@ -163,16 +164,8 @@ impl Functions {
 
     async fn try_open(&self, deployment: &Deployment, is_dry_run: bool) -> Result<(), Error> {
         let function = &deployment.key.name;
-        let spec = FunctionSpec::of(deployment, self.0.engine.limits())?;
+        let spec = checked_spec(deployment, self.0.engine.limits())?;
         let shards = spec.shards.unwrap_or(1);
-        if shards > 1 && spec.is_stateful() && !self.0.topics.has_small_commits() {
-            return Err(Error::Field {
-                function: function.clone(),
-                field: "shards",
-                found: shards.to_string(),
-                expected: "1 with state or tables, until all nodes are upgraded".to_owned(),
-            });
-        }
         // A project can add partitions in the same apply, so its plan checks them itself.
         if spec.has_state() && !is_dry_run {
             for input in spec.inputs.iter().filter_map(|it| self.0.topics.topic(it)) {
@@ -229,17 +222,17 @@ fn without_timers(result: MergedResult) -> Outcome {
 #[async_trait]
 impl Kind for Functions {
     fn kind(&self) -> DeploymentKind {
-        DeploymentKind::Function
+        FunctionSpec::KIND
     }
 
     fn footprint(&self, deployment: &Deployment) -> Footprint {
-        crate::FunctionObjects.footprint(&deployment.key.name, &deployment.spec)
+        crate::FunctionObjects.footprint_of(&deployment.key.name, &deployment.spec)
     }
 
     fn starts(&self, deployment: &Deployment) -> Option<millstream_task::Starts> {
-        let spec: FunctionSpec = serde_json::from_value(deployment.spec.clone()).ok()?;
+        let spec = FunctionSpec::of(deployment)?;
         let mut starts = millstream_task::Starts::default();
-        if spec.from == crate::Start::History {
+        if spec.from == Some(crate::Start::History) {
             starts.inputs = spec.inputs.into_iter().map(|name| (name, true)).collect();
         }
         Some(starts)
@@ -247,9 +240,8 @@ impl Kind for Functions {
 
     async fn complete(&self, spec: &mut serde_json::Value) -> Result<(), millstream_task::Error> {
         // `validate` reports a malformed spec.
-        let parsed = serde_json::from_value::<FunctionSpec>(spec.clone()).ok();
-        if let Some(parsed) = parsed.filter(|one| one.values == Values::Decoded && spec.is_object())
-        {
+        let parsed = parse_spec::<FunctionSpec>(spec).ok();
+        if let Some(parsed) = parsed.filter(|one| one.values == Values::Decoded) {
             let caught_up = self.0.schemas.catch_up().await;
             caught_up
                 .map_err(|error| millstream_task::Error::new(error.kind(), error.to_string()))?;
@@ -272,9 +264,8 @@ impl Kind for Functions {
         current: &Deployment,
         next: Option<&Deployment>,
     ) -> Result<Impact, millstream_task::Error> {
-        let parse = |one: &Deployment| FunctionSpec::deserialize(&one.spec).ok();
         let mut impact = Impact::default();
-        let (old, new) = match (parse(current), next.map(parse)) {
+        let (old, new) = match (FunctionSpec::of(current), next.map(FunctionSpec::of)) {
             (Some(old), Some(Some(new))) => (old, new),
             (Some(old), None) if old.has_task() => {
                 let state = if old.has_state() { "state and " } else { "" };
@@ -308,7 +299,7 @@ impl Kind for Functions {
     }
 
     async fn work(&self, deployment: &Deployment) -> Result<Work, millstream_task::Error> {
-        let spec = FunctionSpec::of(deployment, self.0.engine.limits())?;
+        let spec = checked_spec(deployment, self.0.engine.limits())?;
         if !spec.has_task() {
             // Without its secrets every call fails, which the status must show.
             secret::resolve(&spec.settings, &[], &self.0.environment)?;
@@ -324,7 +315,7 @@ impl Kind for Functions {
     }
 
     async fn check_state(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {
-        let spec = FunctionSpec::of(deployment, self.0.engine.limits())?;
+        let spec = checked_spec(deployment, self.0.engine.limits())?;
         let topics = self.0.topics.as_ref();
         let unusable = stateful::unusable_keys(topics, &deployment.key, &spec).await?;
         unusable.map_or(Ok(()), |(_, error)| Err(error))
@@ -332,7 +323,7 @@ impl Kind for Functions {
 
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, millstream_task::Error> {
         let function = deployment.key.name.clone();
-        let spec = FunctionSpec::of(deployment, self.0.engine.limits())?;
+        let spec = checked_spec(deployment, self.0.engine.limits())?;
         let caller = Arc::new(Caller::open(&self.0, &function, &spec, None).await?);
         let ports = self.0.clone();
         let make = move |partition| {
@@ -346,7 +337,7 @@ impl Kind for Functions {
             dead_letter_topic: spec.dead_letter_topic,
             guarantee: spec.processing_guarantee,
             commit_interval: spec.commit_interval_ms.map(Duration::from_millis),
-            start_at: spec.from.into(),
+            start_at: spec.from.unwrap_or_default().into(),
             batch_bytes_max: usize::try_from(spec.limits.batch_bytes).unwrap_or(1 << 20),
             operator: Box::new(make),
         })

@@ -192,10 +192,7 @@ fn explain(origin: &str, error: SendError) -> Result<HttpResponse, Retriable> {
     }
     Err(Retriable {
         reason: format!("{origin} did not answer: {error}"),
-        blame: match error {
-            SendError::Timeout | SendError::Interrupted(_) => Blame::Possible,
-            _ => Blame::None,
-        },
+        blame: error.blame(),
         patience: PATIENCE,
     })
 }

@@ -32,9 +32,11 @@ pub use functions::Functions;
 pub use http::{Answers, HttpClient, Session};
 pub use input::Input;
 pub use logs::{LogLine, Logs};
+pub use millstream_task::function_spec::{
+    FunctionSpec, LimitsSpec, OutputSchema, Start, StateSpec, Time, Values,
+};
 pub use millstream_wasm::{HttpRequest, HttpResponse};
 pub use object::FunctionObjects;
 pub use ports::Ports;
 pub use runner::Runner;
-pub use spec::{FunctionSpec, LimitsSpec, OutputSchema, Start, StateSpec, Time, Values};
 pub use stateful::{KeyState, state_key};

@@ -1,8 +1,8 @@
 //! Functions as a kind of objects.
 
-use crate::FunctionSpec;
-use millstream_task::DeploymentKind;
-use millstream_task::object::{About, Footprint, ObjectKind, Repeats, texts};
+use crate::{FunctionSpec, Start, Values};
+use millstream_task::DeploymentSpec;
+use millstream_task::object::{About, Footprint, ObjectKind, Repeats};
 use millstream_types::internal_topics::COMPONENTS_TOPIC;
 use serde_json::{Value, json};
 
@@ -10,43 +10,44 @@ use serde_json::{Value, json};
 pub struct FunctionObjects;
 
 impl ObjectKind for FunctionObjects {
+    type Spec = FunctionSpec;
+
     fn about(&self) -> About {
         About {
             is_referenced: true,
             internal_topics: &[COMPONENTS_TOPIC],
-            ..About::of_tasks(DeploymentKind::Function, "functions", &[])
+            ..About::of_tasks(FunctionSpec::KIND, "functions", &[])
         }
     }
 
-    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
-        let tables = texts(&spec["tables"]);
-        let has_http = !texts(&spec["http"]).is_empty();
-        let repeats = match spec["state"].is_null() && tables.is_empty() && !has_http {
+    fn footprint(&self, name: &str, spec: &FunctionSpec) -> Footprint {
+        let has_http = !spec.http.is_empty();
+        let repeats = match spec.state.is_none() && spec.tables.is_empty() && !has_http {
             true => Repeats::Pass,
             false => Repeats::Skip,
         };
         let mut footprint = Footprint {
-            inputs: [texts(&spec["inputs"]), tables.clone()].concat(),
-            by_key: tables,
-            repeats: repeats.unless_processed(spec),
-            outputs: texts(&spec["outputs"]),
+            inputs: [spec.inputs.as_slice(), &spec.tables].concat(),
+            by_key: spec.tables.clone(),
+            repeats: repeats.unless_processed(spec.repeats),
+            outputs: spec.outputs.clone(),
             addresses: Vec::from_iter(has_http.then(|| "/http".to_owned())),
             ..Footprint::named(name)
         };
         let starts = "--from-earliest processes all records again, and --from-latest only new ones; a project has the field `from`";
-        footprint.unstated_start = spec["from"].is_null().then_some(starts);
+        footprint.unstated_start = spec.from.is_none().then_some(starts);
         let flow = &mut footprint.behavior;
-        flow.reads_stored = spec["from"] != "latest";
+        flow.reads_stored = spec.from != Some(Start::Latest);
         flow.sends_stored = has_http;
-        flow.is_pure = !has_http && spec["state"].is_null();
-        if let Some(count @ 2..) = spec["shards"].as_u64().filter(|_| !spec["state"].is_null()) {
-            let inputs = texts(&spec["inputs"]).into_iter();
-            flow.shards = inputs.map(|input| (input, count as u32)).collect();
+        flow.is_pure = !has_http && spec.state.is_none();
+        if let Some(count @ 2..) = spec.shards.filter(|_| spec.state.is_some()) {
+            let inputs = spec.inputs.iter();
+            flow.shards = inputs.map(|input| (input.clone(), count)).collect();
         }
-        if spec["from"] == "history" {
+        if spec.from == Some(Start::History) {
             flow.history.clone_from(&footprint.inputs);
         }
-        if spec["values"] == "decoded" {
+        if spec.values == Values::Decoded {
             let topics = footprint.inputs.iter().chain(&footprint.outputs);
             flow.copies.extend(
                 topics.flat_map(|topic| {
@@ -54,8 +55,8 @@ impl ObjectKind for FunctionObjects {
                 }),
             );
         }
-        footprint.add_error_policy(name, spec);
-        footprint.add_references(spec, "/settings");
+        footprint.add_error_policy(name, spec.on_error, spec.dead_letter_topic.as_deref());
+        footprint.add_references(&spec.settings, "/settings");
         footprint
     }
 

@@ -1,12 +1,14 @@
 //! Opens deployed functions for SQL, connectors, rules and checks on produce.
 
 use crate::pool::Mode;
+use crate::spec::checked_spec;
 use crate::{Caller, FunctionSpec, Ports};
 use async_trait::async_trait;
 use millstream_record::{Columns, Outcome};
 use millstream_runtime::Publish;
+use millstream_task::object::parse_spec;
 use millstream_task::{
-    Deployment, DeploymentKind, Error, FunctionReference, FunctionRunner, FunctionUse,
+    Deployment, DeploymentSpec, Error, FunctionReference, FunctionRunner, FunctionUse,
     OpenFunction, OperatorError, Origin,
 };
 use millstream_types::ErrorKind;
@@ -66,7 +68,7 @@ impl Runner {
         let deployments = self.deployments.borrow();
         let found = deployments
             .iter()
-            .find(|one| one.key.kind == DeploymentKind::Function && one.key.name == name);
+            .find(|one| one.key.kind == FunctionSpec::KIND && one.key.name == name);
         found.map(read).ok_or_else(|| {
             let message = format!(
                 "function {name:?} does not exist; deploy it with `millstream function deploy`"
@@ -145,7 +147,7 @@ impl Runner {
     async fn prepare(&self, key: &Key) -> Result<Arc<Caller>, Error> {
         let mut deployment = self.with_deployment(&key.function, Deployment::clone)?;
         deployment.spec = Value::clone(&key.spec);
-        let spec = FunctionSpec::of(&deployment, self.ports.engine.limits())?;
+        let spec = checked_spec(&deployment, self.ports.engine.limits())?;
         let caller = Caller::open(&self.ports, &key.function, &spec, Some(key.used_for)).await?;
         caller.prepare().await?;
         Ok(Arc::new(caller))
@@ -156,10 +158,7 @@ impl Runner {
 impl FunctionRunner for Runner {
     fn component(&self, name: &str) -> Result<String, Error> {
         self.with_deployment(name, |found| {
-            found.spec["component"]
-                .as_str()
-                .unwrap_or_default()
-                .to_owned()
+            FunctionSpec::of(found).unwrap_or_default().component
         })
     }
 
@@ -194,10 +193,15 @@ fn pinned_spec(deployment: &Deployment, component: &str) -> Value {
     let kept = deployment.history.iter().map(|(_, spec)| spec);
     let found = kept
         .chain([&deployment.spec])
-        .rfind(|spec| spec["component"] == component);
-    let mut spec = found.unwrap_or(&deployment.spec).clone();
-    spec["component"] = component.into();
-    spec
+        .rfind(|spec| parse_spec::<FunctionSpec>(spec).is_ok_and(|it| it.component == component));
+    match (found, FunctionSpec::of(deployment)) {
+        (None, Some(mut spec)) => {
+            component.clone_into(&mut spec.component);
+            serde_json::json!(spec)
+        }
+        // A spec that does not parse fails when it is opened.
+        _ => found.unwrap_or(&deployment.spec).clone(),
+    }
 }
 
 struct Opened {

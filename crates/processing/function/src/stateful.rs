@@ -129,7 +129,7 @@ pub(crate) fn plan(
         inputs,
         outputs,
         mode: StatefulMode::Function {
-            start_at: spec.from.into(),
+            start_at: spec.from.unwrap_or_default().into(),
             has_timers: spec.has_state(),
             current_tables: spec.current_tables,
             batch_bytes_max: usize::try_from(spec.limits.batch_bytes).unwrap_or(1 << 20),

@@ -162,6 +162,14 @@ impl Node {
         assert!(self.host.deployment(&key("f")).is_none());
         (error.kind, error.message)
     }
+
+    async fn assert_refused(&self, spec: Value, kind: ErrorKind, words: &str) {
+        let (found, message) = self.refusal(spec.clone()).await;
+        assert!(
+            found == kind && message.contains(words),
+            "{spec}: {found:?} {message}"
+        );
+    }
 }
 
 fn key(name: &str) -> DeploymentKey {
@@ -466,11 +474,7 @@ async fn an_invalid_deploy_is_refused_with_a_reason() {
             "a-value",
         ),
     ] {
-        let (found, message) = node.refusal(spec.clone()).await;
-        assert!(
-            found == kind && message.contains(words),
-            "{spec}: {found:?} {message}"
-        );
+        node.assert_refused(spec, kind, words).await;
     }
 }
 

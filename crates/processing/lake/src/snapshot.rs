@@ -1,6 +1,5 @@
 //! The current state of a table for queries and for its status.
 
-use crate::comment::Comment;
 use crate::evolve::{stored_schema, topic_name, wanted_name};
 use crate::manifests::{Listed, Live};
 use crate::{Error, Loaded, Progress, TableId, folder, former, raw};
@@ -103,14 +102,6 @@ impl Snapshot {
     pub(crate) fn leftover_columns(&self, topic: &Fields) -> Result<Vec<String>, Error> {
         let stored = self.stored_schema()?;
         Ok(self.quoted(former::leftovers(stored.fields(), topic)))
-    }
-
-    /// Returns the quoted names of the columns with the values of a former type.
-    #[must_use]
-    pub fn retired_columns(&self) -> Vec<String> {
-        let fields = self.schema.field_id_to_fields().values();
-        let retired = fields.filter(|it| Comment::of(it).successor.is_some());
-        self.quoted(retired.map(|it| it.id).collect())
     }
 
     fn quoted(&self, ids: BTreeSet<i32>) -> Vec<String> {

@@ -24,8 +24,8 @@ use follower::Follower;
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
 use millstream_task::{
-    Deployment, DeploymentKind, DeploymentStore, Error, Kind, LakeRebuild, LakeSpec, LakeTask,
-    LakeWriter, Plan, Topics, Work,
+    Deployment, DeploymentKind, DeploymentSpec, DeploymentStore, Error, Kind, LakeRebuild,
+    LakeSpec, LakeTask, LakeWriter, Plan, Topics, Work,
 };
 use millstream_types::{ErrorKind, TopicConfig, TopicId};
 use std::convert::Infallible;
@@ -82,7 +82,7 @@ impl Writers {
 #[async_trait]
 impl Kind for Writers {
     fn kind(&self) -> DeploymentKind {
-        DeploymentKind::Lake
+        LakeSpec::KIND
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), Error> {

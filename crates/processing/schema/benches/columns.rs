@@ -52,7 +52,9 @@ fn main() {
         .batch;
     let start = Instant::now();
     let mut out = BinaryColumn::new();
-    Encoder::new().encode(&batch, &mut out).expect("json");
+    Encoder::for_records()
+        .encode(&batch, &mut out)
+        .expect("json");
     report("encode", out.data().len(), batch.num_rows(), start);
 }
 

@@ -1,6 +1,5 @@
 //! Types of a database whose values travel as text, but do not compare as text.
 
-use crate::Forms;
 use arrow::datatypes::{DataType, Field};
 
 /// The way in which the texts of a column, or of its array items, compare.
@@ -70,12 +69,12 @@ impl Comparison {
     }
 
     /// Returns the comparison of the texts that JSON has for the values of a type.
-    pub(crate) fn of_encoded(data_type: &DataType, forms: Forms) -> Option<Self> {
+    pub(crate) fn of_encoded(data_type: &DataType) -> Option<Self> {
         match data_type {
             DataType::Time32(_) | DataType::Time64(_) => Some(Self::Time),
             DataType::Duration(_) | DataType::Interval(_) => Some(Self::Interval),
-            DataType::List(item) => Self::of_encoded(item.data_type(), forms).map(|_| Self::Opaque),
-            other => (other.is_binary() && forms == Forms::Original).then_some(Self::Canonical),
+            DataType::List(item) => Self::of_encoded(item.data_type()).map(|_| Self::Opaque),
+            _ => None,
         }
     }
 

@@ -2,7 +2,7 @@
 //! a stream.
 
 use crate::keyword::{self, TYPE, or_null};
-use crate::{ColumnType, Comparison, Forms, JSON_TEXT, Shape, decimal};
+use crate::{ColumnType, Comparison, JSON_TEXT, Shape, decimal};
 use arrow::datatypes::{DataType, Field, Schema};
 use serde_json::{Map, Value, json};
 
@@ -10,25 +10,25 @@ use serde_json::{Map, Value, json};
 /// with which readers give it 32 bits. All other integers of a JSON Schema have 64.
 pub const INT32: &str = "millstream.int32";
 
-/// Returns the text of a JSON Schema for [`Forms::Row`]. The properties have the order of the
-/// columns and are all nullable.
+/// Returns the text of a JSON Schema. The properties have the order of the columns and are all
+/// nullable.
 #[must_use]
 pub fn json_schema(title: &str, schema: &Schema) -> String {
-    Forms::Row.json_schema(title, schema)
+    document(title, schema, &[], |_, _| {})
 }
 
 /// Like [`json_schema`], but the columns `required` must be present and not null, and the object is
 /// closed, so that a new column is a compatible change.
 #[must_use]
 pub fn closed_json_schema(title: &str, schema: &Schema, required: &[String]) -> String {
-    close(&document(title, schema, required, Forms::Row, |_, _| {}))
+    close(&document(title, schema, required, |_, _| {}))
 }
 
 /// Like [`closed_json_schema`], but a new member of a struct is compatible too, and so is any type for
 /// a column of the type `Null`, which has had no value yet.
 #[must_use]
 pub fn growing_json_schema(title: &str, schema: &Schema) -> String {
-    close(&document(title, schema, &[], Forms::Row, narrow))
+    close(&document(title, schema, &[], narrow))
 }
 
 fn narrow(schema: &mut Value, field: &Field) {
@@ -49,24 +49,15 @@ fn close(document: &str) -> String {
     document.replacen('{', r#"{"additionalProperties":false,"#, 1)
 }
 
-impl Forms {
-    /// Like [`json_schema`], for rows with these forms.
-    #[must_use]
-    pub fn json_schema(self, title: &str, schema: &Schema) -> String {
-        document(title, schema, &[], self, |_, _| {})
-    }
-}
-
 fn document(
     title: &str,
     schema: &Schema,
     required: &[String],
-    forms: Forms,
     adjust: fn(&mut Value, &Field),
 ) -> String {
     let property = |field: &Field| {
-        let mut property = of_field(field, forms);
-        if let Some(comparison) = Comparison::of_encoded(field.data_type(), forms) {
+        let mut property = of_field(field);
+        if let Some(comparison) = Comparison::of_encoded(field.data_type()) {
             property[Comparison::KEYWORD] = json!(comparison.name());
         }
         if !required.contains(field.name()) {
@@ -105,15 +96,11 @@ fn named_type(field: &Field) -> Option<ColumnType> {
     is_named.then_some(kind)
 }
 
-fn of_field(field: &Field, forms: Forms) -> Value {
-    let kind = named_type(field).filter(|_| forms == Forms::Row);
+fn of_field(field: &Field) -> Value {
+    let kind = named_type(field);
     let mut schema = match &kind {
         Some(kind) => keyword::property(kind),
-        None => of(
-            field.data_type(),
-            field.metadata().contains_key(JSON_TEXT),
-            forms,
-        ),
+        None => of(field.data_type(), field.metadata().contains_key(JSON_TEXT)),
     };
     let is_digits = kind.is_some_and(|kind| kind.is_number() && kind.shape() == Shape::Text);
     if let Some(comparison) = Comparison::of(field).or(is_digits.then_some(Comparison::Number)) {
@@ -131,9 +118,9 @@ fn of_field(field: &Field, forms: Forms) -> Value {
     schema
 }
 
-fn of(data_type: &DataType, is_json: bool, forms: Forms) -> Value {
+fn of(data_type: &DataType, is_json: bool) -> Value {
     use DataType as T;
-    let nullable = |field: &Field| or_null(of_field(field, forms));
+    let nullable = |field: &Field| or_null(of_field(field));
     match data_type {
         T::Null | T::Union(..) => json!({}),
         T::Boolean => json!({"type": "boolean"}),
@@ -176,8 +163,8 @@ fn of(data_type: &DataType, is_json: bool, forms: Forms) -> Value {
             };
             json!({"type": "object", "additionalProperties": value})
         }
-        T::Dictionary(_, value) => of(value, is_json, forms),
-        T::RunEndEncoded(_, values) => of(values.data_type(), is_json, forms),
+        T::Dictionary(_, value) => of(value, is_json),
+        T::RunEndEncoded(_, values) => of(values.data_type(), is_json),
         T::Utf8
         | T::LargeUtf8
         | T::Utf8View

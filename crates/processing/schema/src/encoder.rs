@@ -11,45 +11,32 @@ use arrow::json::writer::{
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use millstream_record::BinaryColumn;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-
-/// The way in which the records of a topic spell the values that JSON lacks. A topic keeps its
-/// forms, because another spelling of a key is another key. Stored: never rename.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Forms {
-    /// The forms of version 0.1.0: bytes are hexadecimal digits.
-    #[default]
-    Original,
-    /// The forms of the capture format `row`: bytes are base64, decimals of more than 38
-    /// digits are strings, instants are in UTC, and times have no zeros at the end.
-    Row,
-}
-
-impl Forms {
-    #[must_use]
-    pub fn encoder(self) -> Encoder {
-        let options = EncoderOptions::default().with_explicit_nulls(true);
-        Encoder(options.with_encoder_factory(Arc::new(self)))
-    }
-}
 
 /// Encodes rows as JSON objects. Nulls are written too, so all rows have the same fields.
 /// Timestamps (RFC 3339), NaN and infinities are strings, and columns with JSON text are inserted
-/// unchanged. The default has [`Forms::Original`].
+/// unchanged.
 pub struct Encoder(EncoderOptions);
 
-impl Default for Encoder {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl Encoder {
+    /// Creates the encoder of keys and values, which spells them as the capture format `row` does:
+    /// bytes are base64, decimals of more than 38 digits are strings, instants are in UTC, and
+    /// times have no zeros at the end. Stored: another spelling of a key is another key.
     #[must_use]
-    pub fn new() -> Self {
-        Forms::Original.encoder()
+    pub fn for_records() -> Self {
+        Self::with(Overrides { is_record: true })
+    }
+
+    /// Creates the encoder of the values that SQL shows to clients and functions. As in a table or
+    /// in CSV, bytes are hexadecimal digits, and instants keep their time zone.
+    #[must_use]
+    pub fn for_results() -> Self {
+        Self::with(Overrides { is_record: false })
+    }
+
+    fn with(overrides: Overrides) -> Self {
+        let options = EncoderOptions::default().with_explicit_nulls(true);
+        Self(options.with_encoder_factory(Arc::new(overrides)))
     }
 
     /// Appends one JSON object per row.
@@ -131,7 +118,12 @@ fn nullable(encoder: &mut NullableEncoder<'_>, row: usize, out: &mut Vec<u8>) {
 }
 
 /// Encoders for columns where Arrow's own encoders use another format.
-impl EncoderFactory for Forms {
+#[derive(Debug)]
+struct Overrides {
+    is_record: bool,
+}
+
+impl EncoderFactory for Overrides {
     fn make_default_encoder<'a>(
         &self,
         field: &'a FieldRef,
@@ -154,14 +146,14 @@ impl EncoderFactory for Forms {
                 Ok(has_names
                     .then(|| NullableEncoder::new(Box::new(Floats(array)), array.nulls().cloned())))
             }
-            _ if *self == Self::Row => Ok(row_strings(array)?
+            _ if self.is_record => Ok(row_strings(array)?
                 .map(|strings| NullableEncoder::new(Box::new(strings), array.logical_nulls()))),
             _ => Ok(None),
         }
     }
 }
 
-/// Returns the strings of [`Forms::Row`] for a type that Arrow spells in another way.
+/// Returns the strings of a record for a type that Arrow spells in another way.
 fn row_strings(array: &dyn Array) -> Result<Option<Strings>, ArrowError> {
     let strict = CastOptions {
         safe: false,

@@ -230,17 +230,7 @@ impl Layout {
 /// Returns a text that changes whenever [`Layout::of`] would convert a topic's records differently.
 pub fn decoder_id(topic: &str, schemas: &dyn SchemaLookup) -> String {
     let id = |subject: String| schemas.latest(&subject).map_or(0, |latest| latest.id);
-    // Version 0.1.0 converted Avro's decimals of more than 38 digits to bytes.
-    let is_wide = |rest: &str| {
-        let mut words = rest.split(|letter: char| !letter.is_ascii_alphanumeric());
-        let digits = words.find(|word| !word.is_empty()).unwrap_or_default();
-        digits.parse::<u32>().is_ok_and(|digits| digits > 38)
-    };
-    let subjects = [value_subject(topic), key_subject(topic)];
-    let mut latest = subjects.iter().filter_map(|it| schemas.latest(it));
-    let has_wide = latest.any(|it| it.text.split("\"precision\"").skip(1).any(is_wide));
-    let [value, key] = subjects.map(id);
-    format!("{value}/{key}{}", if has_wide { "/wide" } else { "" })
+    format!("{}/{}", id(value_subject(topic)), id(key_subject(topic)))
 }
 
 /// Returns the schema of a topic's keys, if it has a usable one.

@@ -47,7 +47,7 @@ pub use comparison::Comparison;
 pub use compat::{Compatibility, Level};
 pub use decoder::{BATCH_BYTES_MAX, BadRow, Decoded, Decoder, FormerValues, UNKNOWN_FIELDS_MAX};
 pub use derive::{INT32, closed_json_schema, growing_json_schema, json_schema};
-pub use encoder::{Encoder, Forms};
+pub use encoder::Encoder;
 pub use error::Error;
 pub use file_path::{folder_columns, is_hidden_file};
 pub use id_header::{Guid, IdHeader};

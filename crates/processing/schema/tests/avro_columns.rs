@@ -93,7 +93,7 @@ fn decode(schemas: &Arc<MemorySchemas>, subject: &str, values: &[Vec<u8>]) -> De
 
 fn rows(decoded: &Decoded) -> Vec<Value> {
     let mut out = BinaryColumn::new();
-    Encoder::new()
+    Encoder::for_results()
         .encode(&decoded.batch, &mut out)
         .expect("json");
     out.iter()

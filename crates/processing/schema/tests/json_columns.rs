@@ -32,7 +32,9 @@ fn decode(schema: &Value, values: &[Option<&[u8]>]) -> Decoded {
 
 fn rows(batch: &RecordBatch) -> Vec<Value> {
     let mut out = BinaryColumn::new();
-    Encoder::new().encode(batch, &mut out).expect("json");
+    Encoder::for_results()
+        .encode(batch, &mut out)
+        .expect("json");
     out.iter()
         .map(|row| serde_json::from_slice(row.expect("a row")).expect("json"))
         .collect()
@@ -247,7 +249,7 @@ fn rows_can_be_read_back_by_the_schema_derived_from_them() {
     let derived: Value =
         serde_json::from_str(&json_schema("people", &decoded.batch.schema())).expect("json");
     let mut out = BinaryColumn::new();
-    Encoder::new()
+    Encoder::for_results()
         .encode(&decoded.batch, &mut out)
         .expect("json");
     let again = decode(&derived, &out.iter().collect::<Vec<_>>());

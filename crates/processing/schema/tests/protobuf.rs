@@ -189,7 +189,9 @@ fn rows_and_checks_follow_the_message_of_each_version() {
         .decode(&column)
         .unwrap();
     let mut lines = Vec::new();
-    Encoder::new().lines(&rows.batch, &mut lines).unwrap();
+    Encoder::for_results()
+        .lines(&rows.batch, &mut lines)
+        .unwrap();
     assert_eq!(
         String::from_utf8(lines).unwrap(),
         "{\"n\":5,\"f\":0.0,\"i\":0}\n{\"n\":0,\"f\":0.0,\"i\":6}\n"

@@ -1,5 +1,6 @@
 //! Failures of a request.
 
+use crate::Blame;
 use crate::addresses::ForbiddenAddress;
 use millstream_types::ErrorKind;
 
@@ -25,6 +26,15 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns the likelihood that the content of the request has caused this failure.
+    #[must_use]
+    pub const fn blame(&self) -> Blame {
+        match self {
+            Self::Timeout | Self::Interrupted(_) => Blame::Possible,
+            Self::Refused(_) | Self::Token(_) | Self::Unreachable(_) => Blame::None,
+        }
+    }
+
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {
         match self {

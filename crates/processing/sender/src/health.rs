@@ -3,6 +3,9 @@
 //! A request that fails for the first time makes its server unhealthy. The server is healthy again
 //! once a later request succeeds at its first attempt. Only failures at a healthy server count
 //! against a request.
+//!
+//! Functions, rules and the `http` sink share this policy. They supply only the [`Blame`] of each
+//! failure, which [`crate::Response::blame`] and [`crate::Error::blame`] determine.
 
 use millstream_runtime::Backoff;
 use parking_lot::Mutex;
@@ -59,6 +62,20 @@ pub struct Failures {
     is_at_limit: bool,
 }
 
+/// The first attempt of one of several concurrent requests. A request that was never sent has
+/// neither succeeded nor failed.
+#[derive(Debug)]
+pub struct FirstAttempt {
+    /// Name of the server.
+    pub server: String,
+    /// Position in the order in which the requests were sent.
+    pub index: usize,
+    /// Set after a response that needs no retry.
+    pub has_succeeded: bool,
+    /// Set after a failure that is retried.
+    pub failure: Option<Blame>,
+}
+
 /// Likelihood that the content of a request has caused its failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Blame {
@@ -99,10 +116,22 @@ impl Health {
         }
     }
 
-    /// Records that the server has worked since all failures, which the caller knows from the order
-    /// of concurrent requests.
-    pub fn has_worked(&self, server: &str) {
-        if let Some(known) = self.0.lock().get_mut(server) {
+    /// Records the order of concurrent first attempts, given in the order of their ends, after the
+    /// caller has recorded their failures.
+    ///
+    /// The server that failed first is healthy if both the last request that was sent to it and the
+    /// last that ended have succeeded. That is unlikely when an outage begins. All its failures must
+    /// have the status 500, because the others are mostly outages.
+    pub fn round_ended(&self, attempts: &[FirstAttempt]) {
+        let Some(failed) = attempts.iter().find(|one| one.failure.is_some()) else {
+            return;
+        };
+        let own = || attempts.iter().filter(|one| one.server == failed.server);
+        let has_succeeded = |one: &FirstAttempt| one.has_succeeded;
+        let works = own().all(|one| matches!(one.failure, None | Some(Blame::Likely)))
+            && own().max_by_key(|one| one.index).is_some_and(has_succeeded)
+            && own().next_back().is_some_and(has_succeeded);
+        if works && let Some(known) = self.0.lock().get_mut(&failed.server) {
             known.is_healthy = true;
         }
     }
@@ -226,6 +255,28 @@ mod tests {
         ] {
             let found = attempts(events, blame, pause_ms);
             assert_eq!(found, expected, "{events:?} {blame:?} {pause_ms}");
+        }
+    }
+
+    #[test]
+    fn a_round_shows_health_only_if_its_last_requests_succeed() {
+        for (ends, bad, blame, expected) in [
+            ([0, 1, 2], 1, Blame::Likely, Verdict::Suspect),
+            ([0, 1, 2], 1, Blame::Possible, Verdict::Outage),
+            ([0, 2, 1], 1, Blame::Likely, Verdict::Outage),
+            ([0, 2, 1], 2, Blame::Likely, Verdict::Outage),
+        ] {
+            let health = Health::default();
+            let mut failures = Failures::default();
+            health.failed("a", &mut failures, blame, Duration::ZERO);
+            health.round_ended(&ends.map(|index| FirstAttempt {
+                server: "a".to_owned(),
+                index,
+                has_succeeded: index != bad,
+                failure: (index == bad).then_some(blame),
+            }));
+            let verdict = health.failed("a", &mut failures, blame, Duration::ZERO);
+            assert_eq!(verdict, expected, "{ends:?} {bad} {blame:?}");
         }
     }
 

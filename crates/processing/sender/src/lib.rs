@@ -15,7 +15,7 @@ mod sender;
 pub use connection::{Authorization, Connection, Parameters};
 pub use error::Error;
 pub use grant::Grant;
-pub use health::{Blame, Failures, Health, Ticket, Verdict};
+pub use health::{Blame, Failures, FirstAttempt, Health, Ticket, Verdict};
 pub use request::Request;
 pub use reqwest::{Method, StatusCode, Url, header};
 pub use response::Response;

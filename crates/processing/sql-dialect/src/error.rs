@@ -14,6 +14,7 @@ pub enum SqlState {
     OutOfRange,
     DivisionByZero,
     NotNullViolation,
+    DuplicateColumn,
     UndefinedFunction,
 }
 
@@ -25,6 +26,7 @@ impl SqlState {
             Self::OutOfRange => "22003",
             Self::DivisionByZero => "22012",
             Self::NotNullViolation => "23502",
+            Self::DuplicateColumn => "42701",
             Self::UndefinedFunction => "42883",
         }
     }

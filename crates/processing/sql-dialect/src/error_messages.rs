@@ -59,28 +59,6 @@ pub fn explain_error(error: DataFusionError, context: &ErrorContext<'_>) -> Erro
     }
 }
 
-/// Returns whether a statement was refused because two result columns have one name.
-pub(crate) fn is_repeated_column(error: &DataFusionError) -> bool {
-    error
-        .strip_backtrace()
-        .contains("Projections require unique expression names")
-}
-
-/// Returns whether a statement was refused because groups, aggregates or window functions have
-/// equal names, or because a scalar subquery has the name of a column.
-pub(crate) fn needs_labels(error: &DataFusionError) -> bool {
-    match error.find_root() {
-        DataFusionError::SchemaError(error, _) => {
-            matches!(
-                **error,
-                SchemaError::DuplicateUnqualifiedField { .. }
-                    | SchemaError::AmbiguousReference { .. }
-            )
-        }
-        other => other.strip_backtrace().contains("Windows require unique"),
-    }
-}
-
 fn explain_ref(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
     match error {
         DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => {

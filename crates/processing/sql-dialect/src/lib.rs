@@ -9,7 +9,6 @@
 //! a node runs them in worker processes.
 
 mod budget;
-mod column_names;
 mod error;
 mod error_messages;
 mod functions;
@@ -40,7 +39,7 @@ pub use budget::QueryBudget;
 pub use error::{Error, SqlState};
 pub use error_messages::{ErrorContext, explain_error};
 pub use functions::internal::{function_parameters, internal_function};
-pub use functions::text_form::{has_text_form, postgres_texts};
+pub use functions::text_form::postgres_texts;
 pub use functions::{
     ARRAY_ELEMENTS_MAX, parse_bytea, parse_instant, text_array, unchecked_formula, wall_clock_text,
 };
@@ -49,7 +48,8 @@ pub use guards::{guard_condition, guard_expression};
 pub use jsonb::jsonb_text;
 pub use moving_frames::window_aggregate;
 pub use names::output::{expr_name, item_name, result_names};
-pub use names::resolve_names;
+pub use names::stored::{check_distinct, name_columns};
+pub use names::{JoinedColumn, resolve_names};
 pub use plan::{build_session, logical_plan, optimize};
 pub use semantics::Semantics;
 pub use semantics::json::rewrite_json;
@@ -57,8 +57,7 @@ pub use semantics::local_time::zoned_type;
 pub use set_returning::call_with;
 pub use sizes::{array_bytes, constant_bytes_max};
 pub use source_types::{
-    compares_numbers, encoded_column, interval_text, time_text, typed_column, typed_columns,
-    uuid_key,
+    encoded_column, interval_text, time_text, typed_column, typed_columns, uuid_key,
 };
 pub use statement::{
     StatementKind, first_words, identifier, oltp_feature, parse_continuous_query, parse_query,

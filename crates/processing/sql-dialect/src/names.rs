@@ -2,18 +2,20 @@
 //!
 //! - `NATURAL` becomes `USING`, without the metadata columns that all topics share.
 //! - `count` can mean `count(*)`. Such an expression gets an alias only if an outer query uses the
-//!   name, because stored views and streams must keep the names of their columns.
+//!   name or the result is stored, because an alias can hide a column of the input.
 //! - A field of an outer query's column becomes `(table.column).field`.
 
+pub(crate) mod labels;
 pub(crate) mod output;
 mod relations;
+pub(crate) mod repeated;
 pub(crate) mod stored;
 
 use self::output::{expr_name, item_name, result_names};
 use self::relations::{Origin, Relation, Relations, address, unnamed};
 use crate::Error;
 use crate::statement::unsupported;
-use crate::syntax::{normalized, standard_sql, string, using};
+use crate::syntax::{column_names, normalized, standard_sql, string, using};
 use crate::walk::walk_mut;
 use datafusion::common::Result;
 use datafusion::execution::SessionState;
@@ -26,34 +28,44 @@ use millstream_schema::layout::{METADATA, TYPED_KEY};
 use std::collections::{HashSet, VecDeque};
 use std::ops::ControlFlow;
 
-/// Rewrites a statement, and returns the columns that its subqueries name without a table.
+/// A column of one of the tables of a join.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub struct JoinedColumn {
+    table: String,
+    column: String,
+}
+
+/// Rewrites a statement. Returns the columns of the joins in which an item can repeat a column of a
+/// wildcard, as in `SELECT a.*, id`.
 ///
 /// # Errors
 /// A table cannot be opened, or the columns of a natural join are unknown.
 pub async fn resolve_names(
     state: &SessionState,
     statement: &mut Statement,
-) -> Result<HashSet<String>> {
+) -> Result<HashSet<JoinedColumn>> {
     // Most statements need no columns of tables, which can take a view's plan or a file's footer.
     let mut resolver = Resolver::default();
     visit(statement, &mut resolver)?;
-    if !resolver.needs_tables {
-        return Ok(resolver.bare_names);
+    if resolver.needs_tables {
+        resolver.relations = open_tables(state, statement).await?;
+        resolver.has_tables = true;
+        visit(statement, &mut resolver)?;
+        visit(statement, &mut resolver.aliases)?;
     }
+    Ok(resolver.joined)
+}
+
+async fn open_tables(state: &SessionState, statement: &Statement) -> Result<Relations> {
+    let mut relations = Relations::default();
     for name in state.resolve_table_references(statement)? {
         if let Ok(schema) = state.schema_for_ref(name.clone())
             && let Some(table) = schema.table(name.table()).await?
         {
-            resolver
-                .relations
-                .tables
-                .insert(name, relation(&table.schema()));
+            relations.tables.insert(name, relation(&table.schema()));
         }
     }
-    resolver.has_tables = true;
-    visit(statement, &mut resolver)?;
-    visit(statement, &mut resolver.aliases)?;
-    Ok(resolver.bare_names)
+    Ok(relations)
 }
 
 fn visit(
@@ -102,7 +114,7 @@ struct Resolver {
     needs_tables: bool,
     has_tables: bool,
     aliases: Aliases,
-    bare_names: HashSet<String>,
+    joined: HashSet<JoinedColumn>,
 }
 
 impl Resolver {
@@ -114,9 +126,6 @@ impl Resolver {
 
     /// Notes the use of a column, which may be an expression of a subquery.
     fn use_column(&mut self, table: Option<&str>, column: &str) {
-        if table.is_none() && self.scopes.len() > 1 {
-            self.bare_names.insert(column.to_owned());
-        }
         let found = self.scopes.iter().rev().find_map(|scope| {
             let inputs = scope.inputs.iter();
             let inputs = inputs.filter(|input| table.is_none_or(|name| name == input.name));
@@ -134,7 +143,51 @@ impl Resolver {
         if let Origin::Unnamed(item) = origin
             && self.require_tables()
         {
-            self.aliases.0.insert(item);
+            self.aliases.items.insert(item);
+        }
+    }
+
+    fn note_joined(&mut self, items: &[SelectItem], inputs: &[Relation]) {
+        let lacks_table = |item: &SelectItem| match item {
+            SelectItem::UnnamedExpr(expr) => !matches!(expr, Expr::CompoundIdentifier(_)),
+            _ => false,
+        };
+        if inputs.len() > 1
+            && items.iter().any(|item| item_name(item).is_none())
+            && items.iter().any(lacks_table)
+            && self.require_tables()
+        {
+            for input in inputs {
+                let names = input.columns.iter().map(|(name, _)| name.clone());
+                self.joined.extend(names.map(|column| JoinedColumn {
+                    table: input.name.clone(),
+                    column,
+                }));
+            }
+        }
+    }
+
+    /// In `SELECT b AS a ... ORDER BY a + 1`, the key means the input's `a` if there is one. Such an
+    /// alias loses its position in the text, by which `sort_keys` knows that the key cannot mean it.
+    fn mark_hiding_aliases(&mut self, query: &mut Query, inputs: &[Relation]) {
+        let order = query.order_by.as_ref().map(|order| &order.kind);
+        let (SetExpr::Select(select), Some(OrderByKind::Expressions(keys))) =
+            (query.body.as_mut(), order)
+        else {
+            return;
+        };
+        let computed = keys.iter().map(|key| &key.expr);
+        let computed = computed
+            .filter(|key| !matches!(key, Expr::Identifier(_) | Expr::CompoundIdentifier(_)));
+        let used: HashSet<String> = computed.flat_map(column_names).collect();
+        for item in &mut select.projection {
+            if let SelectItem::ExprWithAlias { alias, .. } = item
+                && let Some(name) = used.get(&normalized(alias))
+                && self.require_tables()
+                && inputs.iter().any(|input| input.has(name))
+            {
+                *alias = Ident::with_quote('"', name);
+            }
         }
     }
 
@@ -214,6 +267,7 @@ impl VisitorMut for Resolver {
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
         let scope = self.scopes.pop().unwrap_or_default();
         resolve_order(query, &scope.inputs);
+        self.mark_hiding_aliases(query, &scope.inputs);
         self.relations.with.truncate(scope.outer_with);
         let passed = self
             .scopes
@@ -229,6 +283,7 @@ impl VisitorMut for Resolver {
         }
         let inputs = self.relations.of_select(select);
         let items = &select.projection;
+        self.note_joined(items, &inputs);
         if let Some(Distinct::On(keys)) = &mut select.distinct {
             for key in keys {
                 if let Some((_, expr)) = result_column(key, items, &inputs) {
@@ -307,8 +362,6 @@ fn natural_constraint(left: &Relation, right: &Relation) -> ControlFlow<Error, J
         let what = "NATURAL JOIN with a table function or unnamed VALUES";
         return ControlFlow::Break(unsupported(what, "name the columns with USING"));
     }
-    stored::check_natural_join(left, right)?;
-    stored::check_natural_join(right, left)?;
     let mut names: Vec<ObjectName> = Vec::new();
     for (name, origin) in &left.columns {
         let mut others = right.columns.iter().filter(|other| other.0 == *name);
@@ -386,17 +439,23 @@ fn result_column<'a>(
 
 /// Gives PostgreSQL's names to the items with these addresses.
 #[derive(Default)]
-struct Aliases(HashSet<usize>);
+struct Aliases {
+    items: HashSet<usize>,
+    is_stored: bool,
+}
 
 impl VisitorMut for Aliases {
     type Break = Error;
 
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
         for item in &mut select.projection {
-            if self.0.contains(&address(item))
+            if self.items.contains(&address(item))
                 && let Some(name) = item_name(item)
                 && let SelectItem::UnnamedExpr(expr) = item
             {
+                let name = stored::column_name(expr)
+                    .filter(|_| self.is_stored)
+                    .unwrap_or(name);
                 *item = SelectItem::ExprWithAlias {
                     expr: std::mem::replace(expr, Expr::value(Value::Null)),
                     alias: Ident::with_quote('"', name),

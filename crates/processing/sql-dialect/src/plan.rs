@@ -2,8 +2,8 @@
 
 use crate::moving_frames::MovingFrames;
 use crate::{
-    column_names, functions, guards, lateral, names, opaque_filters, optimizer_rules, orders,
-    result_types, semantics, subqueries, syntax,
+    functions, guards, lateral, names, opaque_filters, optimizer_rules, orders, result_types,
+    semantics, subqueries, syntax,
 };
 use datafusion::common::Result;
 use datafusion::execution::{SessionState, SessionStateBuilder};
@@ -26,11 +26,14 @@ pub fn build_session(builder: SessionStateBuilder) -> Result<SessionState> {
 /// Converts a statement to a plan that is not yet optimized. The passes over the syntax tree come
 /// first, then DataFusion's planner, then the passes over its plan.
 pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
-    let bare_names = names::resolve_names(state, &mut statement).await?;
+    let joined = names::resolve_names(state, &mut statement).await?;
     syntax::rewrite(&mut statement)?;
     syntax::time_series::rewrite(&mut statement);
-    let planned = column_names::plan(state, statement).await?;
-    names::stored::check_outer_columns(&planned, &bare_names)?;
+    names::repeated::rewrite(&mut statement, &joined);
+    names::labels::rewrite(&mut statement, state);
+    // Aliases are the texts of expressions, and must not show the rewrite of arrays.
+    syntax::arrays::rewrite(&mut statement);
+    let planned = state.statement_to_plan(statement).await?;
     result_types::check(planned.schema().fields())?;
     let planned = lateral::rewrite(crate::source_types::rewrite(planned)?)?;
     subqueries::check(&planned)?;

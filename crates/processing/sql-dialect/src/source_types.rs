@@ -76,18 +76,6 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(rewritten.data)
 }
 
-/// Returns whether an analyzed plan compares or groups texts as numbers.
-#[must_use]
-pub fn compares_numbers(plan: &LogicalPlan) -> bool {
-    use Function as F;
-    let find = |part: &Expr| match F::of(part) {
-        Some(F::NumberKey | F::Ranked | F::Trimmed) => Ok(TreeNodeRecursion::Stop),
-        _ => Ok(TreeNodeRecursion::Continue),
-    };
-    let found = plan.apply_with_subqueries(|node| node.apply_expressions(|expr| expr.apply(find)));
-    matches!(found, Ok(TreeNodeRecursion::Stop))
-}
-
 fn has_any(fields: &[FieldRef]) -> bool {
     fields.iter().any(|field| match field.data_type() {
         DataType::Struct(inner) => has_any(inner),

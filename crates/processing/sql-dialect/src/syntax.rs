@@ -64,7 +64,7 @@ pub(crate) fn standard_sql(statement: &mut Statement) -> Option<&mut Sql> {
 }
 
 /// Returns the names that a part of a statement uses as columns.
-fn column_names(part: &impl Visit) -> HashSet<String> {
+pub(crate) fn column_names(part: &impl Visit) -> HashSet<String> {
     let mut columns = HashSet::new();
     let ControlFlow::Continue(()) = walk_expressions(part, |expr| {
         columns.extend(match expr {
@@ -122,10 +122,8 @@ impl VisitorMut for Rewriter {
                 query.order_by.as_mut().map(|order| &mut order.kind)
         {
             named_windows::resolve(keys, &select.named_window)?;
-            let hidden = sort_keys::hidden_columns(select);
-            keys.iter_mut()
-                .try_for_each(|key| sort_keys::rewrite(&mut key.expr, select, &hidden))?;
         }
+        sort_keys::rewrite(query).map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
         using::rewrite(query).map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 
@@ -136,6 +134,7 @@ impl VisitorMut for Rewriter {
 
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
         select.projection.iter_mut().for_each(calls::unnest_rows);
+        sort_keys::name_inputs(select);
         named_windows::rewrite(select)
     }
 

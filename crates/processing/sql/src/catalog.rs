@@ -81,7 +81,7 @@ impl SchemaProvider for PublicSchema {
         };
         if let Some(spec) = self.0.materialized.spec(name) {
             let view = ViewTable::new(self.0.clone(), view, spec)?;
-            self.0.note_sampled(&view.table.layout)?;
+            self.0.note_sampled(&view.table.layout);
             return Ok(Some(Arc::new(view)));
         }
         let mut layout =
@@ -92,7 +92,7 @@ impl SchemaProvider for PublicSchema {
         } else if rows == Rows::Valid && self.0.bindings.is_continuous.load(Ordering::Relaxed) {
             layout = layout.with_present_columns(FormerValues::RefuseSelected);
         }
-        self.0.note_sampled(&layout)?;
+        self.0.note_sampled(&layout);
         if self.0.bindings.adds_value.load(Ordering::Relaxed) && self.0.lacks_value(name) {
             layout = layout.with_value();
         }

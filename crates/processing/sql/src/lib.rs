@@ -67,6 +67,7 @@ pub use table_references::Purpose;
 pub use topic::primary_key::{is_sql_table, primary_key};
 pub use uncommitted::{EXCLUDED, Tail, Uncommitted};
 pub use user_function::{SqlFunction, SqlFunctions};
+pub use view::health::OUT_OF_DATE;
 pub use view::{
     Follower, Lineage, OwnedSchema, StateSpec, ViewCreation, ViewSpec, decide as decide_view,
     refuse_if_read,

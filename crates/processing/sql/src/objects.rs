@@ -1,15 +1,14 @@
 //! Streams, views and SQL functions as kinds of objects.
 
-use crate::StreamSpec;
 use crate::stream::header::Header;
-use millstream_schema::Forms;
+use crate::{SqlFunction, StreamSpec};
 use millstream_schema::keyword::view_types;
 use millstream_task::object::Flow;
 use millstream_task::object::{
     About, Finding, FindingKind, Footprint, ObjectId, ObjectKind, Registry, Repeats,
 };
-use millstream_task::{DeploymentKind, DeploymentStatus};
-use serde_json::Value;
+use millstream_task::{Author, DeploymentSpec, DeploymentStatus};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 const VIEW: &str = "view";
@@ -26,15 +25,12 @@ pub fn register(kinds: Registry) -> Registry {
 }
 
 /// Returns the footprint of a stream or a materialized view.
-pub(crate) fn footprint(name: &str, spec: &Value) -> Footprint {
-    let repeats = match spec["state"].is_null() {
+pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
+    let repeats = match spec.state.is_none() {
         true => Repeats::Pass,
         false => Repeats::Skip,
     };
-    let repeats = repeats.unless_processed(spec);
-    let Ok(spec) = StreamSpec::from_value(spec) else {
-        return Footprint::unknown(name);
-    };
+    let repeats = repeats.unless_processed(spec.repeats);
     let mut footprint = Footprint {
         inputs: spec.inputs().to_vec(),
         outputs: vec![spec.output.clone()],
@@ -64,8 +60,7 @@ pub(crate) fn footprint(name: &str, spec: &Value) -> Footprint {
     }
     footprint.behavior = Flow {
         columns: spec.columns(),
-        // Only a view in today's forms can be compared with a new one.
-        types: match spec.view.is_some() && spec.forms == Forms::Row {
+        types: match spec.view.is_some() {
             true => view_types(&spec.schema),
             false => BTreeMap::new(),
         },
@@ -88,18 +83,20 @@ struct Continuous {
 }
 
 impl ObjectKind for Continuous {
+    type Spec = StreamSpec;
+
     fn about(&self) -> About {
-        let about = About::of_tasks(DeploymentKind::Stream, "streams", &[]);
+        let about = About::of_tasks(StreamSpec::KIND, "streams", &[]);
         let noun = if self.is_view { VIEW } else { about.noun };
         About { noun, ..about }
     }
 
-    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
+    fn footprint(&self, name: &str, spec: &StreamSpec) -> Footprint {
         footprint(name, spec)
     }
 
-    fn has(&self, spec: &Value) -> bool {
-        spec["view"].is_object() == self.is_view
+    fn has(&self, spec: &StreamSpec) -> bool {
+        spec.view.is_some() == self.is_view
     }
 
     fn findings(&self, status: &DeploymentStatus) -> Vec<Finding> {
@@ -115,16 +112,26 @@ impl ObjectKind for Continuous {
     }
 }
 
+/// Stored form of a `CREATE VIEW` statement.
+#[derive(Serialize, Deserialize)]
+pub struct PlainViewSpec {
+    /// Query after `AS`.
+    pub query: String,
+    pub author: Option<Author>,
+}
+
 struct PlainViews;
 
 impl ObjectKind for PlainViews {
+    type Spec = PlainViewSpec;
+
     fn about(&self) -> About {
         About::of_settings(VIEW, "sql-view", "")
     }
 
-    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
+    fn footprint(&self, name: &str, spec: &PlainViewSpec) -> Footprint {
         Footprint {
-            query: spec["query"].as_str().map(str::to_owned),
+            query: Some(spec.query.clone()),
             ..Footprint::named(name)
         }
     }
@@ -133,6 +140,8 @@ impl ObjectKind for PlainViews {
 struct Signatures;
 
 impl ObjectKind for Signatures {
+    type Spec = SqlFunction;
+
     fn about(&self) -> About {
         About {
             is_referenced: true,
@@ -140,9 +149,9 @@ impl ObjectKind for Signatures {
         }
     }
 
-    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
+    fn footprint(&self, name: &str, spec: &SqlFunction) -> Footprint {
         let mut footprint = Footprint::named(name);
-        footprint.add_function(spec["function"].as_str().unwrap_or_default(), None);
+        footprint.add_function(&spec.function, None);
         footprint
     }
 }

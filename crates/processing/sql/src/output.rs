@@ -169,7 +169,7 @@ impl Writer {
                 bytes: 0,
                 has_output: false,
             },
-            Format::Json => Self::Json(Encoder::new()),
+            Format::Json => Self::Json(Encoder::for_results()),
             Format::Csv => Self::Csv {
                 header: Some(schema),
             },
@@ -327,7 +327,7 @@ fn flatten(batch: &RecordBatch) -> Result<RecordBatch, Error> {
             columns.push(column.clone());
             continue;
         }
-        let texts = Encoder::new()
+        let texts = Encoder::for_results()
             .texts(field, column.as_ref())
             .map_err(|error| encoding_error(&error))?;
         fields.push(Arc::new(Field::new(field.name(), DataType::Utf8, true)));

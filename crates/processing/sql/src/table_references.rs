@@ -33,6 +33,8 @@ pub enum Purpose {
     Read,
     /// The rows become records. A copy of one table keeps its keys, timestamps and headers.
     Write,
+    /// Like `Write`, and the columns become those of a table.
+    NewTable,
     Stream,
 }
 
@@ -88,9 +90,11 @@ fn rewrite(statement: &mut Statement, context: &Context, purpose: Purpose) -> Re
         ));
     }
     match purpose {
-        Purpose::Write if usage.tables == 1 && !usage.has_distinct => usage.hidden.clear(),
+        Purpose::Write | Purpose::NewTable if usage.tables == 1 && !usage.has_distinct => {
+            usage.hidden.clear()
+        }
         Purpose::Stream => usage.hidden.clear(),
-        Purpose::Read | Purpose::Write => {}
+        Purpose::Read | Purpose::Write | Purpose::NewTable => {}
     }
     let mut rewriter = Rewriter {
         context,

@@ -3,9 +3,11 @@
 pub(crate) mod lifecycle;
 pub(crate) mod shards;
 
+use crate::object::parse_spec;
 use crate::{Error, Span};
 use async_trait::async_trait;
 use millstream_types::BrokerId;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use tokio::sync::watch;
@@ -57,6 +59,63 @@ impl DeploymentKind {
             Self::Delay => "delay",
             Self::Lake => "lake",
         }
+    }
+
+    /// Returns whether a topic's option creates it. It ends with that topic, and no object uses it.
+    #[must_use]
+    pub const fn is_part_of_topic(self) -> bool {
+        matches!(self, Self::Lake)
+    }
+
+    /// Returns whether its progress is in lanes, one for each target, and not in a consumer group.
+    #[must_use]
+    pub const fn has_lanes(self) -> bool {
+        matches!(self, Self::Rule)
+    }
+
+    /// Returns whether it can run as several shards, and have standbys of its state.
+    pub(crate) const fn has_shards(self) -> bool {
+        matches!(self, Self::Function | Self::Stream)
+    }
+
+    /// Returns whether it can be a source that stores positions.
+    pub(crate) const fn has_positions(self) -> bool {
+        matches!(self, Self::Connector | Self::Schedule | Self::Alert)
+    }
+
+    /// Returns whether its input or its output is another system, and not a topic.
+    pub(crate) const fn is_external(self) -> bool {
+        matches!(self, Self::Connector)
+    }
+
+    /// Returns the command that ends its lasting warnings.
+    pub(crate) const fn accept_verb(self) -> &'static str {
+        if self.is_external() {
+            "accept"
+        } else {
+            "accept-loss"
+        }
+    }
+}
+
+/// The typed spec of one kind of deployment.
+pub trait DeploymentSpec: DeserializeOwned {
+    /// Kind of the deployments with this spec.
+    const KIND: DeploymentKind;
+
+    /// Returns the key of the deployment with this name.
+    #[must_use]
+    fn key(name: &str) -> DeploymentKey {
+        DeploymentKey {
+            kind: Self::KIND,
+            name: name.to_owned(),
+        }
+    }
+
+    /// Returns the spec of a deployment, unless it is of another kind or does not parse.
+    #[must_use]
+    fn of(deployment: &Deployment) -> Option<Self> {
+        (deployment.key.kind == Self::KIND).then(|| parse_spec(&deployment.spec).ok())?
     }
 }
 

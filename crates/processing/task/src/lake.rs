@@ -8,7 +8,7 @@ use crate::context::Halt;
 use crate::input::Input;
 use crate::runner::Runner;
 use crate::status::instruments::TaskMetrics;
-use crate::{Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, LakeStatus, State};
+use crate::{Deployment, DeploymentKind, DeploymentSpec, Error, ErrorPolicy, LakeStatus, State};
 use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_runtime::Backoff;
@@ -57,6 +57,10 @@ pub enum LakeRebuild {
     Refused(String),
 }
 
+impl DeploymentSpec for LakeSpec {
+    const KIND: DeploymentKind = DeploymentKind::Lake;
+}
+
 impl LakeSpec {
     /// Returns the spec of a writer that only follows its topic.
     #[must_use]
@@ -66,22 +70,6 @@ impl LakeSpec {
             rebuild: None,
             erasure: None,
         }
-    }
-
-    /// Returns the key of the deployment of a topic.
-    #[must_use]
-    pub fn key(topic: &str) -> DeploymentKey {
-        DeploymentKey {
-            kind: DeploymentKind::Lake,
-            name: topic.to_owned(),
-        }
-    }
-
-    /// Returns the spec of a deployment of this kind.
-    #[must_use]
-    pub fn of(deployment: &Deployment) -> Option<Self> {
-        let is_lake = deployment.key.kind == DeploymentKind::Lake;
-        is_lake.then(|| Self::deserialize(&deployment.spec).ok())?
     }
 
     /// Returns the generation after `current`, with this spec.

@@ -11,6 +11,7 @@
 //! ([`Kind`], [`Operator`]), so it does not depend on Wasm, SQL or any external system.
 #![warn(missing_docs)]
 
+mod bisection;
 mod commit;
 mod config;
 mod context;
@@ -18,6 +19,7 @@ mod copies;
 mod deployment;
 mod error;
 mod fan_out;
+pub mod function_spec;
 mod host;
 mod input;
 pub mod keyed;
@@ -36,11 +38,13 @@ mod task;
 mod test_clock;
 mod topic_copy;
 
+pub use bisection::Bisection;
 pub use config::Config;
 pub use copies::{Copies, CopySource, PartitionCopy};
 pub use deployment::shards::{SHARDS_MAX, ShardCounts, check_partitions};
 pub use deployment::{
-    Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, DeploymentStore,
+    Author, Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, DeploymentState,
+    DeploymentStore,
 };
 pub use error::Error;
 pub use fan_out::{FanOutPlan, Filter, Lane, ORIGIN_HEADERS, Selector, Span, TARGET_HEADER};

@@ -5,22 +5,27 @@
 //! objects with their footprints, so that other features need no list of kinds.
 
 mod effects;
+mod erased;
 mod flow;
 mod footprint;
 mod graph;
 mod health;
+mod parse;
 mod repeats;
 
 pub use effects::{Forecast, HARM_PREFIX, Harm, Loss, Refill, Transition, carry};
+pub use erased::AnyKind;
 pub use flow::{Effect, Flow, TopicFact, TopicFacts};
 pub use footprint::{Footprint, texts};
 pub use graph::{Graph, Object, ObjectId};
 pub use health::{Finding, FindingKind, Health, Probe};
+pub use parse::{did_you_mean, parse_spec, with_nearest_field};
 pub use repeats::{RepeatFlow, RepeatPolicy, Repeats, skip_notice};
 
 use crate::{DeploymentKind, DeploymentStatus, Error};
 use async_trait::async_trait;
 use millstream_types::TimestampMs;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -34,15 +39,31 @@ pub const STORED_TIME_AHEAD_MS_MAX: i64 = 300_000;
 /// and must not panic on them.
 #[async_trait]
 pub trait ObjectKind: Send + Sync + 'static {
+    /// Type of its specs. It must parse both what users send and what the node stores.
+    type Spec: DeserializeOwned;
+
     /// Describes the kind.
     fn about(&self) -> About;
 
     /// Returns everything that an object with this spec can touch. The rights that its author needs
     /// follow from the result, so no ACL is checked for a topic that is missing here.
-    fn footprint(&self, name: &str, spec: &Value) -> Footprint;
+    fn footprint(&self, name: &str, spec: &Self::Spec) -> Footprint;
+
+    /// Like [`Self::footprint`], for JSON. A spec that does not parse may touch anything.
+    fn footprint_of(&self, name: &str, spec: &Value) -> Footprint {
+        match parse_spec::<Self::Spec>(spec) {
+            Ok(spec) => self.footprint(name, &spec),
+            Err(_) => Footprint::unknown(&self.acl_name(name)),
+        }
+    }
+
+    /// Returns the [`Footprint::acl_name`] of an object, which need not exist.
+    fn acl_name(&self, name: &str) -> String {
+        name.to_owned()
+    }
 
     /// Returns whether a spec that is stored under [`About::stored_as`] is an object of this kind.
-    fn has(&self, spec: &Value) -> bool {
+    fn has(&self, spec: &Self::Spec) -> bool {
         let _ = spec;
         true
     }
@@ -132,7 +153,7 @@ pub struct Registered {
     /// Its properties.
     pub about: About,
     /// Its behavior.
-    pub kind: Box<dyn ObjectKind>,
+    pub kind: Box<dyn AnyKind>,
 }
 
 /// All kinds of a node.
@@ -145,7 +166,7 @@ impl Registry {
     pub fn with(mut self, kind: impl ObjectKind) -> Self {
         self.0.push(Arc::new(Registered {
             about: kind.about(),
-            kind: Box::new(kind),
+            kind: Box::new(erased::Erased(kind)),
         }));
         self
     }
@@ -172,10 +193,10 @@ impl Registry {
     /// Returns the footprint of a spec that is or would be stored under this kind.
     #[must_use]
     pub fn footprint(&self, stored_as: &str, name: &str, spec: &Value) -> Footprint {
-        // Serde also reads a struct from an array, in which a kind would find none of its fields.
-        match self.of_stored(stored_as, spec).filter(|_| spec.is_object()) {
-            Some(known) => known.kind.footprint(name, spec),
-            None => Footprint::unknown(name),
-        }
+        let kinds = self.0.iter();
+        kinds
+            .filter(|one| one.about.stored_as == stored_as)
+            .find_map(|one| one.kind.footprint(name, spec))
+            .unwrap_or_else(|| Footprint::unknown(name))
     }
 }

@@ -166,10 +166,7 @@ impl TaskHandle {
             self.job.repeats.own.repeats != Repeats::Apply || !reading.outputs.is_empty();
         if is_doubtful && needs_marks {
             let key = &self.job.key;
-            let verb = match key.kind {
-                DeploymentKind::Connector => "accept",
-                _ => "accept-loss",
-            };
+            let verb = key.kind.accept_verb();
             let message = format!(
                 "{} was compacted before it was read, so rows that a snapshot has repeated can have been processed twice{}. `millstream {} {verb} {}` ends this warning",
                 self.input.name(),

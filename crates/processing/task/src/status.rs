@@ -10,7 +10,7 @@ mod tests;
 use crate::source::barriers::{Barrier, Barriers};
 use crate::status::error_log::ErrorLog;
 use crate::status::hidden::HiddenOutputs;
-use crate::{Deployment, DeploymentKey, DeploymentKind, Error, Lag, RecordCount, SourceProgress};
+use crate::{Deployment, DeploymentKey, Error, Lag, RecordCount, SourceProgress};
 use millstream_types::{BrokerId, ErrorKind, Offset, TimestampMs};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -484,7 +484,7 @@ impl Progress {
 
     /// Logs an error that does not block the task.
     pub fn log(&self, error: &Error, at: TimestampMs) {
-        self.errors.push(error, at);
+        self.errors.push_skipped(error, at);
     }
 
     pub fn refresh_with(&self, refresh: Refresh) {
@@ -562,7 +562,7 @@ impl StatusBoard {
             commit_requested: Notify::new(),
             barriers: Barriers::default(),
             secrets_version: Mutex::default(),
-            is_active: AtomicBool::new(deployment.key.kind != DeploymentKind::Rule),
+            is_active: AtomicBool::new(!deployment.key.kind.has_lanes()),
         }
     }
 

@@ -11,7 +11,7 @@ use crate::input::Batch;
 use crate::input::guarded::GuardedReader;
 use crate::output::handle::TaskHandle;
 use crate::output::policy;
-use crate::{DeploymentKind, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, State};
+use crate::{Bisection, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, State};
 use millstream_record::Columns;
 use millstream_runtime::Backoff;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
@@ -312,7 +312,7 @@ impl Task {
             return self.write_results(batch, Outcome::default()).await;
         }
         let clock = self.handle.job.context.runtime.clock.clone();
-        let mut waiting: Vec<Range<usize>> = std::iter::once(0..len).collect();
+        let mut waiting = Bisection::new(len);
         loop {
             let started = clock.elapsed();
             let (done, outcome) = self.process(&batch.records, &mut waiting).await?;
@@ -328,7 +328,7 @@ impl Task {
                 self.finish(&part(batch, &done), outcome).await?;
                 self.commit().await?;
             }
-            if waiting.is_empty() {
+            if waiting.next_index().is_none() {
                 return Ok(());
             }
             if self.handle.shutdown.is_requested() {
@@ -356,7 +356,7 @@ impl Task {
         self.handle
             .progress
             .update(|task| task.counts.records_in += processed);
-        if self.handle.job.key.kind == DeploymentKind::Connector {
+        if self.handle.job.key.kind.is_external() {
             let refused = failed.iter().filter(|at| u64::from(**at) < processed);
             let delivered = processed - refused.count() as u64;
             self.handle.report().delivered(delivered);
@@ -407,21 +407,21 @@ impl Task {
         stop.map_or(Ok(()), |(_, error)| Err(Halt::Failed(error)))
     }
 
-    /// Passes ranges of `input` to the operator; the next one is the last of `waiting`. If the
+    /// Passes the parts of `input` that are `waiting` to the operator, in their order. If the
     /// operator fails without naming a record, bisection finds it. That can take hours and yield
     /// gigabytes, so this returns from time to time, with the range that is done and its outcome.
     async fn process(
         &mut self,
         input: &Columns,
-        waiting: &mut Vec<Range<usize>>,
+        waiting: &mut Bisection,
     ) -> Result<(Range<usize>, Outcome), Halt> {
         let clock = self.handle.job.context.runtime.clock.clone();
         let until = clock.elapsed().saturating_add(BISECTION_TIME_MAX);
-        let first = waiting.last().map_or(input.len(), |range| range.start);
+        let first = waiting.next_index().unwrap_or(input.len());
         let mut merged = Outcome::default();
         let mut end = first;
         let mut bytes = 0;
-        while let Some(range) = waiting.pop() {
+        while let Some(range) = waiting.next_part() {
             let attempt = if range.len() == input.len() {
                 self.attempt(input).await?
             } else {
@@ -438,17 +438,13 @@ impl Task {
                     merge(&mut merged, outcome, range.start - first);
                     end = range.end;
                 }
-                Err(error) if range.len() == 1 => {
+                Err(_) if waiting.split(&range) => {}
+                Err(error) => {
                     merged.failures.push(Failure {
                         input: input_position(range.start - first),
                         message: error.message,
                     });
                     end = range.end;
-                }
-                Err(_) => {
-                    let middle = range.start + range.len() / 2;
-                    waiting.push(middle..range.end);
-                    waiting.push(range.start..middle);
                 }
             }
             // Records after a failure are not processed before the failure is resolved: otherwise a

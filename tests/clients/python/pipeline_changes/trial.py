@@ -190,4 +190,4 @@ def losses_in(plan):
 
 def apply_line(losses):
     causes = sorted({loss["cause"] for loss in losses})
-    return f"apply --prune --timeout {TIMEOUT_SECONDS}" + "".join(f" --allow-loss {cause}" for cause in causes)
+    return f"apply --prune --timeout {TIMEOUT_SECONDS}" + "".join(f" --accept-loss {cause}" for cause in causes)

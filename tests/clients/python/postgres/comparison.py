@@ -1,6 +1,6 @@
 """Compares the node's answers with those of the PostgreSQL at the URL in the first argument.
 
-comparison.py URL known            the queries of known_queries.sql
+comparison.py URL known            the queries of known_queries.sql, and the names of stored columns
 comparison.py URL queries 0..500   the generated queries with these seeds
 comparison.py URL views 0..20      the same as materialized views
 """
@@ -20,6 +20,20 @@ from client import eventually
 
 QUERIES_PER_TABLES = 100
 REFUSED_SHARE_MAX = 0.02
+# Queries whose columns get names, each with whether it can be a stream.
+NAMED = [
+    ("id, id + 1, s::varchar(3), n::text, abs(n), trim(s), substr(s, 2), CASE WHEN n > 0 THEN 1 END FROM unnamed", True),
+    ("* FROM (SELECT id::text, upper(s) FROM unnamed) t", True),
+    ("(id + 1)::int, (n + 1)::text, date '2020-01-01', CASE WHEN n > 0 THEN 1 ELSE n END FROM unnamed", True),
+    ("t.*, lower(s) FROM unnamed t", True),
+    ("s, count(*), sum(n), max(id)::text, min(n) + 1 FROM unnamed GROUP BY s", False),
+    ("a.*, m FROM unnamed a JOIN (SELECT n AS m FROM unnamed) b ON id = m", False),
+    ("id + 1, n + 1 FROM unnamed", True),
+    ("id, id::text FROM unnamed", True),
+    ("*, id FROM unnamed", True),
+    ("max(id), max(n) FROM unnamed", False),
+    ("a.id, b.id FROM unnamed a JOIN unnamed b ON a.id = b.n", False),
+]
 
 set_json_loads(lambda text: ("json", frozen(json.loads(text, parse_float=Decimal))))
 node, postgres = psycopg.connect(autocommit=True), psycopg.connect(sys.argv[1], autocommit=True)
@@ -125,6 +139,27 @@ def known():
                     compare(kind, sql, False, answer, False)
 
 
+def stored_names(connection, noun, name, query):
+    """Returns the columns of a new object without those of every topic, or the SQLSTATE of its refusal."""
+    try:
+        connection.execute(f"CREATE {noun} {name} AS SELECT {query}")
+    except psycopg.Error as error:
+        return error.sqlstate
+    columns = connection.execute(f"SELECT * FROM {name}").description
+    connection.execute(f"DROP {noun} {name}")
+    return [column.name for column in columns if not column.name.startswith("_")]
+
+
+def names():
+    both("CREATE TABLE unnamed (id bigint, n bigint, s text)")
+    for query, is_stream in NAMED:
+        expected = stored_names(postgres, "VIEW", "named", query)
+        for noun in ["VIEW", "MATERIALIZED VIEW", "TABLE"] + ["STREAM"] * is_stream:
+            found = stored_names(node, noun, f"named_{next(numbers)}", query)
+            if found != expected:
+                report(noun, query, f"found {found}\n    expected {expected}")
+
+
 def generated(seeds, answer):
     invalid = 0
     for seed in seeds:
@@ -145,6 +180,7 @@ def generated(seeds, answer):
 
 
 if sys.argv[2] == "known":
+    names()
     known()
 else:
     generated(range(*map(int, sys.argv[3].split(".."))), by_view if sys.argv[2] == "views" else by_query)

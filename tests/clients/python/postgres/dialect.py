@@ -56,20 +56,6 @@ db.lists("SELECT _offset FROM logs WHERE _value->>'level' = 'ERROR'", [1])
 db.run("INSERT INTO copies (_key) SELECT _value FROM logs WHERE _offset IN (0, 2)")
 db.lists("SELECT _key FROM copies ORDER BY _offset", ["\\x" + b"ERROR caf\xe9".hex(), "ERROR \\xe9"])
 
-# Stored views are planned again at every start, and must get the names of 0.1.0.
-for number, (query, names) in enumerate([
-    ("id, count(*), max(d::numeric(30, 0)::text) FROM large GROUP BY id", ["id", "count(*)", "max(large.d)"]),
-    ("max(id), max(id::text) FROM large", ["max(id)", "max(id::TEXT)"]),
-    ("* FROM (SELECT id::text, abs(id) FROM large) s", ["large.id", "abs(large.id)"]),
-    ("a.*, city FROM large a JOIN cities b ON a.id = b.id", ["id", "d", "city"]),
-]):
-    db.run(f"CREATE VIEW named_{number} AS SELECT {query}")
-    same([column.name for column in db.run(f"SELECT * FROM named_{number}").description], names)
-
-# In PostgreSQL, these queries would use the columns "large.id" and "count(*)" of the views.
-for query in ["cities NATURAL JOIN named_2", "named_0 NATURAL JOIN (SELECT 1 AS count) one", "cities WHERE id IN (SELECT id FROM named_2)"]:
-    db.fails(f"SELECT * FROM {query}", "22000", "name that column with AS")
-db.lists("""SELECT city FROM cities c WHERE EXISTS (SELECT 1 FROM named_2 WHERE "large.id" = c.id::text)""", ["Oslo"])
 db.gives("SELECT id, (SELECT id FROM large l WHERE l.id = c.id + 1) FROM cities c", [(2, 3)])
 db.lists("SELECT city FROM large NATURAL JOIN latest(cities)", ["Oslo"])
 

@@ -58,6 +58,23 @@ SELECT DISTINCT ON (lower) lower(item), n FROM sold ORDER BY lower, n
 SELECT max(n) FROM sold UNION SELECT 3 ORDER BY max
 SELECT s.count, max FROM (SELECT count(*), max(n) FROM sold GROUP BY shop) s WHERE count > 1 -- view
 WITH a AS (SELECT upper(item), n::text FROM sold), b AS (SELECT * FROM a) SELECT upper, n FROM b -- view, stream
+CREATE VIEW top_sale AS SELECT n::text, shop FROM sold GROUP BY n, shop ORDER BY -n * count(*), shop LIMIT 1
+SELECT n, shop FROM top_sale
+SELECT -n AS n FROM sold GROUP BY n ORDER BY n * count(*) LIMIT 1
+SELECT -n AS n FROM sold ORDER BY n * (SELECT 1) LIMIT 1
+SELECT -n AS n FROM (SELECT n + 0 AS n FROM sold) s GROUP BY n HAVING n > 5
+SELECT DISTINCT ON (shop) shop, n::text AS n FROM sold ORDER BY shop, n + 1
+SELECT count(*) OVER x p, count(*) OVER y q FROM sold WINDOW x AS (PARTITION BY n), y AS (PARTITION BY n::text)
+SELECT max(ALL n) x, max(n::text) y FROM sold
+SELECT max(+n) x, max(n::text) y FROM sold
+SELECT max(substr(item, 2, 1)) x, max(substring(item::varchar, 2, 1)) y FROM sold
+SELECT *, 1 FROM (SELECT 1) x
+WITH x AS (SELECT count(*) FROM sold) SELECT *, count(*) FROM x GROUP BY 1
+SELECT -shop AS n FROM sold ORDER BY n + 1, shop LIMIT 1
+SELECT -shop AS n FROM sold ORDER BY -n, shop LIMIT 1
+CREATE VIEW per_shop AS SELECT shop::bigint, count(*) FROM sold GROUP BY 1
+SELECT city, count FROM sites NATURAL JOIN per_shop -- view
+SELECT city FROM sites WHERE shop IN (SELECT shop FROM per_shop WHERE count > 1)
 SELECT shop FROM sites WHERE shop IN (SELECT shop FROM (SELECT shop::int FROM sold) s)
 SELECT u FROM sold a, unnest(ARRAY[a.shop, a.n % 3]) u -- view, stream
 SELECT a.*, n, city FROM sold a JOIN sites b ON a.shop = b.shop

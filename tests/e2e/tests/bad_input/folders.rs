@@ -87,7 +87,6 @@ fn foreign_data_folder_is_refused_and_unchanged() {
     assert!(other.stop());
     let data = other.data();
     foreign_meta_properties_are_refused(&data);
-    an_older_format_is_refused(&data);
     // A metadata log of a future version.
     let log = std::fs::read_dir(data.join("metadata"))
         .unwrap()
@@ -115,28 +114,6 @@ fn foreign_data_folder_is_refused_and_unchanged() {
     );
     bystander.assert_unaffected(&node);
     assert!(node.stop());
-}
-
-fn an_older_format_is_refused(data: &Path) {
-    let state = data.join("metadata/quorum-state");
-    let was = std::fs::read(&state).unwrap();
-    std::fs::write(&state, "{\"version\":1}\n9906ed9a\n").unwrap();
-    let files = || {
-        let mut find = Command::new("find");
-        let listed = find.arg(data).args(["-printf", "%p %s %T@\n"]).output();
-        String::from_utf8(listed.unwrap().stdout).unwrap()
-    };
-    let before = files();
-    let words = [
-        data.to_str().unwrap(),
-        "has format 1",
-        "reads only format 2",
-        "with an empty data folder",
-    ];
-    assert_serve_fails(data, ANY, ANY, 1, &words);
-    assert!(before.contains("quorum-state"), "{before}");
-    assert_eq!(files(), before);
-    std::fs::write(&state, was).unwrap();
 }
 
 fn foreign_meta_properties_are_refused(data: &Path) {

@@ -70,7 +70,7 @@ fn a_renamed_step_replays_only_as_a_named_loss() {
             declare(new, "").harms(),
             harmed.map(|one| format!("{new} duplicates {one}"))
         );
-        let apply = format!("apply --prune --allow-loss {old}");
+        let apply = format!("apply --prune --accept-loss {old}");
         folder.expect(&apply, 1, &["from = \"latest\"", "nothing was changed"]);
         declare(new, "from = 'latest'").expect(
             "apply",
@@ -129,7 +129,7 @@ fn a_renamed_column_of_a_stream_does_not_empty_the_totals() {
     };
     assert_eq!(renamed("amount", "amount").harms(), lost);
     renamed("amount AS cents", "coalesce(cents, amount)")
-        .converge("apply --prune --allow-loss stream/paid");
+        .converge("apply --prune --accept-loss stream/paid");
     renamed("amount AS cents, 1 AS one", "coalesce(cents, amount)").converge("apply");
     assert_eq!(renamed("amount AS cents, 1 AS one", "cents").harms(), lost);
 }

@@ -100,7 +100,7 @@ pub fn killed_applies_converge(folder: &Folder<'_>, steps: usize, mut expires: b
              CREATE MATERIALIZED VIEW k_top AS SELECT buyer, n FROM k_{version}_counts;"
         );
         folder.write("sql/k.sql", sql);
-        let apply = "apply --prune --allow-loss topic/k_a,bus/k_a,view/k_a_counts,view/k_top";
+        let apply = "apply --prune --accept-loss topic/k_a,bus/k_a,view/k_a_counts,view/k_top";
         let mut kills = 0;
         while kill_after(folder, apply, steps) {
             kills += 1;

@@ -215,8 +215,8 @@ fn samples_are_deleted(folder: &Folder<'_>) {
     std::fs::remove_dir_all(folder.path.join("schemas")).unwrap();
     folder.declare("");
     folder.expect("apply --prune", 1, &["queue/jobs", "its messages"]);
-    let members = texts(&folder.document()["members"]).join(" --allow-loss ");
-    folder.expect(&format!("apply --prune --allow-loss {members}"), 0, &[]);
+    let members = texts(&folder.document()["members"]).join(" --accept-loss ");
+    folder.expect(&format!("apply --prune --accept-loss {members}"), 0, &[]);
     until_rows(
         folder,
         "SELECT name FROM system.objects WHERE kind <> 'bus'",
@@ -350,7 +350,7 @@ fn changes_of_queues_are_checked_first(folder: &Folder<'_>) {
     }
     assert_eq!(folder.get("/v1/queues/q")["waiting"], 1);
     folder.declare("[queue.q]\ntopic = 'old'");
-    folder.converge("apply --allow-loss queue/q");
+    folder.converge("apply --accept-loss queue/q");
     assert_eq!(folder.get("/v1/queues/q")["waiting"], 1_000);
 }
 

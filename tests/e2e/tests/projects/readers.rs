@@ -40,7 +40,7 @@ fn queries_are_compiled_first(folder: &Folder<'_>) {
     folder.expect("wait view/plain", 0, &["1 deployment"]);
     let before = folder.get("/v1/export");
     change("AS amount", "AS total").expect(
-        "apply --allow-loss view/top,view/sums",
+        "apply --accept-loss view/top,view/sums",
         1,
         &["sql/a.sql:3: view/top: ", "amount"],
     );
@@ -52,7 +52,7 @@ fn queries_are_compiled_first(folder: &Folder<'_>) {
     );
     assert_eq!(folder.get("/v1/export"), before);
     change("STREAM large", "MATERIALIZED VIEW large")
-        .converge("apply --prune --allow-loss stream/large,rule/large");
+        .converge("apply --prune --accept-loss stream/large,rule/large");
 }
 
 fn readers_of_other_projects_count(writer: &Folder<'_>, reader: &Folder<'_>) {
@@ -73,7 +73,7 @@ fn readers_of_other_projects_count(writer: &Folder<'_>, reader: &Folder<'_>) {
             1,
             &[
                 "! loss: rule/r: it gets no new records in topic/mid",
-                "--allow-loss rule/w",
+                "--accept-loss rule/w",
             ],
         );
     writer.declare("[topic.in]").expect(

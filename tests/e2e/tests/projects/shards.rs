@@ -21,8 +21,8 @@ fn diff_names_other_numbers_of_shards_and_partitions() {
     declare(&topic(5), 2).expect("diff", 1, &["function/f", "has 5 partitions"]);
     declare(&topic(9), 3).expect("diff", 1, &["still runs as 2 shards"]);
     declare(&topic(6), 3).expect("diff", 0, &["from shards = 2 to shards = 3"]);
-    folder.expect("apply", 1, &["--allow-loss"]);
-    folder.converge("apply --allow-loss function/f");
+    folder.expect("apply", 1, &["--accept-loss"]);
+    folder.converge("apply --accept-loss function/f");
 }
 
 #[test]

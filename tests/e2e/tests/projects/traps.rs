@@ -23,14 +23,14 @@ pub fn only_own_options_of_a_topic_count(folder: &Folder<'_>) {
     folder.expect(
         "apply",
         1,
-        &["! loss: records older than 7 days", "--allow-loss topic/a"],
+        &["! loss: records older than 7 days", "--accept-loss topic/a"],
     );
     let row: Value = serde_json::from_str(&folder.expect("diff -o json", 0, &[])).unwrap();
     assert_eq!(
         row["fields"],
         json!([{"path": "retention.ms", "old": "-1", "new": null}])
     );
-    folder.converge("apply --allow-loss topic/a");
+    folder.converge("apply --accept-loss topic/a");
     folder.declare("[topic.a]\npartitions = 1");
     folder.expect("diff", 1, &["project.toml:2: topic/a: it has 2 partitions"]);
 }
@@ -81,7 +81,7 @@ pub fn schemas_are_compared_by_meaning(folder: &Folder<'_>) {
     write(second.to_string()).converge("apply");
     write(first.to_string()).expect("apply", 1, &["it equals version 1, but the latest is 2"]);
     std::fs::remove_dir_all(folder.path.join("schemas")).unwrap();
-    folder.expect("apply --prune", 1, &["--allow-loss schema/users-value"]);
+    folder.expect("apply --prune", 1, &["--accept-loss schema/users-value"]);
 }
 
 pub fn no_secret_is_shown(folder: &Folder<'_>) {
@@ -124,7 +124,7 @@ pub fn projects_keep_apart(one: &Folder<'_>, two: &Folder<'_>) {
     one.declare("[topic.foreign]\npartitions = 3");
     one.expect("apply", 1, &["belongs to no project", "needs --adopt"]);
     one.declare("")
-        .converge("apply --prune --allow-loss topic/first");
+        .converge("apply --prune --accept-loss topic/first");
     one.root().expect(404, "GET /v1/topics/first");
     assert_eq!(one.get("/v1/topics/foreign")["partitions"], 2);
     one.get("/v1/topics/shared");
@@ -148,7 +148,7 @@ pub fn a_rename_is_a_loss(folder: &Folder<'_>) {
         &["! loss: its progress", "nothing was changed"],
     );
     folder.root().expect(404, "GET /v1/functions/new");
-    let applied = folder.converge("apply --prune --allow-loss function/old");
+    let applied = folder.converge("apply --prune --accept-loss function/old");
     assert!(applied.starts_with("- function/old"), "{applied}");
     // A pause stays, and is not waited for.
     folder.expect("function pause new", 0, &[]);
@@ -185,7 +185,7 @@ pub fn readers_follow_a_changed_view(folder: &Folder<'_>) {
     folder.rows("INSERT INTO sales VALUES ('ada', 7), ('bob', 2)");
     declare("buyer", 5).expect("diff", 0, &["~ view/counted", "? view/sums"]);
     folder.expect("apply", 1, &["! loss: rule/sums: old rows of topic/sums"]);
-    folder.converge("apply --allow-loss view/sums");
+    folder.converge("apply --accept-loss view/sums");
     assert_eq!(folder.rows("SELECT * FROM top"), ["ada,7"]);
     let plan = declare("customer", 5).expect(
         "apply",
@@ -193,13 +193,13 @@ pub fn readers_follow_a_changed_view(folder: &Folder<'_>) {
         &["- rule/sums", "+ rule/sums", "nothing was changed"],
     );
     let losses = plan
-        .split_once("--allow-loss ")
+        .split_once("--accept-loss ")
         .unwrap()
         .1
         .lines()
         .next()
         .unwrap();
-    folder.converge(&format!("apply --allow-loss {losses},view/top"));
+    folder.converge(&format!("apply --accept-loss {losses},view/top"));
     assert_eq!(folder.rows("SELECT * FROM top"), ["ada,7"]);
     assert_eq!(folder.rows("SELECT customer FROM sums"), ["ada"]);
 }

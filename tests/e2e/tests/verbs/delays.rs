@@ -128,7 +128,7 @@ fn project(shell: &Shell<'_>) {
         "--project",
         &folder,
         "--prune",
-        "--allow-loss",
+        "--accept-loss",
         "rule/remind",
     ];
     let refusal = shell.run_with_input(&prune, "");
@@ -137,6 +137,6 @@ fn project(shell: &Shell<'_>) {
         !refusal.status.success() && printed.contains("waiting records: 1"),
         "{printed}"
     );
-    shell.ok(&[&prune[..], &["--allow-loss", "delay/mails"]].concat());
+    shell.ok(&[&prune[..], &["--accept-loss", "delay/mails"]].concat());
     assert!(shell.rows(&words("delay list")).is_empty());
 }

@@ -23,7 +23,7 @@ pub fn all(shell: &Shell<'_>) {
         &vars,
         "--prune",
         "--adopt",
-        "--allow-loss",
+        "--accept-loss",
         "topic/orders",
     ];
     shell.ok(&[&["apply", "--no-wait", "--timeout", "120"], &scope[..]].concat());

@@ -30,7 +30,7 @@ fn invalid_statements_suggest_a_fix() {
         shop.refuses(&format!("CREATE MATERIALIZED VIEW {head} {COUNT}"), words);
     }
     shop.refuses(
-        "CREATE MATERIALIZED VIEW x WITH (format = 'avro') AS SELECT count(*) FROM orders",
+        "CREATE MATERIALIZED VIEW x WITH (format = 'avro') AS SELECT count(*) + 1 FROM orders",
         "with AS",
     );
     shop.refuses(

@@ -3,7 +3,7 @@
 use millstream_connect::testing::{TestNode, key, merged, setup_context};
 use millstream_connect::{Connector, ConnectorTypes, Finding, Phase};
 use millstream_connector_database::testing::{Database, Engine};
-use millstream_connector_mysql::MysqlSource;
+use millstream_connector_mysql::mysql_source;
 use millstream_task::{DeploymentStatus, Host, ResetTo, State};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ impl Shop {
     }
 
     fn on(server: Server, name: &'static str) -> Self {
-        let mut node = TestNode::new(ConnectorTypes::default().with_source(MysqlSource));
+        let mut node = TestNode::new(ConnectorTypes::default().with_source(mysql_source()));
         let folder = match &server {
             Server::Shared(server) => server.folder(),
             Server::Exclusive(server) => server.folder(),
@@ -135,7 +135,7 @@ impl Shop {
 
     pub async fn probe(&self, overrides: Value) -> Vec<Finding> {
         let settings = serde_json::from_value(self.settings(overrides)).unwrap();
-        MysqlSource.probe(&settings, &setup_context()).await
+        mysql_source().probe(&settings, &setup_context()).await
     }
 
     pub async fn stop(&self) {

@@ -5,7 +5,7 @@ use millstream_connect::testing::key;
 use millstream_connect::testing::setup_context;
 use millstream_connect::{Connector, Severity};
 use millstream_connector_database::testing::{Database, Engine};
-use millstream_connector_mysql::MysqlSource;
+use millstream_connector_mysql::mysql_source;
 use millstream_task::State;
 use serde_json::json;
 
@@ -64,7 +64,7 @@ async fn probe_and_discover_name_the_tables() {
     );
 
     let settings = serde_json::from_value(shop.settings(json!({}))).unwrap();
-    let tables = MysqlSource
+    let tables = mysql_source()
         .discover(&settings, &setup_context())
         .await
         .unwrap();

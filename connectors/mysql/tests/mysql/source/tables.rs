@@ -3,7 +3,7 @@
 use super::harness::Shop;
 use millstream_connect::Source;
 use millstream_connect::testing::key;
-use millstream_connector_mysql::MysqlSource;
+use millstream_connector_mysql::mysql_source;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -84,7 +84,7 @@ async fn cascading_key_warns_until_it_is_accepted() {
     shop.start();
     shop.until_warning(&warning).await;
     let settings = serde_json::from_value(shop.settings(json!({}))).unwrap();
-    let accept = |position| Ok(MysqlSource.accept(&settings, position, &[]).unwrap());
+    let accept = |position| Ok(mysql_source().accept(&settings, position, &[]).unwrap());
     shop.host.edit_positions(&key(), accept).await.unwrap();
     shop.host.resume(&key()).await.unwrap();
     shop.sql("UPDATE t SET v = 'c'");
@@ -97,9 +97,10 @@ fn snapshot_finds_tables_without_the_url() {
     let settings = json!({"url": "${env:MILLSTREAM_SECRET_URL}", "tables": "archive.t,t"});
     let settings = serde_json::from_value(settings).unwrap();
     let done = json!({"shape": 1, "copied": 2, "stage": "done"});
-    let position = json!({"log": {}, "changes": 0, "tables": {"archive.t": done, "shop.t": done}});
+    let position =
+        json!({"log": {}, "changes": 0, "time": 0, "tables": {"archive.t": done, "shop.t": done}});
     for name in ["t", "shop.t"] {
-        let changed = MysqlSource.snapshot(&settings, position.clone(), &[name.to_owned()]);
+        let changed = mysql_source().snapshot(&settings, position.clone(), &[name.to_owned()]);
         let tables = &changed.unwrap()["tables"];
         assert_eq!(tables["shop.t"]["stage"], "start");
         assert_eq!(tables["archive.t"]["stage"], "done");

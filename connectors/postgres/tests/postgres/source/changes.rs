@@ -2,7 +2,7 @@
 
 use super::{Pipeline, parse};
 use millstream_connect::{Phase, Source};
-use millstream_connector_postgres::PostgresSource;
+use millstream_connector_postgres::postgres_source;
 use millstream_task_memory::Operation;
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ impl Pipeline {
     async fn snapshot(&self, table: &str) {
         let settings = serde_json::from_value(self.spec(json!({}))["settings"].clone()).unwrap();
         let edit =
-            |position| Ok(PostgresSource.snapshot(&settings, position, &[table.to_owned()])?);
+            |position| Ok(postgres_source().snapshot(&settings, position, &[table.to_owned()])?);
         self.host.edit_positions(&self.key(), edit).await.unwrap();
     }
 }

@@ -3,7 +3,7 @@
 use super::{Pipeline, shared_server};
 use millstream_connect::testing::TestNode;
 use millstream_connect::{ConnectorTypes, Severity};
-use millstream_connector_postgres::PostgresSource;
+use millstream_connector_postgres::postgres_source;
 use millstream_task::{ResetTo, State};
 use millstream_task_memory::Operation;
 use millstream_types::{ClusterId, ErrorKind};
@@ -80,7 +80,7 @@ async fn another_cluster_leaves_the_slot_and_the_publication_alone() {
     const REFUSAL: &str = "another cluster's connector";
     let first = Pipeline::new("shared", TABLE);
     first.start(json!({})).await;
-    let mut node = TestNode::new(ConnectorTypes::default().with_source(PostgresSource));
+    let mut node = TestNode::new(ConnectorTypes::default().with_source(postgres_source()));
     node.cluster = "AAAAAAAAAAAAAAAAAAAAAQ".parse::<ClusterId>().unwrap();
     let second = Pipeline {
         name: first.name,

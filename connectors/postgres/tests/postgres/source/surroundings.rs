@@ -2,7 +2,7 @@
 
 use super::Pipeline;
 use millstream_connect::Source;
-use millstream_connector_postgres::PostgresSource;
+use millstream_connector_postgres::postgres_source;
 use serde_json::json;
 use std::time::Duration;
 
@@ -12,8 +12,10 @@ impl Pipeline {
         let settings = serde_json::from_value(self.spec(json!({}))["settings"].clone()).unwrap();
         let edit = |position| {
             Ok(match is_snapshot {
-                true => PostgresSource.snapshot(&settings, position, &[]).unwrap(),
-                false => PostgresSource.accept(&settings, position, &[]).unwrap(),
+                true => postgres_source()
+                    .snapshot(&settings, position, &[])
+                    .unwrap(),
+                false => postgres_source().accept(&settings, position, &[]).unwrap(),
             })
         };
         self.host.edit_positions(&self.key(), edit).await.unwrap();

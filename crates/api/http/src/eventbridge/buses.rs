@@ -6,7 +6,7 @@ use super::tags::{Tag, TagChange};
 use super::{Answer, AwsError, Call, Named, merged, times};
 use crate::v1::buses::{BusDescription, create_bus, delete_bus, new_topic, require_bus};
 use millstream_access::{Document, Right, Target};
-use millstream_events::Buses;
+use millstream_events::{Buses, RuleSpec};
 use millstream_types::ErrorKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -78,7 +78,7 @@ impl Call {
             .watch()
             .borrow()
             .iter()
-            .any(|one| one.spec["input"]["bus"] == name);
+            .any(|one| RuleSpec::bus_of(one) == Some(name.as_str()));
         if has_rules {
             return Err(AwsError::invalid(format!(
                 "event bus {name:?} still has rules, which `millstream rule list` shows: delete them first"

@@ -6,16 +6,17 @@ use super::arn::{Arn, bus_name};
 use super::events::parse_pattern;
 use super::paging::Listing;
 use super::tags::{Tag, TagChange};
-use super::{Answer, AwsError, Call, items};
+use super::{Answer, AwsError, Call};
 use crate::response::not_found;
 use crate::v1::deployments::{add_defaults, remove};
 use crate::v1::documents::check_name;
 use crate::v1::schedules;
 use millstream_access::{Intent, Right};
 use millstream_events::envelope::ACCOUNT;
-use millstream_task::{Deployment, DeploymentKey, DeploymentKind};
+use millstream_events::{Envelope, Input, RuleSpec, ScheduleSpec};
+use millstream_task::{Deployment, DeploymentKey, DeploymentSpec, StartAt};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::{Value, from_value, json};
 use sha2::{Digest, Sha256};
 
 /// Longest name of a bus that fits into the name of a deployment with that of any rule.
@@ -52,6 +53,25 @@ struct RuleName {
     event_bus_name: Option<String>,
 }
 
+/// A rule that this API has created.
+pub struct Rule {
+    stored: Deployment,
+    /// The stored spec, with the changes of the request.
+    pub spec: RuleSpec,
+}
+
+impl Rule {
+    /// Returns `None` unless this API has created the deployment as a rule of `bus`.
+    fn of(bus: &str, stored: Deployment) -> Option<Self> {
+        let spec = RuleSpec::of(&stored)?;
+        is_own(bus, &stored.key, &spec).then_some(Self { stored, spec })
+    }
+
+    pub fn tags(&self) -> &Value {
+        self.spec.labels.get("tags").unwrap_or(&Value::Null)
+    }
+}
+
 impl Call {
     pub(super) async fn put_rule(&self) -> Answer {
         let input: PutRule = self.input()?;
@@ -64,15 +84,11 @@ impl Call {
         }
         .format();
         let stored = self.node.host.deployment(&key);
-        if stored
-            .as_ref()
-            .is_some_and(|one| name_on(bus, one) != Some(input.name.as_str()))
-        {
-            return Err(taken(&key));
-        }
+        let old = stored.clone().and_then(|one| Rule::of(bus, one));
         // As in EventBridge, only a new rule takes the tags of the request.
-        let tags = match &stored {
-            Some(stored) => stored.spec["labels"]["tags"].clone(),
+        let tags = match &old {
+            Some(old) => old.tags().clone(),
+            None if stored.is_some() => return Err(taken(&key)),
             None => TagChange::adding(input.tags).apply(&Value::Null)?,
         };
         let text = input.event_pattern.filter(|text| !text.is_empty());
@@ -80,21 +96,25 @@ impl Call {
         let scheduled = schedule
             .is_some()
             .then(|| json!({"source": [SCHEDULE_SOURCE], "resources": [arn]}));
-        let mut spec = json!({
-            "input": {"bus": bus}, "envelope": "eventbridge", "from": "latest",
-            "pattern": pattern(text.as_deref(), scheduled)?,
-            "disabled": input.state == Some(RuleState::Disabled),
-            "targets": stored.as_ref().map(|one| items(&one.spec["targets"])).unwrap_or_default(),
-            "labels": {"name": input.name, "arn": arn, "pattern": text, "schedule": schedule,
-                "description": input.description, "role": input.role_arn, "tags": tags},
-        });
+        let pattern = from_value(pattern(text.as_deref(), scheduled)?)?;
+        let labels = json!({"name": input.name, "arn": arn, "pattern": text, "schedule": schedule,
+            "description": input.description, "role": input.role_arn, "tags": tags});
+        let mut spec = serde_json::to_value(RuleSpec {
+            envelope: Envelope::EventBridge,
+            from: Some(StartAt::Latest),
+            disabled: input.state == Some(RuleState::Disabled),
+            targets: old.map(|old| old.spec.targets).unwrap_or_default(),
+            labels: from_value(labels)?,
+            ..RuleSpec::new(Input::Bus(bus.to_owned()), pattern)
+        })?;
         add_defaults(&self.node, &key, bus, &mut spec);
-        self.store_rule(key, stored.as_ref(), spec).await?;
+        self.store_rule(key, stored.as_ref(), from_value(spec)?)
+            .await?;
         Ok(json!({"RuleArn": arn}))
     }
 
     pub(super) fn describe_rule(&self) -> Answer {
-        let mut row = row(&self.named_rule()?);
+        let mut row = row(&self.named_rule()?.spec);
         row["CreatedBy"] = json!(ACCOUNT);
         Ok(row)
     }
@@ -104,10 +124,10 @@ impl Call {
     }
 
     pub(super) async fn set_rule_disabled(&self, is_disabled: bool) -> Answer {
-        let rule = self.named_rule()?;
-        let mut spec = rule.spec.clone();
-        spec["disabled"] = json!(is_disabled);
-        self.store_rule(rule.key.clone(), Some(&rule), spec).await?;
+        let Rule { stored, mut spec } = self.named_rule()?;
+        spec.disabled = is_disabled;
+        self.store_rule(stored.key.clone(), Some(&stored), spec)
+            .await?;
         Ok(json!({}))
     }
 
@@ -117,30 +137,32 @@ impl Call {
         let Some(rule) = self.stored_rule(bus, &input.name) else {
             return Ok(json!({}));
         };
-        self.caller.require_for(Intent::Delete, &rule.key)?;
-        if !items(&rule.spec["targets"]).is_empty() {
+        self.caller.require_for(Intent::Delete, &rule.stored.key)?;
+        if !rule.spec.targets.is_empty() {
             // Terraform's provider knows AWS's sentence, and retries while it removes the targets.
             return Err(AwsError::invalid(format!(
                 "Rule can't be deleted since it has targets: call RemoveTargets for {:?} first",
                 input.name
             )));
         }
-        schedules::delete_of_rule(&self.node, &self.caller, &rule.key).await?;
-        self.delete_deployment(&rule).await?;
+        schedules::delete_of_rule(&self.node, &self.caller, &rule.stored.key).await?;
+        self.delete_deployment(&rule.stored).await?;
         Ok(json!({}))
     }
 
     /// Returns the rule that the request names, if the caller may see it.
-    pub(super) fn named_rule(&self) -> Answer<Deployment> {
+    pub(super) fn named_rule(&self) -> Answer<Rule> {
         let input: RuleName = self.input()?;
         self.visible_rule(bus_name(input.event_bus_name.as_deref()), &input.name)
     }
 
-    pub(super) fn visible_rule(&self, bus: &str, name: &str) -> Answer<Deployment> {
+    pub(super) fn visible_rule(&self, bus: &str, name: &str) -> Answer<Rule> {
         self.visible_bus(Some(bus))?;
-        let rule = self
-            .stored_rule(bus, name)
-            .filter(|rule| self.caller.require_for(Intent::List, &rule.key).is_ok());
+        let rule = self.stored_rule(bus, name).filter(|rule| {
+            self.caller
+                .require_for(Intent::List, &rule.stored.key)
+                .is_ok()
+        });
         rule.ok_or_else(|| {
             not_found(format!("rule {name:?} does not exist on event bus {bus:?}")).into()
         })
@@ -149,22 +171,33 @@ impl Call {
     pub(super) fn page_of_rules(
         &self,
         field: &str,
-        is_wanted: impl Fn(&Deployment) -> bool,
-        row: fn(&Deployment) -> Value,
+        is_wanted: impl Fn(&RuleSpec) -> bool,
+        row: fn(&RuleSpec) -> Value,
     ) -> Answer {
         let listing: Listing = self.input()?;
         let bus = self.visible_bus(listing.event_bus_name.as_deref())?;
         let watch = self.node.host.watch();
         let all = watch.borrow();
-        let rules = all.iter().filter_map(|one| Some((name_on(bus, one)?, one)));
-        let shown = |rule: &Deployment| {
-            (is_wanted(rule) && self.caller.may(Right::Describe(&rule.key.name))).then(|| row(rule))
+        let prefix = key(bus, "").name;
+        let rules = all
+            .iter()
+            .filter_map(|one| Some((one.key.name.strip_prefix(&prefix)?, one)));
+        let shown = |stored: &Deployment| {
+            let rule = RuleSpec::of(stored).filter(|spec| is_own(bus, &stored.key, spec))?;
+            (is_wanted(&rule) && self.caller.may(Right::Describe(&stored.key.name)))
+                .then(|| row(&rule))
         };
         listing.page(field, rules, shown)
     }
 
+    /// Stores changes of a rule that do not affect its schedule.
+    pub(super) async fn update_rule(&self, Rule { stored, spec }: &Rule) -> Answer<()> {
+        self.replace_deployment(stored.key.clone(), Some(stored), json!(spec))
+            .await
+    }
+
     /// Deploys `spec` as the successor of `stored`, unless another request has changed that.
-    pub(super) async fn replace_deployment(
+    async fn replace_deployment(
         &self,
         key: DeploymentKey,
         stored: Option<&Deployment>,
@@ -187,18 +220,19 @@ impl Call {
         &self,
         key: DeploymentKey,
         stored: Option<&Deployment>,
-        spec: Value,
+        rule: RuleSpec,
     ) -> Answer<()> {
         let host = &self.node.host;
+        let spec = json!(rule);
         self.caller.require_for(Intent::Store(&spec), &key)?;
-        self.create_if_default(spec["input"]["bus"].as_str().unwrap_or_default())
+        self.create_if_default(rule.input.bus().unwrap_or_default())
             .await?;
-        let schedule_key = schedules::key_of_rule(&key);
-        let current = schedules::of_rule(&self.node, &key, &spec);
+        let schedule_key = ScheduleSpec::key(&key.name);
+        let current = schedules::of_rule(&self.node, &key, &rule);
         current
             .iter()
             .try_for_each(|one| self.caller.require_for(Intent::Delete, &one.key))?;
-        let wanted = schedule_spec(&spec);
+        let wanted = schedule_spec(&rule).map(|schedule| json!(schedule));
         if let Some(wanted) = &wanted {
             if current.is_none() && host.deployment(&schedule_key).is_some() {
                 return Err(taken(&schedule_key));
@@ -210,7 +244,7 @@ impl Call {
                 host.validate(&schedule_key, wanted.clone()).await?;
             }
         }
-        let wanted = wanted.filter(|_| spec["disabled"] != true);
+        let wanted = wanted.filter(|_| !rule.disabled);
         self.replace_deployment(key, stored, spec).await?;
         match (wanted, current) {
             (Some(wanted), current) => {
@@ -222,9 +256,8 @@ impl Call {
         }
     }
 
-    fn stored_rule(&self, bus: &str, name: &str) -> Option<Deployment> {
-        let stored = self.node.host.deployment(&key(bus, name));
-        stored.filter(|one| name_on(bus, one) == Some(name))
+    fn stored_rule(&self, bus: &str, name: &str) -> Option<Rule> {
+        Rule::of(bus, self.node.host.deployment(&key(bus, name))?)
     }
 
     async fn delete_deployment(&self, stored: &Deployment) -> Answer<()> {
@@ -241,24 +274,23 @@ fn key(bus: &str, rule: &str) -> DeploymentKey {
     } else {
         format!("{bus}.{rule}")
     };
-    DeploymentKey {
-        kind: DeploymentKind::Rule,
-        name,
-    }
+    RuleSpec::key(&name)
 }
 
-fn schedule_spec(rule: &Value) -> Option<Value> {
-    let labels = &rule["labels"];
-    let expression = labels["schedule"].as_str()?;
-    Some(
-        json!({"bus": rule["input"]["bus"], "expression": expression, "source": SCHEDULE_SOURCE, "subject": labels["arn"]}),
-    )
+fn schedule_spec(rule: &RuleSpec) -> Option<ScheduleSpec> {
+    Some(ScheduleSpec {
+        bus: rule.input.bus()?.to_owned(),
+        expression: rule.label("schedule")?.to_owned(),
+        source: Some(SCHEDULE_SOURCE.to_owned()),
+        subject: rule.label("arn").map(str::to_owned),
+        ..ScheduleSpec::default()
+    })
 }
 
-/// Returns EventBridge's name of a deployment, if this API has created it as a rule of `bus`.
-fn name_on<'a>(bus: &str, stored: &'a Deployment) -> Option<&'a str> {
-    let name = stored.spec["labels"]["name"].as_str()?;
-    (stored.spec["input"]["bus"] == bus && stored.key == key(bus, name)).then_some(name)
+/// Returns whether this API has created a rule on `bus`.
+fn is_own(bus: &str, stored: &DeploymentKey, rule: &RuleSpec) -> bool {
+    let name = rule.label("name");
+    rule.input.bus() == Some(bus) && name.is_some_and(|name| *stored == key(bus, name))
 }
 
 fn pattern(text: Option<&str>, scheduled: Option<Value>) -> Answer {
@@ -283,16 +315,11 @@ fn taken(key: &DeploymentKey) -> AwsError {
     ))
 }
 
-fn row(rule: &Deployment) -> Value {
-    let labels = &rule.spec["labels"];
-    let state = if rule.spec["disabled"] == true {
-        "DISABLED"
-    } else {
-        "ENABLED"
-    };
+fn row(rule: &RuleSpec) -> Value {
+    let state = if rule.disabled { "DISABLED" } else { "ENABLED" };
     json!({
-        "Name": labels["name"], "Arn": labels["arn"], "EventBusName": rule.spec["input"]["bus"],
-        "EventPattern": labels["pattern"], "ScheduleExpression": labels["schedule"], "State": state,
-        "Description": labels["description"], "RoleArn": labels["role"],
+        "Name": rule.label("name"), "Arn": rule.label("arn"), "EventBusName": rule.input.bus(),
+        "EventPattern": rule.label("pattern"), "ScheduleExpression": rule.label("schedule"),
+        "State": state, "Description": rule.label("description"), "RoleArn": rule.label("role"),
     })
 }

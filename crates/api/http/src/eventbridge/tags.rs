@@ -38,9 +38,7 @@ impl Call {
         let Tagged { arn } = self.input()?;
         let stored = match Arn::parse(&arn) {
             Some(Arn::Bus(name)) => self.bus_document(self.visible_bus(Some(name))?).labels,
-            Some(Arn::Rule { bus, name }) => {
-                self.visible_rule(bus, name)?.spec["labels"]["tags"].clone()
-            }
+            Some(Arn::Rule { bus, name }) => self.visible_rule(bus, name)?.tags().clone(),
             _ => return Err(without_tags(&arn)),
         };
         let tags = stored.as_object().into_iter().flatten();
@@ -60,11 +58,10 @@ impl Call {
                 self.alter_bus(document).await?;
             }
             Some(Arn::Rule { bus, name }) => {
-                let rule = self.visible_rule(bus, name)?;
-                let mut spec = rule.spec.clone();
-                spec["labels"]["tags"] = change.apply(&rule.spec["labels"]["tags"])?;
-                self.replace_deployment(rule.key.clone(), Some(&rule), spec)
-                    .await?;
+                let mut rule = self.visible_rule(bus, name)?;
+                let tags = change.apply(rule.tags())?;
+                rule.spec.labels.insert("tags".to_owned(), tags);
+                self.update_rule(&rule).await?;
             }
             _ => return Err(without_tags(&arn)),
         }

@@ -16,7 +16,7 @@ use axum::response::Response;
 use millstream_access::Caller;
 use millstream_events::Webhook;
 use millstream_operations::Components;
-use millstream_task::{DeploymentKey, DeploymentKind, Error, Host, LoggedError};
+use millstream_task::{DeploymentKey, DeploymentKind, DeploymentSpec, Error, Host, LoggedError};
 use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -123,10 +123,7 @@ pub async fn forward(
 fn destination(node: &Node, method: &Method, path: &str) -> Destination {
     let segments: Vec<&str> = path.splitn(6, '/').collect();
     if let ["", "v1", "links", name, ..] = segments[..] {
-        return Destination::Owner(DeploymentKey {
-            kind: DeploymentKind::Connector,
-            name: name.to_owned(),
-        });
+        return Destination::Owner(millstream_connect::Spec::key(name));
     }
     let ["", "v1", resource, name, action] = segments[..] else {
         return Destination::Any;

@@ -3,7 +3,7 @@
 
 use super::{Answer, Call, attributes};
 use millstream_access::Right;
-use millstream_events::{Delay, WorkQueue};
+use millstream_events::{Delay, DelaySpec, WorkQueue};
 use millstream_operations::QueueRef;
 use millstream_task::StartAt;
 use serde_json::json;
@@ -46,9 +46,11 @@ impl Call {
                 true => node.access.now_ms().to_string(),
                 false => "earliest".to_owned(),
             };
-            node.host
-                .deploy_after(None, key, json!({"from": from}), None)
-                .await?;
+            let spec = DelaySpec {
+                from: Some(from),
+                ..DelaySpec::default()
+            };
+            node.host.deploy_after(None, key, json!(spec), None).await?;
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
 use millstream_access::Caller;
 use millstream_events::{QueueSpec, WorkQueue};
-use serde::Deserialize;
+use millstream_task::object::parse_spec;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub fn routes() -> Api {
 /// Checks the name and the spec of a queue, and returns the spec with all defaults.
 pub fn complete(name: &str, spec: &Value) -> ApiResult<QueueSpec> {
     check_name(name)?;
-    let spec = QueueSpec::deserialize(spec)
+    let spec: QueueSpec = parse_spec(spec)
         .map_err(|error| invalid(format!("the spec of the queue is invalid: {error}")))?;
     if spec.max_receives.is_some() && spec.dead_letter_queue.is_none() {
         return Err(invalid(format!(

@@ -7,7 +7,7 @@ use super::{Answer, AwsError, Call, DELAY_SECONDS, WRITE, within};
 use crate::v1::buses::event_id;
 use crate::v1::queues::Queue;
 use millstream_access::{Proof, Transfer};
-use millstream_events::{Delay, WorkQueue};
+use millstream_events::{Delay, DelaySpec, WorkQueue};
 use millstream_operations::{MESSAGE_ID_HEADER, MESSAGE_SENT_HEADER};
 use millstream_record::Columns;
 use millstream_task::Error;
@@ -147,11 +147,15 @@ impl Call {
     async fn delay_topic(&self, queue: &Queue) -> Result<TopicId, Error> {
         if queue.delay(&self.node).is_none() {
             let key = Delay::key(&queue.topic);
-            let spec = match self.node.topics.is_copy(&queue.topic) {
-                true => json!({"from": "earliest"}),
-                false => json!({}),
+            let is_copy = self.node.topics.is_copy(&queue.topic);
+            let spec = DelaySpec {
+                from: is_copy.then(|| "earliest".to_owned()),
+                ..DelaySpec::default()
             };
-            self.node.host.deploy_after(None, key, spec, None).await?;
+            self.node
+                .host
+                .deploy_after(None, key, json!(spec), None)
+                .await?;
         }
         let name = Delay::topic(&queue.topic);
         let topic = self.node.topics.topic(&name);

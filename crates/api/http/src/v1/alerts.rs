@@ -11,7 +11,7 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Intent};
 use millstream_events::{AlertSpec, Alerts, Buses, SYSTEM_BUS};
 use millstream_operations::Format;
-use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, Error};
+use millstream_task::{Deployment, DeploymentSpec, DeploymentStatus, Error};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub fn routes() -> Api {
 
 /// Adds the masked spec and the firing keys to the list entry of an alert.
 pub fn extend_row(node: &Node, stored: &Deployment, status: &DeploymentStatus, row: &mut Value) {
-    if stored.key.kind == DeploymentKind::Alert {
+    if stored.key.kind == AlertSpec::KIND {
         let position = status.tasks.first().and_then(|task| task.position.as_ref());
         row["firing"] = json!(Alerts::firing(position));
         row["spec"] = node.host.masked_spec(stored.key.kind, &stored.spec);
@@ -40,10 +40,7 @@ async fn create(
     Extension(caller): Extension<Caller>,
     mut body: JsonBody<Deploy>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
-    let key = DeploymentKey {
-        kind: DeploymentKind::Alert,
-        name: body.0.name.clone(),
-    };
+    let key = AlertSpec::key(&body.0.name);
     add_defaults(&node, &key, &key.name, &mut body.0.spec);
     caller.require_for(Intent::Store(&body.0.spec), &key)?;
     node.host.validate(&key, body.0.spec.clone()).await?;

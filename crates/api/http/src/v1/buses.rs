@@ -10,9 +10,8 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::{Extension, Json};
 use millstream_access::{Caller, DocumentKind, Right, Target, Transfer};
-use millstream_events::Buses;
+use millstream_events::{Buses, RuleSpec};
 use millstream_operations::NewTopic;
-use millstream_task::DeploymentKind;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -222,20 +221,16 @@ fn missing(name: &str) -> ApiError {
 }
 
 async fn rows(node: &Node) -> Vec<Value> {
-    let rules: Vec<Value> = node
+    let rules: Vec<String> = node
         .host
         .watch()
         .borrow()
         .iter()
-        .filter(|one| one.key.kind == DeploymentKind::Rule)
-        .map(|one| one.spec["input"]["bus"].clone())
+        .filter_map(|one| RuleSpec::bus_of(one).map(str::to_owned))
         .collect();
     let row = |topic: millstream_operations::TopicRow| {
         let name = node.buses.bus_of(&topic.name)?;
-        let count = rules
-            .iter()
-            .filter(|bus| bus.as_str() == Some(&name))
-            .count();
+        let count = rules.iter().filter(|bus| **bus == name).count();
         Some(
             json!({"name": name, "topic": topic.name, "events": topic.records,
             "events_estimated": topic.records_estimated, "rules": count}),

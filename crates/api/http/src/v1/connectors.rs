@@ -10,9 +10,9 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Intent, Right};
-use millstream_connect::{ConnectorType, Finding, Severity, Table};
+use millstream_connect::{ConnectorType, Finding, Severity, Spec, Table};
 use millstream_task::object::ObjectKind;
-use millstream_task::{DeploymentKey, DeploymentKind, Error, is_pattern};
+use millstream_task::{DeploymentKey, DeploymentSpec, Error, is_pattern};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
@@ -121,7 +121,7 @@ async fn create(
     deploy(
         &node,
         &caller,
-        DeploymentKind::Connector,
+        Spec::KIND,
         JsonBody(Deploy {
             name,
             spec: Value::Object(spec),
@@ -140,7 +140,7 @@ async fn validate(
     node.host.validate(&key, spec.clone()).await?;
     let findings = node.connectors.probe(&key.name, &spec).await;
     let mut findings = findings.map_err(Error::from)?;
-    let inputs = node.connector_types.footprint(&key.name, &spec).inputs;
+    let inputs = node.connector_types.footprint_of(&key.name, &spec).inputs;
     findings.extend(
         inputs
             .iter()
@@ -184,10 +184,7 @@ fn authorized_spec(
     caller: &Caller,
     connector: Connector,
 ) -> ApiResult<(DeploymentKey, Value)> {
-    let key = DeploymentKey {
-        kind: DeploymentKind::Connector,
-        name: connector.name,
-    };
+    let key = Spec::key(&connector.name);
     let spec = Value::Object(connector.spec);
     caller.require_for(Intent::Store(&spec), &key)?;
     let spec = node.host.with_stored_secrets(&key, spec)?;

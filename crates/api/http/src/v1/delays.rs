@@ -8,8 +8,8 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::Caller;
-use millstream_events::Delay;
-use millstream_task::DeploymentKind;
+use millstream_events::{Delay, DelaySpec};
+use millstream_task::DeploymentSpec;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -34,5 +34,5 @@ async fn create(
     Extension(caller): Extension<Caller>,
     body: JsonBody<Deploy>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
-    deploy(&node, &caller, DeploymentKind::Delay, body).await
+    deploy(&node, &caller, DelaySpec::KIND, body).await
 }

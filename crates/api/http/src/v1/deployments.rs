@@ -12,12 +12,13 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Intent, Right};
 use millstream_connect::Direction;
-use millstream_events::{DEAD_LETTER_TOPIC, Delay, RuleSpec, SYSTEM_BUS};
+use millstream_events::{DEAD_LETTER_TOPIC, RuleSpec, SYSTEM_BUS};
 use millstream_operations::TopicPosition;
 use millstream_schema::value_subject;
+use millstream_task::function_spec::FunctionSpec;
 use millstream_task::object::{Object, RepeatFlow, skip_notice};
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, Error, LoggedError,
+    Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, DeploymentStatus, Error, LoggedError,
 };
 use millstream_types::{ErrorKind, TimestampMs};
 use serde::Deserialize;
@@ -50,9 +51,7 @@ fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
         let key = key(name);
         caller.require_for(Intent::Delete, &key)?;
         uses::check_deletion(&node, &caller, &key)?;
-        if kind == DeploymentKind::Rule {
-            super::schedules::delete_of_rule(&node, &caller, &key).await?;
-        }
+        super::schedules::delete_of_rule(&node, &caller, &key).await?;
         remove(&node, &caller, key, deletion.force).await?;
         ApiResult::Ok(StatusCode::NO_CONTENT)
     };
@@ -254,6 +253,8 @@ async fn run_action(
     body: &[u8],
 ) -> ApiResult<Json<Value>> {
     let mut result = json!({"name": key.name});
+    let kind = node.access.kinds().named(key.kind.as_str());
+    let has_verb = kind.is_some_and(|kind| kind.about.verbs.contains(&verb));
     match verb {
         "pause" => drop(node.host.pause(&key).await?),
         "resume" => drop(node.host.resume(&key).await?),
@@ -265,39 +266,11 @@ async fn run_action(
             let tasks = node.host.restart_failed(&key).await?;
             result["restarted"] = json!(tasks);
         }
-        "rollback" => {
-            let rollback: Rollback = if body.is_empty() {
-                Rollback::default()
-            } else {
-                parse(body)?
-            };
-            let history = node
-                .host
-                .deployment(&key)
-                .map(|stored| stored.history)
-                .unwrap_or_default();
-            let is_wanted = |generation: u32| {
-                rollback
-                    .generation
-                    .is_none_or(|wanted| wanted == generation)
-            };
-            if let Some((_, spec)) = history
-                .iter()
-                .rfind(|(generation, _)| is_wanted(*generation))
-            {
-                caller.require_for(Intent::Store(spec), &key)?;
-                uses::check_generation(node, caller, &key, spec)?;
-            }
-            drop(
-                node.host
-                    .rollback(&key, rollback.generation, caller.author())
-                    .await?,
-            );
-        }
+        "rollback" => roll_back(node, caller, &key, body).await?,
         "reset" => reset(node, &key, &parse(body)?).await?,
         "accept-loss" => drop(node.host.accept_loss(&key).await?),
-        "purge" if key.kind == DeploymentKind::Delay => node.host.purge(&key).await?,
-        "snapshot" | "accept" if key.kind == DeploymentKind::Connector => {
+        "purge" if has_verb => node.host.purge(&key).await?,
+        "snapshot" | "accept" if has_verb => {
             let request = match body.is_empty() {
                 true => Tables::default(),
                 false => parse(body)?,
@@ -320,6 +293,43 @@ async fn run_action(
             .map(|deployment| deployment.generation)
     );
     Ok(Json(result))
+}
+
+/// Restores an earlier generation, if the caller may store its spec.
+async fn roll_back(
+    node: &Node,
+    caller: &Caller,
+    key: &DeploymentKey,
+    body: &[u8],
+) -> ApiResult<()> {
+    let rollback: Rollback = if body.is_empty() {
+        Rollback::default()
+    } else {
+        parse(body)?
+    };
+    let history = node
+        .host
+        .deployment(key)
+        .map(|stored| stored.history)
+        .unwrap_or_default();
+    let is_wanted = |generation: u32| {
+        rollback
+            .generation
+            .is_none_or(|wanted| wanted == generation)
+    };
+    if let Some((_, spec)) = history
+        .iter()
+        .rfind(|(generation, _)| is_wanted(*generation))
+    {
+        caller.require_for(Intent::Store(spec), key)?;
+        uses::check_generation(node, caller, key, spec)?;
+    }
+    drop(
+        node.host
+            .rollback(key, rollback.generation, caller.author())
+            .await?,
+    );
+    Ok(())
 }
 
 /// Returns the visible readers that skip the repeats of these tables of a source, or of all.
@@ -355,10 +365,11 @@ async fn snapshot_or_accept(
     is_snapshot: bool,
     Tables { tables, may_drop }: Tables,
 ) -> ApiResult<()> {
-    let spec = node.host.deployment(key).map(|stored| stored.spec);
-    let spec = spec.unwrap_or_default();
+    let stored = node.host.deployment(key);
+    let connector = stored.as_ref().and_then(millstream_connect::Spec::of);
+    let spec = stored.map(|stored| stored.spec).unwrap_or_default();
     let types = &node.connector_types;
-    if types.direction(spec["type"].as_str().unwrap_or_default()) != Some(Direction::Sink) {
+    if connector.and_then(|it| types.direction(&it.kind)) != Some(Direction::Sink) {
         let edit = |position| match is_snapshot {
             true => Ok(types.snapshot(&spec, position, &tables)?),
             false => Ok(types.accept(&spec, position, &tables)?),
@@ -380,9 +391,10 @@ async fn snapshot_or_accept(
 async fn reset(node: &Node, key: &DeploymentKey, reset: &Reset) -> ApiResult<()> {
     let position = (reset.to != "skip").then(|| TopicPosition::parse(&reset.to));
     let to = position.transpose()?.map(TopicPosition::to_reset_target);
-    // The reset of a partition keeps the state, which has the waiting records.
-    let is_delay = key.kind == DeploymentKind::Delay;
-    let only = is_delay.then(|| format!("{}:0", Delay::topic(&key.name)));
+    // A delay has an input of its own. The reset of that partition keeps the waiting records.
+    let graph = node.access.graph();
+    let object = graph.find(key.kind.as_str(), &key.name);
+    let only = object.and_then(|one| Some(format!("{}:0", one.footprint.own_input()?)));
     let partition = reset.partition.as_deref().or(only.as_deref());
     if let (None, Some(to)) = (partition, to) {
         node.host.reset(key, to).await?;
@@ -503,7 +515,7 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
     described["last_error"] = json!(status.last_error.as_ref().map(
         |last| json!({"time": format_time(last.at), "kind": last.kind, "message": last.message})
     ));
-    described["group"] = json!((key.kind != DeploymentKind::Rule).then(|| key.group()));
+    described["group"] = json!((!key.kind.has_lanes()).then(|| key.group()));
     described["has_state"] = json!(node.host.has_state(key).await);
     described["may_change"] = json!(caller.may_change(&stored));
     described["may_operate"] = json!(caller.allows(&caller.target_of(Intent::Operate, key)));
@@ -515,9 +527,7 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
         described["shards"] = json!(status.shards);
     }
     described["status"] = json!(status);
-    if key.kind == DeploymentKind::Function {
-        described["uses"] = json!(uses::visible(node, caller, &stored));
-    }
+    uses::extend_answer(node, caller, &stored, &mut described);
     described["history"] = json!(
         stored
             .history
@@ -530,21 +540,17 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
 
 /// Names an output of a function or rule that lacks a schema although an input has one.
 fn untyped_warning(node: &Node, stored: &Deployment) -> Option<String> {
-    let spec = &stored.spec;
-    let names = |field: &str| serde_json::from_value::<Vec<String>>(spec[field].clone()).ok();
-    let (inputs, outputs) = match stored.key.kind {
-        DeploymentKind::Function if spec["same_schema"] != true => {
-            (names("inputs")?, names("outputs")?)
-        }
-        DeploymentKind::Rule => {
-            let rule: RuleSpec = serde_json::from_value(spec.clone()).ok()?;
+    let (inputs, outputs) = match FunctionSpec::of(stored) {
+        Some(function) if function.same_schema => return None,
+        Some(function) => (function.inputs, function.outputs),
+        None => {
+            let rule = RuleSpec::of(stored)?;
             let plain = rule.all_targets().into_iter().filter(|it| !it.same_schema);
             (
                 vec![rule.input.topic()],
                 plain.filter_map(|it| it.topic).collect(),
             )
         }
-        _ => return None,
     };
     let is_typed = |topic: &&String| node.lookup.latest(&value_subject(topic)).is_some();
     let input = inputs.iter().find(is_typed)?;
@@ -603,7 +609,7 @@ async fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Js
     }
     uses::retain_readable(node, caller, &stored, &mut log.guest);
     lines.extend(log.guest);
-    lines.extend(log.errors.into_iter().map(|LoggedError { since, error }| {
+    lines.extend(log.errors.into_iter().map(|LoggedError { since, error, .. }| {
         json!({"time": format_time(error.at), "since": format_time(since), "level": "error", "message": error.message})
     }));
     let notices = status.tasks.into_iter().flat_map(|task| task.notices);
@@ -679,9 +685,7 @@ pub async fn deploy(
     if !losses.is_empty() {
         answer["losses"] = json!(losses);
     }
-    if kind == DeploymentKind::Function {
-        answer["uses"] = json!(uses::visible(node, caller, &stored));
-    }
+    uses::extend_answer(node, caller, &stored, &mut answer);
     Ok((StatusCode::CREATED, Json(answer)))
 }
 

@@ -11,7 +11,7 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Document, DocumentKind, Intent, Right};
 use millstream_secret as secret;
 use millstream_task::Error;
-use millstream_task::object::ObjectId;
+use millstream_task::object::{ObjectId, parse_spec};
 use millstream_types::ErrorKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -184,7 +184,7 @@ async fn delete<T: Resource>(
 
 /// Parses the spec of a request.
 pub fn parse<T: Resource>(spec: &Value) -> ApiResult<T> {
-    T::deserialize(spec)
+    parse_spec(spec)
         .map_err(|error| invalid(format!("the spec of the {} is invalid: {error}", T::NOUN)))
 }
 

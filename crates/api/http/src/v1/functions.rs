@@ -17,7 +17,8 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_metadata::access::Operation;
 use millstream_operations::Components;
-use millstream_task::{Deployment, DeploymentKind, Error};
+use millstream_task::function_spec::FunctionSpec;
+use millstream_task::{Deployment, DeploymentSpec, Error};
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -62,7 +63,7 @@ async fn create(
     Extension(caller): Extension<Caller>,
     body: JsonBody<Deploy>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
-    deploy(&node, &caller, DeploymentKind::Function, body).await
+    deploy(&node, &caller, FunctionSpec::KIND, body).await
 }
 
 async fn upload(
@@ -104,8 +105,7 @@ async fn download(
     Path(hash): Path<String>,
 ) -> ApiResult<impl IntoResponse> {
     let runs_it = |one: &Deployment| {
-        one.key.kind == DeploymentKind::Function
-            && one.spec["component"] == hash
+        FunctionSpec::of(one).is_some_and(|spec| spec.component == hash)
             && caller.may(Right::Describe(&one.key.name))
     };
     if method != Method::HEAD && !node.host.watch().borrow().iter().any(runs_it) {

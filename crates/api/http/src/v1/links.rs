@@ -10,8 +10,9 @@ use crate::v1::permissions::add_acls;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use millstream_access::{Caller, Intent};
+use millstream_connect::Spec;
 use millstream_operations::{AclCopy, LinkReport, LinkTopicState, Promotion, PromotionRequest};
-use millstream_task::{Deployment, DeploymentKey, DeploymentKind, State as RunState};
+use millstream_task::{Deployment, DeploymentSpec, State as RunState};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -160,11 +161,11 @@ async fn detail(node: &Node, stored: &Deployment) -> (LinkDetail, Option<u64>, O
         RunState::Running if error.is_some() => RunState::Retrying,
         state => state,
     };
-    let url = stored.spec["settings"]["url"].as_str().unwrap_or_default();
+    let url = Spec::of(stored).and_then(|spec| spec.setting("url").as_str().map(str::to_owned));
     let detail = LinkDetail {
         name: stored.key.name.clone(),
         state,
-        url: url.to_owned(),
+        url: url.unwrap_or_default(),
         error: error.map(|error| error.message),
         report: node.links.report(&stored.key.name),
     };
@@ -174,14 +175,11 @@ async fn detail(node: &Node, stored: &Deployment) -> (LinkDetail, Option<u64>, O
 }
 
 fn is_link(deployment: &Deployment) -> bool {
-    deployment.key.kind == DeploymentKind::Connector && deployment.spec["type"] == "link"
+    Spec::of(deployment).is_some_and(|spec| spec.kind == "link")
 }
 
 fn stored_link(node: &Node, caller: &Caller, name: String) -> ApiResult<Deployment> {
-    let key = DeploymentKey {
-        kind: DeploymentKind::Connector,
-        name,
-    };
+    let key = Spec::key(&name);
     caller.require_for(Intent::Inspect, &key)?;
     let stored = node.host.deployment(&key);
     let stored = stored.filter(|one| is_link(one) && caller.may_see(one));

@@ -11,8 +11,8 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Intent, Right};
-use millstream_events::Repeat;
-use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error};
+use millstream_events::{Repeat, RuleSpec};
+use millstream_task::{Deployment, DeploymentSpec, Error};
 use millstream_types::{ErrorKind, TimestampMs};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -117,7 +117,7 @@ async fn create(
     Extension(caller): Extension<Caller>,
     body: JsonBody<Deploy>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
-    deploy(&node, &caller, DeploymentKind::Rule, body).await
+    deploy(&node, &caller, RuleSpec::KIND, body).await
 }
 
 async fn test(
@@ -125,8 +125,7 @@ async fn test(
     Extension(caller): Extension<Caller>,
     JsonBody(test): JsonBody<Test>,
 ) -> ApiResult<Json<Vec<Value>>> {
-    let is_visible =
-        |one: &&Deployment| one.key.kind == DeploymentKind::Rule && caller.may_see(one);
+    let is_visible = |one: &&Deployment| one.key.kind == RuleSpec::KIND && caller.may_see(one);
     let keys: Vec<_> = match (&test.spec, &test.rule) {
         (Some(_), _) => Vec::new(),
         (None, Some(rule)) => vec![visible(&node, &caller, rule)?.key],
@@ -169,7 +168,7 @@ async fn trace(
 ) -> ApiResult<Json<Value>> {
     caller.require(Right::Read(&node.buses.topic(&bus)))?;
     if let Some(rule) = &rule
-        && visible(&node, &caller, rule)?.spec["input"]["bus"] != bus
+        && RuleSpec::bus_of(&visible(&node, &caller, rule)?) != Some(bus.as_str())
     {
         return Err(invalid(format!(
             "rule {rule:?} does not read the bus {bus:?}"
@@ -252,10 +251,7 @@ async fn repeat(
 }
 
 fn visible(node: &Node, caller: &Caller, name: &str) -> ApiResult<Deployment> {
-    let key = DeploymentKey {
-        kind: DeploymentKind::Rule,
-        name: name.to_owned(),
-    };
+    let key = RuleSpec::key(name);
     caller.require_for(Intent::Inspect, &key)?;
     let stored = node.host.deployment(&key);
     stored.ok_or_else(|| not_found(format!("rule {name:?} does not exist")))

@@ -8,9 +8,9 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::Caller;
-use millstream_events::Schedule;
+use millstream_events::{RuleSpec, Schedule, ScheduleSpec};
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, DeploymentState, DeploymentStatus,
+    Deployment, DeploymentKey, DeploymentSpec, DeploymentState, DeploymentStatus,
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub fn extend_row(
     status: &DeploymentStatus,
     mut row: Value,
 ) -> Value {
-    if stored.key.kind == DeploymentKind::Schedule {
+    if stored.key.kind == ScheduleSpec::KIND {
         let schedule = Schedule::parse(&stored.key.name, &stored.spec).ok();
         let running = schedule.filter(|_| stored.state == DeploymentState::Running);
         let position = status.tasks.first().and_then(|task| task.position.as_ref());
@@ -44,24 +44,16 @@ pub fn extend_row(
 }
 
 /// Returns the schedule that EventBridge's `PutRule` has created for a rule with this spec.
-pub fn of_rule(node: &Node, rule: &DeploymentKey, spec: &Value) -> Option<Deployment> {
-    let arn = spec["labels"]["arn"].as_str()?;
-    let stored = node.host.deployment(&key_of_rule(rule));
-    stored.filter(|one| one.spec["subject"] == arn)
+pub fn of_rule(node: &Node, rule: &DeploymentKey, spec: &RuleSpec) -> Option<Deployment> {
+    let arn = spec.label("arn")?;
+    let stored = node.host.deployment(&ScheduleSpec::key(&rule.name))?;
+    (ScheduleSpec::of(&stored)?.subject? == arn).then_some(stored)
 }
 
-/// Returns the key of a rule's schedule.
-pub fn key_of_rule(rule: &DeploymentKey) -> DeploymentKey {
-    DeploymentKey {
-        kind: DeploymentKind::Schedule,
-        name: rule.name.clone(),
-    }
-}
-
-/// Deletes the schedule of a rule, if it has one.
+/// Deletes the schedule of a rule, if it has one. Other kinds have none.
 pub async fn delete_of_rule(node: &Node, caller: &Caller, rule: &DeploymentKey) -> ApiResult<()> {
     let stored = node.host.deployment(rule);
-    if let Some(schedule) = stored.and_then(|stored| of_rule(node, rule, &stored.spec)) {
+    if let Some(schedule) = stored.and_then(|stored| of_rule(node, rule, &RuleSpec::of(&stored)?)) {
         remove(node, caller, schedule.key, false).await?;
     }
     Ok(())
@@ -73,7 +65,7 @@ async fn create(
     body: JsonBody<Deploy>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
     let schedule = Schedule::parse(&body.0.name, &body.0.spec);
-    let (status, Json(mut answer)) = deploy(&node, &caller, DeploymentKind::Schedule, body).await?;
+    let (status, Json(mut answer)) = deploy(&node, &caller, ScheduleSpec::KIND, body).await?;
     if let Ok(schedule) = schedule {
         let now = node.runtime.clock.now();
         answer["next"] = json!(schedule.time_after(now));

@@ -164,7 +164,7 @@ async fn logout(
         node.access
             .ask(DeleteToken {
                 name: token.name,
-                user: Some(token.user),
+                user: token.user,
             })
             .await?;
     }

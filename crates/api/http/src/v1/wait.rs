@@ -11,7 +11,7 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_metadata::deployments::SAVED_VIEW;
 use millstream_task::object::Object;
-use millstream_task::{DeploymentKind, Step, Wait};
+use millstream_task::{Step, Wait};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -129,7 +129,7 @@ fn steps(node: &Node, name: impl Fn(&Object) -> Option<String>) -> Vec<Step> {
     let step = |one: &Arc<Object>| {
         let footprint = &one.footprint;
         Some(Step {
-            key: (one.key.clone()).filter(|key| key.kind != DeploymentKind::Lake)?,
+            key: (one.key.clone()).filter(|key| !key.kind.is_part_of_topic())?,
             name: name(one),
             reads: footprint.inputs.clone(),
             writes: [footprint.all_outputs(), footprint.dead_letters.clone()].concat(),

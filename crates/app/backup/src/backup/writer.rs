@@ -36,6 +36,8 @@ pub(super) struct Writer {
     compared: Option<Arc<Image>>,
     expiry: Expiry,
     failures: u32,
+    /// Set if the last attempt was refused because the cluster has no topic yet.
+    lacks_topic: bool,
     /// Set if the last failure was a temporary one.
     was_retriable: bool,
     due: Duration,
@@ -79,6 +81,7 @@ impl Writer {
     pub async fn attempt(&mut self, node: &Backup) -> Result<(), Error> {
         let interval = node.backup_interval();
         let begun = node.runtime.clock.elapsed();
+        self.lacks_topic = false;
         let outcome = self.write(node).await;
         let mut progress = node.state.progress.lock().clone();
         match &outcome {
@@ -98,7 +101,7 @@ impl Writer {
                 self.due = node.runtime.clock.elapsed() + delay;
                 self.failures = self.failures.saturating_add(1);
                 let is_lasting = self.failures > FAILURES_UNREPORTED || !error.kind.is_retriable();
-                if error.message == NO_TOPIC {
+                if self.lacks_topic {
                     progress.error = None;
                 } else if is_lasting && progress.error.as_ref() != Some(&error.message) {
                     tracing::warn!(%error, "could not write a checkpoint to the object store");
@@ -121,6 +124,7 @@ impl Writer {
         let image = node.quorum.image();
         self.check_not_outdated(&image)?;
         if highest == 0 && image.topics().all(|topic| is_internal(&topic.name)) {
+            self.lacks_topic = true;
             // Empty nodes with a wrong tier.url must not claim the prefix.
             return Err(Error::new(ErrorKind::NotFound, NO_TOPIC));
         }

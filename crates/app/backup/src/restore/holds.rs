@@ -1,8 +1,8 @@
 //! Keeps deployments paused whose topics do not come back from one moment.
 
 use millstream_metadata::{DeploymentRecord, Image, Record};
+use millstream_task::matches_pattern;
 use millstream_task::object::Registry;
-use millstream_task::{DeploymentKind, matches_pattern};
 use millstream_types::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, changelog_topic};
 use serde_json::Value;
 
@@ -75,9 +75,7 @@ fn used_among(
     let DeploymentRecord { kind, name, .. } = deployment;
     let about = &kinds.of_stored(kind, spec)?.about;
     // The writer of a table compares it with the log.
-    about
-        .deployment
-        .filter(|kind| *kind != DeploymentKind::Lake)?;
+    about.deployment.filter(|kind| !kind.is_part_of_topic())?;
     let own = about.internal_topics;
     let all = kinds.footprint(kind, name, spec);
     let mut used = [all.inputs, all.outputs, all.chosen, all.dead_letters].concat();
@@ -92,6 +90,7 @@ fn used_among(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millstream_task::DeploymentKind;
     use millstream_task::object::{About, Footprint, ObjectKind, texts};
     use serde_json::json;
 
@@ -99,6 +98,8 @@ mod tests {
     struct Listed(DeploymentKind);
 
     impl ObjectKind for Listed {
+        type Spec = Value;
+
         fn about(&self) -> About {
             About::of_tasks(self.0, "", &[])
         }

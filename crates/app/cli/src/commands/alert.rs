@@ -6,7 +6,7 @@ use crate::commands::documents::{self, NewName};
 use clap::{Args, Subcommand};
 use millstream_command::Error;
 use millstream_command::output::print_result;
-use serde_json::{Map, json};
+use millstream_events::AlertSpec;
 
 const PATH: &str = "/v1/alerts";
 const COLUMNS: &[&str] = &[
@@ -65,13 +65,13 @@ struct Create {
     heartbeat: Option<String>,
     /// The time between two runs [default: 30s].
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
-    every: Option<u64>,
+    every: Option<u32>,
     /// The time for which a key must be in every result before it fires [default: 1m].
     #[arg(long = "for", value_name = "DURATION", value_parser = seconds)]
-    fire_after: Option<u64>,
+    fire_after: Option<u32>,
     /// The time for which a key must be missing before it resolves [default: 5m].
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
-    resolve_after: Option<u64>,
+    resolve_after: Option<u32>,
 }
 
 /// Runs the command.
@@ -85,19 +85,17 @@ pub async fn run(command: Alert) -> Result<(), Error> {
 }
 
 async fn create(node: &Node, options: Create) -> Result<(), Error> {
-    let fields = [
-        ("sql", json!(options.sql)),
-        ("to", json!(options.to)),
-        ("destination", json!(options.destination)),
-        ("bus", json!(options.bus)),
-        ("heartbeat", json!(options.heartbeat)),
-        ("every_seconds", json!(options.every)),
-        ("for_seconds", json!(options.fire_after)),
-        ("resolve_after_seconds", json!(options.resolve_after)),
-    ];
-    let given = fields.into_iter().filter(|(_, value)| !value.is_null());
-    let spec = Map::from_iter(given.map(|(name, value)| (name.to_owned(), value)));
-    let answer = options.new.create(node, PATH, spec.into()).await?;
+    let spec = AlertSpec {
+        sql: options.sql,
+        to: options.to,
+        destination: options.destination,
+        bus: options.bus,
+        heartbeat: options.heartbeat,
+        every_seconds: options.every,
+        for_seconds: options.fire_after,
+        resolve_after_seconds: options.resolve_after,
+    };
+    let answer = options.new.create(node, PATH, spec).await?;
     let sentence = format!(
         "{}: created; its events go to the bus {}",
         options.new.name,
@@ -106,9 +104,10 @@ async fn create(node: &Node, options: Create) -> Result<(), Error> {
     print_result(node.output, &sentence, &answer)
 }
 
-fn seconds(text: &str) -> Result<u64, String> {
+fn seconds(text: &str) -> Result<u32, String> {
     let duration = millstream_command::duration::parse(text)?;
     let is_whole = duration.subsec_millis() == 0;
     let seconds = is_whole.then_some(duration.as_secs());
-    seconds.ok_or_else(|| "expected whole seconds".to_owned())
+    let seconds = seconds.ok_or("expected whole seconds")?;
+    u32::try_from(seconds).map_err(|_| "expected a shorter time".to_owned())
 }

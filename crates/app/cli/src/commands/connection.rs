@@ -6,7 +6,7 @@ use crate::prompt::secret;
 use clap::{Args, Subcommand};
 use millstream_command::Error;
 use millstream_command::output::print_result;
-use serde_json::json;
+use millstream_events::{Authorization, Parameters};
 
 const PATH: &str = "/v1/connections";
 const COLUMNS: &[&str] = &["name", "type", "identity", "token_url", "url"];
@@ -78,22 +78,37 @@ pub async fn run(command: Connection) -> Result<(), Error> {
 }
 
 async fn create(node: &Node, options: Create) -> Result<(), Error> {
-    let authorization = if let Some(user) = options.basic {
-        json!({"basic": {"username": user, "password": secret("password")?}})
+    let authorization = if let Some(username) = options.basic {
+        let password = secret("password")?;
+        Authorization::Basic { username, password }
     } else if let Some(header) = options.api_key {
-        json!({"api_key": {"header": header, "value": secret("API key")?}})
+        let value = secret("API key")?;
+        Authorization::ApiKey { header, value }
     } else if let Some(url) = options.s3 {
-        json!({"s3": {"url": url, "access_key_id": options.access_key_id,
-            "secret_access_key": secret("secret access key")?,
-            "region": options.region, "endpoint": options.endpoint}})
+        Authorization::S3 {
+            url,
+            access_key_id: options.access_key_id.unwrap_or_default(),
+            secret_access_key: secret("secret access key")?,
+            region: options.region,
+            endpoint: options.endpoint,
+        }
     } else {
-        let body = options
-            .scope
-            .map_or(json!({}), |scope| json!({"scope": scope}));
-        json!({"oauth": {"token_url": options.oauth, "client_id": options.client_id,
-            "client_secret": secret("client secret")?, "parameters": {"body": body}}})
+        let scope = options.scope.map(|scope| ("scope".to_owned(), scope));
+        Authorization::Oauth {
+            token_url: options.oauth.unwrap_or_default(),
+            method: None,
+            client_id: options.client_id.unwrap_or_default(),
+            client_secret: secret("client secret")?,
+            parameters: Parameters {
+                body: scope.into_iter().collect(),
+                ..Parameters::default()
+            },
+        }
     };
-    let spec = json!({"authorization": authorization});
+    let spec = millstream_events::Connection {
+        authorization,
+        parameters: Parameters::default(),
+    };
     let answer = options.new.create(node, PATH, spec).await?;
     print_result(
         node.output,

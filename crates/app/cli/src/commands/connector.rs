@@ -12,6 +12,7 @@ use millstream_command::Error;
 use millstream_command::http::{Client, rows, segment};
 use millstream_command::output::{Format, print, print_result};
 use reqwest::Method;
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -141,11 +142,12 @@ struct Settings {
 }
 
 /// A connector's topics and its error policy.
-#[derive(Args, Default)]
+#[derive(Args, Default, Serialize)]
 struct Routing {
     /// A topic that a source writes, or that a sink reads. For a sink, `*` matches any characters.
     /// Can be repeated.
     #[arg(long = "topic", value_name = "TOPIC")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     topics: Vec<String>,
     /// Partitions of the source's topic, if the connector has to create it.
     #[arg(long, short)]
@@ -319,38 +321,20 @@ async fn discover(node: &Node, client: &Client, settings: &Settings) -> Result<(
     )
 }
 
+/// Lays the options over the file. The result stays JSON, so that the node can name all its problems.
 async fn body(client: &Client, from: &Settings, routing: &Routing) -> Result<Value, Error> {
     let mut spec = from
         .file
         .as_deref()
         .map_or_else(|| Ok(Map::new()), read_object)?;
-    let given = [
-        ("type", from.kind.as_ref().map(|kind| json!(kind))),
-        (
-            "topics",
-            (!routing.topics.is_empty()).then(|| json!(routing.topics)),
-        ),
-        ("partitions", routing.partitions.map(|count| json!(count))),
-        (
-            "on_error",
-            routing.on_error.as_ref().map(|policy| json!(policy)),
-        ),
-        (
-            "dead_letter_topic",
-            routing.dead_letter_topic.as_ref().map(|topic| json!(topic)),
-        ),
-        (
-            "transform",
-            routing.transform.as_ref().map(|name| json!(name)),
-        ),
-        ("repeats", routing.repeats.as_ref().map(|it| json!(it))),
-        ("name", Some(json!(from.name))),
-    ];
-    spec.extend(
-        given
-            .into_iter()
-            .filter_map(|(field, value)| Some((field.to_owned(), value?))),
-    );
+    for options in [
+        json!({"name": from.name, "type": from.kind}),
+        json!(routing),
+    ] {
+        if let Value::Object(fields) = options {
+            spec.extend(fields.into_iter().filter(|(_, value)| !value.is_null()));
+        }
+    }
     if !from.set.is_empty() {
         let kind = spec.get("type").and_then(Value::as_str).unwrap_or_default();
         let path = format!("/v1/connector-types/{}", segment(kind));

@@ -7,8 +7,10 @@ use clap::{Args, Subcommand};
 use millstream_command::Error;
 use millstream_command::http::{Client, segment};
 use millstream_command::output::{confirm, print_result};
+use millstream_events::DelaySpec;
 use reqwest::Method;
 use serde_json::{Value, json};
+use std::num::NonZeroU64;
 
 const PATH: &str = "/v1/delays";
 const COLUMNS: &[&str] = &[
@@ -69,10 +71,10 @@ struct Create {
     dead_letter_topic: Option<String>,
     /// Memory for waiting records, beyond which they move to disk [default: 256 MiB].
     #[arg(long, value_name = "BYTES")]
-    state_bytes: Option<u64>,
+    state_bytes: Option<NonZeroU64>,
     /// Size of all waiting records, beyond which new ones become dead letters [default: 1 GiB].
     #[arg(long, value_name = "BYTES")]
-    waiting_bytes: Option<u64>,
+    waiting_bytes: Option<NonZeroU64>,
     /// The starting point, which is required if a link has copied the topics: `earliest`, or a time
     /// such as 2027-03-01T09:00:00Z. Records that were written and due before it count as
     /// delivered.
@@ -119,11 +121,12 @@ pub async fn run(command: Delay) -> Result<(), Error> {
 
 async fn create(node: &Node, options: Create) -> Result<(), Error> {
     let topic = &options.topic;
-    let mut spec = json!({"dead_letter_topic": options.dead_letter_topic, "from": options.from,
-        "state_bytes": options.state_bytes, "waiting_bytes": options.waiting_bytes});
-    if let Some(fields) = spec.as_object_mut() {
-        fields.retain(|_, value| !value.is_null());
-    }
+    let spec = DelaySpec {
+        dead_letter_topic: options.dead_letter_topic,
+        state_bytes: options.state_bytes,
+        waiting_bytes: options.waiting_bytes,
+        from: options.from,
+    };
     let body = json!({"name": topic, "spec": spec, "replace": options.replace});
     let client = Client::new(&node.http);
     let answer = client.call(Method::POST, PATH, &body).await?;

@@ -5,7 +5,6 @@ use crate::commands::documents::{self, NewName};
 use clap::{Args, Subcommand};
 use millstream_command::Error;
 use millstream_command::output::print_result;
-use serde_json::json;
 
 const PATH: &str = "/v1/destinations";
 const COLUMNS: &[&str] = &["name", "method", "url", "connection", "rate_per_second"];
@@ -57,8 +56,12 @@ pub async fn run(command: Destination) -> Result<(), Error> {
 }
 
 async fn create(node: &Node, options: Create) -> Result<(), Error> {
-    let spec = json!({"url": options.url, "method": options.method.to_uppercase(),
-        "connection": options.connection, "rate_per_second": options.rate});
+    let spec = millstream_events::Destination {
+        url: options.url,
+        method: options.method.to_uppercase(),
+        connection: options.connection,
+        rate_per_second: options.rate,
+    };
     let answer = options.new.create(node, PATH, spec).await?;
     print_result(
         node.output,

@@ -6,6 +6,7 @@ use crate::commands::serve::NodeOptions;
 use clap::Args;
 use millstream_command::Error;
 use millstream_command::output::{Format, print};
+use millstream_quorum::{Error as QuorumError, check_format};
 use millstream_runtime::{Disk, OpenMode, RealDisk, Runtime};
 use millstream_server::Settings;
 use serde_json::{Value, json};
@@ -99,7 +100,7 @@ pub async fn run(command: Doctor) -> Result<(), Error> {
     for path in std::iter::once(&settings.data_dir).chain(&settings.other_dirs) {
         findings.extend(check_folder(&runtime, path).await);
     }
-    findings.extend(check_bucket(&settings).await);
+    findings.extend(check_bucket(&runtime, &settings).await);
     let rows: Vec<Value> = findings
         .iter()
         .map(|one| json!({"check": one.check, "verdict": one.verdict, "found": one.found, "remedy": one.remedy}))
@@ -138,9 +139,9 @@ fn check_port(check: &'static str, address: SocketAddr) -> Finding {
     }
 }
 
-async fn check_bucket(settings: &Settings) -> Option<Finding> {
+async fn check_bucket(runtime: &Runtime, settings: &Settings) -> Option<Finding> {
     let url = &settings.tier_url;
-    let check = millstream_server::check_bucket(settings)?;
+    let check = millstream_server::check_bucket(runtime, settings)?;
     let problem = match tokio::time::timeout(BUCKET_TIMEOUT, check).await {
         Ok(Ok(())) => return Some(Finding::ok("bucket", format!("{url} can be written"))),
         Ok(Err(error)) => error.to_string(),
@@ -149,7 +150,7 @@ async fn check_bucket(settings: &Settings) -> Option<Finding> {
     Some(Finding::fail(
         "bucket",
         problem,
-        "create the bucket, or correct tier.url, tier.store.* or the AWS variables: the node runs, but offloads nothing",
+        "create the bucket, or correct tier.url, tier.store.* or the AWS variables; until then nothing is offloaded",
     ))
 }
 
@@ -213,6 +214,13 @@ fn check_open_files() -> Finding {
 }
 
 async fn check_folder(runtime: &Runtime, path: &Path) -> Vec<Finding> {
+    // The check of the disk writes a file, which the folder of another release must not get.
+    if let Err(error @ (QuorumError::OlderFormat { .. } | QuorumError::NewerFormat { .. })) =
+        check_format(&*runtime.disk, path).await
+    {
+        let remedy = "choose another --data-dir, or the release that wrote this one";
+        return vec![Finding::fail("data folder", error.to_string(), remedy)];
+    }
     let mut findings = vec![check_contents(path)];
     let existing = path
         .ancestors()

@@ -7,6 +7,7 @@ use millstream_command::Error;
 use millstream_command::http::{Client, rows, segment};
 use millstream_command::output::{print, print_result};
 use reqwest::Method;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 #[derive(Subcommand)]
@@ -37,7 +38,12 @@ pub struct NewName {
 
 impl NewName {
     /// Posts a spec to `path`, and returns the response.
-    pub async fn create(&self, node: &Node, path: &str, spec: Value) -> Result<Value, Error> {
+    pub async fn create(
+        &self,
+        node: &Node,
+        path: &str,
+        spec: impl Serialize,
+    ) -> Result<Value, Error> {
         let body = json!({"name": self.name, "spec": spec, "replace": self.replace});
         Client::new(&node.http)
             .call(Method::POST, path, &body)

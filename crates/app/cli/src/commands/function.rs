@@ -5,13 +5,17 @@ mod settings;
 
 pub use project::{Language, scaffold};
 
-use crate::args::Node;
+use crate::args::{Node, one_of};
 use crate::commands::backlog::{Deployed, Wait, warn_of_losses};
 use crate::commands::deployments;
+use crate::spec::without_defaults;
 use clap::{Args, Subcommand, ValueEnum};
 use millstream_command::Error;
 use millstream_command::http::{Client, segment};
 use millstream_command::output::{Format, print, print_result};
+use millstream_task::function_spec::{FunctionSpec, LimitsSpec, Start, StateSpec, Time};
+use millstream_task::object::RepeatPolicy;
+use millstream_task::{ErrorPolicy, Guarantee};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
@@ -99,8 +103,8 @@ struct Deploy {
     dead_letter_topic: Option<String>,
     /// A new snapshot of a database source writes unchanged rows again. With `process`, these
     /// repeats are processed like new records.
-    #[arg(long, value_parser = ["skip", "process"])]
-    repeats: Option<String>,
+    #[arg(long, value_parser = one_of::<RepeatPolicy>(&["skip", "process"]))]
+    repeats: Option<RepeatPolicy>,
     /// Use at-least-once processing: consumers see outputs before the next commit, and may see some
     /// of them twice after a crash.
     #[arg(long)]
@@ -162,17 +166,59 @@ struct StateOptions {
     state_ttl_ms: Option<u64>,
 }
 
-impl StateOptions {
-    fn spec(&self) -> Option<Value> {
-        let time = if self.event_time {
-            "event"
-        } else {
-            "wall-clock"
+impl Deploy {
+    /// Returns the spec without its component.
+    fn spec(&self) -> Result<FunctionSpec, Error> {
+        let limits = LimitsSpec::default();
+        let mut spec = FunctionSpec {
+            inputs: self.input.clone(),
+            outputs: self.outputs.clone(),
+            settings: settings::parse(&self.settings)?,
+            on_error: match self.on_error {
+                OnError::Fail => ErrorPolicy::Fail,
+                OnError::Skip => ErrorPolicy::Skip,
+                OnError::DeadLetter => ErrorPolicy::DeadLetter,
+            },
+            dead_letter_topic: self.dead_letter_topic.clone(),
+            from: (self.from_earliest.then_some(Start::Earliest))
+                .or(self.from_latest.then_some(Start::Latest))
+                .or(self.from_history.then_some(Start::History)),
+            repeats: self.repeats,
+            processing_guarantee: match self.at_least_once {
+                true => Guarantee::AtLeastOnce,
+                false => Guarantee::ExactlyOnce,
+            },
+            commit_interval_ms: self.commit_interval_ms,
+            shards: self.shards,
+            limits: LimitsSpec {
+                cpu_ms: self.cpu_ms.unwrap_or(limits.cpu_ms),
+                memory_bytes: self.memory_bytes.unwrap_or(limits.memory_bytes),
+                state_bytes: self.state_bytes.unwrap_or(limits.state_bytes),
+                ..limits
+            },
+            state: self.state.spec(),
+            tables: self.tables.clone(),
+            current_tables: self.current_tables,
+            http: self.allow_http.clone(),
+            ..FunctionSpec::default()
         };
-        let mut spec = json!({"key_by": self.key_by, "time": time, "ttl_ms": self.state_ttl_ms});
-        if let Some(delay) = self.watermark_delay_ms {
-            spec["watermark_delay_ms"] = json!(delay);
-        }
+        self.values.add_to(&mut spec)?;
+        Ok(spec)
+    }
+}
+
+impl StateOptions {
+    fn spec(&self) -> Option<StateSpec> {
+        let delay_ms = StateSpec::default().watermark_delay_ms;
+        let spec = StateSpec {
+            key_by: self.key_by.clone(),
+            time: match self.event_time {
+                true => Time::Event,
+                false => Time::WallClock,
+            },
+            watermark_delay_ms: self.watermark_delay_ms.unwrap_or(delay_ms),
+            ttl_ms: self.state_ttl_ms,
+        };
         (self.state || self.event_time || self.key_by.is_some() || self.state_ttl_ms.is_some())
             .then_some(spec)
     }
@@ -191,7 +237,7 @@ pub async fn run(command: Function) -> Result<(), Error> {
 
 async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
     let client = Client::new(&node.http);
-    let settings: Value = settings::parse(&deploy.settings)?;
+    let mut spec = deploy.spec()?;
     let component = read(&deploy.component)?;
     announce_upload(&deploy.name);
     let request = client
@@ -209,47 +255,8 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
         .json()
         .await
         .map_err(|error| Error::Node(format!("the response is not JSON: {error}")))?;
-    let on_error = match deploy.on_error {
-        OnError::Fail => "fail",
-        OnError::Skip => "skip",
-        OnError::DeadLetter => "dead-letter",
-    };
-    let mut spec = json!({
-        "component": uploaded["hash"], "inputs": deploy.input, "outputs": deploy.outputs, "settings": settings,
-        "on_error": on_error, "dead_letter_topic": deploy.dead_letter_topic,
-        "processing_guarantee": if deploy.at_least_once { "at-least-once" } else { "exactly-once" },
-        "commit_interval_ms": deploy.commit_interval_ms,
-    });
-    if let Some(policy) = &deploy.repeats {
-        spec["repeats"] = json!(policy);
-    }
-    // Fields without a value keep their defaults.
-    for (name, value) in [
-        ("state", json!(deploy.state.spec())),
-        ("from", json!(deploy.from_earliest.then_some("earliest"))),
-        ("from", json!(deploy.from_latest.then_some("latest"))),
-        ("from", json!(deploy.from_history.then_some("history"))),
-        ("tables", json!(deploy.tables)),
-        (
-            "current_tables",
-            json!(deploy.current_tables.then_some(true)),
-        ),
-        ("shards", json!(deploy.shards)),
-        ("http", json!(deploy.allow_http)),
-    ] {
-        if !value.is_null() && value != json!([]) {
-            spec[name] = value;
-        }
-    }
-    let limits = [
-        ("cpu_ms", deploy.cpu_ms),
-        ("memory_bytes", deploy.memory_bytes),
-        ("state_bytes", deploy.state_bytes),
-    ];
-    for (name, limit) in limits.into_iter().filter(|(_, limit)| limit.is_some()) {
-        spec["limits"][name] = json!(limit);
-    }
-    deploy.values.add_to(&mut spec)?;
+    spec.component = uploaded["hash"].as_str().unwrap_or_default().to_owned();
+    let spec = without_defaults(&spec, &FunctionSpec::default());
     let body = json!({"name": deploy.name, "spec": spec});
     let answer = client.call(Method::POST, "/v1/functions", &body).await?;
     warn_of_losses(&answer);

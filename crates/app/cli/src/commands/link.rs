@@ -6,10 +6,12 @@ use crate::args::Node;
 use crate::commands::backlog::{Deployed, Wait};
 use crate::commands::{connector::findings, deployments};
 use crate::prompt;
+use crate::spec::without_defaults;
 use clap::{Args, Subcommand};
 use millstream_command::Error;
 use millstream_command::http::{Client, rows, segment};
 use millstream_command::output::{Format, counted, print, print_result};
+use millstream_connect::Spec;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::convert::Infallible;
@@ -199,7 +201,7 @@ pub async fn run(command: Link) -> Result<(), Error> {
 }
 
 impl Create {
-    fn settings(&self) -> Result<Value, Error> {
+    fn spec(&self) -> Result<Spec, Error> {
         let password = match (&self.user, &self.password) {
             (Some(user), None) => Some(prompt::secret(&format!("password of {user}"))?),
             (_, reference) => reference.clone(),
@@ -209,7 +211,7 @@ impl Create {
             json!(Vec::from_iter(names.filter(|name| !name.is_empty())))
         };
         let absolute = |file: &Option<PathBuf>| file.as_ref().map(std::path::absolute).transpose();
-        let mut settings = json!({
+        let settings = json!({
             "url": self.url,
             "topics": names(&self.topics),
             "exclude_topics": names(&self.exclude_topics),
@@ -224,16 +226,18 @@ impl Create {
             "password": password,
             "sasl_mechanism": self.sasl_mechanism.as_ref().map(|name| name.to_uppercase()),
         });
-        if let Some(fields) = settings.as_object_mut() {
-            fields.retain(|_, value| !value.is_null());
-        }
-        Ok(settings)
+        let mut spec = Spec::new("link");
+        spec.settings = settings.as_object().cloned().unwrap_or_default();
+        spec.settings.retain(|_, value| !value.is_null());
+        Ok(spec)
     }
 }
 
 async fn create(client: &Client, output: Format, options: &Create) -> Result<(), Error> {
     let name = &options.name;
-    let request = json!({"name": name, "type": "link", "replace": options.replace, "settings": options.settings()?});
+    let mut request = without_defaults(&options.spec()?, &Spec::new(""));
+    request["name"] = json!(name);
+    request["replace"] = json!(options.replace);
     let checked = client
         .call(Method::POST, "/v1/connectors/validate", &request)
         .await?;

@@ -296,6 +296,8 @@ async fn lock(runtime: &Runtime, folder: &Path) -> Result<Vec<Arc<dyn DiskFile>>
         .take(2)
         .filter(|data| data.join(FolderIdentity::FILE).is_file())
     {
+        let checked = millstream_quorum::check_format(&*runtime.disk, data).await;
+        checked.map_err(|error| Error::Local(error.to_string()))?;
         let lock = lock_folder(&*runtime.disk, data)
             .await
             .map_err(|error| Error::file("lock", data, &error))?;

@@ -18,7 +18,7 @@ const DIFF_EXAMPLES: &str = r"Examples:
 const APPLY_EXAMPLES: &str = r"Examples:
   millstream apply
   millstream apply --preview --since 24h
-  millstream apply --vars prod.toml --prune --allow-loss topic/orders,connector/crm";
+  millstream apply --vars prod.toml --prune --accept-loss topic/orders,connector/crm";
 const EXPORT_EXAMPLES: &str = r"Examples:
   millstream export everything
   millstream export copy --only shop";
@@ -77,9 +77,9 @@ struct Scope {
     /// allow a `--vars` file other than that of the last apply.
     #[arg(long)]
     adopt: bool,
-    /// Allow the losses that `diff` lists for these objects, such as deleted records or state.
+    /// Accept the losses that `diff` lists for these objects, such as deleted records or state.
     #[arg(long, value_name = "KIND/NAME,...", value_delimiter = ',')]
-    allow_loss: Vec<String>,
+    accept_loss: Vec<String>,
 }
 
 impl Scope {
@@ -88,7 +88,7 @@ impl Scope {
             environment: folder.environment().unwrap_or_default(),
             prune: self.prune,
             adopt: self.adopt,
-            allow_loss: self.allow_loss,
+            accept_loss: self.accept_loss,
             report: Some(node.output),
             ..Options::default()
         }

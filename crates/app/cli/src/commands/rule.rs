@@ -1,6 +1,6 @@
 //! `millstream rule`: rules that match events by a pattern and forward them to a target.
 
-use crate::args::Node;
+use crate::args::{Node, one_of};
 use crate::commands::backlog::{Deployed, Wait, warn_of_losses};
 use crate::commands::connector::read_object;
 use crate::commands::deployments;
@@ -8,6 +8,9 @@ use clap::{Args, Subcommand};
 use millstream_command::Error;
 use millstream_command::http::{Client, rows, segment};
 use millstream_command::output::{Format, print, print_result};
+use millstream_events::{DestinationCall, Http, Input, RuleSpec, Target};
+use millstream_task::StartAt;
+use millstream_task::object::RepeatPolicy;
 use reqwest::Method;
 use serde_json::{Deserializer, Map, Value, json};
 use std::path::PathBuf;
@@ -115,15 +118,15 @@ struct Create {
     to_destination: Option<String>,
     /// The first event for a new target. By default topics and buses get all stored events, and HTTP
     /// endpoints only new ones.
-    #[arg(long, value_parser = ["earliest", "latest"])]
-    from: Option<String>,
+    #[arg(long, value_parser = one_of::<StartAt>(&["earliest", "latest"]))]
+    from: Option<StartAt>,
     /// The topic for events that could not be delivered.
     #[arg(long)]
     dead_letter_topic: Option<String>,
     /// A new snapshot of a database source writes unchanged rows again. With `process`, these
     /// repeats are processed like new records.
-    #[arg(long, value_parser = ["skip", "process"])]
-    repeats: Option<String>,
+    #[arg(long, value_parser = one_of::<RepeatPolicy>(&["skip", "process"]))]
+    repeats: Option<RepeatPolicy>,
     /// A JSON or TOML file with the whole rule, which can have several targets, transformers and
     /// signatures. Options override the file.
     #[arg(long, short)]
@@ -172,7 +175,7 @@ pub async fn run(command: Rule) -> Result<(), Error> {
             })?;
             let pattern = pattern.as_deref().map(parse_pattern).transpose()?;
             let spec =
-                pattern.map(|pattern| json!({"input": {"topic": "any"}, "pattern": pattern}));
+                pattern.map(|pattern| RuleSpec::new(Input::Topic("any".to_owned()), pattern));
             let body = json!({"event": event, "rule": rule, "spec": spec});
             print_test(
                 node.output,
@@ -260,57 +263,57 @@ fn print_trace(format: Format, id: &str, traced: &Value) -> Result<(), Error> {
     )
 }
 
-fn parse_pattern(text: &str) -> Result<Value, Error> {
+fn parse_pattern(text: &str) -> Result<Map<String, Value>, Error> {
     let mut reader = Deserializer::from_str(text);
     millstream_pattern::distinct(&mut reader)
         .and_then(|pattern| reader.end().map(|()| pattern))
+        .and_then(serde_json::from_value)
         .map_err(|error| Error::Usage(format!("--pattern can't be read: {error}")))
 }
 
+/// Returns the file as it is written, with the fields that the options change.
 fn spec(create: &Create) -> Result<Map<String, Value>, Error> {
-    let mut spec = create
-        .file
-        .as_deref()
-        .map_or_else(|| Ok(Map::new()), read_object)?;
-    if let Some(bus) = &create.bus {
-        spec.insert("input".into(), json!({"bus": bus}));
-    }
-    if let Some(topic) = &create.topic {
-        spec.insert("input".into(), json!({"topic": topic}));
+    let file = create.file.as_deref().map(read_object);
+    let mut file = file.transpose()?.unwrap_or_default();
+    // The file is no spec before it has the two required fields.
+    let bus = create.bus.clone().map(Input::Bus);
+    if let Some(input) = create.topic.clone().map(Input::Topic).or(bus) {
+        file.insert("input".into(), json!(input));
     }
     if let Some(pattern) = &create.pattern {
-        spec.insert("pattern".into(), parse_pattern(pattern)?);
+        file.insert("pattern".into(), parse_pattern(pattern)?.into());
     }
-    if let Some(topic) = &create.to_topic {
-        spec.insert("target".into(), json!({"topic": topic}));
-    }
-    if create.same_schema {
-        spec.insert("same_schema".into(), json!(true));
-    }
-    if let Some(url) = &create.to_url {
-        spec.insert("target".into(), json!({"http": {"url": url}}));
-    }
-    if let Some(policy) = &create.repeats {
-        spec.insert("repeats".into(), json!(policy));
-    }
-    if let Some(topic) = &create.dead_letter_topic {
-        spec.insert("dead_letter_topic".into(), json!(topic));
-    }
-    if let Some(bus) = &create.to_bus {
-        spec.insert("target".into(), json!({"bus": bus}));
-    }
-    if let Some(queue) = &create.to_queue {
-        spec.insert("target".into(), json!({"queue": queue}));
-    }
-    if let Some(name) = &create.to_destination {
-        spec.insert("target".into(), json!({"destination": {"name": name}}));
-    }
-    if let Some(from) = &create.from {
-        spec.insert("from".into(), json!(from));
-    }
-    if !spec.contains_key("target") && !spec.contains_key("targets") {
+    let lists_targets = file.contains_key("targets");
+    let mut spec = RuleSpec::parse(&create.name, &json!(file))
+        .map_err(|error| Error::Local(error.to_string()))?;
+    let written = json!(spec);
+    spec.target = target(create).or(spec.target);
+    spec.same_schema |= create.same_schema;
+    spec.repeats = create.repeats.or(spec.repeats);
+    spec.dead_letter_topic = create.dead_letter_topic.clone().or(spec.dead_letter_topic);
+    spec.from = create.from.or(spec.from);
+    if spec.target.is_none() && !lists_targets {
         let message = "the rule has no target: add --to-topic, --to-bus, --to-queue, --to-url or --to-destination, or list targets in a --file";
         return Err(Error::Usage(message.to_owned()));
     }
-    Ok(spec)
+    if let Value::Object(fields) = json!(spec) {
+        file.extend(
+            fields
+                .into_iter()
+                .filter(|(name, value)| written[name] != *value),
+        );
+    }
+    Ok(file)
+}
+
+fn target(create: &Create) -> Option<Target> {
+    let call = create.to_destination.clone().map(|name| DestinationCall {
+        name,
+        ..DestinationCall::default()
+    });
+    call.map(Target::Destination)
+        .or(create.to_topic.clone().map(Target::Topic))
+        .or(create.to_bus.clone().map(Target::Bus))
+        .or(create.to_queue.clone().map(Target::Queue))
+        .or(create.to_url.clone().map(Http::new).map(Target::Http))
 }

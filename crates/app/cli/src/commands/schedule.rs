@@ -6,7 +6,7 @@ use crate::commands::documents::{self, NewName};
 use clap::{Args, Subcommand};
 use millstream_command::Error;
 use millstream_command::output::print_result;
-use serde_json::json;
+use millstream_events::ScheduleSpec;
 
 const PATH: &str = "/v1/schedules";
 const COLUMNS: &[&str] = &[
@@ -76,8 +76,14 @@ pub async fn run(command: Schedule) -> Result<(), Error> {
 async fn create(node: &Node, options: Create) -> Result<(), Error> {
     let data: serde_json::Value = serde_json::from_str(&options.data)
         .map_err(|error| Error::Usage(format!("--data is not JSON: {error}")))?;
-    let spec = json!({"bus": options.bus, "expression": options.expression,
-        "time_zone": options.time_zone, "type": options.kind, "data": data});
+    let spec = ScheduleSpec {
+        bus: options.bus,
+        expression: options.expression,
+        time_zone: Some(options.time_zone),
+        r#type: options.kind,
+        data: Some(data),
+        ..ScheduleSpec::default()
+    };
     let answer = options.new.create(node, PATH, spec).await?;
     for warning in answer["warnings"].as_array().into_iter().flatten() {
         eprintln!("warning: {}", warning.as_str().unwrap_or_default());

@@ -13,6 +13,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use millstream_command::Error;
 use millstream_command::http::{Client, rows, segment};
 use millstream_command::output::{Format, print, print_result};
+use millstream_task::function_spec::OutputSchema;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -255,6 +256,11 @@ async fn list(node: &Node, client: &Client) -> Result<(), Error> {
 }
 
 fn body(file: &Path, kind: Option<Kind>) -> Result<Value, Error> {
+    let read = read_schema(file, kind)?;
+    Ok(json!({"schema": read.schema, "schemaType": read.schema_type}))
+}
+
+fn read_schema(file: &Path, kind: Option<Kind>) -> Result<OutputSchema, Error> {
     let text = std::fs::read_to_string(file).map_err(|error| Error::file("read", file, &error))?;
     let kind = kind.or(match file.extension().and_then(|ending| ending.to_str()) {
         Some("avsc") => Some(Kind::Avro),
@@ -274,5 +280,8 @@ fn body(file: &Path, kind: Option<Kind>) -> Result<Value, Error> {
         Kind::Avro => "AVRO",
         Kind::Protobuf => "PROTOBUF",
     };
-    Ok(json!({"schema": text, "schemaType": kind}))
+    Ok(OutputSchema {
+        schema_type: kind.to_owned(),
+        schema: text,
+    })
 }

@@ -1,11 +1,11 @@
 //! `millstream webhook`: addresses at which other services post JSON to a bus.
 
-use crate::args::Node;
+use crate::args::{Node, one_of};
 use crate::commands::documents::{self, NewName};
 use clap::{Args, Subcommand};
 use millstream_command::Error;
 use millstream_command::output::print_result;
-use serde_json::json;
+use millstream_events::SignatureScheme;
 
 const PATH: &str = "/v1/webhooks";
 const COLUMNS: &[&str] = &["name", "bus", "signature", "author"];
@@ -38,8 +38,8 @@ struct Create {
     #[arg(long)]
     bus: String,
     /// The sender's format of signatures. With `none`, senders log in like other clients.
-    #[arg(long, default_value = "standard", value_parser = ["standard", "github", "stripe", "none"])]
-    signature: String,
+    #[arg(long, default_value = "standard", value_parser = one_of::<SignatureScheme>(&["standard", "github", "stripe", "none"]))]
+    signature: SignatureScheme,
 }
 
 /// Runs the command.
@@ -52,10 +52,14 @@ pub async fn run(command: Webhook) -> Result<(), Error> {
 }
 
 async fn create(node: &Node, options: Create) -> Result<(), Error> {
-    let mut spec = json!({"bus": options.bus, "signature": options.signature});
-    if options.signature != "none" {
-        spec["secret"] = json!(crate::prompt::secret("signing secret")?);
-    }
+    let spec = millstream_events::Webhook {
+        bus: options.bus,
+        signature: options.signature,
+        secret: match options.signature {
+            SignatureScheme::None => String::new(),
+            _ => crate::prompt::secret("signing secret")?,
+        },
+    };
     let answer = options.new.create(node, PATH, spec).await?;
     let name = options.new.name;
     print_result(

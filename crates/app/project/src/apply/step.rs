@@ -197,9 +197,9 @@ impl Runner<'_> {
                 change.blockers.join(", ")
             ));
         }
-        if !change.losses.is_empty() && !self.options.allow_loss.contains(&id.to_string()) {
+        if !change.losses.is_empty() && !self.options.accept_loss.contains(&id.to_string()) {
             return Err(format!(
-                "it would lose {}. To accept that: --allow-loss {id}",
+                "it would lose {}. To accept that: --accept-loss {id}",
                 change.losses.join(", and ")
             ));
         }

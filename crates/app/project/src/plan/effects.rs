@@ -1,6 +1,7 @@
 //! Adds the harm that the steps do downstream to a plan, and the work that avoids it.
 
 use super::{Id, Kind, Plan, Step, meet};
+use crate::topics::Declared;
 use millstream_operations::{Action, ExportedObject};
 use millstream_task::check_partitions;
 use millstream_task::object::{Effect, Refill, TopicFact, TopicFacts, Transition, carry};
@@ -124,12 +125,12 @@ impl Plan {
         for (topic, shards) in BTreeSet::from_iter(planned.clone().chain(running)) {
             let id = Id::new(Kind::Topic, topic);
             let mut steps = self.steps.iter().filter(|step| step.id == id);
-            let declared = steps.find_map(|step| step.object.as_ref()?.spec["partitions"].as_i64());
+            let declared = steps.find_map(|step| Declared::parse(&step.object.as_ref()?.spec).ok());
             let stored = facts.iter().find_map(|(name, fact)| match fact {
                 TopicFact::Partitions(count) if name == topic => Some(*count),
                 _ => None,
             });
-            if let Some(count) = declared.and_then(|it| i32::try_from(it).ok()).or(stored)
+            if let Some(count) = declared.and_then(|topic| topic.partitions).or(stored)
                 && let Err(error) = check_partitions(topic, count, *shards)
             {
                 if planned.clone().any(|one| one == (topic, shards)) {

@@ -1,8 +1,10 @@
 //! Finds the topics that lose their last writer while something still reads them.
 
 use super::{Harm, Loss, Step, is_same};
+use millstream_connect::Spec as ConnectorSpec;
 use millstream_operations::ExportedObject;
 use millstream_task::matches_pattern;
+use millstream_task::object::parse_spec;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -69,16 +71,20 @@ pub fn add_orphans(steps: &mut [Step], stored: &[ExportedObject]) {
 /// and a link only the topics that it would copy.
 pub fn fills(spec: &Value, writes: &[String], topic: &str) -> bool {
     let mut matching = writes.iter().filter(|name| is_same(name, topic));
-    let settings = &spec["settings"];
-    matching.any(|name| match name.strip_suffix('*') {
-        _ if spec["type"] == "link" => false,
-        Some(prefix) if !settings["tables"].is_null() => {
-            let table = topic.strip_prefix(prefix).unwrap_or(topic);
-            let named = entries(&settings["tables"], table);
-            let is_excluded = !entries(&settings["exclude_tables"], table).is_empty();
-            named.iter().any(|one| !is_excluded || !one.contains('*'))
+    matching.any(|name| {
+        let Ok(source) = parse_spec::<ConnectorSpec>(spec) else {
+            return true;
+        };
+        match name.strip_suffix('*') {
+            _ if source.kind == "link" => false,
+            Some(prefix) if !source.setting("tables").is_null() => {
+                let table = topic.strip_prefix(prefix).unwrap_or(topic);
+                let named = entries(source.setting("tables"), table);
+                let is_excluded = !entries(source.setting("exclude_tables"), table).is_empty();
+                named.iter().any(|one| !is_excluded || !one.contains('*'))
+            }
+            _ => true,
         }
-        _ => true,
     })
 }
 
@@ -116,7 +122,7 @@ mod tests {
             (json!({"tables": "sales.*"}), false),
             (json!({"tables": "*", "exclude_tables": "users"}), false),
         ] {
-            let spec = json!({"settings": settings});
+            let spec = json!({"type": "postgres-cdc", "settings": settings});
             let found = fills(&spec, &["topic/db.*".to_owned()], "topic/db.public.users");
             assert_eq!(found, expected, "{spec}");
         }

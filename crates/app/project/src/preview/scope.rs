@@ -2,9 +2,11 @@
 
 use super::sides::{Part, Side, Sides, topics};
 use crate::plan::is_same;
+use crate::test_node::sent_topic;
 use crate::{Id, Kind};
+use millstream_events::RuleSpec;
+use millstream_task::function_spec::{FunctionSpec, Start};
 use millstream_types::PRODUCE_FUNCTION;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 const BOTH: [Side; 2] = [Side::Before, Side::After];
@@ -250,14 +252,15 @@ fn own_obstacle(step: &Part) -> Option<&'static str> {
     let spec = &step.object.spec;
     let words = words(step);
     let has_word = |word: &str| words.iter().any(|one| one == word);
+    let function = step.object.spec_as::<FunctionSpec>().unwrap_or_default();
     Some(match step.id().kind {
-        Kind::Function if spec["http"].get(0).is_some() => "it sends HTTP requests",
-        Kind::Function if !spec["state"].is_null() => "it has state, and so can have timers",
-        Kind::Function if spec["settings"].to_string().contains("${env:") => {
+        Kind::Function if !function.http.is_empty() => "it sends HTTP requests",
+        Kind::Function if function.state.is_some() => "it has state, and so can have timers",
+        Kind::Function if function.settings.to_string().contains("${env:") => {
             "its settings have a secret, which only the cluster knows"
         }
         _ if has_word("lateness") => "it has a lateness, and the late rows depend on timing",
-        _ if spec["from"] == "history" || spec.to_string().contains("$history") => {
+        _ if function.from == Some(Start::History) || spec.to_string().contains("$history") => {
             "it reads an Iceberg table"
         }
         _ if has_word("read_parquet") => "it reads files",
@@ -267,33 +270,32 @@ fn own_obstacle(step: &Part) -> Option<&'static str> {
 
 fn outputs_of(step: &Part) -> Vec<(String, Content)> {
     let Id { kind, name: own } = step.id();
-    let spec = &step.object.spec;
-    let targets = || spec["targets"].as_array().into_iter().flatten();
+    let function = step.object.spec_as::<FunctionSpec>();
+    let rule = step.object.spec_as::<RuleSpec>();
+    let targets = rule.as_ref().map(RuleSpec::all_targets).unwrap_or_default();
+    let mut dead_letters = Vec::from_iter(function.and_then(|it| it.dead_letter_topic));
+    dead_letters.extend(rule.and_then(|it| it.dead_letter_topic));
+    dead_letters.extend(targets.iter().filter_map(|it| it.dead_letter_topic.clone()));
     let content = |name: &str| {
-        let mut specs = targets().chain([spec]);
         if *kind == Kind::View && name == own {
             Content::Rows
-        } else if name.ends_with("dead-letters")
-            || specs.any(|one| one["dead_letter_topic"] == name)
-        {
+        } else if name.ends_with("dead-letters") || dead_letters.iter().any(|one| one == name) {
             Content::DeadLetters
         } else {
             Content::Records
         }
     };
     let written = topics(&step.writes).map(|name| (name.to_owned(), content(name)));
-    let is_http = |one: &&Value| !one["http"].is_null() || !one["destination"].is_null();
-    let sent = targets().chain([&spec["target"]]).filter(is_http);
-    let sent = sent.map(|one| format!("sent.{own}.{}", one["id"].as_str().unwrap_or("default")));
+    let sent = targets.iter().filter_map(|one| sent_topic(own, one));
     written
         .chain(sent.map(|name| (name, Content::Requests)))
         .collect()
 }
 
 /// Returns the topics in which a function looks up keys.
-fn tables(step: &Part) -> impl Iterator<Item = &str> {
-    let tables = step.object.spec["tables"].as_array().into_iter().flatten();
-    tables.filter_map(Value::as_str)
+fn tables(step: &Part) -> impl Iterator<Item = String> {
+    let function = step.object.spec_as::<FunctionSpec>();
+    function.unwrap_or_default().tables.into_iter()
 }
 
 fn is_materialized(view: &Part) -> bool {
@@ -320,7 +322,7 @@ fn words(step: &Part) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::Object;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     /// Returns the object `id`, which reads these topics and writes the topic of its name.
     fn part(id: &str, reads: &str, spec: impl Into<Value>) -> Part {

@@ -2,10 +2,11 @@
 
 use crate::plan::{Plan, meet};
 use crate::survey::{Survey, in_parallel, typed};
-use crate::{Code, Id, Kind, Object, export, lease};
+use crate::{Code, Id, Kind, Object, export, lease, take_component};
 use millstream_command::Error;
 use millstream_command::http::Client;
 use millstream_operations::Export;
+use millstream_task::function_spec::FunctionSpec;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -40,9 +41,9 @@ impl Part {
 
     /// Returns whether the object computes only from records, unlike a source or a sink.
     fn is_step(&self) -> bool {
-        let has = |field: &str| self.object.spec[field].get(0).is_some();
+        let function = self.object.spec_as::<FunctionSpec>();
         match self.id().kind {
-            Kind::Function => has("inputs") || !has("outputs"),
+            Kind::Function => function.is_none_or(|spec| !spec.is_source()),
             kind => kind.is_sql() || kind == Kind::Rule,
         }
     }
@@ -234,10 +235,4 @@ fn unseen(kind: Kind, is_changed: bool, fields: &[&str]) -> Option<&'static str>
 /// Returns the names of the topics and views among `names`.
 pub fn topics(names: &[String]) -> impl Iterator<Item = &str> {
     names.iter().filter_map(|name| name.strip_prefix("topic/"))
-}
-
-/// Removes the hash of a function's component, which an apply sets from its code.
-fn take_component(spec: &mut Value) -> Option<String> {
-    let hash = spec.as_object_mut()?.remove("component")?;
-    hash.as_str().map(str::to_owned)
 }

@@ -3,7 +3,8 @@
 use super::datum::Datum;
 use super::record::Record;
 use crate::test_node::Answer;
-use crate::{Kind, Object, did_you_mean};
+use crate::{Kind, Object};
+use millstream_task::object::did_you_mean;
 use millstream_types::TimestampMs;
 use serde::de::{SeqAccess, Visitor, value::SeqAccessDeserializer};
 use serde::{Deserialize, Deserializer};

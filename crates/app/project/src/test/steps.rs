@@ -8,14 +8,11 @@ use crate::test_node::TestNode;
 use crate::{Kind, Project};
 use millstream_command::Error;
 use millstream_command::http::segment;
+use millstream_events::AlertSpec;
 use millstream_task::{DeploymentKey, DeploymentStatus};
 use reqwest::Method;
-use serde_json::json;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Part of the logged error of each record after which a task has continued.
-const FAILED_RECORD: &str = " failed and ";
 
 /// A failure with its place in the test.
 type Failure = Placed<String>;
@@ -65,9 +62,11 @@ pub async fn run(node: &TestNode, project: &Project, file: &TestFile) -> Result<
 
 /// Compiles the queries of the alerts, except those over topics that only the cluster has.
 async fn compile_alerts(node: &TestNode, mut alerts: Project) -> Result<(), String> {
-    (alerts.objects).retain(|one| one.id.kind == Kind::Alert && one.spec["sql"].is_string());
+    let has_query = |alert: AlertSpec| alert.sql.is_some();
+    (alerts.objects)
+        .retain(|one| one.id.kind == Kind::Alert && one.spec_as().is_none_or(has_query));
     for alert in &mut alerts.objects {
-        alert.spec = json!({"sql": alert.spec["sql"]});
+        alert.keep_only_query();
     }
     let changes = crate::graph(node.client(), &alerts).await;
     let changes = changes.map_err(|error| error.to_string())?;
@@ -207,8 +206,9 @@ impl Run<'_> {
         let rows = now.1.saturating_sub(before.1);
         let logged = self.node.host().errors(&status.key).into_iter();
         let mut errors: Vec<String> = logged
+            .filter(|logged| logged.is_skipped)
             .map(|logged| (status.key.clone(), logged.error.at.0, logged.error.message))
-            .filter(|error| error.2.contains(FAILED_RECORD) && self.errors.insert(error.clone()))
+            .filter(|error| self.errors.insert(error.clone()))
             .map(|(.., message)| message)
             .collect();
         errors.extend(query.row_error.filter(|_| rows > 0));

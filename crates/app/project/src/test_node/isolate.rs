@@ -1,6 +1,7 @@
 //! Cuts a project off from other systems.
 
-use crate::{Kind, Project};
+use crate::{Kind, Object, Project};
+use millstream_events::{RuleSpec, Target, TargetSpec, WorkQueue};
 use millstream_operations::Change;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -25,8 +26,6 @@ const OPTIONS_LEFT_OUT: [&str; 5] = [
 ];
 /// Prefixes of the relations that SQL has without a topic.
 const CATALOGS: [&str; 3] = ["system.", "information_schema.", "pg_catalog."];
-/// Fields of a rule's target that send requests.
-const HTTP_FIELDS: [&str; 2] = ["http", "destination"];
 
 /// Returns the part of `project` that stays inside a node.
 pub fn isolate(project: &Project) -> Project {
@@ -42,7 +41,7 @@ pub fn isolate(project: &Project) -> Project {
     for object in &mut inside.objects {
         match object.id.kind {
             Kind::Topic => for_one_node(&mut object.spec),
-            Kind::Rule => send_to_topics(&object.id.name, &mut object.spec),
+            Kind::Rule => send_to_topics(object),
             _ => {}
         }
     }
@@ -72,6 +71,12 @@ pub fn partitions(topic: &str, graph: &[Change]) -> u32 {
     (1..=u32::from(u16::MAX)).find(fits).unwrap_or(1)
 }
 
+/// Returns the topic `sent.RULE.TARGET` that stands for a target, if the target sends requests.
+pub fn sent_topic(rule: &str, target: &TargetSpec) -> Option<String> {
+    let is_http = target.http.is_some() || target.destination.is_some();
+    is_http.then(|| format!("sent.{rule}.{}", target.id))
+}
+
 fn topics(names: &[String]) -> impl Iterator<Item = &str> {
     names.iter().filter_map(|name| name.strip_prefix("topic/"))
 }
@@ -92,33 +97,23 @@ fn for_one_node(topic: &mut Value) {
     }
 }
 
-/// Replaces a target that is a queue by the topic of that queue.
-fn write_to_queue_topic(target: &mut Value) {
-    if let Some(fields) = target.as_object_mut()
-        && let Some(Value::String(queue)) = fields.remove("queue")
-    {
-        fields.insert("topic".to_owned(), format!("queue.{queue}").into());
+/// Replaces each HTTP target of a rule by its [`sent_topic`], and each queue by its topic. The node
+/// refuses a malformed rule, so that one sends nothing either.
+fn send_to_topics(rule: &mut Object) {
+    let Some(mut spec) = rule.spec_as::<RuleSpec>() else {
+        return;
+    };
+    let name = &rule.id.name;
+    spec.target = spec.target.map(|target| match target {
+        Target::Queue(queue) => Target::Topic(WorkQueue::own_topic(&queue)),
+        Target::Http(_) | Target::Destination(_) => Target::Topic(format!("sent.{name}.default")),
+        Target::Topic(_) | Target::Bus(_) => target,
+    });
+    for target in &mut spec.targets {
+        let queue = target.queue.take().map(|it| WorkQueue::own_topic(&it));
+        target.topic = sent_topic(name, target).or(queue).or(target.topic.take());
+        target.http = None;
+        target.destination = None;
     }
-}
-
-/// Replaces each HTTP target of a rule by the topic `sent.RULE.TARGET`, and each queue by its
-/// topic.
-fn send_to_topics(rule: &str, spec: &mut Value) {
-    spec.get_mut("target")
-        .into_iter()
-        .for_each(write_to_queue_topic);
-    let targets = spec.get_mut("targets").and_then(Value::as_array_mut);
-    targets.into_iter().flatten().for_each(write_to_queue_topic);
-    let is_http = |target: &Value| HTTP_FIELDS.iter().any(|field| !target[field].is_null());
-    if is_http(&spec["target"]) {
-        spec["target"] = json!({"topic": format!("sent.{rule}.default")});
-    }
-    let targets = spec.get_mut("targets").and_then(Value::as_array_mut);
-    for target in targets.into_iter().flatten().filter(|one| is_http(one)) {
-        let topic = format!("sent.{rule}.{}", target["id"].as_str().unwrap_or_default());
-        if let Some(fields) = target.as_object_mut() {
-            fields.retain(|field, _| !HTTP_FIELDS.contains(&field.as_str()));
-            fields.insert("topic".to_owned(), topic.into());
-        }
-    }
+    rule.spec = json!(spec);
 }

@@ -62,10 +62,6 @@ impl Nodes for CoordinatorNodes {
         owner.is_none_or(|owner| owner.node == node)
     }
 
-    fn can_chain(&self) -> bool {
-        self.quorum.image().feature_level() >= millstream_metadata::features::LEVEL_SMALL_COMMITS
-    }
-
     async fn catch_up(&self) -> Result<(), String> {
         self.quorum.catch_up().await
     }

@@ -3,8 +3,10 @@
 use millstream_metadata::Image;
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Tasks;
-use millstream_task::{Deployment, DeploymentKind, DeploymentStore, Error, LakeSpec};
-use serde_json::json;
+use millstream_task::object::parse_spec;
+use millstream_task::{Deployment, DeploymentSpec, DeploymentStore, Error, LakeSpec};
+use millstream_types::TopicId;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,17 +43,22 @@ fn names(image: &Image) -> BTreeSet<&str> {
         }
     }
     for stored in image.deployments().keys() {
-        if stored.kind == DeploymentKind::Lake.as_str() {
+        if stored.kind == LakeSpec::KIND.as_str() {
             names.insert(&stored.name);
         }
     }
     names
 }
 
+/// Returns the topic of a stored writer.
+fn topic_id(stored: &Value) -> Option<TopicId> {
+    Some(parse_spec::<LakeSpec>(&stored["spec"]).ok()?.topic_id)
+}
+
 async fn follow(image: &Image, name: &str, store: &dyn DeploymentStore) -> Result<(), Error> {
     let topic = image.topic_named(name);
     let wanted = topic.filter(|topic| topic.config.lake_enable && !topic.is_restoring);
-    let stored = image.deployment(DeploymentKind::Lake.as_str(), name);
+    let stored = image.deployment(LakeSpec::KIND.as_str(), name);
     let key = LakeSpec::key(name);
     match (stored, wanted.map(|topic| topic.id)) {
         (None, Some(id)) => {
@@ -59,7 +66,7 @@ async fn follow(image: &Image, name: &str, store: &dyn DeploymentStore) -> Resul
                 .put(Deployment::new(key, json!(LakeSpec::new(id))))
                 .await
         }
-        (Some(stored), id) if stored.value.to_value()["spec"]["topic_id"] != json!(id) => {
+        (Some(stored), id) if id.is_none() || topic_id(&stored.value.to_value()) != id => {
             store.delete(&key).await
         }
         _ => Ok(()),

@@ -43,7 +43,9 @@ impl AlertQueries for AuthorQueries {
         }
         let mut result = self.statements.query_unattended(caller, sql).await?;
         // The other warnings are lasting advice, such as about a faster way to read a topic.
-        result.warnings.retain(|one| one.contains("is out of date"));
+        result
+            .warnings
+            .retain(|one| one.contains(millstream_sql::OUT_OF_DATE));
         Ok(AlertRows {
             lines: result.body,
             warnings: result.warnings,

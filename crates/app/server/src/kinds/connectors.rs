@@ -6,6 +6,8 @@ use millstream_connect::ConnectorTypes;
 /// log.
 pub fn types() -> ConnectorTypes {
     let types = ConnectorTypes::default();
+    let types = millstream_connector_mysql::add_types(types);
+    let types = millstream_connector_postgres::add_types(types);
     #[cfg(feature = "sql")]
     let types = types.with_sink(millstream_connector_iceberg::IcebergSink);
     types
@@ -13,15 +15,11 @@ pub fn types() -> ConnectorTypes {
         .with_source(millstream_connector_generator::GeneratorSource)
         .with_source(millstream_connector_http::HttpSource)
         .with_source(millstream_connector_object_store::ObjectStoreSource)
-        .with_source(millstream_connector_postgres::PostgresSource)
-        .with_source(millstream_connector_mysql::MysqlSource)
         .with_source(millstream_connector_mqtt::MqttSource)
         .with_source(millstream_link::LinkSource::default())
         .with_sink(millstream_connector_clickhouse::ClickHouseSink)
         .with_sink(millstream_connector_http::HttpSink)
         .with_sink(millstream_connector_search::SearchSink)
-        .with_sink(millstream_connector_mysql::MysqlSink)
-        .with_sink(millstream_connector_postgres::PostgresSink)
         .with_sink(millstream_connector_redis::RedisSink)
         .with_sink(millstream_connector_object_store::ObjectStoreSink)
 }

@@ -120,12 +120,7 @@ impl Cluster for QuorumLake {
     }
 
     fn config(&self, topic: TopicId) -> Option<Arc<TopicConfig>> {
-        let image = self.quorum.image();
-        let mut config = image.topic(topic)?.config.clone();
-        if !millstream_metadata::features::has_raw_columns(&image) {
-            Arc::make_mut(&mut config).lake_raw_enable = false;
-        }
-        Some(config)
+        Some(self.quorum.image().topic(topic)?.config.clone())
     }
 
     fn check_store(&self) -> Result<(), Error> {

@@ -39,7 +39,7 @@ use millstream_router::{Deps as RouterDeps, Router};
 use millstream_runtime::{Runtime, fill_reserve, release_for_start};
 use millstream_sasl::jwt::Verifier;
 use millstream_telemetry::Metrics;
-use millstream_tier::{Config as TierConfig, Tier, TierStore};
+use millstream_tier::{Config as TierConfig, Error as TierError, Tier, TierStore};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -93,14 +93,12 @@ impl Core {
         let quorum = start_quorum(runtime, settings, listeners, links).await?;
         links.services.read_users_from(quorum.clone());
         let tier = open_tier(runtime, metrics, settings, &quorum)?;
-        open_bucket(runtime, &quorum, &tier, settings.backup).await?;
+        open_bucket(runtime, &quorum, &tier, settings.backup)
+            .await
+            .map_err(cold_storage_error)?;
         let cold = ColdStorage::new(runtime, tier.clone(), settings.tier_interval);
         cold.load(&quorum.image()).await;
-        let layout = Layout {
-            first: absolute(&settings.data_dir),
-            others: settings.other_dirs.clone(),
-            identity: quorum.identity(),
-        };
+        let layout = folder_layout(settings, &quorum);
         let folders = Folders::open(runtime, &layout, boot_id().as_deref()).await?;
         copied_folders::renew(&*runtime.disk, settings).await;
         let deps = PartitionDeps {
@@ -330,7 +328,7 @@ fn open_tier(
     let is_rehearsal = quorum.image().is_rehearsal();
     let store = TierStore::from_url(&settings.tier_url, &settings.tier_store)
         .map_err(cold_storage_error)?;
-    if let Some(check) = check_bucket(settings).filter(|_| !is_rehearsal) {
+    if let Some(check) = check_bucket(runtime, settings).filter(|_| !is_rehearsal) {
         runtime.tasks.spawn_until_stopped("bucket check", async move {
             match check.await {
                 Ok(()) => tracing::info!("the bucket of cold storage can be used"),
@@ -351,14 +349,28 @@ fn open_tier(
 /// Checks that the node can list, write and delete objects in the bucket of cold storage. Returns
 /// `None` if `tier.url` is a folder.
 pub fn check_bucket(
+    runtime: &Runtime,
     settings: &Settings,
 ) -> Option<impl Future<Output = Result<(), Error>> + use<>> {
     let url = &settings.tier_url;
     let is_bucket = url.contains("://") && !url.starts_with("file://");
     let store = is_bucket.then(|| TierStore::from_url(url, &settings.tier_store))?;
+    let runtime = runtime.clone();
+    let config = TierConfig::new(settings.data_dir.join("cold-cache"));
     Some(async move {
         let store = store.map_err(cold_storage_error)?;
-        store.check().await.map_err(cold_storage_error)
+        // The check writes an object, which the bucket of an older release must not get.
+        let tier = Tier::new(runtime, &Metrics::new(), store.clone(), config);
+        let checked = match tier.is_owner().await {
+            Ok(None) => tier.check_format().await,
+            other => other.map(drop),
+        };
+        match checked {
+            Err(error @ (TierError::OlderFormat { .. } | TierError::Store(_))) => {
+                Err(cold_storage_error(error))
+            }
+            _ => store.check().await.map_err(cold_storage_error),
+        }
     })
 }
 
@@ -415,6 +427,14 @@ fn controller(
         share_states_partitions: settings
             .broker_number("share.coordinator.state.topic.num.partitions")?,
     })
+}
+
+fn folder_layout(settings: &Settings, quorum: &Quorum) -> Layout {
+    Layout {
+        first: absolute(&settings.data_dir),
+        others: settings.other_dirs.clone(),
+        identity: quorum.identity(),
+    }
 }
 
 fn partition_config(settings: &Settings) -> Result<PartitionConfig, Error> {

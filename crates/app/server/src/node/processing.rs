@@ -12,6 +12,7 @@ use crate::adapters::gauges::NodeGauges;
 #[cfg(feature = "sql")]
 use crate::adapters::log_tables::RouterLogTables;
 use crate::adapters::problems::{ListProblems, NodeProblems};
+use crate::adapters::readers::ObjectReaders;
 use crate::adapters::record_check::NodeCheck;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::cluster::{Forwarder, Links, NodeOwners, ProcessingCalls, ProcessingService};
@@ -281,11 +282,17 @@ impl Parts {
             host: host.clone(),
         });
         links.services.handlers.add::<ListProblems>(&problems);
-        self.core
-            .router
-            .partitions
-            .set_readers(Some(problems.clone()));
         Ok(problems)
+    }
+
+    /// Lets retention and compaction ask for the positions of the deployments.
+    fn connect_readers(&self, host: &Host) {
+        let readers = Arc::new(ObjectReaders {
+            quorum: self.core.quorum.clone(),
+            access: self.access.clone(),
+            host: host.clone(),
+        });
+        self.core.router.partitions.set_readers(Some(readers));
     }
 
     fn dev(&self) -> Option<Arc<dyn DevNode>> {
@@ -333,6 +340,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Processi
     let buses = kinds::buses::start(runtime, metrics, topics.clone());
     let queries = runtime.tasks.child();
     let problems = parts.problems(runtime, &host, links)?;
+    parts.connect_readers(&host);
     let cluster = problems.cluster.clone();
     let api = Api {
         runtime: runtime.clone(),

@@ -40,9 +40,7 @@ pub struct CreateToken(pub Token);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DeleteToken {
     pub name: String,
-    /// `None` in the request of a node of 0.1.0, where names were unique in the cluster.
-    #[serde(default)]
-    pub user: Option<String>,
+    pub user: String,
 }
 
 /// Request to delete the credentials, role and tokens of a user. The answer tells whether there
@@ -176,8 +174,7 @@ pub(crate) fn delete_token(image: &Image, request: &DeleteToken) -> Decision<boo
         image
             .access()
             .tokens()
-            .filter(|token| token.name == request.name)
-            .filter(|token| request.user.as_ref().is_none_or(|user| *user == token.user))
+            .filter(|token| token.name == request.name && token.user == request.user)
             .map(removal)
             .collect(),
     )

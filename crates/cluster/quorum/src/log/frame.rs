@@ -21,8 +21,8 @@ pub(crate) const FRAME_HEAD_LEN: usize = 8;
 /// Maximum length of a body. Limits the effect of a damaged length field.
 pub(crate) const BODY_LEN_MAX: usize = 256 << 20;
 /// Format version that this code writes and reads. It also stands for the rest of the data folder:
-/// raise it if a stored format changes in a way that would be misread.
-pub(crate) const FORMAT: u32 = 2;
+/// raise it when any stored format changes, and keep no reader for the old one.
+pub(crate) const FORMAT: u32 = 3;
 
 pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
     u32::try_from(checksum(CrcAlgorithm::Crc32Iscsi, bytes))
@@ -180,12 +180,12 @@ mod tests {
     #[test]
     fn a_newer_format_is_refused() {
         let mut newer = header(MAGIC, 1).to_vec();
-        newer[11] = 9;
+        newer[11] = 99;
         let error = read_header(Path::new("f"), &newer, MAGIC).unwrap_err();
         assert!(matches!(
             error,
             Error::NewerFormat {
-                found: 9,
+                found: 99,
                 supported: FORMAT,
                 ..
             }

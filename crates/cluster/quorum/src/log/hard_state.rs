@@ -233,15 +233,15 @@ mod tests {
     fn a_newer_version_is_refused() {
         let error = parse(
             Path::new("quorum-state"),
-            &with_crc(r#"{"version":3,"vote":null,"shape":1}"#),
+            &with_crc(r#"{"version":99,"vote":null,"shape":1}"#),
         )
         .unwrap_err();
         assert!(
             matches!(
                 error,
                 Error::NewerFormat {
-                    found: 3,
-                    supported: 2,
+                    found: 99,
+                    supported: FORMAT,
                     ..
                 }
             ),
@@ -251,7 +251,8 @@ mod tests {
 
     #[test]
     fn a_changed_byte_is_found() {
-        let mut content = with_crc(r#"{"version":2,"vote":null,"purged":null,"clean_end":null}"#);
+        let json = format!(r#"{{"version":{FORMAT},"vote":null,"purged":null,"clean_end":null}}"#);
+        let mut content = with_crc(&json);
         assert!(parse(Path::new("f"), &content).is_ok());
         content[12] = b'0';
         assert!(matches!(

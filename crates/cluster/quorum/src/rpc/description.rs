@@ -43,8 +43,8 @@ pub struct QuorumDescription {
     health: NodeHealth,
     /// Highest feature level that the describing node supports.
     feature_level: i16,
-    /// Wall clock of the describing node. Version 0.1.0 does not send it.
-    time: Option<TimestampMs>,
+    /// Wall clock of the describing node.
+    time: TimestampMs,
 }
 
 /// Problems that a running node reports of itself.
@@ -115,14 +115,13 @@ impl Handle {
         is_upgraded.then_some((node, answer.broker_epoch?))
     }
 
-    /// Returns the wall clock of a node that answers. A node of 0.1.0 agrees with this one.
+    /// Returns the wall clock of a node that answers.
     pub(crate) async fn time_of(&self, node: BrokerId) -> Option<TimestampMs> {
-        let own = self.shared().runtime.clock.now();
         if node == self.node_id() {
-            return Some(own);
+            return Some(self.shared().runtime.clock.now());
         }
         let answer = self.describe_at(node, PROBE_TIMEOUT).await.ok()?;
-        answer.is_from(node).then(|| answer.time.unwrap_or(own))
+        answer.is_from(node).then_some(answer.time)
     }
 
     pub(crate) async fn process_state_of(&self, node: BrokerId) -> ProcessState {
@@ -241,7 +240,7 @@ impl Handle {
             state,
             broker_epoch: self.broker_epoch(),
             feature_level: LEVEL_SUPPORTED,
-            time: Some(self.shared().runtime.clock.now()),
+            time: self.shared().runtime.clock.now(),
             health: NodeHealth {
                 disks: self.disk_health(),
                 balancer: self.shared().balancer.lock().activity.clone(),

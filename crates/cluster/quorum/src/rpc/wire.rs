@@ -127,8 +127,8 @@ pub(crate) fn decode_append(body: &Bytes) -> Result<AppendEntriesRequest<TypeCon
     }
 }
 
-/// Response to an append. It keeps the JSON of release 0.1 for rolling upgrades, which the Raft
-/// library's own type does not.
+/// Response to an append. The JSON of the Raft library's own type changes between its versions,
+/// which would break a rolling upgrade to a patch release.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum AppendResponse {
     /// The member has all entries of the request.
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn responses_to_appends_keep_the_json_of_the_first_release() {
+    fn responses_to_appends_are_golden() {
         let member = ReplicaId::from(2);
         let vote =
             format!(r#"{{"leader_id":{{"term":4,"voted_for":"{member}"}},"committed":true}}"#);

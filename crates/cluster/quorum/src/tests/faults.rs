@@ -2,6 +2,7 @@
 //! messages.
 
 use super::{DATA, config, create, run_process, start, start_error, topic_names};
+use crate::log::frame::FORMAT;
 use crate::{Config, Error, Service};
 use millstream_runtime::{Disk, Fault, OpenMode, Runtime, SimDisk, fill_reserve};
 use millstream_types::{BrokerId, ErrorKind};
@@ -155,16 +156,16 @@ fn a_missing_file_of_the_log_is_reported() {
 #[test]
 fn a_newer_format_is_refused() {
     let (disk, ..) = two_topics();
-    assert!(disk.flip(&log_path(), 11, 2 ^ 3));
+    assert!(disk.flip(&log_path(), 11, 128));
     let error = start_error(&disk);
     assert!(
         matches!(
             error,
             Error::NewerFormat {
-                found: 3,
-                supported: 2,
+                found,
+                supported: FORMAT,
                 ..
-            }
+            } if found == FORMAT + 128
         ),
         "{error}"
     );

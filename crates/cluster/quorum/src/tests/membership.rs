@@ -15,7 +15,7 @@ fn two_nodes_join_one_with_data() {
     let disks = disks();
     run_process(1, &disks[0], async |runtime| {
         let net = Arc::new(Net::default());
-        // The node is from a release whose nodes had no cluster listener.
+        // The node has no cluster listener at first.
         let mut old = settings(&net, 1);
         old.listeners.truncate(1);
         let first = start_node(&runtime, &net, old, &disks[0]).await;

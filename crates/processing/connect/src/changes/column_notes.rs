@@ -5,7 +5,7 @@
 //! family of types only when the field's type differs from the stored one, and not whenever column
 //! and field differ.
 
-use super::ColumnType;
+use super::{ColumnType, RowField};
 use crate::{OperatorError, Report, SinkContext};
 use std::collections::{BTreeMap, HashSet};
 
@@ -20,6 +20,8 @@ pub struct ColumnNotes {
     target: String,
     stored: Types,
     pending: Types,
+    /// The fields whose types were not stored, each with whether it has had another type.
+    new_types: BTreeMap<String, bool>,
     warned: HashSet<String>,
     /// Columns with times, and whether those have a zone, as far as this task has stored them.
     zones: HashSet<(String, bool)>,
@@ -33,16 +35,18 @@ impl ColumnNotes {
             target,
             stored: Types::new(),
             pending: Types::new(),
+            new_types: BTreeMap::new(),
             warned: HashSet::new(),
             zones: HashSet::new(),
         }
     }
 
-    /// Returns the fields whose types are not stored, each with whether it has had another one.
-    pub async fn new_types(
+    /// Compares the types of the next rows with the stored ones. The sink then alters its target,
+    /// and calls [`Self::settle_types`].
+    pub async fn compare_types(
         &mut self,
         fields: Vec<(&String, &ColumnType)>,
-    ) -> Result<BTreeMap<String, bool>, OperatorError> {
+    ) -> Result<(), OperatorError> {
         self.pending = fields
             .into_iter()
             .map(|(name, kind)| (name.clone(), kind.to_string()))
@@ -56,7 +60,7 @@ impl ColumnNotes {
         }
         self.pending
             .retain(|name, kind| self.stored.get(name) != Some(&*kind));
-        let mut new_types = BTreeMap::new();
+        self.new_types.clear();
         for name in self.pending.keys() {
             // A user's column keeps its type in a snapshot, so its warning must come back.
             let fact = format!("{}{name} of {} was retyped", Report::PERMANENT, self.target);
@@ -66,13 +70,35 @@ impl ColumnNotes {
                 Some(report) => had_type = report.remembers(&fact).await?,
                 None => {}
             }
-            new_types.insert(name.clone(), had_type);
+            self.new_types.insert(name.clone(), had_type);
         }
-        Ok(new_types)
+        Ok(())
     }
 
-    /// Stores the last [`Self::new_types`], once the target has followed them or has a warning.
-    pub async fn store_types(&mut self) -> Result<(), OperatorError> {
+    /// Like [`Self::compare_types`], for those fields that a schema declares.
+    pub async fn compare_fields(&mut self, fields: &[RowField]) -> Result<(), OperatorError> {
+        let declared = fields.iter().filter(|it| it.is_declared);
+        let types = Vec::from_iter(declared.map(|it| (&it.name, &it.kind)));
+        self.compare_types(types).await
+    }
+
+    /// Returns whether a field has had another type, or `None` if its type is not new.
+    pub fn had_type(&self, field: &str) -> Option<bool> {
+        self.new_types.get(field).copied()
+    }
+
+    /// Returns whether a column of another type than its field is drift, and not a user's choice.
+    /// `is_own` is set if no user has chosen the column's type.
+    pub fn must_fit(&self, field: &str, is_own: bool) -> bool {
+        self.had_type(field)
+            .is_some_and(|had_type| had_type || is_own)
+    }
+
+    /// Warns of the columns that [must fit](Self::must_fit) but do not, and then stores the types.
+    pub async fn settle_types(&mut self, differences: Vec<String>) -> Result<(), OperatorError> {
+        for difference in differences {
+            self.warn_of_type(&difference).await?;
+        }
         if !self.pending.is_empty()
             && let Some(report) = &self.report
         {

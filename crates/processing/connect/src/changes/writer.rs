@@ -5,7 +5,7 @@
 use super::document::Documents;
 use super::key::{Key, KeyForm};
 use super::{MetadataColumn, Reader, Record, Row, Rows, SCHEMA_DELAY_MAX};
-use crate::identity::{TargetIdentity, key_form_fact};
+use crate::identity::TargetIdentity;
 use crate::{ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext};
 use async_trait::async_trait;
 use millstream_record::Columns;
@@ -300,7 +300,8 @@ impl RowWriter {
     ) -> Result<(), OperatorError> {
         if learned(self.form.clone(), rows, &keys) != self.form {
             let _guard = self.learning.0.lock().await;
-            let fact = key_form_fact(&self.topic_id);
+            // The target keeps its rows in a reset, so their ids must not change.
+            let fact = format!("{}form of the keys of {}", Report::LASTING, self.topic_id);
             let mut stored = self.form.clone();
             if let Some(report) = &self.report {
                 stored = report.load_fact(&fact).await?.unwrap_or(stored);

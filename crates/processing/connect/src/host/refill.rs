@@ -5,7 +5,7 @@ use crate::changes::Reader;
 use crate::identity::is_truncated;
 use crate::{OperatorError, Refill, SinkTarget, SinkTopic, Spec};
 use millstream_schema::SchemaLookup;
-use millstream_task::{Deployment, Emptying, Error, TopicView, matches_pattern};
+use millstream_task::{Deployment, DeploymentSpec, Emptying, Error, TopicView, matches_pattern};
 use millstream_types::Offset;
 use serde_json::Value;
 use std::sync::Arc;
@@ -51,8 +51,10 @@ impl ConnectorHost {
         };
         let schemas: Arc<dyn SchemaLookup> = self.schemas.clone();
         let mut names = Vec::new();
+        let type_of = |one: &Deployment| Spec::of(one).map(|spec| spec.kind);
+        let own_type = type_of(sink);
         for one in request.deployments {
-            if one.key.kind != sink.key.kind || one.spec["type"] != sink.spec["type"] {
+            if type_of(one) != own_type {
                 continue;
             }
             let is_own = one.key == sink.key;
@@ -92,7 +94,7 @@ impl ConnectorHost {
 
     /// Returns the topics of a sink with their targets.
     async fn targets(&self, sink: &Deployment) -> Option<Vec<(TopicView, SinkTarget)>> {
-        let spec: Spec = serde_json::from_value(sink.spec.clone()).ok()?;
+        let spec = Spec::of(sink)?;
         let resolved = self.resolve(&sink.key.name, &spec).await;
         let settings = resolved.map_or_else(|_| Value::Object(spec.settings.clone()), |it| it.0);
         let known = self.types.get(&spec.kind).ok()?;

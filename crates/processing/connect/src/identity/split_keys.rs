@@ -1,6 +1,6 @@
 //! Looks for a split key: one with records in two partitions, which a sink applies in any order.
-//! Only the records show it if the topic grew under version 0.1.0, or if its producers have different
-//! partitioners.
+//! Only the records show it if the topic grew in another cluster before a link copied it, or if its
+//! producers have different partitioners.
 //!
 //! A pass reads the whole topic, and compares the keys with the lowest hashes. Further passes take
 //! the other keys, unless every key was in the partition that Kafka's partitioner gives it.

@@ -202,7 +202,7 @@ fn more_partitions(case: &mut Case<'_>) {
     case.accept();
 }
 
-/// Version 0.1.0 did not record that a topic has grown.
+/// Producers with different partitioners split a key, although the topic has not grown.
 fn split_key(case: &mut Case<'_>) {
     case.change_rows();
     case.append(1, &[(0, None)]);

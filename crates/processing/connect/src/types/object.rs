@@ -1,25 +1,27 @@
 //! Connectors as a kind of objects.
 
 use crate::{ConnectorTypes, Direction, Spec};
-use millstream_task::object::{About, Finding, FindingKind, Footprint, ObjectKind, Repeats, texts};
-use millstream_task::{DeploymentKind, DeploymentStatus, State};
+use millstream_task::object::{About, Finding, FindingKind, Footprint, ObjectKind, Repeats};
+use millstream_task::{DeploymentSpec, DeploymentStatus, StartAt, State};
 use millstream_types::internal_topics::SOURCE_POSITIONS_TOPIC;
 use serde_json::{Value, json};
 
 impl ObjectKind for ConnectorTypes {
+    type Spec = Spec;
+
     fn about(&self) -> About {
         let verbs = ["snapshot", "accept"];
         About {
             internal_topics: &[SOURCE_POSITIONS_TOPIC],
-            ..About::of_tasks(DeploymentKind::Connector, "connectors", &verbs)
+            ..About::of_tasks(Spec::KIND, "connectors", &verbs)
         }
     }
 
     /// A spec of an unknown type cannot run, and counts as a source.
-    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
-        let known = self.type_of(spec);
-        let settings = &spec["settings"];
-        let topics = texts(&spec["topics"]);
+    fn footprint(&self, name: &str, spec: &Spec) -> Footprint {
+        let known = self.get(&spec.kind).ok();
+        let settings = &Value::Object(spec.settings.clone());
+        let topics = spec.topics.clone();
         let mut footprint = Footprint::named(name);
         footprint.is_unknown = known.is_none();
         if known.is_some_and(|known| known.direction() == Direction::Sink) {
@@ -28,20 +30,20 @@ impl ObjectKind for ConnectorTypes {
             footprint.by_key_if_compacted = target.as_ref().is_some_and(|it| !it.appends);
             footprint.repeats = match footprint.by_key_if_compacted {
                 true => Repeats::Apply,
-                false => Repeats::Skip.unless_processed(spec),
+                false => Repeats::Skip.unless_processed(spec.repeats),
             };
             if target.is_some_and(|it| it.upserts) {
                 footprint.by_key.clone_from(&topics);
             }
             footprint.inputs = topics;
         } else if topics.is_empty() {
-            let prefix = settings["prefix"].as_str().unwrap_or(name);
+            let prefix = spec.prefix(name);
             footprint.chosen.push(format!("{prefix}.*"));
         } else {
             footprint.outputs = topics;
         }
         let flow = &mut footprint.behavior;
-        flow.reads_stored = spec["from"] != "latest";
+        flow.reads_stored = spec.from != StartAt::Latest;
         flow.sends_stored = !footprint.inputs.is_empty();
         flow.options = known
             .map(|known| known.topic_options(settings))
@@ -55,11 +57,11 @@ impl ObjectKind for ConnectorTypes {
         if known.is_some_and(|known| known.about().needs_admin) {
             footprint.addresses.push("/settings".to_owned());
         }
-        if let Some(function) = spec["transform"].as_str() {
+        if let Some(function) = &spec.transform {
             footprint.add_function(function, None);
         }
-        footprint.add_error_policy(name, spec);
-        footprint.add_references(spec, "/settings");
+        footprint.add_error_policy(name, spec.on_error, spec.dead_letter_topic.as_deref());
+        footprint.add_references(settings, "/settings");
         footprint.add_connection(settings["connection"].as_str(), "/settings/connection");
         footprint
     }

@@ -51,6 +51,7 @@ pub struct Holder {
     delays: Delays,
     name: String,
     spec: DelaySpec,
+    start_ms: Option<i64>,
     store: Store,
     disk: Option<Disk>,
     /// Entries of the open transaction, which the disk gets after the commit.
@@ -76,6 +77,7 @@ impl Holder {
         Self {
             delays,
             name: name.to_owned(),
+            start_ms: spec.start_ms(),
             spec,
             store: Store::new(STATE.to_vec(), None),
             disk: None,
@@ -146,7 +148,7 @@ impl Holder {
         appended: i64,
         pass: &mut Pass,
     ) -> Result<(), Error> {
-        let from_ms = self.spec.from_ms.unwrap_or(i64::MIN);
+        let from_ms = self.start_ms.unwrap_or(i64::MIN);
         let (due, id) = match Request::parse(records, index, appended) {
             // Another cluster has delivered or refused these. A delivered one still replaces its id.
             Ok(Request::Deliver { due, id }) if due.max(appended) < from_ms => (None, id),

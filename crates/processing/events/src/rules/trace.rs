@@ -1,18 +1,15 @@
 //! Finds out what has become of an event. Only failures are stored: an event was delivered if it
 //! matches, its target is past it, and it is neither a retry nor a dead letter.
 
-use super::{
-    DISABLED_SPANS_MAX, IS_DISABLED, PATTERN_SPAN, REDELIVERY, Rules, disabled_spans, test,
-};
+use super::{DISABLED_SPANS_MAX, PATTERN_SPAN, REDELIVERY, Rules, disabled_spans, mismatches};
 use crate::attempts::{self, FailedAttempt};
 use crate::operator::has_passed;
 use crate::retry_topic::RulePartition;
 use crate::rule::{Identity, Rule, RuleTarget};
 use crate::selector::{failed_target, header};
+use crate::spec::RuleSpec;
 use millstream_record::{Columns, Limits, split};
-use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error, Host, Span, TaskStatus, TopicView,
-};
+use millstream_task::{Deployment, DeploymentKey, Error, Host, Span, TaskStatus, TopicView};
 use millstream_types::internal_topics::RULE_ATTEMPTS_TOPIC;
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use serde_json::{Value, json};
@@ -163,9 +160,7 @@ impl Rules {
         event: &[u8],
     ) -> Result<Vec<(DeploymentKey, Vec<String>)>, Error> {
         let is_wanted = |one: &&Deployment| {
-            one.key.kind == DeploymentKind::Rule
-                && one.spec["input"]["bus"] == bus
-                && only.is_none_or(|only| only == one.key.name)
+            RuleSpec::bus_of(one) == Some(bus) && only.is_none_or(|only| only == one.key.name)
         };
         let keys: Vec<_> = host
             .watch()
@@ -182,10 +177,10 @@ impl Rules {
                 let Some(stored) = host.deployment(&key) else {
                     continue;
                 };
-                let reasons = test(&key.name, &stored.spec, &event);
-                let mut reasons = reasons.unwrap_or_else(|error| vec![error.to_string()]);
-                // The rule's state at the event's arrival decides, which its spans tell.
-                reasons.retain(|reason| reason != IS_DISABLED);
+                // A disabled rule matches too. Its spans tell its state at the event's arrival.
+                let spec = RuleSpec::parse(&key.name, &stored.spec);
+                let reasons = spec.and_then(|spec| mismatches(spec, &event));
+                let reasons = reasons.unwrap_or_else(|error| vec![error.to_string()]);
                 all.push((key, reasons));
                 tokio::task::yield_now().await;
             }

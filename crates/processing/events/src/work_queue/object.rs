@@ -1,6 +1,6 @@
 //! Work queues as a kind of objects.
 
-use crate::{Delay, WorkQueue};
+use crate::{Delay, DelaySpec, WorkQueue};
 use async_trait::async_trait;
 use millstream_task::object::{About, Footprint, Health, Object, ObjectId, ObjectKind, Probe};
 use millstream_task::{Error, StartAt};
@@ -49,10 +49,32 @@ impl From<&WorkQueue> for QueueSpec {
     }
 }
 
+/// A queue in either of its forms: a declared [`QueueSpec`], or a stored [`WorkQueue`].
+#[derive(Deserialize)]
+#[serde(try_from = "Value")]
+pub struct AnyQueue {
+    spec: QueueSpec,
+    is_deleted: bool,
+}
+
+impl TryFrom<Value> for AnyQueue {
+    type Error = serde_json::Error;
+
+    fn try_from(json: Value) -> Result<Self, Self::Error> {
+        let (spec, is_deleted) = match WorkQueue::deserialize(&json) {
+            Ok(stored) => (QueueSpec::from(&stored), stored.is_deleted),
+            Err(_) => (QueueSpec::deserialize(json)?, false),
+        };
+        Ok(Self { spec, is_deleted })
+    }
+}
+
 pub struct QueueObjects;
 
 #[async_trait]
 impl ObjectKind for QueueObjects {
+    type Spec = AnyQueue;
+
     fn about(&self) -> About {
         About {
             has_progress: true,
@@ -61,28 +83,30 @@ impl ObjectKind for QueueObjects {
         }
     }
 
-    /// The spec is a [`QueueSpec`] or a stored [`WorkQueue`].
-    fn footprint(&self, name: &str, spec: &Value) -> Footprint {
+    fn acl_name(&self, name: &str) -> String {
+        WorkQueue::own_topic(name)
+    }
+
+    fn footprint(&self, name: &str, AnyQueue { spec, .. }: &AnyQueue) -> Footprint {
         let own = WorkQueue::own_topic(name);
-        let other = spec["topic"].as_str();
+        let other = spec.topic.as_deref();
         let mut footprint = Footprint::named(&own);
         footprint.inputs.push(other.unwrap_or(&own).to_owned());
-        footprint.behavior.reads_stored = other.is_some() && spec["from"] != "latest";
+        footprint.behavior.reads_stored = other.is_some() && spec.from != Some(StartAt::Latest);
         footprint.behavior.sends_stored = true;
         if other.is_none() {
-            let of_delay = Delay.footprint(&own, &Value::Null);
+            let of_delay = Delay.footprint(&own, &DelaySpec::default());
             footprint.owned = [vec![own], of_delay.owned, of_delay.dead_letters].concat();
         }
-        let stored = spec["redrive"]["queue"].as_str();
-        if let Some(target) = spec["dead_letter_queue"].as_str().or(stored) {
+        if let Some(target) = &spec.dead_letter_queue {
             footprint.dead_letters.push(WorkQueue::own_topic(target));
             footprint.uses.push(ObjectId::new("queue", target));
         }
         footprint
     }
 
-    fn has(&self, spec: &Value) -> bool {
-        spec["is_deleted"] != true
+    fn has(&self, queue: &AnyQueue) -> bool {
+        !queue.is_deleted
     }
 
     fn schema(&self) -> Option<Value> {

@@ -1,8 +1,8 @@
 //! Background work of each node: compiles the components in use, and deletes the others.
 
-use crate::{Ports, TopicComponents};
+use crate::{FunctionSpec, Ports, TopicComponents};
 use millstream_runtime::Clock;
-use millstream_task::{Deployment, DeploymentKind, Host};
+use millstream_task::{Deployment, DeploymentKind, DeploymentSpec, Host};
 use millstream_wasm::ComponentHash;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -65,10 +65,8 @@ fn in_use(host: &Host) -> BTreeSet<ComponentHash> {
     let uses = host.function_uses(|one| one.key.kind == DeploymentKind::Stream);
     let stored = host.watch();
     let deployments = stored.borrow();
-    let functions = deployments
-        .iter()
-        .filter(|one| one.key.kind == DeploymentKind::Function);
-    let current = functions.filter_map(|one| one.spec["component"].as_str()?.parse().ok());
+    let functions = deployments.iter().filter_map(FunctionSpec::of);
+    let current = functions.filter_map(|spec| spec.component.parse().ok());
     let pinned = uses
         .into_iter()
         .filter_map(|(_, function)| function.component?.parse().ok());

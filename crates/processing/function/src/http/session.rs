@@ -7,7 +7,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use millstream_record::Columns;
 use millstream_runtime::Backoff;
-use millstream_sender::{Blame, Failures, Ticket, Url, Verdict};
+use millstream_sender::{Blame, Failures, FirstAttempt, Ticket, Url, Verdict};
 use millstream_wasm::{Call, Http, HttpRequest, HttpResponse};
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
@@ -204,7 +204,7 @@ impl Session {
         let health = self.client.sender.health();
         let list = exchange.list;
         let is_first = |one: &&Attempt| !state.history.failures.contains_key(&(list, one.index));
-        let working = working_server(&attempts.iter().filter(is_first).collect::<Vec<_>>());
+        let first = Vec::from_iter(attempts.iter().filter(is_first).map(Attempt::classify));
         let mut blockers = Vec::new();
         for attempt in attempts {
             let Attempt {
@@ -251,9 +251,7 @@ impl Session {
                 });
             }
         }
-        if let Some(server) = working {
-            health.has_worked(&server);
-        }
+        health.round_ended(&first);
         for blocker in &blockers {
             self.report(state, |one| one.speaks_for(list, &blocker.endpoint));
         }
@@ -429,22 +427,15 @@ impl Blocker {
     }
 }
 
-/// Returns the server that has worked after its failures among these concurrent first attempts:
-/// both the last that was sent and the last that ended have succeeded. That is unlikely when an
-/// outage begins, and other failures than the status 500 are mostly outages.
-fn working_server(attempts: &[&Attempt]) -> Option<String> {
-    let server = &attempts
-        .iter()
-        .find(|one| one.result.is_err())?
-        .endpoint
-        .server;
-    let own = || attempts.iter().filter(|one| one.endpoint.server == *server);
-    let is_answered = |one: &Attempt| one.result.as_ref().is_ok_and(|found| found.status != 0);
-    let mut errors = own().filter_map(|one| one.result.as_ref().err());
-    let works = errors.all(|error| error.blame == Blame::Likely)
-        && is_answered(own().max_by_key(|one| one.index)?)
-        && is_answered(own().next_back()?);
-    works.then(|| server.clone())
+impl Attempt {
+    fn classify(&self) -> FirstAttempt {
+        FirstAttempt {
+            server: self.endpoint.server.clone(),
+            index: self.index,
+            has_succeeded: self.result.as_ref().is_ok_and(|found| found.status != 0),
+            failure: self.result.as_ref().err().map(|error| error.blame),
+        }
+    }
 }
 
 fn hash(request: &HttpRequest) -> u64 {

@@ -4,6 +4,7 @@
 //! with a backlog does. After the last record it stops at each timer.
 
 use super::trial_row::{TrialRow, rows_of};
+use crate::spec::checked_spec;
 use crate::stateful::StatefulFunction;
 use crate::{Caller, Error, FunctionSpec, LogLine, Logs, MemoryComponents, Ports, StateSpec};
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_schema::MemorySchemas;
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, InputPartition, MergedBatch, MergedStop, Rejection,
+    Deployment, DeploymentSpec, ErrorPolicy, InputPartition, MergedBatch, MergedStop, Rejection,
     StatefulOperator,
 };
 use millstream_task_memory::MemoryTopics;
@@ -92,7 +93,7 @@ pub async fn test(runtime: &Runtime, trial: Trial) -> Result<TrialReport, Error>
     };
     let hash = ports.components.put(trial.component.clone()).await?;
     let deployment = deployment(&trial, &hash.to_string());
-    let spec = FunctionSpec::of(&deployment, limits)?;
+    let spec = checked_spec(&deployment, limits)?;
     let names: BTreeSet<_> = spec
         .inputs
         .iter()
@@ -127,22 +128,26 @@ pub async fn test(runtime: &Runtime, trial: Trial) -> Result<TrialReport, Error>
 }
 
 fn deployment(trial: &Trial, component: &str) -> Deployment {
-    let inputs: Vec<_> = trial.records.iter().map(|_| INPUT_TOPIC).collect();
-    let tables: Vec<_> = trial.tables.iter().map(|(name, _)| name).collect();
     let mut outputs = trial.outputs.clone();
     if outputs.is_empty() {
         outputs.extend((0..OUTPUTS).map(|index| index.to_string()));
     }
-    let key = DeploymentKey {
-        kind: DeploymentKind::Function,
-        name: FUNCTION.to_owned(),
+    let spec = FunctionSpec {
+        component: component.to_owned(),
+        settings: Value::Object(trial.settings.clone()),
+        on_error: ErrorPolicy::Skip,
+        inputs: trial
+            .records
+            .iter()
+            .map(|_| INPUT_TOPIC.to_owned())
+            .collect(),
+        outputs,
+        tables: trial.tables.iter().map(|(name, _)| name.clone()).collect(),
+        state: trial.state.clone(),
+        http: trial.http.clone(),
+        ..FunctionSpec::default()
     };
-    let spec = json!({
-        "component": component, "settings": trial.settings, "on_error": "skip",
-        "inputs": inputs, "outputs": outputs, "tables": tables,
-        "state": trial.state, "http": trial.http,
-    });
-    Deployment::new(key, spec)
+    Deployment::new(FunctionSpec::key(FUNCTION), json!(spec))
 }
 
 struct Run {

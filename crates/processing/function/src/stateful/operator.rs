@@ -152,7 +152,7 @@ impl StatefulFunction {
     fn limit(&self) -> usize {
         let shards = self.spec.shards.unwrap_or(1) as usize;
         let bytes = usize::try_from(self.spec.limits.state_bytes).unwrap_or(usize::MAX);
-        match self.spec.limits.state_bytes == crate::spec::LimitsSpec::default().state_bytes {
+        match self.spec.limits.state_bytes == crate::LimitsSpec::default().state_bytes {
             true => bytes.min(self.ports.engine.limits().memory_bytes_total / 8 / shards),
             false => bytes,
         }

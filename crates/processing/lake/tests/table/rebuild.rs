@@ -4,7 +4,7 @@ use super::{Node, TOPIC, assert_has};
 use crate::harness::Pause;
 use millstream_lake::{convert_batch, raw};
 use millstream_record::Columns;
-use millstream_task::Topics;
+use millstream_task::{DeploymentSpec, Topics};
 use millstream_types::Offset;
 use object_store::ObjectStoreExt;
 use std::time::Duration;

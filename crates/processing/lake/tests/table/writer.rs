@@ -13,8 +13,8 @@ use millstream_lake::{Cluster, WriterPorts, Writers};
 use millstream_record::Columns;
 use millstream_schema::{MemorySchemas, SchemaType};
 use millstream_task::{
-    Config, Deployment, DeploymentStore, Error, Host, LakeRebuild, LakeSpec, LakeTable, Ports,
-    State, Topics,
+    Config, Deployment, DeploymentSpec, DeploymentStore, Error, Host, LakeRebuild, LakeSpec,
+    LakeTable, Ports, State, Topics,
 };
 use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_telemetry::Metrics;

@@ -158,7 +158,7 @@ impl ScalarUDFImpl for ByRow {
 }
 
 fn to_json(field: &FieldRef, column: &ArrayRef) -> Result<ArrayRef, Error> {
-    let texts = Encoder::new().texts(field, column.as_ref());
+    let texts = Encoder::for_results().texts(field, column.as_ref());
     let texts = texts.map_err(|error| invalid(format!("a value has no JSON form: {error}")))?;
     Ok(Arc::new(texts))
 }

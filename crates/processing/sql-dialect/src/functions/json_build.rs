@@ -159,7 +159,7 @@ pub(super) fn encode(field: &FieldRef, column: &ArrayRef) -> Result<StringArray>
     if column.data_type().is_null() {
         return Ok(StringArray::new_null(column.len()));
     }
-    let texts = Encoder::new().texts(field, column.as_ref());
+    let texts = Encoder::for_results().texts(field, column.as_ref());
     Ok(texts.map_err(|error| {
         invalid(&format!(
             "a value has no JSON form: {error}; cast it to text"

@@ -1,5 +1,5 @@
 //! `__label(value, label)` returns `value` and changes only the name of the expression. The
-//! optimizer removes it. See `column_names`.
+//! optimizer removes it. See `names::labels`.
 
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::Result;

@@ -60,17 +60,6 @@ pub(super) const INTERVAL_WORDS: Definition = Definition {
     },
 };
 
-/// Returns whether an analyzed plan has one of these conversions.
-#[must_use]
-pub fn has_text_form(plan: &LogicalPlan) -> bool {
-    let find = |part: &Expr| match part {
-        Expr::ScalarFunction(call) if call.name() == NAME => Ok(TreeNodeRecursion::Stop),
-        _ => Ok(TreeNodeRecursion::Continue),
-    };
-    let found = plan.apply_with_subqueries(|node| node.apply_expressions(|expr| expr.apply(find)));
-    matches!(found, Ok(TreeNodeRecursion::Stop))
-}
-
 /// Returns the values as a cast to text spells them, or `None` if Arrow's cast does the same.
 pub fn postgres_texts(values: &ArrayRef) -> Result<Option<StringArray>> {
     differs(values.data_type())

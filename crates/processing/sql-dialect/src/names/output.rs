@@ -2,7 +2,7 @@
 
 use super::relations::last_name;
 use crate::syntax::normalized;
-use datafusion::sql::sqlparser::ast::{AccessExpr, Expr, SelectItem, SetExpr};
+use datafusion::sql::sqlparser::ast::{AccessExpr, Expr, SelectItem, SetExpr, TrimWhereField};
 
 /// Returns PostgreSQL's name for each item of the first SELECT list, or `None` for a wildcard.
 pub fn result_names(body: &SetExpr) -> Vec<Option<String>> {
@@ -49,7 +49,18 @@ pub fn expr_name(expr: &Expr) -> Option<String> {
         Expr::Extract { .. } => Some("extract".to_owned()),
         Expr::Floor { .. } => Some("floor".to_owned()),
         Expr::Ceil { .. } => Some("ceil".to_owned()),
+        Expr::Substring {
+            shorthand: true, ..
+        } => Some("substr".to_owned()),
         Expr::Substring { .. } => Some("substring".to_owned()),
+        Expr::Position { .. } => Some("position".to_owned()),
+        Expr::Overlay { .. } => Some("overlay".to_owned()),
+        Expr::AtTimeZone { .. } => Some("timezone".to_owned()),
+        Expr::Trim { trim_where, .. } => Some(String::from(match trim_where {
+            Some(TrimWhereField::Leading) => "ltrim",
+            Some(TrimWhereField::Trailing) => "rtrim",
+            Some(TrimWhereField::Both) | None => "btrim",
+        })),
         _ => None,
     }
 }

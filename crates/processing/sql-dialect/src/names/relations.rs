@@ -130,7 +130,7 @@ impl Relations {
         Relation { name, ..found }
     }
 
-    fn of_query(&mut self, query: &Query) -> Relation {
+    pub(super) fn of_query(&mut self, query: &Query) -> Relation {
         let outer = self.with.len();
         self.add_with(query);
         let relation = self.of_body(&query.body);
@@ -184,7 +184,7 @@ pub(super) fn unnamed<'a>(item: &'a SelectItem, inputs: &[Relation]) -> Option<&
 }
 
 /// Returns the part of `input` that an item selects, if it is a wildcard over it.
-fn starred(item: &SelectItem, input: &Relation) -> Option<Relation> {
+pub(super) fn starred(item: &SelectItem, input: &Relation) -> Option<Relation> {
     let options = match item {
         SelectItem::Wildcard(options) => options,
         SelectItem::QualifiedWildcard(

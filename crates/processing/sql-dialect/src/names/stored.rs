@@ -1,52 +1,114 @@
-//! Refuses queries whose meaning depends on the name of a stored expression without `AS`. A view or
-//! table calls `shop::bigint` "shops.shop", where PostgreSQL says `shop`. So a natural join would
-//! not compare that column, and `shop` in a subquery would mean a column of the outer query.
+//! PostgreSQL's names for the columns of views, streams and new tables.
 
-use super::relations::Relation;
-use crate::Error;
+use super::output::{expr_name, result_names};
+use super::relations::{Origin, Relations};
+use super::{Aliases, open_tables};
+use crate::syntax::standard_sql;
+use crate::walk::walk_mut;
+use crate::{Error, SqlState};
 use datafusion::common::Result;
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
-use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::execution::SessionState;
+use datafusion::sql::parser::Statement;
+use datafusion::sql::sqlparser::ast::{DataType, Expr, SelectItem, Statement as Sql};
+use millstream_schema::layout::VALUE;
 use std::collections::HashSet;
-use std::ops::ControlFlow;
 
-pub(crate) fn check_outer_columns(plan: &LogicalPlan, bare_names: &HashSet<String>) -> Result<()> {
-    let check = |node: &LogicalPlan, part: &Expr| -> Result<TreeNodeRecursion> {
-        if let Expr::OuterReferenceColumn(_, outer) = part
-            && bare_names.contains(&outer.name)
-        {
-            let inputs = node.inputs().into_iter();
-            let columns = Vec::from_iter(inputs.flat_map(|input| input.schema().columns()));
-            let stored = columns.iter().filter(|column| column.relation.is_some());
-            let names = Vec::from_iter(stored.map(|column| column.name.as_str()));
-            if let Some(error) = ambiguity(&outer.name, &names, "write table.column") {
-                return Err(error.into());
-            }
-        }
-        Ok(TreeNodeRecursion::Continue)
+/// Gives an alias to each expression without `AS` that becomes a column of the result.
+///
+/// # Errors
+/// An item of the SELECT list has the name of another column. Only the plan shows whether the
+/// columns of wildcards repeat each other, so the caller passes its names to [`check_distinct`].
+pub async fn name_columns(state: &SessionState, statement: &mut Statement) -> Result<()> {
+    let mut relations = match needs_tables(statement) {
+        true => open_tables(state, statement).await?,
+        false => Relations::default(),
     };
-    plan.apply_with_subqueries(|node| {
-        node.apply_expressions(|expr| expr.apply(|part| check(node, part)))
-    })
-    .map(drop)
+    let Some(Sql::Query(query)) = standard_sql(statement) else {
+        return Ok(());
+    };
+    let columns = relations.of_query(query).columns.into_iter();
+    let items = columns.filter_map(|(_, origin)| match origin {
+        Origin::Unnamed(item) => Some(item),
+        Origin::Declared | Origin::Hidden => None,
+    });
+    let mut aliases = Aliases {
+        items: items.collect(),
+        is_stored: true,
+    };
+    if let Some(error) = walk_mut(query, &mut aliases).break_value() {
+        return Err(error.into());
+    }
+    let listed: HashSet<String> = result_names(&query.body).into_iter().flatten().collect();
+    let mut names = Vec::new();
+    for (name, origin) in relations.of_query(query).columns {
+        // A later step can remove the metadata columns and `_value` from a wildcard.
+        if origin != Origin::Hidden && name != VALUE && listed.contains(&name) {
+            names.push(name);
+        }
+    }
+    Ok(check_distinct(names.iter())?)
 }
 
-pub(super) fn check_natural_join(side: &Relation, other: &Relation) -> ControlFlow<Error> {
-    let names = Vec::from_iter(other.columns.iter().map(|(name, _)| name.as_str()));
-    let mut columns = side.columns.iter();
-    let error = columns.find_map(|(name, _)| ambiguity(name, &names, "join with ON"));
-    error.map_or(ControlFlow::Continue(()), ControlFlow::Break)
+/// Refuses a list of columns in which a name repeats.
+pub fn check_distinct<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(), Error> {
+    let mut seen = HashSet::new();
+    match names.find(|name| !seen.insert(*name)) {
+        Some(name) => Err(SqlState::DuplicateColumn.error(format!(
+            "the column {name:?} appears twice; leave one out or rename it with AS"
+        ))),
+        None => Ok(()),
+    }
 }
 
-/// Returns an error if one of `columns` would have this name only in PostgreSQL.
-fn ambiguity(name: &str, columns: &[&str], instead: &str) -> Option<Error> {
-    let stored = columns.iter().find(|column| {
-        let function = column.split_once('(').map(|(function, _)| function);
-        function.or_else(|| column.rsplit('.').next()) == Some(name)
-    })?;
-    (!columns.contains(&name)).then(|| Error::Invalid {
-        reason: format!(
-            "the name {name:?} could also mean the column {stored:?}; name that column with AS in its view or table, or {instead}"
-        ),
+/// Like [`expr_name`], but also names a column after its type or its `ELSE`. Other queries keep the
+/// simpler rule, because a cast in them can stand for a parameter.
+pub(super) fn column_name(expr: &Expr) -> Option<String> {
+    own_name(expr).or_else(|| match expr {
+        Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => column_name(inner),
+        Expr::Cast { data_type, .. } => Some(type_name(data_type)),
+        Expr::TypedString(literal) => Some(type_name(&literal.data_type)),
+        Expr::Interval(_) => Some("interval".to_owned()),
+        _ => expr_name(expr),
     })
+}
+
+/// Returns the name that an expression keeps inside a cast or after `ELSE`.
+fn own_name(expr: &Expr) -> Option<String> {
+    match expr {
+        Expr::Nested(expr) | Expr::Cast { expr, .. } | Expr::Collate { expr, .. } => own_name(expr),
+        Expr::Case { else_result, .. } => own_name(else_result.as_deref()?),
+        _ => expr_name(expr),
+    }
+}
+
+/// Returns the name in `pg_type` of a type, or of the elements of an array.
+fn type_name(data_type: &DataType) -> String {
+    let text = data_type.to_string().to_lowercase();
+    let has_zone = text.contains("with time zone");
+    let word = text.split(['(', '[', ' ']).next().unwrap_or_default();
+    String::from(match word.trim_start_matches("pg_catalog.") {
+        "smallint" => "int2",
+        "int" | "integer" => "int4",
+        "bigint" => "int8",
+        "real" => "float4",
+        "float" | "double" => "float8",
+        "dec" | "decimal" => "numeric",
+        "boolean" => "bool",
+        "char" | "character" if text.contains("varying") => "varchar",
+        "char" | "character" => "bpchar",
+        "time" if has_zone => "timetz",
+        "timestamp" if has_zone => "timestamptz",
+        other => other,
+    })
+}
+
+/// Returns whether the SELECT list has both a wildcard and an item without `AS`.
+fn needs_tables(statement: &mut Statement) -> bool {
+    let Some(Sql::Query(query)) = standard_sql(statement) else {
+        return false;
+    };
+    let select = query.body.as_select();
+    let mut items = select.into_iter().flat_map(|select| &select.projection);
+    items.any(|item| matches!(item, SelectItem::UnnamedExpr(_)))
+        && result_names(&query.body).contains(&None)
 }

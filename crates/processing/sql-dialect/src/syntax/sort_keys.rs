@@ -1,18 +1,116 @@
 //! Names inside an expression of ORDER BY are columns of the input. DataFusion prefers a result
-//! column of that name, so such an expression is refused unless the result has it.
+//! column of that name, so such an expression is computed in the SELECT list of a subquery.
+//! HAVING and QUALIFY have this problem only with columns that belong to no table.
 
-use super::{column_names, normalized};
+use super::{column_names, normalized, using};
 use crate::Error;
-use crate::walk::walk_expressions;
-use datafusion::sql::sqlparser::ast::{Expr, Select, SelectItem, Value};
+use crate::names::output::item_name;
+use crate::set_returning::alias_of;
+use crate::walk::{walk_expressions, walk_expressions_mut};
+use datafusion::sql::sqlparser::ast::{
+    Distinct, Expr, GroupByExpr, Ident, ObjectNamePart, OrderByExpr, OrderByKind, Query, Select,
+    SelectItem, SetExpr, TableFactor, Value,
+};
+use datafusion::sql::sqlparser::dialect::GenericDialect;
+use datafusion::sql::sqlparser::parser::Parser;
+use datafusion::sql::sqlparser::tokenizer::Span;
 use std::collections::HashSet;
+use std::convert::Infallible;
 use std::ops::ControlFlow;
 
-/// DataFusion finds the input columns in the arguments of aggregates.
-const AGGREGATES: [&str; 5] = ["count", "sum", "avg", "min", "max"];
+pub(super) fn rewrite(query: &mut Query) -> Result<(), Error> {
+    let order = query.order_by.as_mut().map(|order| &mut order.kind);
+    let (SetExpr::Select(select), Some(OrderByKind::Expressions(keys))) =
+        (query.body.as_mut(), order)
+    else {
+        return Ok(());
+    };
+    let hidden = hidden_columns(select, &column_names(&*keys));
+    // Another item would change the groups.
+    let is_fixed = select.distinct.is_some() || matches!(select.group_by, GroupByExpr::All(_));
+    let mut needs_subquery = false;
+    for key in keys.iter_mut().map(|key| &mut key.expr) {
+        use_alias(key, select, &hidden);
+        if matches!(key, Expr::Identifier(_)) {
+            continue;
+        }
+        if is_fixed {
+            if matches!(select.distinct, Some(Distinct::On(_))) && !has_subquery(key) {
+                qualify_hidden(key, select, &hidden);
+            }
+            refuse_hidden(key, &hidden)?;
+        } else {
+            needs_subquery |= !column_names(&*key).is_disjoint(&hidden);
+        }
+    }
+    if needs_subquery {
+        let added = select_keys(keys, &mut select.projection);
+        leave_out(&mut query.body, &added)?;
+    }
+    Ok(())
+}
 
-/// Returns the aliases that hide an input column which the query uses.
-pub(super) fn hidden_columns(select: &Select) -> HashSet<String> {
+/// Names the subqueries after FROM if an alias would hide their column from HAVING or QUALIFY.
+pub(super) fn name_inputs(select: &mut Select) {
+    let mut filtered = column_names(&select.having);
+    filtered.extend(column_names(&select.qualify));
+    if filtered.is_empty() || hidden_columns(select, &filtered).is_disjoint(&filtered) {
+        return;
+    }
+    let tables = select.from.iter_mut().flat_map(|from| {
+        std::iter::once(&mut from.relation)
+            .chain(from.joins.iter_mut().map(|join| &mut join.relation))
+    });
+    for (index, table) in tables.enumerate() {
+        if let TableFactor::Derived {
+            alias: alias @ None,
+            ..
+        } = table
+        {
+            *alias = Some(alias_of(Ident::new(format!("__input_{index}"))));
+        }
+    }
+}
+
+/// Moves the keys that the result lacks into the SELECT list, and returns their aliases.
+fn select_keys(keys: &mut [OrderByExpr], items: &mut Vec<SelectItem>) -> Vec<String> {
+    let listed: HashSet<String> = items.iter().filter_map(item_name).collect();
+    let mut added = Vec::new();
+    for key in keys {
+        match &key.expr {
+            Expr::Value(_) => {}
+            Expr::Identifier(name) if listed.contains(&normalized(name)) => {}
+            _ => {
+                let alias = Ident::new(format!("__sort_key_{}", added.len()));
+                added.push(alias.value.clone());
+                let expr = std::mem::replace(&mut key.expr, Expr::Identifier(alias.clone()));
+                items.push(SelectItem::ExprWithAlias { expr, alias });
+            }
+        }
+    }
+    added
+}
+
+/// Replaces `body` by `SELECT * EXCEPT (columns) FROM (body)`.
+fn leave_out(body: &mut SetExpr, columns: &[String]) -> Result<(), Error> {
+    let sql = format!("SELECT * EXCEPT ({}) FROM (SELECT 1)", columns.join(", "));
+    let mut outer = Parser::new(&GenericDialect {})
+        .try_with_sql(&sql)
+        .and_then(|mut parser| parser.parse_select())
+        .map_err(|error| Error::Invalid {
+            reason: error.to_string(),
+        })?;
+    if let TableFactor::Derived { subquery, .. } = &mut outer.from[0].relation {
+        std::mem::swap(subquery.body.as_mut(), body);
+        using::rewrite(subquery)?;
+    }
+    *body = SetExpr::Select(Box::new(outer));
+    Ok(())
+}
+
+/// Returns the aliases that hide an input column which the query uses. A name `in_clause` cannot
+/// mean an alias that an earlier pass added, which has no position in the text.
+fn hidden_columns(select: &Select, in_clause: &HashSet<String>) -> HashSet<String> {
     let mut used = column_names(&select.projection);
     used.extend(column_names(&select.selection));
     let hides = |item: &SelectItem| {
@@ -24,22 +122,21 @@ pub(super) fn hidden_columns(select: &Select) -> HashSet<String> {
             Expr::CompoundIdentifier(path) => path.last(),
             _ => None,
         };
+        let is_added = alias.quote_style.is_some() && alias.span == Span::empty();
         Some(normalized(alias))
-            .filter(|alias| used.contains(alias) && column.map(normalized).as_ref() != Some(alias))
+            .filter(|alias| used.contains(alias) || (is_added && in_clause.contains(alias)))
+            .filter(|alias| column.map(normalized).as_ref() != Some(alias))
     };
     select.projection.iter().filter_map(hides).collect()
 }
 
-pub(super) fn rewrite(
-    key: &mut Expr,
-    select: &Select,
-    hidden: &HashSet<String>,
-) -> ControlFlow<Error> {
+/// Replaces a key by the alias of an equal item.
+fn use_alias(key: &mut Expr, select: &Select, hidden: &HashSet<String>) {
     while let Expr::Nested(inner) = key {
         *key = std::mem::replace(inner.as_mut(), Expr::value(Value::Null));
     }
     if matches!(key, Expr::Identifier(_) | Expr::Value(_)) || hidden.is_empty() {
-        return ControlFlow::Continue(());
+        return;
     }
     let alias = select.projection.iter().find_map(|item| match item {
         SelectItem::ExprWithAlias { expr, alias } if *expr == *key => Some(alias.clone()),
@@ -47,32 +144,54 @@ pub(super) fn rewrite(
     });
     if let Some(alias) = alias {
         *key = Expr::Identifier(alias);
-        return ControlFlow::Continue(());
     }
-    let found = walk_expressions(&*key, |expr| match expr {
+}
+
+/// Writes the hidden columns as `table.column` if the query has only one table.
+fn qualify_hidden(key: &mut Expr, select: &Select, hidden: &HashSet<String>) {
+    let table = match select.from.as_slice() {
+        [from] if from.joins.is_empty() => match &from.relation {
+            TableFactor::Table {
+                alias: Some(alias), ..
+            }
+            | TableFactor::Derived {
+                alias: Some(alias), ..
+            } => Some(&alias.name),
+            TableFactor::Table { name, .. } => name.0.last().and_then(ObjectNamePart::as_ident),
+            _ => None,
+        },
+        _ => None,
+    };
+    let ControlFlow::Continue(()) = walk_expressions_mut(key, |expr| {
+        if let (Some(table), Expr::Identifier(column)) = (table, &*expr)
+            && hidden.contains(&normalized(column))
+        {
+            *expr = Expr::CompoundIdentifier(vec![table.clone(), column.clone()]);
+        }
+        ControlFlow::<Infallible>::Continue(())
+    });
+}
+
+fn refuse_hidden(key: &Expr, hidden: &HashSet<String>) -> Result<(), Error> {
+    let found = walk_expressions(key, |expr| match expr {
         Expr::Identifier(column) if hidden.contains(&normalized(column)) => {
             ControlFlow::Break(normalized(column))
         }
         _ => ControlFlow::Continue(()),
     });
-    match found.break_value().filter(|_| !has_own_scope(key)) {
-        Some(column) => ControlFlow::Break(Error::Invalid {
+    match found.break_value() {
+        Some(column) => Err(Error::Invalid {
             reason: format!(
-                "{column:?} in ORDER BY is a column of both the input and the result; choose another alias"
+                "{column:?} in ORDER BY is a column of both the input and the result; give the result column another name with AS"
             ),
         }),
-        None => ControlFlow::Continue(()),
+        None => Ok(()),
     }
 }
 
-fn has_own_scope(key: &Expr) -> bool {
+fn has_subquery(key: &Expr) -> bool {
     let found = walk_expressions(key, |expr| match expr {
         Expr::Subquery(_) | Expr::Exists { .. } | Expr::InSubquery { .. } => ControlFlow::Break(()),
-        Expr::Function(call)
-            if AGGREGATES.contains(&call.name.to_string().to_ascii_lowercase().as_str()) =>
-        {
-            ControlFlow::Break(())
-        }
         _ => ControlFlow::Continue(()),
     });
     found.is_break()

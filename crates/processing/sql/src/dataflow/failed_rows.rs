@@ -13,6 +13,7 @@ use super::program::Node;
 use super::store::{Bucket, Slot, Store, TIMES, after_number, number};
 use crate::user_function::service_error;
 use datafusion::common::{DataFusionError, Result};
+use millstream_task::Bisection;
 
 /// First byte of the keys of failed rows in their table.
 const PREFIX: u8 = b'e';
@@ -68,7 +69,16 @@ impl<'a> FailedRows<'a> {
         let changes = changes.consolidated(&codec)?;
         let mut retractions_first = Vec::from_iter(0..changes.len());
         retractions_first.sort_by_key(|row| changes.weights[*row] > 0);
-        self.bisect(&changes.take(&retractions_first)?, &codec, step)
+        let mut bisection = Bisection::new(changes.len());
+        while let Some(range) = bisection.next_part() {
+            let part = changes.take(&retractions_first[range.clone()])?;
+            if let Some(error) = self.attempt(&part, step)?
+                && !bisection.split(&range)
+            {
+                self.set_aside(&part, &error, &codec, step)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the changes together with the failed rows that get another attempt: those that the
@@ -122,16 +132,14 @@ impl<'a> FailedRows<'a> {
         }
     }
 
-    fn bisect(&self, changes: &Delta, codec: &Codec, step: &mut Step<'_>) -> Result<()> {
-        let Some(error) = self.attempt(changes, step)? else {
-            return Ok(());
-        };
-        if changes.len() > 1 {
-            for half in Vec::from_iter(0..changes.len()).chunks(changes.len().div_ceil(2)) {
-                self.bisect(&changes.take(half)?, codec, step)?;
-            }
-            return Ok(());
-        }
+    /// Stores the only row of `changes` with its error.
+    fn set_aside(
+        &self,
+        changes: &Delta,
+        error: &DataFusionError,
+        codec: &Codec,
+        step: &mut Step<'_>,
+    ) -> Result<()> {
         if matches!(step.event, Event::Rows(_)) && self.can_reject_record(step) {
             changes.evaluate_all(self.record_checks.unwrap_or_default())?;
         }

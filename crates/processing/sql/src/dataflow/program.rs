@@ -9,8 +9,7 @@ use crate::topic::layout::Layout;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::logical_expr::LogicalPlan;
-use millstream_schema::{SchemaType, keyword};
-use millstream_sql_dialect::{compares_numbers, has_text_form};
+use millstream_schema::keyword;
 use std::sync::Arc;
 
 /// Memory that the output of one operator may take for one record, even if the state limit is lower.
@@ -147,14 +146,6 @@ impl Program {
                     .iter()
                     .map(|field| keyword::unmarked(field).data_type().to_string()),
             );
-        }
-        // The state of 0.1.0 has Arrow's spelling of these texts.
-        parts.extend(has_text_form(&self.plan).then(|| "text forms".to_owned()));
-        // It also comes from comparing Protobuf's decimals as text.
-        let mut tables = self.sources.iter().flat_map(|it| &it.layout.values);
-        if tables.any(|it| it.schema_type() == SchemaType::Protobuf) && compares_numbers(&self.plan)
-        {
-            parts.push("decimals".to_owned());
         }
         // FNV-1a, because the hashers of the standard library may change between releases.
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);

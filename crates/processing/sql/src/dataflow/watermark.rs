@@ -12,6 +12,7 @@ use arrow::array::{BooleanArray, Int64Array, RecordBatch};
 use arrow::compute::filter_record_batch;
 use chrono::{DateTime, SecondsFormat};
 use datafusion::common::Result;
+use millstream_task::Bisection;
 use std::collections::BTreeMap;
 
 const WATERMARK: Slot<'static> = Slot::permanent(TIMES, b"w");
@@ -139,22 +140,18 @@ pub(super) fn admit(
 /// Evaluates the event time, with NULL where that fails. The query does not fail then, because
 /// WHERE may exclude the row.
 fn event_times(time: &Expression, rows: &RecordBatch) -> Int64Array {
-    let count = rows.num_rows();
-    match time
-        .evaluate(rows)
-        .and_then(|times| milliseconds(&times.into_array(count)?))
-    {
-        Ok(times) => times,
-        Err(_) if count <= 1 => Int64Array::new_null(count),
-        Err(_) => {
-            let halves = [
-                rows.slice(0, count / 2),
-                rows.slice(count / 2, count - count / 2),
-            ];
-            let [first, second] = halves.map(|half| event_times(time, &half));
-            first.iter().chain(&second).collect()
+    let mut all: Vec<Option<i64>> = Vec::new();
+    let mut bisection = Bisection::new(rows.num_rows());
+    while let Some(range) = bisection.next_part() {
+        let times = time.evaluate(&rows.slice(range.start, range.len()));
+        match times.and_then(|times| milliseconds(&times.into_array(range.len())?)) {
+            Ok(times) if range.len() == rows.num_rows() => return times,
+            Ok(times) => all.extend(&times),
+            Err(_) if bisection.split(&range) => {}
+            Err(_) => all.push(None),
         }
     }
+    all.into()
 }
 
 fn item(source: usize, partition: i32) -> [u8; 8] {

@@ -165,7 +165,7 @@ impl LakeTable {
             let has_bad = *position.bad_rows_in(Offset::ZERO..Offset(end)).end() > 0;
             if (names_value && end > 0) || (self.is_quarantine() && has_bad) {
                 self.table.context.counters.warn(vec![format!(
-                    "the table of {:?} stored older records without their bytes, in release 0.1.0 or with lake.raw.enable=false: they can lack `_value`, and those that did not fit the schema have no row",
+                    "the table of {:?} stored older records without their bytes, with lake.raw.enable=false: they can lack `_value`, and those that did not fit the schema have no row",
                     self.table.topic.name
                 )]);
             }

@@ -16,8 +16,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::EmptyRecordBatchStream;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
-use millstream_sql_dialect::parse_query;
-use std::collections::HashSet;
+use millstream_sql_dialect::{check_distinct, name_columns, parse_query};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -92,22 +91,10 @@ impl Planner {
         standard_sql(&mut statement)
             .map(|sql| parameters::bind(sql, &[], false))
             .transpose()?;
-        let plan = self
-            .context
-            .plan(&inner.state()?, statement, Purpose::Read)
-            .await?;
-        let mut names = HashSet::new();
-        if let Some(repeated) = plan
-            .schema()
-            .fields()
-            .iter()
-            .find(|field| !names.insert(field.name()))
-        {
-            return invalid(&format!(
-                "has the column {:?} twice; name its columns with AS",
-                repeated.name()
-            ));
-        }
+        let state = inner.state()?;
+        name_columns(&state, &mut statement).await?;
+        let plan = self.context.plan(&state, statement, Purpose::Read).await?;
+        check_distinct(plan.schema().fields().iter().map(|field| field.name()))?;
         Ok(plan)
     }
 
@@ -152,6 +139,9 @@ impl Planner {
     ) -> Result<LogicalPlan, DataFusionError> {
         let show_query = show::query(&request.sql, &self.context).await?;
         let mut statement = parse_query(show_query.as_ref().unwrap_or(&request.sql))?;
+        if matches!(request.purpose, Purpose::NewTable) {
+            name_columns(state, &mut statement).await?;
+        }
         let mut right = Right::Read;
         if let Some(sql) = standard_sql(&mut statement) {
             parameters::bind(sql, &request.parameters, *goal == Goal::ParameterTypes)?;

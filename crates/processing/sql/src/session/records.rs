@@ -17,16 +17,15 @@ use base64::engine::general_purpose::STANDARD;
 use millstream_record::Columns;
 use millstream_schema::rows::record_bytes;
 use millstream_schema::{
-    Comparison, Encoder, FieldShape, Forms, IdHeader, JSON_TEXT, JsonForm, SchemaLookup,
-    SchemaType, UTC, closed_json_schema, value_subject, wire,
+    Comparison, Encoder, FieldShape, IdHeader, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC,
+    closed_json_schema, value_subject, wire,
 };
 use millstream_sql_dialect::{
-    SqlState, interval_text, jsonb_text, parse_bytea, parse_instant, postgres_texts, text_array,
-    time_text, unsupported, uuid_key, wall_clock_text, zoned_type,
+    SqlState, check_distinct, interval_text, jsonb_text, parse_bytea, parse_instant,
+    postgres_texts, text_array, time_text, unsupported, uuid_key, wall_clock_text, zoned_type,
 };
 use millstream_types::TimestampMs;
 use serde_json::Value;
-use std::collections::HashSet;
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -339,20 +338,10 @@ impl RecordWriter {
             if self.binary_id.is_some() && has_bytes(source) {
                 return Err("bytes inside of a list or struct can't be written; give the value as JSON text".to_owned());
             }
-            return self.row_texts(source, column, target);
-        }
-        // A stream's column of bytes has a comparison, and its digits have no prefix.
-        if column.data_type().is_binary()
-            && target.data_type().is_string()
-            && Comparison::of(target).is_none()
-        {
-            return bytea_texts(column);
-        }
-        if column.data_type().is_binary()
-            && !target.data_type().is_binary()
-            && self.binary_id.is_none()
-        {
             return json(source, column);
+        }
+        if column.data_type().is_binary() && target.data_type().is_string() {
+            return bytea_texts(column);
         }
         let from = column.data_type();
         let to = target.data_type();
@@ -399,24 +388,8 @@ impl RecordWriter {
             DataType::Decimal128(..) if self.binary_id.is_some() => {
                 json(target, &cast(column, &DataType::Utf8)?)
             }
-            _ => self.row_texts(target, column, target),
+            _ => json(target, column),
         }
-    }
-
-    /// Returns values in the forms of `row`. A key keeps the spelling of its stored rows, and bytes
-    /// stay hexadecimal where the schema has text for them.
-    fn row_texts(
-        &self,
-        field: &FieldRef,
-        column: &ArrayRef,
-        target: &FieldRef,
-    ) -> Result<StringArray, String> {
-        let is_original = has_bytes(field) || self.primary_key.contains(target.name());
-        if is_original && !has_bytes(target) {
-            return json(field, column);
-        }
-        let texts = Forms::Row.encoder().texts(field, column.as_ref());
-        texts.map_err(|error| error.to_string())
     }
 
     fn value(
@@ -609,19 +582,6 @@ fn match_by_name(layout: &Layout, columns: &[String]) -> Result<Vec<usize>, Erro
     columns.iter().map(target).collect()
 }
 
-fn check_distinct<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(), Error> {
-    let mut seen = HashSet::new();
-    names
-        .find(|name| !seen.insert(*name))
-        .map_or(Ok(()), |name| {
-            Err(Error::Invalid {
-                reason: format!(
-                    "the column {name:?} appears twice; leave one out or rename it with AS"
-                ),
-            })
-        })
-}
-
 /// Casts a column, and fails where a cast would give null or drop a fraction.
 fn cast(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, String> {
     let options = CastOptions {
@@ -666,7 +626,7 @@ fn checked_json(texts: StringArray) -> Result<StringArray, String> {
 }
 
 fn json(field: &FieldRef, column: &ArrayRef) -> Result<StringArray, String> {
-    let texts = Encoder::new().texts(field, column.as_ref());
+    let texts = Encoder::for_records().texts(field, column.as_ref());
     texts.map_err(|error| error.to_string())
 }
 

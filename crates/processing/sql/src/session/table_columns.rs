@@ -1,13 +1,12 @@
 //! Parses the columns and the constraints of `CREATE TABLE`.
 
+use super::Words;
 use super::words::quoted;
-use super::{CreateTable, Words};
 use crate::Error;
-use crate::topic::layout::{Layout, METADATA, VALUE};
-use arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
-use millstream_schema::{ColumnType, FieldShape, INT32, SchemaLookup, SchemaType, value_subject};
+use crate::topic::layout::{METADATA, VALUE};
+use arrow::datatypes::{DataType, FieldRef, Schema};
+use millstream_schema::{ColumnType, INT32};
 use millstream_sql_dialect::{oltp_feature, typed_column, unsupported};
-use serde_json::Value;
 use std::sync::Arc;
 
 /// Phrases that end the type of a column.
@@ -109,63 +108,6 @@ impl TableColumns {
         }
         self.primary_key = columns;
         Ok(())
-    }
-}
-
-impl CreateTable {
-    /// Returns the declared columns, with `bigint` where the existing table has it. Version 0.1.0
-    /// stored every integer so, and the same statement must not change its tables.
-    #[must_use]
-    pub fn with_stored_widths(&self, declared: &Schema, schemas: &dyn SchemaLookup) -> SchemaRef {
-        let layout = Layout::for_writing(&self.name, schemas).ok();
-        let column = |field: &FieldRef| {
-            let stored = layout
-                .as_ref()
-                .and_then(|layout| layout.schema.fields().find(field.name()));
-            match stored {
-                Some((_, wide)) if is_widened(field.data_type(), wide.data_type()) => wide.clone(),
-                // That version stored bytes in arrays and structs as hexadecimal text.
-                Some((_, text))
-                    if field.data_type().is_nested() && has_bytes(field) && !has_bytes(text) =>
-                {
-                    text.clone()
-                }
-                _ => field.clone(),
-            }
-        };
-        Arc::new(Schema::new(Vec::from_iter(
-            declared.fields().iter().map(column),
-        )))
-    }
-
-    /// Returns the registered schema if it differs from `declared` only by the keywords that
-    /// version 0.1.0 did not write.
-    #[must_use]
-    pub fn stored_equivalent(&self, declared: &str, schemas: &dyn SchemaLookup) -> Option<String> {
-        let parts = |text: &str| {
-            let schema = millstream_schema::Schema::parse(SchemaType::Json, text, &[], schemas);
-            let mut rest: Value = serde_json::from_str(text).ok()?;
-            rest.as_object_mut()?.remove("properties");
-            let untyped = |field: FieldShape| {
-                let width = Some(field.kind).filter(|kind| matches!(kind, ColumnType::Integer(_)));
-                (field.name, field.shape, field.comparison, width)
-            };
-            Some((
-                Vec::from_iter(schema.ok()?.fields().0.into_iter().map(untyped)),
-                rest,
-            ))
-        };
-        let stored = schemas.latest(&value_subject(&self.name))?.text;
-        (parts(&stored)? == parts(declared)?).then_some(stored)
-    }
-}
-
-fn is_widened(declared: &DataType, stored: &DataType) -> bool {
-    match (declared, stored) {
-        (DataType::List(declared), DataType::List(stored)) => {
-            is_widened(declared.data_type(), stored.data_type())
-        }
-        _ => declared.is_integer() && *stored == DataType::Int64,
     }
 }
 

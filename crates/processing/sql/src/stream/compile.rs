@@ -27,8 +27,8 @@ use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
 use millstream_schema::{Encoder, keyword};
 use millstream_sql_dialect::{
-    LATEST_SUFFIX, encoded_column, guard_condition, guard_expression, parse_continuous_query,
-    resolve_names, typed_columns, unsupported,
+    LATEST_SUFFIX, encoded_column, guard_condition, guard_expression, name_columns,
+    parse_continuous_query, resolve_names, typed_columns, unsupported,
 };
 use std::any::Any;
 use std::sync::Arc;
@@ -57,6 +57,21 @@ pub(crate) enum Step {
     Unnest(Unnest, SchemaRef),
 }
 
+/// The receiver of the rows of a continuous query.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Target {
+    View,
+    Stream,
+    /// A client that follows the query. Its columns have the names that any other query has.
+    Follower,
+}
+
+impl Target {
+    pub(crate) const fn stored(is_view: bool) -> Self {
+        if is_view { Self::View } else { Self::Stream }
+    }
+}
+
 /// Checks the result of a query that is written to a topic.
 pub(crate) fn refuse_encoded(plan: &LogicalPlan) -> Result<(), Error> {
     if let Some(name) = encoded_column(plan) {
@@ -76,7 +91,13 @@ pub(crate) async fn spec(
     context: &Arc<Context>,
 ) -> Result<StreamSpec, Error> {
     let header = Header::parse(sql)?;
-    let plan = logical(state, &header.query, context, header.is_view).await?;
+    let plan = logical(
+        state,
+        &header.query,
+        context,
+        Target::stored(header.is_view),
+    )
+    .await?;
     refuse_encoded(&plan)?;
     let mut spec = if header.is_view || PlanCounts::of(&plan)?.needs_state() {
         view::compile::spec(state, &plan, &header, context)?
@@ -154,9 +175,13 @@ pub(crate) async fn program(
     query: &str,
     context: &Arc<Context>,
 ) -> Result<Program, Error> {
-    let plan = logical(state, query, context, false).await?;
+    let target = match context.bindings.is_stored {
+        true => Target::Stream,
+        false => Target::Follower,
+    };
+    let plan = logical(state, query, context, target).await?;
     // Only the tasks of a deployment read a table as records.
-    if !context.bindings.is_stored
+    if target == Target::Follower
         && let Some(topic) = history_inputs(&plan)?.first()
     {
         let reason = format!(
@@ -172,8 +197,9 @@ pub(crate) async fn logical(
     state: &SessionState,
     query: &str,
     context: &Context,
-    is_view: bool,
+    target: Target,
 ) -> Result<LogicalPlan, Error> {
+    let is_view = target == Target::View;
     context
         .bindings
         .is_continuous
@@ -193,9 +219,12 @@ pub(crate) async fn logical(
         if is_view {
             view::bindings::plan_views(state, &statement, context, 0).await?;
         }
+        if target != Target::Follower {
+            name_columns(state, &mut statement).await?;
+        }
         // The columns of `*` depend on those of natural joins.
         resolve_names(state, &mut statement).await?;
-        wildcard::narrow(&mut statement, context, is_view);
+        wildcard::narrow(&mut statement, context);
         let purpose = if is_view {
             Purpose::Read
         } else {
@@ -261,7 +290,7 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
         steps: chain.steps,
         schema,
         partition_by: Vec::new(),
-        encoder: Encoder::new(),
+        encoder: Encoder::for_results(),
     })
 }
 

@@ -12,10 +12,22 @@ use crate::{Error, StreamSpec};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::sql::sqlparser::tokenizer::Token;
-use millstream_schema::Forms;
+use millstream_schema::json_schema;
 use millstream_sql_dialect::{PositionedToken, identifier, split_statements, tokens, unsupported};
-use millstream_task::object::RepeatPolicy;
+use millstream_task::object::{RepeatPolicy, did_you_mean};
 use millstream_task::{ErrorPolicy, Guarantee, SHARDS_MAX, StartAt};
+
+const STREAM_OPTIONS: &[&str] = &[
+    "partitions",
+    "on_error",
+    "topic",
+    "start",
+    "repeats",
+    "shards",
+    "processing_guarantee",
+    "commit_interval_ms",
+];
+const JOIN_OPTIONS: &[&str] = &["lateness", "idle_timeout", "follow_clock", "state_bytes"];
 
 /// Name, options and query.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -124,16 +136,10 @@ impl Header {
     /// Returns the spec of a query over `input` with these result columns, without the statement's
     /// text.
     pub(crate) fn spec(&self, input: &str, columns: &SchemaRef) -> Result<StreamSpec, Error> {
-        let forms = Forms::Row;
-        rekey::keys(
-            &self.partition_by,
-            &RecordBatch::new_empty(columns.clone()),
-            &forms.encoder(),
-        )?;
+        rekey::keys(&self.partition_by, &RecordBatch::new_empty(columns.clone()))?;
         let output = self.topic.clone().unwrap_or_else(|| self.name.clone());
         Ok(StreamSpec {
-            schema: forms.json_schema(&output, columns),
-            forms,
+            schema: json_schema(&output, columns),
             name: self.name.clone(),
             query: self.query.clone(),
             input: input.to_owned(),
@@ -159,8 +165,9 @@ impl Header {
             // `StreamSpec::check_shards` explains why a view has no shards.
             if self.is_view && option != "shards" && !VIEW_OPTIONS.contains(&option.as_str()) {
                 let reason = format!(
-                    "unknown view option {option:?}; the options are {}",
-                    VIEW_OPTIONS.join(", ")
+                    "unknown view option {option:?}; the options are {}{}",
+                    VIEW_OPTIONS.join(", "),
+                    nearest(&option, &VIEW_OPTIONS)
                 );
                 return Err(Error::Invalid { reason });
             }
@@ -239,16 +246,26 @@ impl Header {
                 self.commit_interval_ms =
                     Some(interval.ok_or_else(|| invalid("a number from 1 to 60000"))?);
             }
-            _ => {
-                return Err(Error::Invalid {
-                    reason: format!(
-                        "unknown stream option {option:?}; the options are partitions, on_error, topic, start, repeats, shards, processing_guarantee and commit_interval_ms, and for joins lateness, idle_timeout, follow_clock and state_bytes"
-                    ),
-                });
-            }
+            _ => return Err(unknown_stream_option(option)),
         }
         Ok(())
     }
+}
+
+fn unknown_stream_option(option: &str) -> Error {
+    let reason = format!(
+        "unknown stream option {option:?}; the options are {}, and for joins {}{}",
+        STREAM_OPTIONS.join(", "),
+        JOIN_OPTIONS.join(", "),
+        nearest(option, &[STREAM_OPTIONS, JOIN_OPTIONS].concat())
+    );
+    Error::Invalid { reason }
+}
+
+/// Returns the end of a message about an unknown option, which is empty unless a known one is near.
+fn nearest(option: &str, known: &[&str]) -> String {
+    let question = did_you_mean(option, known.iter().copied());
+    question.map_or_else(String::new, |question| format!("; {question}"))
 }
 
 fn check_name(name: &str) -> Result<(), Error> {

@@ -9,8 +9,11 @@ use crate::worker::continuous;
 use crate::worker::statement::Call;
 use crate::{Engine, Error};
 use async_trait::async_trait;
+use millstream_schema::Encoder;
 use millstream_task::object::Footprint;
-use millstream_task::{Deployment, DeploymentKind, Error as TaskError, Kind, Operator, Plan, Work};
+use millstream_task::{
+    Deployment, DeploymentKind, DeploymentSpec, Error as TaskError, Kind, Operator, Plan, Work,
+};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +34,7 @@ impl StreamKind {
 #[async_trait]
 impl Kind for StreamKind {
     fn kind(&self) -> DeploymentKind {
-        DeploymentKind::Stream
+        StreamSpec::KIND
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {
@@ -87,7 +90,11 @@ impl Kind for StreamKind {
     }
 
     fn footprint(&self, deployment: &Deployment) -> Footprint {
-        crate::objects::footprint(&deployment.key.name, &deployment.spec)
+        let name = &deployment.key.name;
+        match StreamSpec::of(deployment) {
+            Some(spec) => crate::objects::footprint(name, &spec),
+            None => Footprint::unknown(name),
+        }
     }
 
     async fn work(&self, deployment: &Deployment) -> Result<Work, TaskError> {
@@ -107,7 +114,7 @@ impl Kind for StreamKind {
         source_columns.check(self.0.schemas().as_ref())?;
         let program = Arc::new(Program {
             partition_by: spec.partition_by.clone(),
-            encoder: spec.forms.encoder(),
+            encoder: Encoder::for_records(),
             ..self.0.compile(&spec).await?
         });
         let schemas = self.0.schemas();

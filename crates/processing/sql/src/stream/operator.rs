@@ -87,8 +87,8 @@ impl Program {
         self.encoder
             .encode(&batch, &mut values)
             .map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
-        let keys = rekey::keys(&self.partition_by, &batch, &self.encoder)
-            .map_err(|error| guest_error(error.into()))?;
+        let keys =
+            rekey::keys(&self.partition_by, &batch).map_err(|error| guest_error(error.into()))?;
         let quarantine = self.layout.rows == crate::topic::layout::Rows::Quarantined;
         let failures = converted.bad.into_iter().filter(|_| !quarantine);
         Ok(Outcome {

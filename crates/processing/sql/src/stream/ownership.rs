@@ -9,8 +9,8 @@ use super::header::{Existing, Header};
 use crate::{Error, StreamSpec};
 use arrow::datatypes::{FieldRef, Schema};
 use millstream_schema::{
-    Comparison, FieldShape, Forms, Registered, SchemaLookup, SchemaType, Shape, TableSchema,
-    keyword, value_subject,
+    FieldShape, Registered, SchemaLookup, SchemaType, Shape, TableSchema, json_schema, keyword,
+    value_subject,
 };
 use millstream_sql_dialect::typed_column;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,16 +92,6 @@ pub fn decide(
         partial_columns: partial_columns(&spec, found, inherited, schemas),
         ..spec
     };
-    // A shared topic that has bytes as hexadecimal text fits only the original forms.
-    let misfits =
-        |latest: &Registered| shares_topic && check_schema(&spec, latest, schemas).is_err();
-    if replaced.map_or_else(|| latest.iter().any(misfits), |old| old.forms != spec.forms) {
-        spec.forms = Forms::Original;
-        spec.schema = schema_of(
-            &spec,
-            &columns(&output_schema(&spec), &spec.output, schemas)?,
-        );
-    }
     if shares_topic {
         if let Some(latest) = &latest {
             check_schema(&spec, latest, schemas)?;
@@ -169,10 +159,7 @@ pub(super) fn check_output(
     schemas: &dyn SchemaLookup,
 ) -> Result<(), Error> {
     let is_inferred = program.layout.is_inferred();
-    if !is_inferred
-        && !spec.schema.contains(super::spec::DECIMAL)
-        && !spec.schema.contains(Comparison::Canonical.name())
-    {
+    if !is_inferred && !spec.schema.contains(super::spec::DECIMAL) {
         return Ok(());
     }
     let mut schema = output_schema(spec);
@@ -185,10 +172,9 @@ pub(super) fn check_output(
             .iter()
             .map(|field| typed_column(field)),
     );
-    schema.text = spec.forms.json_schema(&spec.output, &Schema::new(typed));
+    schema.text = json_schema(&spec.output, &Schema::new(typed));
     for now in columns(&schema, &spec.output, schemas)? {
         let old = declared.iter().find(|old| old.name == now.name);
-        old.map_or(Ok(()), |old| check_digits(spec, old, &now))?;
         let may_widen = is_inferred || matches!(now.shape, Shape::Decimal(..));
         if let Some(old) = old.filter(|old| may_widen && !can_read(&old.shape, &now.shape)) {
             let reason = format!(
@@ -201,18 +187,6 @@ pub(super) fn check_output(
         }
     }
     Ok(())
-}
-
-/// Refuses numbers in a column where version 0.1.0 wrote the bytes of Avro's wide decimals.
-fn check_digits(spec: &StreamSpec, old: &FieldShape, now: &FieldShape) -> Result<(), Error> {
-    if old.comparison != Some(Comparison::Canonical) || now.comparison != Some(Comparison::Number) {
-        return Ok(());
-    }
-    let reason = format!(
-        "the column {:?} of {:?} has hexadecimal bytes and would get numbers; DROP STREAM, delete the topic and create the stream again",
-        old.name, spec.output
-    );
-    Err(Error::Invalid { reason })
 }
 
 fn exists_error(name: &str) -> Error {
@@ -298,7 +272,6 @@ fn with_earlier_columns(
     let mut all = columns(&output_schema(spec), &spec.output, schemas)?;
     for column in earlier {
         if let Some(now) = all.iter_mut().find(|one| one.name == column.name) {
-            check_digits(spec, &column, now)?;
             keep_floats(&mut now.shape, &column.shape);
             if now.kind != column.kind {
                 now.kind = FieldShape::new(&now.name, now.shape.clone()).kind;
@@ -324,15 +297,14 @@ fn with_earlier_columns(
 
 fn schema_of(spec: &StreamSpec, columns: &[FieldShape]) -> String {
     let fields: Vec<FieldRef> = columns.iter().map(FieldShape::arrow).collect();
-    let text = spec.forms.json_schema(&spec.output, &Schema::new(fields));
+    let text = json_schema(&spec.output, &Schema::new(fields));
     match spec.schema.contains(keyword::SAMPLED) {
         true => keyword::sampled(&text),
         false => text,
     }
 }
 
-/// Keeps a float column that now gets decimals or `real`, because it can read these types. Older
-/// versions registered decimals as floats.
+/// Keeps a float column that now gets decimals or `real`, because it can read these types.
 fn keep_floats(now: &mut Shape, earlier: &Shape) {
     match (now, earlier) {
         (now @ (Shape::Decimal(..) | Shape::Float32), Shape::Float64) => *now = Shape::Float64,
@@ -595,7 +567,7 @@ mod tests {
             arrow::datatypes::DataType::Decimal128(10, 2),
             true,
         );
-        let schema = Forms::Original.json_schema("prices", &Schema::new(vec![decimal]));
+        let schema = json_schema("prices", &Schema::new(vec![decimal]));
         let exact = StreamSpec {
             schema,
             ..spec("prices", "prices", PRICE)

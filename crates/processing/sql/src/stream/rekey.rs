@@ -13,7 +13,6 @@ use millstream_task::Output;
 pub(crate) fn keys(
     partition_by: &[String],
     rows: &RecordBatch,
-    encoder: &Encoder,
 ) -> Result<Option<BinaryColumn>, Error> {
     let invalid = |reason: String| Error::Invalid {
         reason: format!("PARTITION BY {reason}"),
@@ -44,7 +43,7 @@ pub(crate) fn keys(
         }
         several => {
             let columns = rows.project(several).map_err(|error| unfit(&error))?;
-            encoder
+            Encoder::for_records()
                 .encode(&columns, &mut keys)
                 .map_err(|error| unfit(&error))?;
         }

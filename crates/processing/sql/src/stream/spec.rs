@@ -2,11 +2,10 @@
 
 use crate::topic::layout::Layout;
 use crate::{Error, SqlFunction, StateSpec, ViewSpec};
-use millstream_schema::Forms;
 use millstream_schema::keyword::view_types;
 use millstream_sql_dialect::Semantics;
 use millstream_task::object::RepeatPolicy;
-use millstream_task::{ErrorPolicy, Guarantee, StartAt};
+use millstream_task::{DeploymentKind, DeploymentSpec, ErrorPolicy, Guarantee, StartAt};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,7 +79,7 @@ pub struct StreamSpec {
     /// their types when the statement ran.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub source_columns: BTreeMap<String, String>,
-    /// Columns that the query reads of each input. Version 0.1.0 did not store them.
+    /// Columns that the query reads of each input.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub read_columns: BTreeMap<String, BTreeSet<String>>,
     /// Columns of a stream's schema that only some records have, each with whether new ones do.
@@ -89,9 +88,10 @@ pub struct StreamSpec {
     /// Time zone when the statement ran.
     #[serde(default)]
     pub semantics: Semantics,
-    /// Spelling of the values in the output topic, which a replacement keeps.
-    #[serde(default)]
-    pub forms: Forms,
+}
+
+impl DeploymentSpec for StreamSpec {
+    const KIND: DeploymentKind = DeploymentKind::Stream;
 }
 
 impl StreamSpec {
@@ -159,7 +159,7 @@ impl StreamSpec {
     /// Returns the way of records through the query.
     #[must_use]
     pub fn flow(&self) -> millstream_task::object::Flow {
-        crate::objects::footprint(&self.name, &serde_json::json!(self)).flow()
+        crate::objects::footprint(&self.name, self).flow()
     }
 
     /// Refuses shards for a query with state.

@@ -8,7 +8,7 @@ use crate::topic::layout::{
 };
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    ExceptSelectItem, Ident, JoinConstraint, JoinOperator, ObjectName, Query, Select, SelectItem,
+    ExceptSelectItem, Ident, ObjectName, Query, Select, SelectItem,
     SelectItemQualifiedWildcardKind, SetExpr, Statement as Sql, TableFactor,
     WildcardAdditionalOptions,
 };
@@ -20,9 +20,8 @@ struct Relation {
     has_typed_key: bool,
 }
 
-/// Adds `EXCEPT (_partition, ...)` to the plain wildcards of the outermost SELECT. Streams without
-/// state leave `t.*` as it is, because stored streams rely on its columns.
-pub(crate) fn narrow(statement: &mut Statement, context: &Context, is_view: bool) {
+/// Adds `EXCEPT (_partition, ...)` to the plain wildcards of the outermost SELECT.
+pub(crate) fn narrow(statement: &mut Statement, context: &Context) {
     let Statement::Statement(sql) = statement else {
         return;
     };
@@ -61,7 +60,7 @@ pub(crate) fn narrow(statement: &mut Statement, context: &Context, is_view: bool
             SelectItem::QualifiedWildcard(
                 SelectItemQualifiedWildcardKind::ObjectName(name),
                 options,
-            ) if is_view || factors.len() > 1 => (last_name(name), options),
+            ) => (last_name(name), options),
             _ => continue,
         };
         let selected = topics
@@ -142,7 +141,7 @@ fn leave_out_metadata(options: &mut WildcardAdditionalOptions, has_typed_key: bo
 }
 
 /// Expands `*` over `USING` to the merged columns and `t.* EXCEPT (merged)`, and returns whether it
-/// did. Inner joins with one topic stay, because stored queries rely on their order of columns.
+/// did.
 fn merge_using(query: &mut Query, context: &Context) -> bool {
     let SetExpr::Select(select) = query.body.as_ref() else {
         return false;
@@ -150,25 +149,13 @@ fn merge_using(query: &mut Query, context: &Context) -> bool {
     let [from] = select.from.as_slice() else {
         return false;
     };
-    let factors = from
+    let mut factors = from
         .joins
         .iter()
         .map(|join| &join.relation)
-        .chain([&from.relation]);
-    let topics = factors
-        .filter_map(|factor| relation(factor, context))
-        .count();
-    let merges = from.joins.iter().any(|join| match &join.join_operator {
-        JoinOperator::Join(on) | JoinOperator::Inner(on) => {
-            topics > 1 && matches!(on, JoinConstraint::Using(_))
-        }
-        JoinOperator::Left(on)
-        | JoinOperator::LeftOuter(on)
-        | JoinOperator::Right(on)
-        | JoinOperator::RightOuter(on)
-        | JoinOperator::FullOuter(on) => topics > 0 && matches!(on, JoinConstraint::Using(_)),
-        _ => false,
-    });
+        .chain(std::iter::once(&from.relation));
+    let merges = factors.any(|factor| relation(factor, context).is_some())
+        && from.joins.iter().any(|join| using_columns(join).is_some());
     let has_star = select
         .projection
         .iter()

@@ -3,14 +3,12 @@
 
 use super::layout::{Layout, METADATA, Part, TYPED_KEY};
 use crate::query::Context;
-use crate::{Error, StreamSpec};
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
-use millstream_schema::layout::Rows;
-use millstream_schema::{Forms, JSON_TEXT};
+use millstream_schema::JSON_TEXT;
 use millstream_sql_dialect::unsupported;
 use std::collections::HashSet;
 
@@ -24,37 +22,11 @@ pub(crate) struct SampledTypes(HashSet<DataType>);
 
 impl Context {
     /// Notes the inferred structs among the columns of a topic.
-    pub(crate) fn note_sampled(&self, layout: &Layout) -> Result<(), Error> {
-        let structs = SampledTypes::of(layout);
-        if !structs.0.is_empty() && (is_sampled(layout) || self.is_unmarked_copy(&layout.topic)?) {
+    pub(crate) fn note_sampled(&self, layout: &Layout) {
+        if layout.values.as_ref().is_some_and(|it| it.is_sampled()) {
+            let structs = SampledTypes::of(layout);
             self.bindings.sampled_types.lock().0.extend(structs.0);
         }
-        Ok(())
-    }
-
-    /// Returns whether streams or views of version 0.1.0, whose schemas do not say so, fill a topic
-    /// from one with inferred structs.
-    pub(crate) fn is_unmarked_copy(&self, topic: &str) -> Result<bool, Error> {
-        if let Some(node) = self.materialized.node.get() {
-            return node.is_unmarked_copy(topic);
-        }
-        let Some(deployments) = self.materialized.deployments.get() else {
-            return Ok(false);
-        };
-        let mut steps = Vec::from_iter(deployments.borrow().iter().filter_map(StreamSpec::of));
-        steps.retain(|step| step.forms == Forms::Original);
-        let mut open = vec![topic.to_owned()];
-        while let Some(topic) = open.pop() {
-            if Layout::of(&topic, Rows::Valid, self.schemas.as_ref())
-                .is_ok_and(|it| is_sampled(&it) && !SampledTypes::of(&it).0.is_empty())
-            {
-                return Ok(true);
-            }
-            for step in steps.extract_if(.., |step| step.output == topic) {
-                open.extend_from_slice(step.inputs());
-            }
-        }
-        Ok(false)
     }
 }
 
@@ -148,10 +120,6 @@ pub(crate) fn used_fields(plan: &LogicalPlan) -> Result<Vec<String>> {
     };
     plan.apply_with_subqueries(|node| node.apply_expressions(|expr| expr.apply(&mut visit)))?;
     Ok(paths)
-}
-
-fn is_sampled(layout: &Layout) -> bool {
-    layout.values.as_ref().is_some_and(|it| it.is_sampled())
 }
 
 /// Returns the path of a column, or of a member of one.

@@ -75,14 +75,16 @@ impl Types {
                 return Ok(values.iter().collect());
             }
             if is_json(&fields[0]) {
-                return Ok(bytes_of(&Encoder::new().texts(&fields[0], only.as_ref())?));
+                return Ok(bytes_of(
+                    &Encoder::for_results().texts(&fields[0], only.as_ref())?,
+                ));
             }
         }
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
         let batch =
             RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), arrays, &options)?;
         let mut values = BinaryColumn::new();
-        Encoder::new().encode(&batch, &mut values)?;
+        Encoder::for_results().encode(&batch, &mut values)?;
         Ok(values)
     }
 

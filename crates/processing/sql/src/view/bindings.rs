@@ -11,7 +11,7 @@ use datafusion::error::DataFusionError;
 use datafusion::execution::SessionState;
 use datafusion::sql::parser::Statement;
 use futures::future::BoxFuture;
-use millstream_sql_dialect::{parse_continuous_query, resolve_names};
+use millstream_sql_dialect::{name_columns, parse_continuous_query, resolve_names};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,9 +64,10 @@ pub(crate) fn plan_views<'a>(
             }
             let mut inner = parse_continuous_query(&query)?;
             plan_views(state, &inner, context, depth + 1).await?;
+            name_columns(state, &mut inner).await?;
             if context.materialized.spec(name).is_some() {
                 resolve_names(state, &mut inner).await?;
-                wildcard::narrow(&mut inner, context, true);
+                wildcard::narrow(&mut inner, context);
             }
             let plan = context.plan(state, inner, Purpose::Read).await?;
             let view = Arc::new(ViewTable::new(plan, Some(query)));

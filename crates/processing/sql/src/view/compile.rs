@@ -8,18 +8,17 @@ use super::spec::{PinnedSchemas, StateSpec, ViewSpec};
 use super::table::ViewTable;
 use crate::dataflow::{self, Changes, Emit, Key, Options, Program};
 use crate::query::Context;
-use crate::stream::compile::logical;
+use crate::stream::compile::{Target, logical};
 use crate::stream::header::Header;
 use crate::topic::latest::LatestTable;
 use crate::{Engine, Error, StreamSpec};
 use arrow::array::RecordBatch;
-use arrow::datatypes::Schema;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::datasource::source_as_provider;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
-use millstream_schema::{Forms, key_subject, keyword, value_subject};
-use millstream_sql_dialect::{tokens, typed_columns, unsupported};
+use millstream_schema::{key_subject, keyword, value_subject};
+use millstream_sql_dialect::{check_distinct, typed_columns, unsupported};
 use millstream_task::{StatefulInput, StatefulMode, StatefulOutput, StatefulPlan};
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,7 +89,7 @@ pub(crate) fn spec(
             "name a topic after FROM",
         )
     })?;
-    let mut columns = Arc::new(typed_columns(plan, &program.schema));
+    let columns = Arc::new(typed_columns(plan, &program.schema));
     let mut spec = header.spec(&first.topic, &columns)?;
     let records = program.sources.iter().filter(|source| !source.is_latest);
     let tables = program.sources.iter().filter(|source| source.is_latest);
@@ -123,17 +122,10 @@ pub(crate) fn spec(
         .map(|_| format!("{}-late", spec.name));
     spec.inputs = inputs.into_iter().collect();
     if header.is_view {
-        let replaced = context.materialized.spec(&header.name);
-        if replaced.is_some_and(|old| old.forms == Forms::Original) {
-            spec.forms = Forms::Original;
-            columns = Arc::new(Schema::new(Vec::from_iter(
-                columns.fields().iter().map(keyword::unmarked),
-            )));
-        }
         let rows = RecordBatch::new_empty(columns);
-        let text = schema_text(header.format, spec.forms, "Row", &rows)?;
+        let text = schema_text(header.format, "Row", &rows)?;
         spec.schema = keyword::with_layouts(&text, &program.schema);
-        spec.view = Some(view_spec(&program.key, rows, header.format, spec.forms)?);
+        spec.view = Some(view_spec(&program.key, rows, header.format)?);
     } else if spec.partitions.is_none() {
         spec.partitions = context.log.topic(&spec.input).map(|topic| topic.partitions);
     }
@@ -152,12 +144,7 @@ fn schema_ids(topic: &str, context: &Context) -> [(String, Option<i32>); 2] {
     })
 }
 
-fn view_spec(
-    key: &Key,
-    rows: RecordBatch,
-    format: RecordFormat,
-    forms: Forms,
-) -> Result<ViewSpec, Error> {
+fn view_spec(key: &Key, rows: RecordBatch, format: RecordFormat) -> Result<ViewSpec, Error> {
     let key = key_rows(
         key,
         &Changes {
@@ -172,7 +159,7 @@ fn view_spec(
         .map(|field| field.name().clone())
         .collect();
     let key_schema = key
-        .map(|key| schema_text(format, forms, "Key", &key))
+        .map(|key| schema_text(format, "Key", &key))
         .transpose()?;
     Ok(ViewSpec {
         format,
@@ -212,19 +199,7 @@ fn program(
             "use CREATE MATERIALIZED VIEW",
         ));
     }
-    let mut names = BTreeSet::new();
-    if let Some(field) = program
-        .schema
-        .fields()
-        .iter()
-        .find(|field| !names.insert(field.name()))
-    {
-        let reason = format!(
-            "the result has two columns named {:?}; rename one with AS",
-            field.name()
-        );
-        return Err(Error::Invalid { reason });
-    }
+    check_distinct(program.schema.fields().iter().map(|field| field.name()))?;
     Ok(program)
 }
 
@@ -247,19 +222,6 @@ pub(super) fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::V
     match spec.view.is_some() && spec.processes_repeats() {
         true => serde_json::json!([parts, spec.repeats]),
         false => parts,
-    }
-}
-
-/// Returns whether a query in a [`definition`] has a natural join.
-fn has_natural_join(part: &serde_json::Value) -> bool {
-    match part {
-        serde_json::Value::Array(parts) => parts.iter().any(has_natural_join),
-        serde_json::Value::Object(views) => views.values().any(has_natural_join),
-        serde_json::Value::String(query) => tokens(query)
-            .unwrap_or_default()
-            .iter()
-            .any(|one| one.token.to_string().eq_ignore_ascii_case("natural")),
-        _ => false,
     }
 }
 
@@ -286,7 +248,7 @@ impl Engine {
         let compiled = self.runtime().compute.run(async move {
             program(
                 &state,
-                &logical(&state, &query, &context, is_view).await?,
+                &logical(&state, &query, &context, Target::stored(is_view)).await?,
                 options,
                 is_view,
                 &context,
@@ -316,8 +278,6 @@ impl Engine {
         });
         let options = &stored.options;
         let definition = definition(spec, stored);
-        // The state of 0.1.0 comes from natural joins that also compared the metadata columns.
-        let layout = program.fingerprint() ^ u64::from(has_natural_join(&definition));
         let owned = spec.clone();
         let schemas = self.schemas();
         Ok(StatefulPlan {
@@ -332,7 +292,7 @@ impl Engine {
             dead_letter_topic: spec.dead_letter_topic(),
             commit_interval: spec.commit_interval_ms.map(Duration::from_millis),
             idle_timeout: Duration::from_millis(options.idle_timeout_ms.unsigned_abs()),
-            fingerprint: serde_json::json!([definition, layout]).to_string(),
+            fingerprint: serde_json::json!([definition, program.fingerprint()]).to_string(),
             definition: serde_json::json!([definition, stored.schema_ids]).to_string(),
             names: spec.column_names(&program),
             operator: Box::new(move || {

@@ -8,7 +8,9 @@ use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type, Schema, TimeUnit};
 use arrow::error::ArrowError;
 use millstream_record::BinaryColumn;
-use millstream_schema::{ColumnType, Forms, JSON_TEXT, UTC, avro_schema, encode_avro};
+use millstream_schema::{
+    ColumnType, Encoder, JSON_TEXT, UTC, avro_schema, encode_avro, json_schema,
+};
 use std::sync::Arc;
 
 /// Last key column of a view without unique columns. It numbers equal rows.
@@ -17,18 +19,12 @@ pub(super) const COPY: &str = "_copy";
 /// Encoder for the keys or the values of a topic.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RowEncoder {
-    forms: Forms,
     /// Id of the schema, if it is Avro.
     avro_id: Option<i32>,
 }
 
 impl RowEncoder {
-    pub(super) const fn json(forms: Forms) -> Self {
-        Self {
-            forms,
-            avro_id: None,
-        }
-    }
+    pub(super) const JSON: Self = Self { avro_id: None };
 
     pub(super) fn of(spec: &StreamSpec, subject: &str) -> Self {
         let avro = spec
@@ -36,16 +32,15 @@ impl RowEncoder {
             .as_ref()
             .filter(|view| view.format == RecordFormat::Avro);
         Self {
-            forms: spec.forms,
             avro_id: avro.and_then(|view| view.schema_ids.get(subject).copied()),
         }
     }
 
     pub(super) fn encode(self, rows: &RecordBatch) -> Result<BinaryColumn, Error> {
-        let rows = to_stored_types(rows, self.forms).map_err(encoding_error)?;
+        let rows = to_stored_types(rows).map_err(encoding_error)?;
         let mut values = BinaryColumn::new();
         let encoded = match self.avro_id {
-            None => self.forms.encoder().encode(&rows, &mut values),
+            None => Encoder::for_records().encode(&rows, &mut values),
             Some(id) => encode_avro(id, &rows, &mut values),
         };
         encoded.map(|()| values).map_err(encoding_error)
@@ -94,19 +89,16 @@ fn has_negative_nan(column: &ArrayRef) -> bool {
 /// Returns the schema of rows like these. Fails if they cannot be encoded.
 pub(super) fn schema_text(
     format: RecordFormat,
-    forms: Forms,
     name: &str,
     rows: &RecordBatch,
 ) -> Result<String, Error> {
-    let schema = to_stored_types(rows, forms)
-        .map_err(encoding_error)?
-        .schema();
+    let schema = to_stored_types(rows).map_err(encoding_error)?.schema();
     match format {
-        RecordFormat::Json => RowEncoder::json(forms)
+        RecordFormat::Json => RowEncoder::JSON
             .encode(rows)
-            .map(|_| forms.json_schema(name, &schema)),
+            .map(|_| json_schema(name, &schema)),
         RecordFormat::Avro => {
-            avro_schema(name, &with_json_strings(&schema, forms)).map_err(|error| Error::Invalid {
+            avro_schema(name, &with_json_strings(&schema)).map_err(|error| Error::Invalid {
                 reason: format!(
                     "{error}; rename it with AS, cast it, or use WITH (format = 'json')"
                 ),
@@ -116,12 +108,12 @@ pub(super) fn schema_text(
 }
 
 /// Names the type of columns with JSON text, which Avro stores as strings.
-fn with_json_strings(schema: &Schema, forms: Forms) -> Schema {
+fn with_json_strings(schema: &Schema) -> Schema {
     let column = |field: &FieldRef| {
         let mut field = field.as_ref().clone();
-        match (field.metadata_mut().remove(JSON_TEXT), forms) {
-            (Some(_), Forms::Row) => ColumnType::Json.mark(field),
-            _ => field,
+        match field.metadata_mut().remove(JSON_TEXT) {
+            Some(_) => ColumnType::Json.mark(field),
+            None => field,
         }
     };
     Schema::new(Vec::from_iter(schema.fields().iter().map(column)))
@@ -147,18 +139,15 @@ pub(super) fn key_rows(key: &Key, changes: &Changes) -> Result<Option<RecordBatc
 
 /// Casts columns to the types that a reader of the topic gets, so that a lookup encodes the same
 /// key as the writer.
-fn to_stored_types(rows: &RecordBatch, forms: Forms) -> Result<RecordBatch, ArrowError> {
+fn to_stored_types(rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     let mut fields = Vec::new();
     let mut columns = Vec::new();
     for (field, column) in rows.schema_ref().fields().iter().zip(rows.columns()) {
         let data_type = match field.data_type() {
-            DataType::Timestamp(unit, zone) => {
-                let has_zone = zone.is_some() || forms == Forms::Original;
-                DataType::Timestamp(
-                    (*unit).max(TimeUnit::Millisecond),
-                    has_zone.then(|| UTC.into()),
-                )
-            }
+            DataType::Timestamp(unit, zone) => DataType::Timestamp(
+                (*unit).max(TimeUnit::Millisecond),
+                zone.as_ref().map(|_| UTC.into()),
+            ),
             DataType::Utf8View | DataType::LargeUtf8 => DataType::Utf8,
             integer if integer.is_integer() => DataType::Int64,
             other => other.clone(),
@@ -172,10 +161,7 @@ fn to_stored_types(rows: &RecordBatch, forms: Forms) -> Result<RecordBatch, Arro
             },
         )?);
         let stored = field.as_ref().clone().with_data_type(data_type);
-        fields.push(match forms {
-            Forms::Original => stored,
-            Forms::Row => ColumnType::of(field).mark(stored),
-        });
+        fields.push(ColumnType::of(field).mark(stored));
     }
     let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
     RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), columns, &options)

@@ -8,7 +8,7 @@
 //! {"warning":"the materialized view \"v\" is out of date, ..."}
 //! ```
 
-use super::encoding::{RowEncoder, encoding_error};
+use super::encoding::encoding_error;
 use super::health::OnPartial;
 use super::index::{Snapshot, decode};
 use crate::query::Context;
@@ -21,7 +21,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use millstream_record::{BinaryColumn, Columns};
 use millstream_runtime::{Runtime, Slot};
-use millstream_schema::{Decoder, Forms, SchemaType};
+use millstream_schema::{Decoder, Encoder, SchemaType};
 use millstream_sql_dialect::unsupported;
 use millstream_task::{Output, TopicView, Topics};
 use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
@@ -402,7 +402,11 @@ impl Reader {
                 topic: self.topic().to_owned(),
                 reason: bad.reason.clone(),
             }),
-            None => RowEncoder::json(Forms::Original).encode(&decoded.batch),
+            None => {
+                let mut texts = BinaryColumn::new();
+                let encoded = Encoder::for_results().encode(&decoded.batch, &mut texts);
+                encoded.map(|()| texts).map_err(encoding_error)
+            }
         }
     }
 }

@@ -4,9 +4,7 @@
 use super::index::MaterializedViews;
 use crate::query::Context;
 use crate::{Error, StreamSpec};
-use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, DeploymentState, Host, State, TopicView,
-};
+use millstream_task::{Deployment, DeploymentSpec, DeploymentState, Host, State, TopicView};
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -23,6 +21,9 @@ pub(crate) struct Health {
     /// Set if its topic is not complete yet, so that the reader must run the view's query.
     pub(crate) is_partial: bool,
 }
+
+/// Words in each warning about stale rows of a view, and in no other warning of a query.
+pub const OUT_OF_DATE: &str = "is out of date";
 
 /// Reaction of a reader to a view that is still being computed.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -148,9 +149,8 @@ impl Context {
         let mut seen = BTreeSet::new();
         let mut open = vec![name.to_owned()];
         while let Some(name) = open.pop() {
-            let kind = DeploymentKind::Stream;
             if seen.insert(name.clone())
-                && let Some(stored) = host.deployment(&DeploymentKey { kind, name })
+                && let Some(stored) = host.deployment(&StreamSpec::key(&name))
                 && let Some(spec) = StreamSpec::of(&stored).filter(|spec| spec.view.is_some())
             {
                 match self
@@ -299,7 +299,7 @@ impl Staleness {
                 "uses an earlier query of the view {plain:?}; repeat the statement of {view:?} with OR REPLACE"
             ),
         };
-        format!("the materialized view {name:?} is out of date, because {cause} {why}")
+        format!("the materialized view {name:?} {OUT_OF_DATE}, because {cause} {why}")
     }
 }
 

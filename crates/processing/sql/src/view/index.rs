@@ -15,7 +15,7 @@ use crate::{Engine, EngineConfig, Error, StreamSpec};
 use cache::{Indexes, Request};
 use millstream_record::{Columns, Limits, split};
 use millstream_runtime::{Clock, Slots};
-use millstream_task::{Deployment, Fetched, Host, TopicView};
+use millstream_task::{Deployment, DeploymentSpec, Fetched, Host, TopicView};
 use millstream_types::{ErrorKind, Offset};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::watch;

@@ -8,7 +8,7 @@ use crate::topic::layout::Layout;
 use crate::topic::rows::RowBuilder;
 use arrow::datatypes::{DataType, Field, Schema};
 use millstream_record::Columns;
-use millstream_schema::{Forms, SchemaLookup, json_schema};
+use millstream_schema::{SchemaLookup, json_schema};
 use millstream_task::Output;
 use serde_json::json;
 use std::sync::Arc;
@@ -52,8 +52,8 @@ pub(super) fn output(
             &Vec::from_iter(0..table.fields().len()),
             schemas.clone(),
         );
-        originals.values = RowEncoder::json(Forms::Row)
-            .encode(&row_builder.build(&originals, partition)?.batch)?;
+        originals.values =
+            RowEncoder::JSON.encode(&row_builder.build(&originals, partition)?.batch)?;
     }
     let mut records = Columns::default();
     for (at, late) in late.iter().enumerate() {

@@ -85,12 +85,12 @@ impl DataflowOperator {
         rows: &RecordBatch,
         inputs: &[u32],
     ) -> Result<Output, Error> {
-        let keys = rekey::keys(&self.spec.partition_by, rows, &self.spec.forms.encoder())?;
+        let keys = rekey::keys(&self.spec.partition_by, rows)?;
         Ok(rekey::output(
             input,
             inputs,
             keys.as_ref(),
-            &RowEncoder::json(self.spec.forms).encode(rows)?,
+            &RowEncoder::JSON.encode(rows)?,
         ))
     }
 
@@ -100,11 +100,7 @@ impl DataflowOperator {
             Some(rows) => Some(
                 RowEncoder::of(&self.spec, &key_subject(&self.spec.output)).encode_keys(&rows)?,
             ),
-            None => rekey::keys(
-                &self.spec.partition_by,
-                &changes.rows,
-                &self.spec.forms.encoder(),
-            )?,
+            None => rekey::keys(&self.spec.partition_by, &changes.rows)?,
         };
         let mut records = Columns::default();
         for _ in &changes.deleted {

@@ -4,7 +4,7 @@ use super::late;
 use super::options::{RecordFormat, StateOptions};
 use crate::StreamSpec;
 use millstream_schema::{Registered, SchemaLookup, SchemaType, key_subject, value_subject};
-use millstream_task::{Deployment, DeploymentKind, StatefulOutput};
+use millstream_task::StatefulOutput;
 use millstream_types::{Offset, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -70,13 +70,6 @@ pub struct OwnedSchema {
 }
 
 impl StreamSpec {
-    /// Returns the spec of a deployment that is a stream or a view.
-    #[must_use]
-    pub fn of(deployment: &Deployment) -> Option<Self> {
-        (deployment.key.kind == DeploymentKind::Stream)
-            .then(|| Self::from_value(&deployment.spec).ok())?
-    }
-
     /// Returns "stream" or "materialized view".
     #[must_use]
     pub const fn noun(&self) -> &'static str {

@@ -5,7 +5,7 @@ use super::health::no_result_yet;
 use super::spec::PinnedSchemas;
 use crate::engine::execute_plan;
 use crate::query::Context;
-use crate::stream::compile::logical;
+use crate::stream::compile::{Target, logical};
 use crate::topic::rows::RowBuilder;
 use crate::topic::table::TopicTable;
 use crate::{Error, StreamSpec};
@@ -94,7 +94,7 @@ fn run(
             }
         }
         let state = engine.session(&context)?;
-        let plan = logical(&state, &spec.query, &context, true).await?;
+        let plan = logical(&state, &spec.query, &context, Target::View).await?;
         execute_plan(state, &context, plan).await
     })
 }

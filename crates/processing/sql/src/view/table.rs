@@ -55,7 +55,7 @@ impl ViewTable {
             ids: ids.collect(),
         };
         let mut layout = Layout::of(&topic.name, Rows::Valid, &schemas)?;
-        context.note_sampled(&layout)?;
+        context.note_sampled(&layout);
         let Some(schema) = layout.values.as_ref().map(|table| table.arrow()) else {
             let reason =
                 "it was deleted; repeat the view's statement with CREATE OR REPLACE".to_owned();

@@ -60,10 +60,6 @@ impl Proxy {
         self.lookup(&Lookup::ViewSpec(name.to_owned())).ok()?
     }
 
-    pub(crate) fn is_unmarked_copy(&self, topic: &str) -> Result<bool, Error> {
-        self.lookup(&Lookup::UnmarkedCopy(topic.to_owned()))
-    }
-
     /// Keeps answers that came with a query, each after its lookup.
     pub(super) fn preload(&self, parts: Vec<Bytes>) {
         if let Some(cache) = self.cache.lock().as_mut() {

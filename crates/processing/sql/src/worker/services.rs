@@ -32,7 +32,6 @@ pub(super) enum Lookup {
     SavedView(String),
     SavedViews,
     ViewSpec(String),
-    UnmarkedCopy(String),
     Function(String),
     Component(String),
     May(Right, String),
@@ -230,7 +229,6 @@ impl Lookup {
             Self::SavedView(name) => Message::new(&views.and_then(|views| views.query(&name))),
             Self::SavedViews => Message::new(&views.map(|views| views.names()).unwrap_or_default()),
             Self::ViewSpec(name) => Message::new(&engine.view_spec(&name)),
-            Self::UnmarkedCopy(topic) => Message::new(&engine.context().is_unmarked_copy(&topic)?),
             Self::Function(name) => Message::new(&engine.function_ports()?.signatures.get(&name)),
             Self::Component(name) => {
                 Message::new(&engine.function_ports()?.runner.component(&name)?)

@@ -346,7 +346,7 @@ async fn queries_with_wrong_results_are_refused() {
             "name a column",
         ),
         (
-            "-a.id AS id FROM t a, raw ORDER BY abs(id)",
+            "DISTINCT -a.id AS id FROM t a, raw ORDER BY abs(id)",
             "both the input and the result",
         ),
         ("lag(n, 1, 0.5) OVER (ORDER BY id) FROM t", "has a fraction"),

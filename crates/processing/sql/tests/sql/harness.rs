@@ -257,7 +257,9 @@ impl Harness {
 
 pub fn json(batch: &RecordBatch) -> Vec<Value> {
     let mut lines = Vec::new();
-    Encoder::new().lines(batch, &mut lines).expect("json");
+    Encoder::for_results()
+        .lines(batch, &mut lines)
+        .expect("json");
     String::from_utf8(lines)
         .expect("text")
         .lines()

@@ -372,6 +372,18 @@ async fn repeated_columns_are_numbered() {
             json!({"id": 1, "id_2": 1}),
         ),
         (
+            "SELECT COUNT(*), SUM(id) FROM t",
+            json!({"count(*)": 3, "sum(t.id)": 6}),
+        ),
+        (
+            "SELECT (id + 1) * 2, id + 1 * 2 FROM t WHERE id = 1",
+            json!({"(id + 1) * 2": 4, "id + 1 * 2": 3}),
+        ),
+        (
+            "SELECT id::text AS id FROM t ORDER BY id % 3 LIMIT 1",
+            json!({"id": "3"}),
+        ),
+        (
             "SELECT count(*), count(*) FROM t",
             json!({"count(*)": 3, "count(*)_2": 3}),
         ),

@@ -103,6 +103,28 @@ async fn a_stream_filters_projects_and_keeps_keys_and_times() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn spellings_of_a_stored_query_have_the_same_columns() {
+    let harness = flights().await;
+    for (kind, query, plain) in [
+        ("STREAM", "f.* FROM flights f", "* FROM flights"),
+        (
+            "MATERIALIZED VIEW",
+            "flight::text FROM flights ORDER BY flight % 3 LIMIT 5",
+            "flight::text AS flight FROM flights",
+        ),
+    ] {
+        let mut columns = Vec::new();
+        for query in [query, plain] {
+            let sql = format!("CREATE {kind} s AS SELECT {query}");
+            let spec = harness.engine.create_stream_spec(&sql).await.expect(&sql);
+            let schema: Value = serde_json::from_str(&spec.schema).expect("json");
+            columns.push(schema["properties"].clone());
+        }
+        assert_eq!(columns[0], columns[1], "{query}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn stream_output_matches_its_schema() {
     let harness = flights().await;
     let sql = r#"CREATE STREAM s WITH (partitions = 4, on_error = 'dead-letter') AS SELECT carrier, "depDelay" > 30 AS late, at, CAST(flight AS TEXT) AS f FROM flights;"#;

@@ -5,7 +5,7 @@
 //! earlier shards, and only then has the controller assign the others.
 
 use crate::context::Context;
-use crate::{Deployment, DeploymentKey, DeploymentKind, Error, Owner, Owners};
+use crate::{Deployment, DeploymentKey, Error, Owner, Owners};
 use millstream_types::{ErrorKind, TopicPartition};
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -72,11 +72,10 @@ impl DeploymentKey {
 impl Deployment {
     /// Returns the number of shards that the spec asks for.
     pub(crate) fn shards(&self) -> u32 {
-        let count = match self.key.kind {
-            DeploymentKind::Function | DeploymentKind::Stream => self.spec["shards"].as_u64(),
-            _ => None,
-        };
-        count
+        // The type of a stream's spec is in a crate above this one.
+        self.spec["shards"]
+            .as_u64()
+            .filter(|_| self.key.kind.has_shards())
             .and_then(|count| u32::try_from(count).ok())
             .unwrap_or(1)
             .clamp(1, SHARDS_MAX)

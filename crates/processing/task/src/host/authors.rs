@@ -3,7 +3,7 @@
 
 use super::entry::{Entry, Run};
 use super::{Host, Inner};
-use crate::{Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, State};
+use crate::{Author, Deployment, DeploymentKey, DeploymentState, Error, State};
 use millstream_types::ErrorKind;
 use std::sync::Arc;
 
@@ -120,7 +120,7 @@ impl Inner {
 
     /// Returns the topics that a running connector writes. Its spec need not name them.
     fn chosen_outputs(&self, deployment: &Deployment) -> Vec<String> {
-        if deployment.key.kind != DeploymentKind::Connector {
+        if !deployment.key.kind.is_external() {
             return Vec::new();
         }
         let entry = self.entries.lock().get(&deployment.key).cloned();

@@ -336,18 +336,13 @@ impl Inner {
         let key = &entry.key;
         entry.context.topics.abort(&key.group()).await?;
         entry.context.topics.delete_group(&key.group()).await?;
-        if matches!(
-            key.kind,
-            crate::DeploymentKind::Connector
-                | crate::DeploymentKind::Schedule
-                | crate::DeploymentKind::Alert
-        ) {
+        if key.kind.has_positions() {
             entry
                 .positions
                 .forget(key, self.context.runtime.clock.now())
                 .await?;
         }
-        if key.kind == crate::DeploymentKind::Rule {
+        if key.kind.has_lanes() {
             entry.lanes.forget_except(&[]).await?;
         }
         // After the positions, because it would wait for an open transaction of the source.

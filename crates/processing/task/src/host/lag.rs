@@ -5,9 +5,7 @@
 use super::Host;
 use crate::repeats::STALE_NOTE;
 use crate::status::hidden::Ends;
-use crate::{
-    DeploymentKey, DeploymentKind, DeploymentStatus, Lag, RecordCount, State, TaskStatus, Work,
-};
+use crate::{DeploymentKey, DeploymentStatus, Lag, RecordCount, State, TaskStatus, Work};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -181,7 +179,7 @@ impl Host {
     /// Counts from the committed offsets, for a deployment that has not run since the node started.
     async fn lag_of_group(&self, key: &DeploymentKey) -> Option<RecordCount> {
         let deployment = self.deployment(key)?;
-        if key.kind == DeploymentKind::Rule
+        if key.kind.has_lanes()
             && let Ok(Work::FanOut(plan)) = self.kind(key.kind).ok()?.work(&deployment).await
         {
             return self.entry(&deployment).ok()?.lanes.lag(&plan).await.ok();

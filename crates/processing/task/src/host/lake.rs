@@ -3,8 +3,8 @@
 use super::Host;
 use crate::lake::REQUESTS_MAX;
 use crate::{
-    Deployment, DeploymentKey, DeploymentStatus, Error, LakeErasure, LakeRebuild, LakeSpec,
-    LakeTable, OwnerRequest, State, TopicView,
+    Deployment, DeploymentKey, DeploymentSpec, DeploymentStatus, Error, LakeErasure, LakeRebuild,
+    LakeSpec, LakeTable, OwnerRequest, State, TopicView,
 };
 use millstream_types::{BrokerId, ErrorKind, LAKE_ENABLE, TopicConfig};
 use std::collections::BTreeMap;

@@ -40,7 +40,7 @@ impl Host {
         let group = key.group();
         let work = kind.work(&current).await?;
         self.restart_after(&current, async {
-            if key.kind != DeploymentKind::Connector {
+            if !key.kind.is_external() {
                 entry.notes().forget(Note::is_warnings).await?;
             }
             match &work {

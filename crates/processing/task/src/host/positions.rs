@@ -3,7 +3,7 @@
 
 use super::Host;
 use crate::stateful::changelog;
-use crate::{Deployment, DeploymentKey, Error, LakeRebuild, LakeSpec, State};
+use crate::{Deployment, DeploymentKey, DeploymentSpec, Error, LakeRebuild, LakeSpec, State};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
 
 impl Host {
@@ -26,7 +26,7 @@ impl Host {
             Some(self.inner.fan_out.position(&deployment, input).await?)
         } else {
             match changelog::position(topics, key, input, is_table).await? {
-                None if !is_table || key.kind == crate::DeploymentKind::Connector => topics
+                None if !is_table || key.kind.is_external() => topics
                     .committed(&key.group(), &[input])
                     .await?
                     .pop()

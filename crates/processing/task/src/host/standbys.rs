@@ -3,7 +3,7 @@
 
 use super::Host;
 use crate::stateful::changelog;
-use crate::{DeploymentKey, DeploymentKind, Error, PartitionCopy};
+use crate::{DeploymentKey, Error, PartitionCopy};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use millstream_types::{BrokerId, ErrorKind, TopicPartition};
@@ -67,7 +67,7 @@ impl Host {
         let stored = self.watch();
         let stored = stored.borrow();
         let keys = stored.iter().map(|deployment| &deployment.key);
-        keys.filter(|key| matches!(key.kind, DeploymentKind::Stream | DeploymentKind::Function))
+        keys.filter(|key| key.kind.has_shards())
             .filter_map(|key| {
                 let topic = self.context().topics.topic(&changelog::topic_name(key))?;
                 let shards = (0..topic.partitions.unsigned_abs()).map(move |index| {

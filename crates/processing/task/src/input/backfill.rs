@@ -113,7 +113,7 @@ impl Backfill {
             return Ok(log_start);
         };
         let is_compacted = self.topics.compaction(partition).await?.is_some();
-        let start = match self.tables().filter(|_| !is_compacted) {
+        let start = match self.tables.as_deref().filter(|_| !is_compacted) {
             Some(tables) => tables.start(&of).await.map_err(|it| unreadable(&of, &it))?,
             None => None,
         };
@@ -159,7 +159,7 @@ impl Backfill {
         position: Offset,
     ) -> Result<Option<String>, Error> {
         let topic = self.topics.topic(name).filter(|_| position > Offset::ZERO);
-        let Some((topic, tables)) = topic.zip(self.tables()) else {
+        let Some((topic, tables)) = topic.zip(self.tables.as_deref()) else {
             return Ok(None);
         };
         let log_start = self.topics.bounds(partition).await?.log_start;
@@ -222,7 +222,7 @@ impl Backfill {
         let bounds = self.topics.bounds(input.partition).await;
         let bounds = bounds.map_err(|error| input.explain(error))?;
         let of = self.history(input.partition, from, bounds.log_start);
-        let Some((of, tables)) = of.zip(self.tables()) else {
+        let Some((of, tables)) = of.zip(self.tables.as_deref()) else {
             return Ok(None);
         };
         let read = tables.read(&of, from, input.bytes_max).await;
@@ -247,13 +247,6 @@ impl Backfill {
         } else if self.starts.inputs.contains_key(&input.topic) {
             self.live.lock().insert(input.partition);
         }
-    }
-
-    /// A node of release 0.1.0 would run the same spec from the start of the log.
-    fn tables(&self) -> Option<&dyn History> {
-        self.tables
-            .as_deref()
-            .filter(|_| self.topics.has_small_commits())
     }
 
     /// Returns `None` if only the log matters for a reader at `from`.

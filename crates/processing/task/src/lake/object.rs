@@ -1,18 +1,19 @@
 //! Writers of Iceberg tables as a kind of objects.
 
 use crate::object::{About, Finding, FindingKind, Footprint, ObjectKind};
-use crate::{DeploymentKind, DeploymentStatus};
-use serde_json::Value;
+use crate::{DeploymentSpec, DeploymentStatus, LakeSpec};
 
 /// Describes the writers of tables. The topic option `lake.enable` creates and deletes them.
 pub struct LakeObjects;
 
 impl ObjectKind for LakeObjects {
+    type Spec = LakeSpec;
+
     fn about(&self) -> About {
-        About::of_tasks(DeploymentKind::Lake, "", &[])
+        About::of_tasks(LakeSpec::KIND, "", &[])
     }
 
-    fn footprint(&self, name: &str, _: &Value) -> Footprint {
+    fn footprint(&self, name: &str, _: &LakeSpec) -> Footprint {
         Footprint {
             inputs: vec![name.to_owned()],
             ..Footprint::named(name)

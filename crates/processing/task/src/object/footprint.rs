@@ -3,7 +3,7 @@
 use super::flow::Flow;
 use super::{ObjectId, Repeats};
 use crate::{ErrorPolicy, FunctionReference};
-use serde::Deserialize;
+use serde::Serialize;
 use serde_json::Value;
 
 /// All that an object can touch, besides internal topics.
@@ -107,11 +107,10 @@ impl Footprint {
         self.is_unknown || !self.addresses.is_empty() || !self.secrets.is_empty()
     }
 
-    /// Adds the dead-letter topic of a spec with the fields `on_error` and `dead_letter_topic`.
-    pub fn add_error_policy(&mut self, name: &str, spec: &Value) {
-        if let Ok(ErrorPolicy::DeadLetter) = ErrorPolicy::deserialize(&spec["on_error"]) {
-            let named = spec["dead_letter_topic"].as_str().map(str::to_owned);
-            let topic = named.unwrap_or_else(|| format!("{name}-dead-letters"));
+    /// Adds the dead-letter topic of the object `name`, if its error policy uses one.
+    pub fn add_error_policy(&mut self, name: &str, policy: ErrorPolicy, topic: Option<&str>) {
+        if policy == ErrorPolicy::DeadLetter {
+            let topic = topic.map_or_else(|| format!("{name}-dead-letters"), str::to_owned);
             self.dead_letters.push(topic);
         }
     }
@@ -131,10 +130,10 @@ impl Footprint {
         }
     }
 
-    /// Adds the part of the spec at `pointer` if it refers to a variable or a file of the node.
-    pub fn add_references(&mut self, spec: &Value, pointer: &str) {
-        let part = spec.pointer(pointer).map(Value::to_string);
-        if part.is_some_and(|text| millstream_secret::has_reference(&text)) {
+    /// Adds `pointer` if that `part` of the spec refers to a variable or a file of the node.
+    pub fn add_references(&mut self, part: &impl Serialize, pointer: &str) {
+        let text = serde_json::to_string(part).ok();
+        if text.is_none_or(|text| millstream_secret::has_reference(&text)) {
             self.secrets.push(pointer.to_owned());
         }
     }

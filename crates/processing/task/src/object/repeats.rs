@@ -6,7 +6,6 @@ use super::Footprint;
 use crate::matches_pattern;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Handling of the unchanged rows that a snapshot of a captured table writes again.
@@ -37,9 +36,9 @@ pub enum Repeats {
 impl Repeats {
     /// Returns `Apply` instead if the field `repeats` of a spec asks for it.
     #[must_use]
-    pub fn unless_processed(self, spec: &Value) -> Self {
-        match RepeatPolicy::deserialize(&spec["repeats"]) {
-            Ok(RepeatPolicy::Process) => Self::Apply,
+    pub fn unless_processed(self, policy: Option<RepeatPolicy>) -> Self {
+        match policy {
+            Some(RepeatPolicy::Process) => Self::Apply,
             _ => self,
         }
     }

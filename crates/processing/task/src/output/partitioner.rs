@@ -2,6 +2,7 @@
 //! different topics are in the same partition.
 
 use millstream_record::Columns;
+use std::borrow::Cow;
 
 const SEED: u32 = 0x9747_b28c;
 const MIX: u32 = 0x5bd1_e995;
@@ -98,8 +99,11 @@ pub(crate) fn split_by_partition(records: &Columns, placement: &Placement<'_>) -
     done
 }
 
-/// Returns a range of a piece, for use after the log refused the whole piece as too large.
-pub(crate) fn part(chunk: &Chunk, range: std::ops::Range<usize>) -> Chunk {
+/// Returns a range of a piece. The whole piece is not copied.
+pub(crate) fn part(chunk: &Chunk, range: std::ops::Range<usize>) -> Cow<'_, Chunk> {
+    if range.len() == chunk.indexes.len() {
+        return Cow::Borrowed(chunk);
+    }
     let mut records = Columns::default();
     for at in range.clone() {
         records.push(
@@ -109,11 +113,11 @@ pub(crate) fn part(chunk: &Chunk, range: std::ops::Range<usize>) -> Chunk {
             chunk.records.headers.get(at),
         );
     }
-    Chunk {
+    Cow::Owned(Chunk {
         partition: chunk.partition,
         records,
         indexes: chunk.indexes[range].to_vec(),
-    }
+    })
 }
 
 #[cfg(test)]

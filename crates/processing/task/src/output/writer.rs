@@ -6,7 +6,7 @@ use crate::commit::transaction::Transaction;
 use crate::context::{Context, Halt};
 use crate::output::partitioner::{self, Chunk, Placement};
 use crate::status::Progress;
-use crate::{Error, State, TopicView};
+use crate::{Bisection, Error, State, TopicView};
 use futures::future::try_join_all;
 use millstream_record::Columns;
 use millstream_runtime::Shutdown;
@@ -95,21 +95,20 @@ impl Writer<'_> {
         chunks: Vec<Chunk>,
     ) -> Result<Vec<Refusal>, Halt> {
         let mut refused = Vec::new();
-        // A stack with the next piece on top. A piece that is too large is replaced by its halves.
-        let mut waiting: Vec<Chunk> = chunks.into_iter().rev().collect();
-        while let Some(chunk) = waiting.pop() {
-            let appended = match self.transaction {
-                Some(transaction) => append_in(transaction, topic, &chunk).await?,
-                None => self.append(topic, &chunk).await?,
-            };
-            let Err(error) = appended else { continue };
-            if let [place] = chunk.indexes[..] {
-                refused.push((place, error.message));
-                continue;
+        for chunk in chunks {
+            let mut bisection = Bisection::new(chunk.indexes.len());
+            while let Some(range) = bisection.next_part() {
+                let part = partitioner::part(&chunk, range.clone());
+                let appended = match self.transaction {
+                    Some(transaction) => append_in(transaction, topic, &part).await?,
+                    None => self.append(topic, &part).await?,
+                };
+                if let Err(error) = appended
+                    && !bisection.split(&range)
+                {
+                    refused.push((chunk.indexes[range.start], error.message));
+                }
             }
-            let middle = chunk.records.len() / 2;
-            waiting.push(partitioner::part(&chunk, middle..chunk.records.len()));
-            waiting.push(partitioner::part(&chunk, 0..middle));
         }
         Ok(refused)
     }

@@ -207,13 +207,6 @@ pub trait Topics: Send + Sync + 'static {
     /// Returns all topics by name, including internal ones.
     fn topics(&self) -> Vec<TopicView>;
 
-    /// Returns whether the cluster's feature level allows what a node of release 0.1.0 would
-    /// misread. While it is false, tasks store whole positions and checkpoints instead of patches
-    /// and short forms, and do not backfill.
-    fn has_small_commits(&self) -> bool {
-        true
-    }
-
     /// Creates a topic. Returns `Conflict` if the name exists.
     async fn create(
         &self,

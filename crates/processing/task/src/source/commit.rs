@@ -204,16 +204,10 @@ impl SourceCommit {
         let job = &self.job;
         let clock = &job.context.runtime.clock;
         let ends = transaction.take_ends();
-        // A node of 0.1.0 would ignore a cut with snapshots.
-        let snapshots = job
-            .context
-            .topics
-            .has_small_commits()
-            .then_some(&self.snapshots);
         let mut cut =
-            (self.cut.as_ref()).map(|cut| cut.advance(&job.output_ids(), &ends, snapshots));
+            (self.cut.as_ref()).map(|cut| cut.advance(&job.output_ids(), &ends, &self.snapshots));
         if let Some(cut) = &mut cut {
-            cut.is_split = open.inside_since.is_some() && snapshots.is_some();
+            cut.is_split = open.inside_since.is_some();
         }
         // After the last snapshot, a new base keeps its end out of all later patches.
         if self.snapshots.values().max() == Some(&false) {

@@ -65,7 +65,7 @@ impl Cut {
         &self,
         outputs: &[(usize, TopicId)],
         ends: &BTreeMap<TopicPartition, Offset>,
-        snapshots: Option<&BTreeMap<Snapshot, bool>>,
+        snapshots: &BTreeMap<Snapshot, bool>,
     ) -> Self {
         let known = |id| (id, self.ends.get(&id).cloned().unwrap_or_default());
         let mut next: BTreeMap<_, _> = outputs.iter().map(|(_, id)| known(*id)).collect();
@@ -77,7 +77,6 @@ impl Cut {
             }
         }
         let snapshot_ends = |&(topic, id): &(usize, TopicId)| {
-            let snapshots = snapshots?;
             let runs = |is_repeat| snapshots.get(&Snapshot { topic, is_repeat }).copied();
             let end = |stored: Option<Ends>, runs: Option<bool>| match runs {
                 Some(true) => None,
@@ -87,9 +86,9 @@ impl Cut {
             let stored = self.snapshots.get(&id).cloned();
             let [needed, latest] = stored.unwrap_or([Some(Vec::new()), None]);
             let any = runs(false).max(runs(true));
-            Some((id, [end(needed, runs(false)), end(latest, any)]))
+            (id, [end(needed, runs(false)), end(latest, any)])
         };
-        let snapshots = outputs.iter().filter_map(snapshot_ends).collect();
+        let snapshots = outputs.iter().map(snapshot_ends).collect();
         Self {
             ends: next,
             snapshots,

@@ -198,7 +198,7 @@ impl Positions {
             })?;
         transaction.commit_durably().await?;
         for (((name, value), (written, _)), offset) in values.iter().zip(&entries).zip(first.0..) {
-            if name == written && self.topics.has_small_commits() {
+            if name == written {
                 bases.insert((log, name.clone()), Base::new(offset, value));
             }
         }

@@ -3,7 +3,7 @@
 
 use super::{InputPartition, Rejection, StatefulOperator};
 use crate::context::Halt;
-use crate::{Error, ErrorPolicy, Failure, Outcome};
+use crate::{Bisection, Error, ErrorPolicy, Failure, Outcome};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, TimestampMs};
 use std::borrow::Cow;
@@ -47,26 +47,22 @@ pub(super) async fn apply(
     now: TimestampMs,
 ) -> BatchResult {
     let mut applied = BatchResult::default();
-    // A stack with the next part on top.
-    let mut parts: Vec<Vec<u32>> = vec![(0..).take(records.len()).collect()];
-    while let Some(mut part) = parts.pop() {
-        let Some(&first) = part.first() else { continue };
+    let mut indexes: Vec<u32> = (0..).take(records.len()).collect();
+    let mut bisection = Bisection::new(indexes.len());
+    while let Some(range) = bisection.next_part() {
+        let mut part = indexes[range.clone()].to_vec();
+        let first = part[0];
         let selected = select(records, &part);
         let processed = operator.process(from, &selected, now).await;
         let mut failures = match processed {
             Ok(outcome) => {
                 applied.add(outcome, &part);
-                let next = parts.iter().rev().find_map(|part| part.first());
-                if let Some(next) = next.filter(|_| operator.is_full()) {
-                    return applied.stopped_at(*next, None);
+                if let Some(next) = bisection.next_index().filter(|_| operator.is_full()) {
+                    return applied.stopped_at(indexes[next], None);
                 }
                 continue;
             }
-            Err(Rejection::Batch(_)) if part.len() > 1 => {
-                let second = part.split_off(part.len() / 2);
-                parts.extend([second, part]);
-                continue;
-            }
+            Err(Rejection::Batch(_)) if bisection.split(&range) => continue,
             Err(Rejection::Batch(message)) => vec![Failure { input: 0, message }],
             Err(Rejection::Records(failures)) => failures,
             Err(Rejection::Retry(error)) => {
@@ -84,7 +80,7 @@ pub(super) async fn apply(
             let Failure { input, message } = failures.swap_remove(0);
             applied.stop = Some((input, Some(Error::new(ErrorKind::Guest, message).into())));
             part.retain(|at| *at < input);
-            parts.clear();
+            bisection.clear();
         } else {
             part.retain(|at| {
                 failures
@@ -93,7 +89,10 @@ pub(super) async fn apply(
             });
             applied.outcome.failures.append(&mut failures);
         }
-        parts.push(part);
+        // The other records of the part get another attempt.
+        let rest = range.start..range.start + part.len();
+        indexes[rest.clone()].copy_from_slice(&part);
+        bisection.put_back(rest);
     }
     applied
 }

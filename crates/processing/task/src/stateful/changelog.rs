@@ -55,7 +55,7 @@ pub(super) struct Header {
 
 /// Input positions that belong to the state. The offsets of the consumer group are only a copy for
 /// Kafka's tools, because they can expire or be changed without the state.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(super) struct Checkpoint {
     /// Random number that identifies the transaction.
     pub id: u64,
@@ -76,19 +76,14 @@ pub(super) struct Checkpoint {
     /// Number of rows on which the query of a view fails.
     pub failed_rows: u64,
     /// Set if the owner and the standbys keep the state in local copies.
-    #[serde(default)]
     pub is_on_disk: bool,
     /// Records that the operator holds back, if it does that.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting: Option<Waiting>,
     /// Latest time of a commit, if the state has timers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_time: Option<TimestampMs>,
     /// Set if no record was joined with one of the tables yet.
-    #[serde(default)]
     pub has_new_tables: bool,
     /// [`crate::ColumnNames::id`] of the results.
-    #[serde(default)]
     pub names_id: i32,
 }
 
@@ -104,8 +99,7 @@ pub struct MissingRows {
 }
 
 impl Checkpoint {
-    /// Returns all fields without their names, which `Deserialize` reads too. Their order is stored:
-    /// add new ones at the end, with a default.
+    /// Returns all fields without their names, in the order in which `Deserialize` reads them.
     pub fn short(&self) -> impl Serialize {
         let fields = |input: &Vec<_>| Vec::from_iter(input.iter().map(TombstoneWatch::fields));
         (

@@ -100,7 +100,7 @@ async fn store(
     checkpoint: Option<Checkpoint>,
 ) -> Result<(), Error> {
     let mut changes = Changes::new(context.runtime.clock.now());
-    changes.push_json(CHECKPOINT, &checkpoint)?;
+    changes.push_json(CHECKPOINT, &checkpoint.as_ref().map(Checkpoint::short))?;
     for batch in &changes.batches {
         context.topics.append(changelog, batch).await?;
     }

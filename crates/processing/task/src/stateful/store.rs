@@ -260,10 +260,7 @@ impl Store {
         offsets: &[CommittedOffset],
     ) -> Result<(usize, Option<DiskUsage>), Halt> {
         let started = self.context.runtime.clock.now();
-        match self.context.topics.has_small_commits() {
-            true => changes.push_json(CHECKPOINT, &checkpoint.short())?,
-            false => changes.push_json(CHECKPOINT, &checkpoint)?,
-        }
+        changes.push_json(CHECKPOINT, &checkpoint.short())?;
         let last_records = changes.batches.last().map_or(0, Columns::len);
         let last = self.append(transaction, changes).await?;
         if !self.follow(last + last_records as i64, started).await? {

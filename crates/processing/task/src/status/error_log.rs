@@ -18,6 +18,8 @@ const MESSAGE_BYTES_MAX: usize = 4 << 10;
 pub struct LoggedError {
     /// Time of the first occurrence.
     pub since: TimestampMs,
+    /// Set if the error is that of records after which the task has continued.
+    pub is_skipped: bool,
     /// The error, with the time of its last occurrence.
     #[serde(flatten)]
     pub error: LastError,
@@ -30,6 +32,15 @@ pub(crate) struct ErrorLog(Mutex<VecDeque<LoggedError>>);
 impl ErrorLog {
     /// Adds `error` and returns it in the form that a status shows.
     pub fn push(&self, error: &Error, at: TimestampMs) -> LastError {
+        self.add(error, at, false)
+    }
+
+    /// Adds the error of records after which the task continues.
+    pub fn push_skipped(&self, error: &Error, at: TimestampMs) {
+        self.add(error, at, true);
+    }
+
+    fn add(&self, error: &Error, at: TimestampMs, is_skipped: bool) -> LastError {
         let mut message = error.message.clone();
         message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
         let error = LastError {
@@ -47,6 +58,7 @@ impl ErrorLog {
             .and_then(|known| errors.remove(known));
         errors.push_back(LoggedError {
             since: known.map_or(at, |known| known.since),
+            is_skipped,
             error: error.clone(),
         });
         let surplus = errors.len().saturating_sub(ERRORS_MAX);

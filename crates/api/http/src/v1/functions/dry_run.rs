@@ -11,7 +11,8 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Intent, Right, Transfer};
 use millstream_operations::{Decode, Decoder};
 use millstream_record::Outcome;
-use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error};
+use millstream_task::function_spec::FunctionSpec;
+use millstream_task::{Deployment, DeploymentSpec, Error};
 use millstream_types::ErrorKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -67,10 +68,7 @@ async fn test(
         topic,
         last,
     } = test;
-    let key = DeploymentKey {
-        kind: DeploymentKind::Function,
-        name,
-    };
+    let key = FunctionSpec::key(&name);
     caller.require(Right::Read(&topic))?;
     caller.require_for(Intent::Store(&spec), &key)?;
     let count = last.unwrap_or(RECORDS_DEFAULT);
@@ -92,13 +90,14 @@ async fn test(
             return Err(Error::new(ErrorKind::Timeout, message).into());
         }
     };
+    let topics = FunctionSpec::of(&draft).unwrap_or_default().outputs;
     let mut decoder = Decoder::new(&topic, Decode::Text, node.lookup.clone());
     let mut rows = Vec::new();
     for (at, (outcome, partition)) in run.outcomes.iter().zip(partitions).enumerate() {
         let mut row = decoder.record(&records, at);
         row["partition"] = json!(partition);
         row["offset"] = json!(records.offsets[at]);
-        row["outputs"] = json!(outputs(&node, &draft.spec["outputs"], outcome));
+        row["outputs"] = json!(outputs(&node, &topics, outcome));
         row["error"] = json!(outcome.failures.first().map(|failure| &failure.message));
         rows.push(row);
     }
@@ -108,10 +107,10 @@ async fn test(
     ))
 }
 
-fn outputs(node: &Node, topics: &Value, outcome: &Outcome) -> Vec<Value> {
+fn outputs(node: &Node, topics: &[String], outcome: &Outcome) -> Vec<Value> {
     let mut rows = Vec::new();
     for output in &outcome.outputs {
-        let topic = topics[output.topic].as_str().unwrap_or_default();
+        let topic = topics.get(output.topic).map_or("", String::as_str);
         let mut decoder = Decoder::new(topic, Decode::Text, node.lookup.clone());
         for at in 0..output.records.len() {
             let mut row = decoder.record(&output.records, at);

@@ -12,7 +12,8 @@ use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use millstream_access::{Caller, Intent};
-use millstream_task::{DeploymentKey, DeploymentKind};
+use millstream_task::DeploymentSpec;
+use millstream_task::function_spec::FunctionSpec;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -40,10 +41,7 @@ async fn state(
 ) -> ApiResult<Json<Value>> {
     // State can have more than the topics show, such as the token of an API.
     caller.check(&caller.target(Intent::Control, "function", &name))?;
-    let stored = node.host.deployment(&DeploymentKey {
-        kind: DeploymentKind::Function,
-        name: name.clone(),
-    });
+    let stored = node.host.deployment(&FunctionSpec::key(&name));
     let function = stored
         .filter(|stored| caller.may_see(stored))
         .ok_or_else(|| {

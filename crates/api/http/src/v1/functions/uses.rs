@@ -4,13 +4,18 @@ use crate::ports::Node;
 use crate::response::ApiResult;
 use millstream_access::{Caller, Right};
 use millstream_metadata::functions;
-use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error};
+use millstream_task::function_spec::FunctionSpec;
+use millstream_task::object::parse_spec;
+use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, Error};
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
 
-/// Returns the uses that the caller may see. A stream or view that keeps an older component is
-/// `outdated`.
-pub fn visible(node: &Node, caller: &Caller, function: &Deployment) -> Vec<Value> {
+/// Adds the uses that the caller may see to an answer about a function. A stream or view that keeps
+/// an older component is `outdated`. Other kinds of deployment have no uses.
+pub fn extend_answer(node: &Node, caller: &Caller, function: &Deployment, answer: &mut Value) {
+    let Some(spec) = FunctionSpec::of(function) else {
+        return;
+    };
     let name = &function.key.name;
     let mut rows = Vec::new();
     for (kind, name) in functions::uses(&node.access.image(), name) {
@@ -20,12 +25,12 @@ pub fn visible(node: &Node, caller: &Caller, function: &Deployment) -> Vec<Value
     }
     for (user, component) in deployments(node, name) {
         if caller.may(Right::Describe(&user.key.name)) {
-            let outdated = component.is_some_and(|hash| function.spec["component"] != hash);
+            let outdated = component.is_some_and(|hash| spec.component != hash);
             rows.push(json!({"kind": user.key.kind.as_str(), "name": user.key.name, "outdated": outdated}));
         }
     }
     rows.dedup();
-    rows
+    answer["uses"] = json!(rows);
 }
 
 /// Checks the next generation of a function against its uses. Other kinds of deployment pass.
@@ -35,23 +40,22 @@ pub fn check_generation(
     key: &DeploymentKey,
     spec: &Value,
 ) -> ApiResult<()> {
-    if key.kind != DeploymentKind::Function {
+    if key.kind != FunctionSpec::KIND {
         return Ok(());
     }
     let name = &key.name;
     require_rights(node, caller, name)?;
-    let has = |field: &str| !spec[field][0].is_null();
-    let is_stateful =
-        !spec["state"].is_null() || has("tables") || (has("outputs") && !has("inputs"));
+    // The deploy refuses a malformed spec.
+    let spec: FunctionSpec = parse_spec(spec).unwrap_or_default();
     let stored = functions::uses(&node.access.image(), name);
     let users = deployments(node, name);
     let forbids_http = !stored.is_empty()
         || users
             .iter()
             .any(|(user, _)| user.key.kind == DeploymentKind::Stream);
-    let reason = if is_stateful && !(stored.is_empty() && users.is_empty()) {
+    let reason = if spec.is_stateful() && !(stored.is_empty() && users.is_empty()) {
         "state or tables, which only its own task has"
-    } else if has("http") && forbids_http {
+    } else if !spec.http.is_empty() && forbids_http {
         "HTTP, which SQL and checks on produce do not allow"
     } else {
         return Ok(());
@@ -65,7 +69,7 @@ pub fn check_generation(
 /// Refuses to delete a function that a topic or an SQL function uses. The controller would refuse
 /// too, but only when the function's offsets are gone.
 pub fn check_deletion(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<()> {
-    if key.kind != DeploymentKind::Function {
+    if key.kind != FunctionSpec::KIND {
         return Ok(());
     }
     let name = &key.name;

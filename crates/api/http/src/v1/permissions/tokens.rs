@@ -172,7 +172,7 @@ async fn delete(
         ))
     })?;
     let action = format!("delete token {name} ({})", token_fingerprint(&token.sha256));
-    let user = Some(token.user.clone());
+    let user = token.user.clone();
     caller
         .command(
             &action,

@@ -2,7 +2,7 @@
 //! clients never see a stored secret.
 
 use super::fields::Masked;
-use super::objects::{self, exists, is_declared, key, topic_id};
+use super::objects::{self, SQL_KINDS, exists, is_declared, key, topic_id};
 use super::rights;
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
@@ -17,15 +17,15 @@ use crate::v1::objects::graph_with_queries;
 use axum::extract::State;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Intent, Right};
-use millstream_connect::Severity;
-use millstream_events::{Buses, Connection, Destination, Webhook};
+use millstream_connect::{FindingCause, Severity, Spec as ConnectorSpec};
+use millstream_events::{AlertSpec, BusSpec, Buses, Connection, Destination, QueueSpec, Webhook};
 use millstream_metadata::topics::PARTITIONS_MAX;
-use millstream_operations::{Action, Change, Proposal};
+use millstream_operations::{Action, Change, Proposal, RefillSpec};
 use millstream_secret as secret;
-use millstream_task::object::{About, skip_notice, texts};
-use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Error, is_pattern};
+use millstream_task::function_spec::FunctionSpec;
+use millstream_task::object::{About, parse_spec, skip_notice};
+use millstream_task::{Deployment, DeploymentKey, DeploymentSpec, Error, LakeSpec, is_pattern};
 use millstream_types::ErrorKind;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -33,8 +33,6 @@ use std::sync::Arc;
 const SQL: &str = "sql";
 /// Kind of a proposal that asks whether the node takes ACLs. The caller compares them.
 const ACL: &str = "acl";
-/// Kinds that statements create.
-const SQL_KINDS: [&str; 3] = ["stream", "view", "sql-function"];
 /// Fields of a deployment in which the node resolves no reference to a secret.
 const LITERAL_FIELDS: [&str; 4] = ["pattern", "data", "sql", "labels"];
 const NOT_PROBED: &str = "not probed, because a dry run uses only stored addresses and code";
@@ -86,7 +84,7 @@ async fn dry_run(
             }
         }
         None if proposal.kind == "refill" => {
-            return Ok(Json(try_refill(&node, &caller, proposal).await));
+            return Ok(Json(try_refill(&node, &caller, proposal).await?));
         }
         None => try_sql(&node, &caller, &proposal).await?,
     };
@@ -113,18 +111,18 @@ async fn dry_run(
 }
 
 /// Checks the tables of a stored sink, for a caller who may empty them.
-async fn try_refill(node: &Node, caller: &Caller, proposal: Proposal) -> Change {
-    let sink = key(DeploymentKind::Connector, &proposal.name);
-    let spec = proposal.spec.unwrap_or_default();
+async fn try_refill(node: &Node, caller: &Caller, proposal: Proposal) -> ApiResult<Change> {
+    let sink = ConnectorSpec::key(&proposal.name);
     let mut change = Change::default();
     if let Err(error) = caller.check(&caller.target_of(Intent::Control, &sink)) {
         change.refusal = Some(error.message);
-        return change;
+        return Ok(change);
     }
-    let [tables, columns] = [&spec["tables"], &spec["key"]].map(texts);
-    let checked = node.host.check_refill(&sink, &tables, &columns).await;
+    let spec = proposal.spec.as_ref().map(parse_spec::<RefillSpec>);
+    let spec = spec.transpose().map_err(invalid)?.unwrap_or_default();
+    let checked = node.host.check_refill(&sink, &spec.tables, &spec.key).await;
     change.error = checked.err().map(|error| error.message);
-    change
+    Ok(change)
 }
 
 async fn try_sql(node: &Node, caller: &Caller, proposal: &Proposal) -> ApiResult<Change> {
@@ -165,7 +163,7 @@ async fn users(node: &Node, caller: &Caller, deletion: &Change) -> ApiResult<Vec
     for one in graph.dependents() {
         // The writer of a table, and a part of the object, end with their topics.
         let own_input = one.footprint.own_input().map(topic_id);
-        let ends_too = one.kind.about.deployment == Some(DeploymentKind::Lake)
+        let ends_too = one.kind.about.deployment == Some(LakeSpec::KIND)
             || own_input.is_some_and(|topic| removed.contains(&topic));
         let mut needed = objects::reads(&one.footprint);
         needed.extend(
@@ -180,17 +178,11 @@ async fn users(node: &Node, caller: &Caller, deletion: &Change) -> ApiResult<Vec
             users.push(one.id.to_string());
         }
     }
-    if kind == DeploymentKind::Function.as_str() {
+    if kind == FunctionSpec::KIND.as_str() {
         let uses = millstream_metadata::functions::uses(&node.access.image(), name);
         users.extend(uses.iter().map(|(kind, name)| format!("{kind}/{name}")));
     }
     Ok(users)
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct BusSpec {
-    partitions: Option<i32>,
 }
 
 /// The dry run of an object that has a spec.
@@ -261,8 +253,10 @@ impl<'a> Trial<'a> {
         }
         if let Some(spec) = &proposal.spec {
             trial.find_secrets(spec);
-            if spec["type"] == "link" {
-                trial.change.writes = copies(&spec["settings"]["topics"]);
+            if let Ok(connector) = parse_spec::<ConnectorSpec>(spec)
+                && connector.kind == "link"
+            {
+                trial.change.writes = copies(connector.setting("topics"));
             }
         }
         trial.change
@@ -300,7 +294,7 @@ impl<'a> Trial<'a> {
 
     fn try_bus(&mut self, spec: &Value) -> ApiResult<()> {
         let name = self.change.name.clone();
-        let BusSpec { partitions } = BusSpec::deserialize(spec)
+        let BusSpec { partitions } = parse_spec(spec)
             .map_err(|error| invalid(format!("the spec of the bus is invalid: {error}")))?;
         let topic = Buses::topic(&name);
         if name.is_empty() || millstream_metadata::topics::check_name(&topic).is_err() {
@@ -309,7 +303,9 @@ impl<'a> Trial<'a> {
             )));
         }
         let current = self.node.topics.topic(&topic).map(|topic| topic.partitions);
-        self.compare(&json!({"partitions": partitions.or(current)}));
+        self.compare(&json!(BusSpec {
+            partitions: partitions.or(current)
+        }));
         let least = current.unwrap_or(1);
         match partitions.filter(|count| !(least..=PARTITIONS_MAX).contains(count)) {
             Some(count) => Err(invalid(format!(
@@ -320,8 +316,8 @@ impl<'a> Trial<'a> {
     }
 
     fn try_queue(&mut self, spec: &Value) -> ApiResult<()> {
-        let spec = json!(complete_queue(&self.change.name, spec)?);
-        if !self.compare(&spec) {
+        let spec = complete_queue(&self.change.name, spec)?;
+        if !self.compare(&json!(spec)) {
             return Ok(());
         }
         let exists = |id: &&String| exists(self.node, self.caller, id);
@@ -341,11 +337,12 @@ impl<'a> Trial<'a> {
             }
             return self.defer(checked);
         };
-        let retention = |spec: &Value| spec["retention_seconds"].as_i64().unwrap_or(i64::MAX);
-        self.change.recreate = stored["topic"] != spec["topic"];
+        let stored: QueueSpec = parse_spec(stored).map_err(invalid)?;
+        let retention = |spec: &QueueSpec| spec.retention_seconds.unwrap_or(i64::MAX);
+        self.change.recreate = stored.topic != spec.topic;
         if self.change.recreate {
             self.change.losses.push("its messages".to_owned());
-        } else if retention(&spec) < retention(stored) {
+        } else if retention(&spec) < retention(&stored) {
             let loss = format!("its messages that are older than {} s", retention(&spec));
             self.change.losses.push(loss);
         }
@@ -368,19 +365,20 @@ impl<'a> Trial<'a> {
         let next = self.next_generation(current.clone(), key, spec).await?;
         if !self.compare(&next.spec) {
             // The cause can be a paused view, which must not hold up other changes.
-            if let Err(error) = self.try_query(&next.spec).await {
+            if let Err(error) = self.try_query(&next).await {
                 let effect = format!("its query fails: {}", error.message);
                 self.change.effects.push(effect);
             }
             return Ok(());
         }
         // The impact of a connector can depend on its secrets.
-        let is_connector = next.key.kind == DeploymentKind::Connector;
+        let is_connector = next.key.kind == ConnectorSpec::KIND;
         if let Some(current) = current.as_ref().filter(|_| self.may_store || !is_connector) {
             self.describe(current, Some(&next)).await?;
         }
         if !self.may_store {
-            return Ok(self.try_query(&next.spec).await?);
+            self.check_fields(&next.spec)?;
+            return Ok(self.try_query(&next).await?);
         }
         check_variables(node, &next.spec)?;
         uses::check_generation(node, caller, &next.key, &next.spec)?;
@@ -394,7 +392,7 @@ impl<'a> Trial<'a> {
             self.change.effects.push(NOT_PROBED.to_owned());
             // The check of a function runs its code with its secrets.
             if !is_connector {
-                return Ok(());
+                return self.check_fields(&next.spec);
             }
         }
         let checked = node.host.dry_run(&next).await;
@@ -409,7 +407,17 @@ impl<'a> Trial<'a> {
         if is_connector && may_probe {
             self.probe(&next).await?;
         }
-        Ok(self.try_query(&next.spec).await?)
+        Ok(self.try_query(&next).await?)
+    }
+
+    /// Refuses a spec that does not parse, and hides its fields, whose secrets may be unmasked.
+    fn check_fields(&mut self, spec: &Value) -> ApiResult<()> {
+        let known = self.node.access.kinds().named(self.kind.noun);
+        let Some(error) = known.and_then(|one| one.kind.check(spec).err()) else {
+            return Ok(());
+        };
+        self.change.fields.clear();
+        Err(invalid(format!("the spec is invalid: {error}")))
     }
 
     /// Puts the stored secrets in the place of each `***`, for a caller who may store the spec.
@@ -439,9 +447,10 @@ impl<'a> Trial<'a> {
     }
 
     /// Plans the query of an alert, and notes the names that it reads.
-    async fn try_query(&mut self, spec: &Value) -> Result<(), Error> {
+    async fn try_query(&mut self, deployment: &Deployment) -> Result<(), Error> {
         let Self { node, caller, .. } = *self;
-        if let Some((sql, query)) = node.sql.as_ref().zip(spec["sql"].as_str()) {
+        let query = AlertSpec::of(deployment).and_then(|alert| alert.sql);
+        if let Some((sql, query)) = node.sql.as_ref().zip(query.as_deref()) {
             sql.try_query(caller, query, &mut self.change).await?;
             self.change.reads.retain(|id| exists(node, caller, id));
         }
@@ -458,7 +467,11 @@ impl<'a> Trial<'a> {
             if finding.severity == Severity::Error {
                 errors.push(text);
             } else {
-                self.change.effects.push(format!("warning: {text}"));
+                let warning = format!("warning: {text}");
+                if finding.cause == Some(FindingCause::ForeignRows) {
+                    self.change.ended_by_refill.push(warning.clone());
+                }
+                self.change.effects.push(warning);
             }
         }
         match errors.is_empty() {
@@ -469,6 +482,10 @@ impl<'a> Trial<'a> {
 
     async fn describe(&mut self, current: &Deployment, next: Option<&Deployment>) -> ApiResult<()> {
         let impact = self.node.host.impact(current, next).await?;
+        // The only effect that a sink reports is that its new target lacks the earlier records.
+        if !self.change.flow.targets.is_empty() {
+            self.change.ended_by_refill.clone_from(&impact.effects);
+        }
         self.change.effects = impact.effects;
         self.change.losses = impact.losses;
         self.change.impact = self
@@ -491,7 +508,7 @@ impl<'a> Trial<'a> {
         if next.is_none() || impact.needs_deletion {
             let image = self.node.access.image();
             millstream_metadata::links::check_deletable(&image, kind.as_str(), name)?;
-        } else if *kind == DeploymentKind::Function && current.spec["inputs"].get(0).is_some() {
+        } else if FunctionSpec::of(current).is_some_and(|function| !function.inputs.is_empty()) {
             let effect = "continues at its offsets; its earlier results stay";
             self.change.effects.push(effect.to_owned());
         }
@@ -544,10 +561,10 @@ impl<'a> Trial<'a> {
                     hidden.path.join(".")
                 ));
             }
-            if let Some(error) = &mut self.change.error
-                && hidden.text.len() >= MASKED_BYTES_MIN
-            {
-                *error = error.replace(hidden.text, hidden.shown);
+            if hidden.text.len() >= MASKED_BYTES_MIN {
+                for text in self.change.error.iter_mut().chain(&mut self.change.refusal) {
+                    *text = text.replace(hidden.text, hidden.shown);
+                }
             }
         }
     }

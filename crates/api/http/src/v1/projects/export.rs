@@ -14,7 +14,8 @@ use millstream_events::SYSTEM_BUS;
 use millstream_metadata::{Image, Record, links};
 use millstream_operations::{Export, ExportedObject};
 use millstream_secret::SECRET_PREFIX;
-use millstream_task::DeploymentKind;
+use millstream_task::DeploymentSpec;
+use millstream_task::function_spec::FunctionSpec;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,7 +67,7 @@ async fn export(
         let shown = objects::masked(&node, kind, &object.spec);
         object.spec = with_references(&object, shown, &mut export.variables);
         drop_nulls(&mut object.spec);
-        if kind.deployment == Some(DeploymentKind::Function)
+        if kind.deployment == Some(FunctionSpec::KIND)
             && let Some(fields) = object.spec.as_object_mut()
         {
             // Each deploy sets them, and another cluster has other ids.

@@ -5,24 +5,31 @@ use crate::ports::Node;
 use crate::v1::connections;
 use crate::v1::queues::Queue;
 use millstream_access::{Caller, Intent, Right};
-use millstream_events::{Buses, QueueSpec};
+use millstream_connect::Spec as ConnectorSpec;
+use millstream_events::{BusSpec, Buses, QueueSpec};
 use millstream_operations::ExportedObject;
 use millstream_secret::mask_field;
-use millstream_task::object::{About, Footprint, ObjectId};
+use millstream_task::object::{About, Footprint, ObjectId, parse_spec};
 use millstream_task::{DeploymentKey, DeploymentKind, is_pattern, matches_pattern};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
+/// Kinds that statements create.
+pub const SQL_KINDS: [&str; 3] = ["stream", "view", "sql-function"];
+
 /// Returns whether `project.toml` has a kind. Statements and options of topics create the others.
 pub fn is_declared(kind: &About) -> bool {
-    !kind.path.is_empty() && kind.deployment != Some(DeploymentKind::Stream)
+    !kind.path.is_empty() && !SQL_KINDS.contains(&kind.noun)
 }
 
 /// Returns the spec of an object as its route takes it, with its secrets.
 pub fn stored(node: &Node, kind: &About, name: &str) -> Option<Value> {
     let image = node.access.image();
     Some(match kind.noun {
-        "bus" => json!({"partitions": node.topics.topic(&Buses::topic(name))?.partitions}),
+        "bus" => {
+            let partitions = Some(node.topics.topic(&Buses::topic(name))?.partitions);
+            json!(BusSpec { partitions })
+        }
         "queue" => json!(QueueSpec::from(&Queue::find(node, name)?.document.spec)),
         _ => image.deployment(kind.stored_as, name)?.value.to_value()["spec"].take(),
     })
@@ -36,7 +43,7 @@ pub fn masked(node: &Node, kind: &About, spec: &Value) -> Value {
     }
 }
 
-/// Returns an object with the names in its spec, which need not be valid.
+/// Returns an object with the names in its spec. A spec that does not parse has none.
 pub fn object(
     node: &Node,
     caller: &Caller,
@@ -52,18 +59,20 @@ pub fn object(
     writes.extend(kind.is_referenced.then(|| format!("{}/{name}", kind.noun)));
     let mut flow = footprint.flow();
     // The harm of a change differs between the topics that the pattern of a sink matches.
-    if spec.is_object() && flow.inputs.iter().any(|it| is_pattern(it)) {
+    if flow.inputs.iter().any(|it| is_pattern(it))
+        && let Ok(mut sink) = parse_spec::<ConnectorSpec>(&spec)
+    {
         let mut all = Vec::from_iter(node.topics.topics().into_iter().map(|topic| topic.name));
         all.retain(|it| caller.may(Right::Describe(it)) && !footprint.dead_letters.contains(it));
-        let mut named = spec.clone();
-        named["topics"] = json!(BTreeSet::from_iter(flow.inputs.iter().flat_map(|input| {
+        let topics = BTreeSet::from_iter(flow.inputs.iter().flat_map(|input| {
             let found = Vec::from_iter(all.iter().filter(|it| matches_pattern(input, it)));
             if found.is_empty() { vec![input] } else { found }
-        })));
+        }));
+        sink.topics = topics.into_iter().cloned().collect();
         flow = node
             .access
             .kinds()
-            .footprint(kind.stored_as, name, &named)
+            .footprint(kind.stored_as, name, &json!(sink))
             .flow();
     }
     ExportedObject {

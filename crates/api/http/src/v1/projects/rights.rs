@@ -3,9 +3,11 @@
 use super::objects::is_listed;
 use crate::ports::Node;
 use millstream_access::{Caller, Intent, Right};
+use millstream_connect::Spec as ConnectorSpec;
 use millstream_metadata::access::PatternType;
 use millstream_operations::{Action, Change};
-use millstream_task::{Deployment, DeploymentKind};
+use millstream_task::function_spec::FunctionSpec;
+use millstream_task::{Deployment, DeploymentSpec};
 use serde_json::{Value, json};
 
 /// Hides the names of others, checks a deletion, and takes over an object whose author is gone.
@@ -61,9 +63,11 @@ pub fn may_probe(node: &Node, current: Option<&Deployment>, next: &Deployment) -
         .kinds()
         .footprint(kind.as_str(), &next.key.name, &next.spec);
     let has_users = access.needs_login() || access.is_enforced();
-    let runs_code = matches!(kind, DeploymentKind::Connector | DeploymentKind::Function);
+    let runs_code = [ConnectorSpec::KIND, FunctionSpec::KIND].contains(&kind);
     !(has_users && runs_code && footprint.needs_admin())
-        || current.is_some_and(|current| recipient(&current.spec) == recipient(&next.spec))
+        || current
+            .and_then(recipient)
+            .is_some_and(|known| Some(known) == recipient(next))
 }
 
 /// Returns whether the ACLs have a prefix of this name.
@@ -74,13 +78,11 @@ fn has_team(node: &Node, name: &str) -> bool {
 }
 
 /// Almost any setting can redirect a secret, such as one for a proxy or for TLS.
-fn recipient(spec: &Value) -> Value {
-    let mut settings = spec["settings"].clone();
-    if let Some(fields) = settings
-        .as_object_mut()
-        .filter(|_| spec["type"].is_string())
-    {
-        fields.remove("tables");
+fn recipient(deployment: &Deployment) -> Option<Value> {
+    if let Some(spec) = FunctionSpec::of(deployment) {
+        return Some(json!([spec.component, spec.http, spec.settings]));
     }
-    json!([spec["type"], spec["component"], spec["http"], settings])
+    let mut spec = ConnectorSpec::of(deployment)?;
+    spec.settings.remove("tables");
+    Some(json!([spec.kind, spec.settings]))
 }

@@ -119,7 +119,7 @@ impl Sampler {
         let before = std::mem::take(&mut self.counts);
         for status in self.sources.host.counted_status().await {
             // The lag of a table grows until its next commit.
-            if status.key.kind == millstream_task::DeploymentKind::Lake {
+            if status.key.kind.is_part_of_topic() {
                 continue;
             }
             let before = before.get(&status.key).copied().unwrap_or_default();

@@ -9,7 +9,7 @@ use super::plan::Planned;
 use crate::records::select::{Selection, Source};
 use crate::records::{READ_BYTES, Records};
 use millstream_record::Columns;
-use millstream_task::{Error, Producer, TopicView};
+use millstream_task::{Bisection, Error, Producer, TopicView};
 use millstream_types::internal_topics::RESENDS_TOPIC;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -206,24 +206,23 @@ async fn append(
             by_partition.entry(one.to).or_default().push(at);
         }
     }
-    // A stack with the next batch on top.
-    let mut waiting = Vec::from_iter(by_partition);
-    while let Some((to, mut indexes)) = waiting.pop() {
-        let mut batch = Columns::default();
-        for at in &indexes {
-            planned[*at].content.push_to(&mut batch, now);
-        }
-        match producer.append(to, &batch).await {
-            Ok(first) => {
-                for (at, delta) in indexes.into_iter().zip(0i64..) {
-                    results[at] = Resent::At(first + delta);
-                }
+    for (to, indexes) in by_partition.into_iter().rev() {
+        let mut bisection = Bisection::new(indexes.len());
+        while let Some(range) = bisection.next_part() {
+            let part = &indexes[range.clone()];
+            let mut batch = Columns::default();
+            for at in part {
+                planned[*at].content.push_to(&mut batch, now);
             }
-            Err(error) if error.kind != ErrorKind::Invalid => return Err(error),
-            Err(error) if indexes.len() == 1 => results[indexes[0]] = Resent::Refused(error),
-            Err(_) => {
-                waiting.push((to, indexes.split_off(indexes.len() / 2)));
-                waiting.push((to, indexes));
+            match producer.append(to, &batch).await {
+                Ok(first) => {
+                    for (at, delta) in part.iter().zip(0i64..) {
+                        results[*at] = Resent::At(first + delta);
+                    }
+                }
+                Err(error) if error.kind != ErrorKind::Invalid => return Err(error),
+                Err(_) if bisection.split(&range) => {}
+                Err(error) => results[part[0]] = Resent::Refused(error),
             }
         }
     }

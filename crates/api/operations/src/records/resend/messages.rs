@@ -88,7 +88,7 @@ impl<'a> MessageCopier<'a> {
                 .await?;
             for (mut one, result) in next.into_iter().zip(results) {
                 let is_skipped = matches!(result, Resent::Before) && !one.is_duplicate;
-                // A copy elsewhere, as `topic resend --to` of 0.1.0 made it, is not this move.
+                // An interrupted move can have left a copy in another topic, which is not this move.
                 if is_skipped && self.history.has_other_target(from, &one).await {
                     one.is_dead_letter = false;
                     waiting.push(one);

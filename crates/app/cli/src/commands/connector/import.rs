@@ -12,11 +12,14 @@ mod source;
 #[cfg(test)]
 mod tests;
 
+use crate::spec::without_defaults;
 use config::{Config, Rule};
 use login::Engine;
 use millstream_command::Error;
 use millstream_command::output::{Format, counted, print};
-use serde_json::{Value, json};
+use millstream_connect::Spec;
+use millstream_task::ErrorPolicy;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
@@ -105,19 +108,20 @@ fn translate(keys: BTreeMap<String, String>, stem: &str) -> Result<Imported, Vec
     config.apply(RULES);
     let name = config.name.clone();
     let notes = config.finish()?;
+    let spec = without_defaults(&spec, &Spec::new(""));
     Ok(Imported { name, spec, notes })
 }
 
-fn error_policy(config: &mut Config, spec: &mut Value) {
+fn error_policy(config: &mut Config, spec: &mut Spec) {
     if config.choose(&["errors.tolerance"], &["none", "all"]) != "all" {
         return;
     }
-    spec["on_error"] = json!("skip");
+    spec.on_error = ErrorPolicy::Skip;
     // Kafka Connect has dead letters only for sinks.
-    if spec.get("topics").is_some()
+    if !spec.topics.is_empty()
         && let Some(topic) = config.take(&["errors.deadletterqueue.topic.name"])
     {
-        spec["on_error"] = json!("dead-letter");
-        spec["dead_letter_topic"] = json!(topic.value);
+        spec.on_error = ErrorPolicy::DeadLetter;
+        spec.dead_letter_topic = Some(topic.value);
     }
 }

@@ -30,15 +30,9 @@ pub fn text(kind: &str, schema: &Value) -> String {
         }
     }
     let required = settings.iter().filter(|setting| setting.is_required);
-    let part = |type_text: &str| {
-        if type_text.starts_with("object of") {
-            ".NAME.FIELD"
-        } else {
-            ""
-        }
-    };
+    let part = |setting: &Setting<'_>| if setting.is_map { ".NAME.FIELD" } else { "" };
     let set: String = required
-        .map(|setting| format!(" --set {}{}=...", setting.name, part(&setting.type_text)))
+        .map(|setting| format!(" --set {}{}=...", setting.name, part(setting)))
         .collect();
     text + &format!("\nmillstream connector create NAME --type {kind} --topic TOPIC{set}\n")
 }
@@ -86,6 +80,8 @@ struct Setting<'a> {
     default: Option<String>,
     description: &'a str,
     is_required: bool,
+    /// Set for an object whose keys the user chooses.
+    is_map: bool,
 }
 
 fn properties<'a>(root: &'a Value, schema: &'a Value) -> Vec<Setting<'a>> {
@@ -103,6 +99,7 @@ fn properties<'a>(root: &'a Value, schema: &'a Value) -> Vec<Setting<'a>> {
             .map(Value::to_string),
         description: setting["description"].as_str().unwrap_or_default(),
         is_required: required.iter().any(|one| one == name),
+        is_map: setting["additionalProperties"].is_object(),
     };
     let mut settings: Vec<Setting<'_>> = all.map(setting).collect();
     // The field `type` names the variant of an object, so it comes first.

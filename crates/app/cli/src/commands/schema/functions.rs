@@ -4,7 +4,8 @@ use clap::Args;
 use millstream_command::Error;
 use millstream_command::http::{Client, segment};
 use millstream_schema::{Registered, Schema, SchemaLookup, value_subject};
-use serde_json::{Value, json};
+use millstream_task::function_spec::{FunctionSpec, Values};
+use serde_json::json;
 use std::path::Path;
 
 /// Options of `function deploy` for decoded values.
@@ -25,28 +26,24 @@ pub struct ValueArgs {
 
 impl ValueArgs {
     /// Adds the options to a spec that has its outputs.
-    pub fn add_to(&self, spec: &mut Value) -> Result<(), Error> {
+    pub fn add_to(&self, spec: &mut FunctionSpec) -> Result<(), Error> {
         if self.decode || self.same_schema || !self.output_schema.is_empty() {
-            spec["values"] = json!("decoded");
-            spec["same_schema"] = json!(self.same_schema);
+            spec.values = Values::Decoded;
+            spec.same_schema = self.same_schema;
         }
         for option in &self.output_schema {
             let (topics, file) = match option.split_once('=') {
-                Some((topic, file)) => (vec![json!(topic)], file),
-                None => (
-                    millstream_command::http::rows(spec["outputs"].clone()),
-                    option.as_str(),
-                ),
+                Some((topic, file)) => (vec![topic.to_owned()], file),
+                None => (spec.outputs.clone(), option.as_str()),
             };
             if topics.is_empty() {
                 return Err(Error::Usage(
                     "--output-schema needs an output: add --to TOPIC".to_owned(),
                 ));
             }
-            let body = super::body(Path::new(file), None)?;
-            for topic in topics.iter().filter_map(Value::as_str) {
-                spec["output_schemas"][topic] =
-                    json!({"schema_type": body["schemaType"], "schema": body["schema"]});
+            let schema = super::read_schema(Path::new(file), None)?;
+            for topic in topics {
+                spec.output_schemas.insert(topic, schema.clone());
             }
         }
         Ok(())

@@ -3,6 +3,7 @@
 use super::record::NewRecord;
 use crate::backend::Appender;
 use millstream_command::Error;
+use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -48,6 +49,7 @@ struct Response {
 #[derive(Deserialize)]
 struct FailedRecord {
     record: usize,
+    kind: ErrorKind,
     message: String,
 }
 
@@ -130,8 +132,10 @@ impl<'a> Sender<'a> {
             eprintln!("warning: {warning}");
             self.has_warned = true;
         }
-        for FailedRecord { record, message } in answer.failed {
-            self.fail(origins.get(record).copied().unwrap_or_default(), &message);
+        for failed in answer.failed {
+            self.has_unknown_outcome |= failed.kind == ErrorKind::Timeout;
+            let origin = origins.get(failed.record).copied().unwrap_or_default();
+            self.fail(origin, &failed.message);
         }
         Ok(())
     }
@@ -147,7 +151,6 @@ impl<'a> Sender<'a> {
     pub fn fail(&mut self, origin: usize, reason: &str) {
         self.failed += 1;
         self.has_schema_mismatch |= reason.contains("does not fit its schema");
-        self.has_unknown_outcome |= reason.contains("the outcome is unknown");
         eprintln!("{}: {reason}", self.describe_origin(origin));
     }
 }

@@ -66,8 +66,10 @@ struct Context<'a> {
     now: TimestampMs,
 }
 
-/// Finds by bisection the record or timer that makes a whole call fail.
-struct Bisection {
+/// Shortens the calls until it finds the record or timer that makes a whole call fail.
+/// [`millstream_task::Bisection`] needs a fixed list, but here each call can set timers that change
+/// the content of the next one.
+struct CallLimit {
     len_max: usize,
     /// Number of next records or timers that contain it.
     suspects: usize,
@@ -254,16 +256,16 @@ impl StatefulFunction {
         }
         let mut schedule = self.schedule(context, &topics);
         let mut results = Results::new(&batch.records, &keys.failures);
-        let mut bisection = Bisection {
+        let mut limit = CallLimit {
             len_max: usize::MAX,
             suspects: 0,
         };
         let taken = loop {
-            match schedule.next(bisection.len_max) {
+            match schedule.next(limit.len_max) {
                 Step::Records(records) => {
                     let mut changes = Vec::new();
                     let called = self.call_records(context, &schedule, &records, &mut changes);
-                    let Some(called) = bisection.settle(called.await, records.len())? else {
+                    let Some(called) = limit.settle(called.await, records.len())? else {
                         continue;
                     };
                     if let Some(first) = self.stopping(&called) {
@@ -275,7 +277,7 @@ impl StatefulFunction {
                 }
                 Step::Timers(timers) => {
                     let called = self.call_timers(context, &schedule, &timers).await;
-                    let Some(called) = bisection.settle(called, timers.len())? else {
+                    let Some(called) = limit.settle(called, timers.len())? else {
                         continue;
                     };
                     if let Some(first) = self.stopping(&called) {
@@ -449,7 +451,7 @@ impl Context<'_> {
     }
 }
 
-impl Bisection {
+impl CallLimit {
     /// Returns the result of a call with `len` records or timers, or `None` if the next call must
     /// have fewer.
     fn settle(

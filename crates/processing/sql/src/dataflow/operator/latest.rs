@@ -13,8 +13,6 @@ use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::Delta;
 use crate::dataflow::store::{Blob, NEVER, Slot, Store, after_number, number, sortable, time_of};
 use crate::topic::key_identity::KeyIdentity;
-use arrow::array::{ArrayRef, BooleanArray};
-use arrow::compute::kernels::zip::zip;
 use datafusion::common::{HashSet, Result};
 use std::collections::BTreeMap;
 
@@ -36,7 +34,9 @@ impl Latest {
         delta: &Delta,
         step: &mut Step<'_>,
     ) -> Result<()> {
-        let key = self.identities(input, step.store)?;
+        let plain = self.identity.identities(&column(input, &self.key_column)?);
+        let named = self.identity.with_headers(&plain, input.records);
+        let key = named.unwrap_or(plain);
         let keys = self.keys.encode(std::slice::from_ref(&key))?;
         let rows = self.rows.encode(delta.columns())?;
         let mut seen = HashSet::<&[u8]>::with_capacity(delta.len());
@@ -111,22 +111,6 @@ impl Latest {
             store.set(self.tombstones(), &item, None);
         }
         Ok(())
-    }
-
-    /// Version 0.1.0 stored a key whose schema is named in a header by its bytes. Such a key keeps
-    /// that identity for as long as it has a row.
-    fn identities(&self, input: Input<'_>, store: &Store) -> Result<ArrayRef> {
-        let plain = self.identity.identities(&column(input, &self.key_column)?);
-        let Some(named) = self.identity.with_headers(&plain, input.records) else {
-            return Ok(plain);
-        };
-        let keys = self.keys.encode(std::slice::from_ref(&plain))?;
-        let mut has_row = Vec::new();
-        for at in 0..plain.len() {
-            let stored = store.get(Slot::permanent(self.table, keys.get(at)), &[])?;
-            has_row.push(stored.is_some_and(|value| newest(&value).is_some()));
-        }
-        Ok(zip(&BooleanArray::from(has_row), &plain, &named)?)
     }
 
     const fn tombstones(&self) -> Slot<'static> {

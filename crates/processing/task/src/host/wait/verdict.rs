@@ -1,9 +1,7 @@
 //! Decides from its status whether a step of a wait is done, without I/O.
 
 use super::Step;
-use crate::{
-    Deployment, DeploymentKind, DeploymentState, DeploymentStatus, Error, Phase, State, TaskStatus,
-};
+use crate::{Deployment, DeploymentState, DeploymentStatus, Error, Phase, State, TaskStatus};
 use millstream_types::{ErrorKind, Offset};
 use std::collections::BTreeMap;
 
@@ -84,7 +82,7 @@ fn unread(status: &DeploymentStatus, inputs: &[(&str, &[Offset])]) -> Option<i64
         for (index, end) in ends.iter().enumerate() {
             let Some(tasks) = readers.get(format!("{topic}-{index}").as_str()) else {
                 // A disabled rule has no task for its input.
-                if status.key.kind == DeploymentKind::Rule && index == 0 {
+                if status.key.kind.has_lanes() && index == 0 {
                     break;
                 }
                 return None;

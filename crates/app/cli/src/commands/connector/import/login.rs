@@ -2,7 +2,7 @@
 
 use super::config::{Config, Key};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 const ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'_').remove(b'-').remove(b'.');
 /// Parameters of the JDBC drivers, in lower case, that change neither the data nor the encryption.
@@ -117,7 +117,7 @@ impl Login {
     }
 
     /// Returns the settings. A password becomes a reference to a variable.
-    pub fn settings(&self, config: &mut Config) -> Value {
+    pub fn settings(&self, config: &mut Config) -> Map<String, Value> {
         let encoded = |text: &str| utf8_percent_encode(text, ESCAPES).to_string();
         let scheme = self.engine.name();
         let user = encoded(&self.user);
@@ -130,12 +130,12 @@ impl Login {
             let separator = if at == 0 { '?' } else { '&' };
             url += &format!("{separator}{name}={}", encoded(value).replace("%2F", "/"));
         }
-        let mut settings = json!({"url": url});
+        let mut settings = Map::from_iter([("url".to_owned(), json!(url))]);
         if let Some(key) = &self.password_key {
             let name = config.name.to_ascii_uppercase();
             let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
             let variable = format!("MILLSTREAM_SECRET_{name}");
-            settings["password"] = json!(format!("${{env:{variable}}}"));
+            settings.insert("password".to_owned(), json!(format!("${{env:{variable}}}")));
             config.note(format!(
                 "{key} is not copied: start every node with the password in the variable {variable}"
             ));

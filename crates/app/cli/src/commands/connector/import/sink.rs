@@ -3,8 +3,10 @@
 use super::config::{Config, Key, Rule};
 use super::login::{Engine, Login};
 use super::names;
+use millstream_connect::Spec;
+use millstream_task::StartAt;
 use regex::Regex;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 const TUNING: Rule =
     Rule::Dropped("the sink chooses its batches, retries, dialect and connections");
@@ -117,7 +119,7 @@ impl Naming {
     }
 }
 
-pub fn translate(config: &mut Config, is_debezium: bool) -> Value {
+pub fn translate(config: &mut Config, is_debezium: bool) -> Spec {
     let login = login(config);
     let mut settings = login.settings(config);
     let topics = topics(config);
@@ -132,9 +134,11 @@ pub fn translate(config: &mut Config, is_debezium: bool) -> Value {
     };
     match (naming.template(&topics), &login.schema) {
         (Some(table), Some(schema)) if !table.contains('.') => {
-            settings["table"] = json!(format!("{schema}.{table}"));
+            settings.insert("table".to_owned(), json!(format!("{schema}.{table}")));
         }
-        (Some(table), _) => settings["table"] = json!(table),
+        (Some(table), _) => {
+            settings.insert("table".to_owned(), json!(table));
+        }
         (None, _) if topics.is_empty() => {}
         (None, _) => config.refuse_default(
             "table.name.format",
@@ -142,13 +146,17 @@ pub fn translate(config: &mut Config, is_debezium: bool) -> Value {
         ),
     }
     mode(config, &mut settings, is_debezium || is_unwrapped);
-    let mut spec = json!({"type": login.engine.name(), "topics": topics, "settings": settings});
+    let mut spec = Spec {
+        topics,
+        settings,
+        ..Spec::new(login.engine.name())
+    };
     let start = config.choose(
         &["consumer.override.auto.offset.reset"],
         &["earliest", "latest"],
     );
     if start == "latest" {
-        spec["from"] = json!(start);
+        spec.from = StartAt::Latest;
     }
     config.note(format!(
         "the sink starts at the {start} record, not at the offsets of Kafka Connect; without upserts, rows that the table has already would be added again"
@@ -228,14 +236,14 @@ fn transforms(config: &mut Config) -> (Vec<(Regex, String)>, bool) {
 }
 
 /// Sets `mode` and `key`. `meets_deletes` is set if the JDBC sink can pass over a delete.
-fn mode(config: &mut Config, settings: &mut Value, meets_deletes: bool) {
+fn mode(config: &mut Config, settings: &mut Map<String, Value>, meets_deletes: bool) {
     let is_upsert = config.choose(&["insert.mode"], &["insert", "upsert"]) == "upsert";
     let deletes = config.choose(&["delete.enabled"], &["false", "true"]) == "true";
     let origins = ["none", "record_key", "record_value"];
     let origin = config.choose(&["pk.mode", "primary.key.mode"], &origins);
     let fields = config.take(&["pk.fields", "primary.key.fields"]);
     if !is_upsert {
-        settings["mode"] = json!("append");
+        settings.insert("mode".to_owned(), json!("append"));
         if deletes {
             let reason = "a sink that only inserts deletes no row; set insert.mode=upsert";
             config.refuse_default("delete.enabled", reason);
@@ -244,9 +252,11 @@ fn mode(config: &mut Config, settings: &mut Value, meets_deletes: bool) {
         }
         return;
     }
-    settings["mode"] = json!("upsert");
+    settings.insert("mode".to_owned(), json!("upsert"));
     match fields {
-        Some(key) if origin != "none" => settings["key"] = json!(names::list(&key.value)),
+        Some(key) if origin != "none" => {
+            settings.insert("key".to_owned(), json!(names::list(&key.value)));
+        }
         None if origin == "record_key" => {}
         _ => config.refuse_default(
             "pk.mode",

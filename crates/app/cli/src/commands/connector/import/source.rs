@@ -3,7 +3,8 @@
 use super::config::{Config, Rule};
 use super::login::{Engine, Login};
 use super::names;
-use serde_json::{Value, json};
+use millstream_connect::Spec;
+use serde_json::{Map, Value, json};
 
 const TUNING: Rule = Rule::Dropped("the source chooses its batches, timeouts and driver options");
 const OWN_SLOT: Rule =
@@ -116,12 +117,15 @@ const RULES: &[(&str, Rule)] = &[
     ("database.tcpKeepAlive", TUNING),
 ];
 
-pub fn translate(config: &mut Config, engine: Engine) -> Value {
+pub fn translate(config: &mut Config, engine: Engine) -> Spec {
     let tables = tables(config, engine);
     let mut settings = login(config, engine, &tables).settings(config);
-    settings["format"] = json!("debezium");
-    settings["prefix"] = json!(config.require(&["topic.prefix", "database.server.name"]));
-    settings["tables"] = json!(tables);
+    settings.insert("format".to_owned(), json!("debezium"));
+    settings.insert(
+        "prefix".to_owned(),
+        json!(config.require(&["topic.prefix", "database.server.name"])),
+    );
+    settings.insert("tables".to_owned(), json!(tables));
     exclusions(config, &mut settings);
     // With `never`, Debezium reads MySQL's binlog from its start.
     let modes = ["initial", "when_needed", "no_data", "schema_only", "never"];
@@ -130,15 +134,18 @@ pub fn translate(config: &mut Config, engine: Engine) -> Value {
         Engine::Mysql => (&modes[..4], "adaptive_time_microseconds"),
     };
     if !modes[..2].contains(&config.choose(&["snapshot.mode"], modes)) {
-        settings["snapshot"] = json!(false);
+        settings.insert("snapshot".to_owned(), json!(false));
     }
     config.choose(&["time.precision.mode"], &[time]);
     let kind = format!("{}-cdc", engine.name());
-    let mut spec = json!({"type": kind, "settings": settings});
+    let mut spec = Spec {
+        settings,
+        ..Spec::new(&kind)
+    };
     if let Some(key) = config.take(&["topic.creation.default.partitions"]) {
         match key.value.parse::<i32>() {
             Ok(-1) => {}
-            Ok(count @ 1..) => spec["partitions"] = json!(count),
+            Ok(count @ 1..) => spec.partitions = count,
             _ => config.refuse(&key, "expected a number of partitions"),
         }
     }
@@ -245,7 +252,7 @@ fn tables(config: &mut Config, engine: Engine) -> Vec<String> {
     both
 }
 
-fn exclusions(config: &mut Config, settings: &mut Value) {
+fn exclusions(config: &mut Config, settings: &mut Map<String, Value>) {
     let tables = select(
         config,
         &["table.exclude.list", "table.blacklist"],
@@ -267,7 +274,7 @@ fn exclusions(config: &mut Config, settings: &mut Value) {
     }
     for (setting, found) in [("exclude_tables", tables), ("exclude_columns", columns)] {
         if let Some(found) = found {
-            settings[setting] = json!(found);
+            settings.insert(setting.to_owned(), json!(found));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Tables of configurations with their specs and refusals.
 
 use super::*;
+use serde_json::json;
 
 const POSTGRES: &str = "connector.class=io.debezium.connector.postgresql.PostgresConnector
 database.hostname=db\ndatabase.user=app\ndatabase.dbname=shop\ntopic.prefix=s\n";
