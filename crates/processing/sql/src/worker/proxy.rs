@@ -140,6 +140,7 @@ impl Proxy {
         answer.head()
     }
 
+    /// Keeps the first answer, because [`Self::has_outdated_view`] needs the one that the planner got.
     fn remember(&self, lookup: &Lookup, answer: Message) {
         if let Some(cache) = self
             .cache
@@ -147,7 +148,7 @@ impl Proxy {
             .as_mut()
             .filter(|cache| cache.len() < CACHED_MAX)
         {
-            cache.insert(Message::new(lookup).json, answer);
+            cache.entry(Message::new(lookup).json).or_insert(answer);
         }
     }
 
