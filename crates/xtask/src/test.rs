@@ -304,6 +304,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SCALE=2 cargo test --workspace --test e2e types::targets_",
     ),
     Check(
+        "chains",
+        "MILLSTREAM_SEEDS=200 cargo test --workspace --test e2e views::chains::",
+    ),
+    Check(
         "all-changes",
         "MILLSTREAM_SEEDS=50 cargo test --workspace --test e2e projects::generated::",
     ),

@@ -1,6 +1,7 @@
 //! Materialized views and joins in streams, through the command line of a real node.
 
 mod bad_input;
+mod chains;
 mod changes;
 mod hostile;
 mod kills;

@@ -29,6 +29,7 @@ class Node:
         with open(self.folder / "node.log", "a") as errors:
             self.process = subprocess.Popen(command + [f"--set={one}" for one in SETTINGS], env=os.environ | self.variables,
                                             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=errors, text=True)
+        self.kafka = next((line.split()[1] for line in self.process.stdout if line.startswith("kafka ")), None)
         self.http = next((line.split()[1] for line in self.process.stdout if line.startswith("http ")), None)
         assert self.http, "the node has not started; see node.log"
 
