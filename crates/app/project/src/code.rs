@@ -5,6 +5,7 @@ use super::Code;
 use bytes::Bytes;
 use millstream_command::Error;
 use millstream_command::http::Client;
+use millstream_task::script::stored_file;
 use reqwest::Method;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -45,7 +46,7 @@ pub async fn component(
     known: &mut BTreeMap<String, String>,
 ) -> Result<Component, Error> {
     let (content, sources) = match code {
-        Code::Component(content) => (content.clone(), Vec::new()),
+        Code::Stored(content) => (content.clone(), Vec::new()),
         Code::Folder(folder) => {
             let sources = hash_sources(folder)?;
             if let Some(hash) = known.get(&sources)
@@ -97,6 +98,7 @@ fn cached_build(folder: &Path, before: String) -> Result<(Bytes, Vec<String>), E
     }
     let after = hash_sources(folder)?;
     let content = std::fs::read(&built).map_err(|error| Error::file("read", &built, &error))?;
+    let content = stored_file(&built, content).map_err(Error::Local)?;
     // The folder does not exist before the first build.
     let _ = std::fs::remove_dir_all(&cache);
     let partial = cache.join("partial");

@@ -11,11 +11,14 @@ use millstream_connect::Spec as ConnectorSpec;
 use millstream_metadata::access::Acl;
 use millstream_operations::{Export as NodeExport, ExportedObject};
 use millstream_task::function_spec::FunctionSpec;
+use millstream_task::script::{DEFAULT_NAME, Script};
 use millstream_types::{ADMIN_OPTIONS, internal_topics};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
+
+const FILE_NAME_BYTES_MAX: usize = 255;
 
 /// The folder of a project, in memory.
 pub struct Export {
@@ -88,7 +91,7 @@ pub fn write_files(folder: &Path, files: &Files) -> Result<(), Error> {
     Ok(())
 }
 
-/// Downloads a function's component.
+/// Downloads a function's component or script.
 pub async fn component(client: &Client, hash: &str) -> Result<Vec<u8>, Error> {
     let request = client.request(Method::GET, &format!("/v1/components/{hash}"));
     let content = client.send(request).await?.bytes().await;
@@ -215,8 +218,8 @@ impl<'a> Exporter<'a> {
             }
             let mut spec = object.spec.clone();
             if let (Some(hash), Some(fields)) = (take_component(&mut spec), spec.as_object_mut()) {
-                let source = format!("functions/{name}.wasm");
-                let content = component(self.survey.client, &hash).await?;
+                let stored = component(self.survey.client, &hash).await?;
+                let (source, content) = code_file(&name, stored);
                 fields.insert("source".to_owned(), json!(source));
                 self.files.insert(source, content);
             }
@@ -281,6 +284,25 @@ fn manages_topics(object: &ExportedObject) -> bool {
     object.kind == "view" || object.writes.iter().any(|name| name.ends_with('*'))
 }
 
+/// Returns the path and the content of a file for which an apply uploads `stored` again. A script
+/// keeps its name, which is a part of its hash, in a folder of its own.
+fn code_file(function: &str, stored: Vec<u8>) -> (String, Vec<u8>) {
+    let Some(script) = Script::parse(&stored) else {
+        return (format!("functions/{function}.wasm"), stored);
+    };
+    let Script { name, text } = script;
+    let is_safe = (1..=FILE_NAME_BYTES_MAX).contains(&name.len())
+        && !name.starts_with('.')
+        && !name.ends_with(".wasm")
+        && name
+            .chars()
+            .all(|it| it.is_alphanumeric() || " ._-".contains(it));
+    if is_safe && script.to_stored() == stored {
+        return (format!("functions/{function}/{name}"), text.into());
+    }
+    (format!("functions/{function}/{DEFAULT_NAME}"), stored)
+}
+
 /// Escapes a name. A file that begins with a dot would be hidden.
 fn file_name(name: &str) -> String {
     let escaped = segment(name);
@@ -303,4 +325,32 @@ fn toml_key(key: &str) -> String {
         return key.to_owned();
     }
     json!(key).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millstream_task::script::stored_file;
+
+    #[test]
+    fn exported_code_stays_in_its_folder_and_keeps_its_hash() {
+        for (stored, file) in [
+            ("\0asm", "f.wasm"),
+            ("a", "f/script.js"),
+            ("a\n\n//# sourceURL=größer 2.ts", "f/größer 2.ts"),
+            ("a\n//# sourceURL=a.js\n//# sourceURL=b.js", "f/b.js"),
+            ("a\n//# sourceURL=a.js\nb", "f/script.js"),
+            ("a\n//# sourceURL=a.js\n", "f/script.js"),
+            ("a\n//# sourceURL=script.js", "f/script.js"),
+            ("a\n//# sourceURL=a/../../../project.toml", "f/script.js"),
+            ("a\n//# sourceURL=..", "f/script.js"),
+            ("a\n//# sourceURL=${var:a}", "f/script.js"),
+            ("a\n//# sourceURL=a.wasm", "f/script.js"),
+            ("a\n//# sourceURL=", "f/script.js"),
+        ] {
+            let (path, content) = code_file("f", stored.into());
+            assert_eq!(path, format!("functions/{file}"), "{stored}");
+            assert_eq!(stored_file(Path::new(&path), content), Ok(stored.into()));
+        }
+    }
 }

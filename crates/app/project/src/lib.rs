@@ -26,7 +26,7 @@ mod topics;
 mod variables;
 
 pub use apply::{Options, apply, diff, find_problems};
-pub use export::{export, write_files};
+pub use export::{component, export, write_files};
 pub use preview::{Preview, preview};
 pub use survey::graph;
 pub use test::{TestOptions, run_tests};
@@ -109,7 +109,8 @@ impl Object {
 pub enum Code {
     /// Sources that have to be built.
     Folder(PathBuf),
-    Component(Bytes),
+    /// A component or a script, as the node stores it.
+    Stored(Bytes),
 }
 
 /// Kind of an object. Objects that do not depend on each other are applied in this order.

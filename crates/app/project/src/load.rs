@@ -3,9 +3,9 @@
 use super::document::{Document, child};
 use super::variables::Variables;
 use super::{Code, Files, Kind, MANIFEST, Object, Project, check_name, keys, refuse, statements};
-use bytes::Bytes;
 use millstream_command::Error;
 use millstream_metadata::access::{Acl, check_acl};
+use millstream_task::script::stored_file;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -31,26 +31,28 @@ impl Project {
         let code = |source: &str| {
             let path = folder.join(source);
             if path.is_dir() {
-                return Some(Code::Folder(path));
+                return Some(Ok(Code::Folder(path)));
             }
-            Some(Code::Component(std::fs::read(path).ok()?.into()))
+            Some(file_code(source, std::fs::read(path).ok()?))
         };
         Loader::run(&read_files(folder)?, &vars, &code)
     }
 
-    /// Reads a project from memory. Its functions must be components among the files.
+    /// Reads a project from memory. Its functions must be among the files.
     pub fn from_files(files: &Files, vars: &Map<String, Value>) -> Result<Self, Error> {
-        let code = |source: &str| Some(Code::Component(Bytes::copy_from_slice(files.get(source)?)));
+        let code = |source: &str| Some(file_code(source, files.get(source)?.clone()));
         let (project, problems) = Loader::run(files, vars, &code)?;
         refuse(&problems).map(|()| project)
     }
 }
 
+/// Finds the `source` of a function, if it exists.
+type FindCode<'a> = &'a dyn Fn(&str) -> Option<Result<Code, String>>;
+
 struct Loader<'a> {
     schema: Value,
     variables: Variables,
-    /// Finds the `source` of a function.
-    code: &'a dyn Fn(&str) -> Option<Code>,
+    code: FindCode<'a>,
     project: Project,
     problems: Vec<String>,
 }
@@ -59,7 +61,7 @@ impl<'a> Loader<'a> {
     fn run(
         files: &Files,
         vars: &Map<String, Value>,
-        code: &'a dyn Fn(&str) -> Option<Code>,
+        code: FindCode<'a>,
     ) -> Result<(Project, Vec<String>), Error> {
         let manifest = files.get(MANIFEST).map(Vec::as_slice).unwrap_or_default();
         let parsed = text_of(MANIFEST, manifest).and_then(|text| Document::parse(MANIFEST, text));
@@ -206,10 +208,10 @@ impl<'a> Loader<'a> {
         }
         if let (Kind::Function, Some(fields)) = (kind, object.spec.as_object_mut()) {
             let source = fields.remove("source").unwrap_or_default();
-            object.code = source.as_str().and_then(self.code);
+            object.code = source.as_str().and_then(self.code).transpose()?;
             if object.code.is_none() {
                 return Err(format!(
-                    "the source of function/{name} is {source}: expected the path of a folder or a .wasm file, relative to {MANIFEST}"
+                    "the source of function/{name} is {source}: expected the path of a folder or a .js, .ts or .wasm file, relative to {MANIFEST}"
                 ));
             }
         }
@@ -228,6 +230,10 @@ impl<'a> Loader<'a> {
             .extend(found.iter().map(|problem| format!("{place}: {problem}")));
         found.is_empty()
     }
+}
+
+fn file_code(source: &str, content: Vec<u8>) -> Result<Code, String> {
+    stored_file(Path::new(source), content).map(|stored| Code::Stored(stored.into()))
 }
 
 fn text_of<'a>(path: &str, content: &'a [u8]) -> Result<&'a str, String> {

@@ -8,6 +8,7 @@ use millstream_record::Columns;
 use millstream_runtime::Clock;
 use millstream_schema::{IdHeader, Registry, Schema, Validator, value_subject};
 use millstream_secret::{self as secret, Secrets};
+use millstream_task::script::Script;
 use millstream_task::{FunctionUse, OperatorError};
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 use millstream_wasm::{Call, Context, Http, InstanceConfig, Processed};
@@ -26,6 +27,8 @@ const HTTP_CALL_TIME: Duration = Duration::from_secs(2);
 /// A compiled function with its settings, grants and instances. It takes concurrent calls.
 pub struct Caller {
     pool: Pool,
+    /// File name of the function, if it is a script.
+    script_name: Option<String>,
     /// Secrets of the settings, which the guest may quote in its errors.
     secrets: Secrets,
     /// Schemas for `check_input_schema`, by topic.
@@ -86,7 +89,9 @@ impl Caller {
             log: ports.logs.sink(function, NO_TOPIC, PartitionIndex(0)),
             context: context(spec, used_for),
         };
+        let script = compiled.script().map(str::as_bytes).and_then(Script::parse);
         Ok(Self {
+            script_name: script.map(|script| script.name.to_owned()),
             pool: Pool::new(ports, compiled, config, secrets.clone(), http.is_some()),
             secrets,
             validators,
@@ -103,10 +108,17 @@ impl Caller {
     /// # Errors
     /// `Invalid` with the function's message.
     pub async fn prepare(&self) -> Result<(), OperatorError> {
-        self.pool
-            .prepare()
-            .await
-            .map_err(|error| self.masked(&error))
+        self.pool.prepare().await.map_err(|error| {
+            let mut masked = self.masked(&error);
+            // The script engine cannot name the file when a limit stops it.
+            if let Some(name) = &self.script_name
+                && error.kind() == ErrorKind::Invalid
+                && !matches!(error, millstream_wasm::Error::Script { .. })
+            {
+                masked.message += &format!(". Check the top level and `configure` of {name}");
+            }
+            masked
+        })
     }
 
     /// Decodes and processes records that have no state.

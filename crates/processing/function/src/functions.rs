@@ -9,12 +9,14 @@ use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome, Output};
 use millstream_secret as secret;
 use millstream_task::object::{Footprint, ObjectKind, parse_spec};
+use millstream_task::script::Script;
 use millstream_task::{
     Deployment, DeploymentKind, DeploymentSpec, ErrorPolicy, Impact, InputPartition, Kind,
     MergedBatch, MergedResult, MergedStop, Operator, Plan, StatefulOperator, Work,
     check_partitions, stored_shards,
 };
 use millstream_telemetry::Metrics;
+use millstream_types::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +35,7 @@ impl Functions {
     }
 
     /// Compiles and stores a component, so that its deployment later starts with a compiled
-    /// component.
+    /// component. A script is checked by its deploy, which has its settings and limits.
     ///
     /// # Errors
     /// `Invalid` if it is not a valid function component, or an error of the log.
@@ -41,6 +43,9 @@ impl Functions {
         &self,
         component: bytes::Bytes,
     ) -> Result<millstream_wasm::ComponentHash, Error> {
+        if let Some(Err(reason)) = Script::parse(&component).map(Script::check_size) {
+            return Err(millstream_task::Error::new(ErrorKind::Invalid, reason).into());
+        }
         self.0.engine.compile(component.clone()).await?;
         self.0.components.put(component).await
     }

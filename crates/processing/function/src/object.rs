@@ -65,7 +65,7 @@ impl ObjectKind for FunctionObjects {
         let properties = schema["properties"].as_object_mut()?;
         properties.remove("component");
         properties.remove("schema_ids");
-        schema["properties"]["source"] = json!({"description": "Folder of the function's code, or a .wasm file, relative to the project.", "type": "string"});
+        schema["properties"]["source"] = json!({"description": "A .js, .ts or .wasm file, or a folder to build, relative to the project.", "type": "string"});
         schema["required"] = json!(["source"]);
         Some(schema)
     }

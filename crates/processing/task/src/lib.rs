@@ -31,6 +31,7 @@ mod own_headers;
 mod ports;
 mod repeats;
 mod runner;
+pub mod script;
 mod source;
 mod stateful;
 mod status;

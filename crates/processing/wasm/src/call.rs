@@ -25,8 +25,8 @@ pub struct Context {
 }
 
 impl Context {
-    pub(crate) fn to_json(&self, function: &str) -> String {
-        let context = serde_json::json!({
+    pub(crate) fn to_json(&self, function: &str, script: Option<&str>) -> String {
+        let mut context = serde_json::json!({
             "function": function,
             "use": self.used_for.unwrap_or("task"),
             "inputs": self.inputs,
@@ -34,6 +34,9 @@ impl Context {
             "tables": self.tables,
             "state": self.state,
         });
+        if let Some(script) = script {
+            context["script"] = script.into();
+        }
         context.to_string()
     }
 }

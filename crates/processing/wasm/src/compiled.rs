@@ -52,6 +52,7 @@ impl FromStr for ComponentHash {
 pub struct Compiled {
     hash: ComponentHash,
     from_cache: bool,
+    pub(crate) script: Option<Arc<str>>,
     pub(crate) wasi: bool,
     pub(crate) wants_odd_numbers: bool,
     pub(crate) pre: InstancePre<Host>,
@@ -82,6 +83,7 @@ impl Compiled {
         Ok(Self {
             hash,
             from_cache,
+            script: None,
             wasi,
             wants_odd_numbers: marker.is_some(),
             pre,
@@ -93,6 +95,12 @@ impl Compiled {
     #[must_use]
     pub fn hash(&self) -> ComponentHash {
         self.hash
+    }
+
+    /// Returns the text that the instances run, or `None` for a component.
+    #[must_use]
+    pub fn script(&self) -> Option<&str> {
+        self.script.as_deref()
     }
 
     /// Returns whether the code came from the disk cache.

@@ -10,8 +10,12 @@ use bytes::Bytes;
 use millstream_runtime::Runtime;
 use std::path::PathBuf;
 use std::sync::Arc;
+use tokio::sync::OnceCell;
 use wasmtime::component::Component;
 use wasmtime::{Config, InstanceAllocationStrategy, PoolingAllocationConfig};
+
+/// Component that runs the script in its context.
+static SCRIPT_ENGINE: &[u8] = include_bytes!("../../../../functions/sdk/js/engine.wasm");
 
 /// Compiles and runs components. Cheap to clone.
 #[derive(Clone)]
@@ -27,6 +31,8 @@ pub(crate) struct Shared {
     /// Allows one compilation at a time. Each uses all cores, and a second one for the same
     /// component finds the result in the cache.
     compiling: Arc<tokio::sync::Mutex<()>>,
+    /// Code of [`SCRIPT_ENGINE`], from the first script on.
+    script_engine: OnceCell<Component>,
 }
 
 impl Engine {
@@ -55,6 +61,7 @@ impl Engine {
             pool: Pool::new(limits.memory_bytes_total),
             cache,
             compiling: Arc::default(),
+            script_engine: OnceCell::new(),
         })))
     }
 
@@ -70,7 +77,8 @@ impl Engine {
     }
 
     /// Validates and compiles a component, or loads its code from the cache. This takes seconds
-    /// for large components, so never call it while handling a request.
+    /// for large components, so never call it while handling a request. Text is a script, whose
+    /// errors appear only when an instance starts.
     ///
     /// # Errors
     /// Fails if the component is invalid or too large, or has unsupported imports or exports.
@@ -80,6 +88,26 @@ impl Engine {
         if bytes > max {
             return Err(Error::TooLarge { bytes, max });
         }
+        match std::str::from_utf8(&component) {
+            // WebAssembly starts with a zero byte.
+            Ok(text) if !text.starts_with('\0') => self.script(text).await,
+            _ => self.component(component).await,
+        }
+    }
+
+    async fn script(&self, text: &str) -> Result<Compiled, Error> {
+        let load = || async {
+            let engine = self.component(Bytes::from_static(SCRIPT_ENGINE)).await?;
+            Ok::<_, Error>(engine.pre.component().clone())
+        };
+        let engine = self.0.script_engine.get_or_try_init(load).await?;
+        let hash = ComponentHash::of(text.as_bytes());
+        let mut compiled = Compiled::new(self.0.clone(), hash, engine, false)?;
+        compiled.script = Some(text.into());
+        Ok(compiled)
+    }
+
+    async fn component(&self, component: Bytes) -> Result<Compiled, Error> {
         let hash = ComponentHash::of(&component);
         // A function that starts must not wait for the compilation of another one.
         if let Some(compiled) = self.cached(hash).await {
@@ -130,6 +158,9 @@ fn compile(
     hash: ComponentHash,
     bytes: &[u8],
 ) -> Result<(Compiled, Vec<u8>), Error> {
+    if !bytes.starts_with(b"\0asm") {
+        return Err(Error::UnknownFormat);
+    }
     if crate::expansion::is_too_large(bytes) {
         return Err(Error::TooManyInstances);
     }
@@ -174,8 +205,8 @@ fn config(pool: Option<&EngineLimits>) -> Config {
         let count = limits.instances_max;
         let mut pool = PoolingAllocationConfig::default();
         pool.total_component_instances(count)
-            // A component can consist of several modules. QuickJS has three memories, and the
-            // wasip2 adapter adds one.
+            // A component can consist of several modules. Those that release 0.2 built from
+            // JavaScript have three memories, and the wasip2 adapter adds one.
             .total_core_instances(count.saturating_mul(CORE_INSTANCES_PER_COMPONENT))
             .total_memories(count.saturating_mul(MEMORIES_PER_COMPONENT))
             .total_tables(count.saturating_mul(8))

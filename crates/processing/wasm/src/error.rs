@@ -6,6 +6,11 @@ use std::time::Duration;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
+    /// The bytes are neither text nor WebAssembly.
+    #[error(
+        "this is not a WebAssembly component, and not a script in UTF-8. Deploy a .js or .ts file, or the file that `millstream function build` writes"
+    )]
+    UnknownFormat,
     /// The bytes are not a component.
     #[error(
         "this is not a WebAssembly component: {reason}. A function is built by `millstream function build`, or linked with wasm-component-ld"
@@ -64,6 +69,14 @@ pub enum Error {
         /// Name of the function.
         function: String,
         /// Message of the function.
+        message: String,
+    },
+    /// A script does not load, or its `configure` has thrown an error.
+    #[error("function {function} cannot start: {message}")]
+    Script {
+        /// Name of the function.
+        function: String,
+        /// Message of the script engine.
         message: String,
     },
     /// `process` returned an error.
@@ -168,13 +181,15 @@ impl Error {
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {
         match self {
-            Self::NotComponent { .. }
+            Self::UnknownFormat
+            | Self::NotComponent { .. }
             | Self::TooLarge { .. }
             | Self::TooManyInstances
             | Self::Import { .. }
             | Self::Export { .. }
             | Self::MemoryLimitTooHigh { .. }
             | Self::Settings { .. }
+            | Self::Script { .. }
             | Self::InvalidOutput {
                 reason: InvalidOutput::Malformed(Malformed::OldStates),
                 ..

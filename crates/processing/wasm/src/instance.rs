@@ -306,6 +306,10 @@ impl Start {
         .await;
         match started {
             Ok(Ok((Ok(()), process))) => Ok(LiveInstance { store, process }),
+            Ok(Ok((Err(message), _))) if compiled.script.is_some() => Err(Error::Script {
+                function: config.function.clone(),
+                message,
+            }),
             Ok(Ok((Err(message), _))) => Err(Error::Settings {
                 function: config.function.clone(),
                 message,
@@ -362,7 +366,7 @@ async fn start(
     let configure: Configure<(String, String)> = instance
         .get_typed_func(&mut *store, configure)
         .map_err(|error| typed("configure", error))?;
-    let context = config.context.to_json(&config.function);
+    let context = config.context.to_json(&config.function, compiled.script());
     let answer = configure.call_async(&mut *store, (settings, context)).await;
     let (answer,) = answer.map_err(StartError::Guest)?;
     Ok((answer, process))

@@ -6,6 +6,9 @@
 //! [`Outcome`]. Guests are untrusted: unknown imports are rejected, output is validated before use,
 //! memory and CPU time are limited, and an instance is discarded after a trap or excessive memory
 //! use.
+//!
+//! A script is a function's source text in JavaScript or TypeScript. All scripts share the code of
+//! one embedded component, the script engine, and each instance of it gets one script to run.
 
 mod cache;
 mod call;

@@ -331,9 +331,9 @@ async fn a_healthy_guest_beside_hostile_ones_is_unharmed() {
 async fn an_invalid_component_is_refused_with_a_reason() {
     let engine = engine();
     for (bytes, word) in [
-        (&b"#!/bin/sh\necho hello"[..], "not a WebAssembly component"),
+        (&b"\x89PNG\r\n"[..], "not a script in UTF-8"),
         (&b"\0asm\x01\0\0\0"[..], "not a WebAssembly component"),
-        (&b""[..], "not a WebAssembly component"),
+        (&b"\0"[..], "not a WebAssembly component"),
         (&b"\0asm\x0d\0\x01\0"[..], "exports nothing"),
     ] {
         let error = engine.compile(Bytes::from_static(bytes)).await.unwrap_err();

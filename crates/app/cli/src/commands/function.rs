@@ -1,4 +1,4 @@
-//! `millstream function`: Wasm functions, from an empty folder to a running deployment.
+//! `millstream function`: functions, from an empty folder to a running deployment.
 
 mod project;
 mod settings;
@@ -15,21 +15,23 @@ use millstream_command::http::{Client, segment};
 use millstream_command::output::{Format, print, print_result};
 use millstream_task::function_spec::{FunctionSpec, LimitsSpec, Start, StateSpec, Time};
 use millstream_task::object::RepeatPolicy;
+use millstream_task::script::{Script, stored_file};
 use millstream_task::{ErrorPolicy, Guarantee};
 use reqwest::Method;
 use serde_json::{Value, json};
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 const DEPLOY_EXAMPLES: &str = r"Examples:
+  millstream function deploy large large.js --input orders --to large_orders
   millstream function new discount --language rust
   millstream function build discount
   millstream function deploy discount discount/discount.wasm --input orders --to discounted
-  millstream function deploy unique unique.wasm --input orders --to unique --key-by id
-  millstream function deploy poll poll.wasm --to issues --allow-http https://api.example.com
-  millstream function deploy mask mask.wasm    # for SQL, connectors, rules and checks on produce";
+  millstream function deploy unique unique.ts --input orders --to unique --key-by id
+  millstream function deploy poll poll.js --to issues --allow-http https://api.example.com
+  millstream function deploy mask mask.js    # for SQL, connectors, rules and checks on produce";
 
-/// Wasm functions: new, build, test, deploy and operate.
+/// Functions: new, build, test, deploy and operate.
 #[derive(Args)]
 pub struct Function {
     #[command(flatten)]
@@ -53,9 +55,14 @@ enum OnError {
 enum Verb {
     #[command(flatten)]
     Project(project::Verb),
-    /// Deploy a component: a new function, or a new generation of an existing one.
+    /// Deploy a script or a component: a new function, or a new generation of an existing one.
     #[command(after_help = DEPLOY_EXAMPLES, visible_alias = "create")]
     Deploy(Box<Deploy>),
+    /// Print the source of a deployed script.
+    Source {
+        /// The function's name.
+        name: String,
+    },
     /// Print the committed state of one key: its value, timer and expiry.
     State {
         /// The function's name.
@@ -71,8 +78,8 @@ enum Verb {
 struct Deploy {
     /// The function's name.
     name: String,
-    /// The component.
-    component: PathBuf,
+    /// A script in JavaScript or TypeScript, or the file that `function build` writes.
+    file: PathBuf,
     /// An input topic. Can be repeated. Without one, a function with outputs is a polling source,
     /// and any other only serves SQL, connectors, rules and checks on produce.
     #[arg(long, short)]
@@ -230,6 +237,7 @@ pub async fn run(command: Function) -> Result<(), Error> {
     match command.verb {
         Verb::Project(verb) => project::run(node, verb).await,
         Verb::Deploy(deploy) => self::deploy(node, *deploy).await,
+        Verb::Source { name } => source(node, &name).await,
         Verb::State { name, key } => state(node, &name, &key).await,
         Verb::Shared(verb) => deployments::run(node, "functions", verb).await,
     }
@@ -238,14 +246,16 @@ pub async fn run(command: Function) -> Result<(), Error> {
 async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
     let client = Client::new(&node.http);
     let mut spec = deploy.spec()?;
-    let component = read(&deploy.component)?;
-    announce_upload(&deploy.name);
+    let component = read_code(&deploy.file)?;
+    if Script::parse(&component).is_none() {
+        announce_upload(&deploy.name);
+    }
     let request = client
         .request(Method::PUT, "/v1/components")
         .header("content-type", "application/wasm")
         .body(component);
     let refused = |error: Error| match error {
-        Error::Node(reason) => Error::Node(format!("{}: {reason}", deploy.component.display())),
+        Error::Node(reason) => Error::Node(format!("{}: {reason}", deploy.file.display())),
         other => other,
     };
     let uploaded: Value = client
@@ -291,6 +301,25 @@ fn deployed_text(name: &str, answer: &Value) -> String {
     text
 }
 
+async fn source(node: &Node, name: &str) -> Result<(), Error> {
+    let client = Client::new(&node.http);
+    let function = client
+        .get(&format!("/v1/functions/{}", segment(name)))
+        .await?;
+    let hash = function["spec"]["component"].as_str().unwrap_or_default();
+    let stored = millstream_project::component(&client, hash).await?;
+    let Some(script) = Script::parse(&stored) else {
+        return Err(Error::Node(format!(
+            "function {name} is a compiled component, so the node does not have its source; `millstream export` writes its .wasm file"
+        )));
+    };
+    if node.output == Format::Json {
+        let answer = json!({"file": script.name, "source": script.text});
+        return print_result(node.output, script.text, &answer);
+    }
+    Ok(std::io::stdout().write_all(script.text.as_bytes())?)
+}
+
 async fn state(node: &Node, name: &str, key: &str) -> Result<(), Error> {
     let path = format!("/v1/functions/{}/state?key={}", segment(name), segment(key));
     let mut state = Client::new(&node.http).get(&path).await?;
@@ -298,6 +327,11 @@ async fn state(node: &Node, name: &str, key: &str) -> Result<(), Error> {
         state["value"] = json!(state["value"].to_string());
     }
     print(node.output, &["key", "value", "timer", "expiry"], &[state])
+}
+
+/// Reads a script or a component, in the form that the node stores.
+fn read_code(path: &Path) -> Result<Vec<u8>, Error> {
+    stored_file(path, read(path)?).map_err(Error::Local)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {

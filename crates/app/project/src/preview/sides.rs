@@ -91,7 +91,7 @@ impl Sides {
             }
             if let Some(hash) = take_component(&mut part.object.spec) {
                 let content = export::component(cluster, &hash).await?;
-                part.object.code = Some(Code::Component(content.into()));
+                part.object.code = Some(Code::Stored(content.into()));
             }
             sides.before.push(part);
         }

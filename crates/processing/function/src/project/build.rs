@@ -1,4 +1,4 @@
-//! Builds a function project to a component.
+//! Builds a function project to a component or a script.
 
 use super::files::{absolute, invalid, read_built};
 use super::go::go;
@@ -7,6 +7,8 @@ use super::python::python;
 use super::toolchain::{self, run};
 use super::{Language, sdk};
 use crate::Error;
+use millstream_task::script::stored_file;
+use millstream_types::ErrorKind;
 use millstream_wasm::ComponentHash;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,9 +16,10 @@ use std::process::Command;
 /// Result of a build.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Built {
-    /// Path of the component, `<folder>/<name>.wasm`.
+    /// Path of the component, `<folder>/<name>.wasm`, or of the script,
+    /// `<folder>/target/<name>.js`.
     pub path: PathBuf,
-    /// Size of the component in bytes.
+    /// Size of the file in bytes.
     pub bytes: u64,
     pub hash: ComponentHash,
     /// Name of the toolchain for messages.
@@ -118,11 +121,14 @@ pub(super) fn package_name(folder: &Path, manifest: &str) -> Result<String, Erro
 }
 
 pub(super) fn built(path: PathBuf, toolchain: &'static str) -> Result<Built, Error> {
-    let component = read_built(&path)?;
+    let content = read_built(&path)?;
+    let bytes = content.len() as u64;
+    let stored = stored_file(&path, content)
+        .map_err(|reason| millstream_task::Error::new(ErrorKind::Invalid, reason))?;
     Ok(Built {
         path,
-        bytes: component.len() as u64,
-        hash: ComponentHash::of(&component),
+        bytes,
+        hash: ComponentHash::of(&stored),
         toolchain,
     })
 }

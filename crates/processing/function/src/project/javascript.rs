@@ -1,25 +1,22 @@
-//! Builds JavaScript and TypeScript to a component: the SDK's `build.js` bundles the function with
-//! its packages, and componentize-qjs adds the JavaScript engine.
+//! Bundles JavaScript or TypeScript with its packages into one script.
 
 use super::build::{Built, built, package_name};
+use super::files::write;
 use super::toolchain::run;
 use crate::Error;
 use std::path::Path;
 use std::process::Command;
 
-/// `--opt-size` is not used: its engine is a third smaller, but each record costs a quarter more.
-/// WASI imports are included, because `Date` traps without them. `--minify` would move the code
-/// away from the positions that give errors their file and line.
-const COMPONENT: [&str; 9] = [
-    "componentize-qjs",
-    "--wit",
-    "node_modules/millstream/wit",
-    "-n",
-    "function",
-    "--js",
-    "node_modules/.millstream/bundle.js",
-    "--sync",
-    "-o",
+/// Options of esbuild. The script is not minified, so that stacks have the names of the source. It
+/// goes to standard output, which makes the paths in its source map relative to the project.
+const BUNDLE: [&str; 7] = [
+    "--bundle",
+    "--format=esm",
+    "--target=es2023",
+    "--external:millstream",
+    "--sourcemap=inline",
+    "--sources-content=false",
+    "--log-level=error",
 ];
 
 /// Builds the function in `folder`, which contains a `package.json`.
@@ -35,16 +32,16 @@ pub(super) fn javascript(folder: &Path) -> Result<Built, Error> {
         });
     };
     install(folder)?;
-    run(Command::new("node")
+    let script = run(Command::new("npx")
         .current_dir(folder)
-        .args(["node_modules/millstream/build.js", source]))
+        .args(["esbuild", source])
+        .args(BUNDLE))
     .map_err(with_advice)?;
-    let path = folder.join(format!("{name}.wasm"));
-    run(Command::new("npx")
-        .current_dir(folder)
-        .args(COMPONENT)
-        .arg(format!("{name}.wasm")))?;
-    built(path, "componentize-qjs")
+    let path = folder.join(format!("target/{name}.js"));
+    write(&path, script)?;
+    // Release 0.2 built this file. If it exists, an old command would go on deploying old code.
+    let _ = std::fs::remove_file(folder.join(format!("{name}.wasm")));
+    built(path, "esbuild")
 }
 
 /// Makes the installed packages equal to the lock file, with the tool that has written it. That
@@ -63,7 +60,7 @@ fn install(folder: &Path) -> Result<(), Error> {
         .find_map(|above| tools.iter().find(|(lock, _)| above.join(lock).is_file()))
         .map_or("npm", |(_, tool)| *tool);
     let mut command = Command::new(tool);
-    // The compiler is a development dependency, which NODE_ENV=production would remove.
+    // The bundler is a development dependency, which NODE_ENV=production would remove.
     command
         .current_dir(folder)
         .env_remove("NODE_ENV")

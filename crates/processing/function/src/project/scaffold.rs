@@ -114,6 +114,9 @@ pub fn scaffold(
         Template::Source => {}
         _ => write(&folder.join("sample.jsonl"), SAMPLE)?,
     }
+    if language == Language::JavaScript {
+        write(&folder.join("tsconfig.json"), texts!("js" / "tsconfig"))?;
+    }
     write(&folder.join(path), source)?;
     write(&folder.join(language.manifest()), manifest)?;
     write(

@@ -34,40 +34,8 @@ const RUST: Files = files!["rust":
     "src/table.rs",
     "src/transform-2.0.0.world",
 ];
-const JAVASCRIPT: Files = files!["js":
-    "batch.js",
-    "body.js",
-    "build.js",
-    "call.js",
-    "console.js",
-    "context.js",
-    "digits.js",
-    "fetch.js",
-    "fields.js",
-    "globals.js",
-    "index.d.ts",
-    "index.js",
-    "inspect.js",
-    "json.js",
-    "output.js",
-    "package.json",
-    "place.js",
-    "promise.js",
-    "state.js",
-    "table.js",
-    "text.js",
-    "timeouts.js",
-    "web/blob.js",
-    "web/decoder.js",
-    "web/events.js",
-    "web/groups.js",
-    "web/pattern.js",
-    "web/url.js",
-    "wit/deps/clocks.wit",
-    "wit/deps/io.wit",
-    "wit/deps/random.wit",
-    "wit/function.wit",
-];
+/// Only the types, because the node has the code.
+const JAVASCRIPT: Files = files!["js": "index.d.ts",];
 const PYTHON: Files = files!["python/millstream":
     "__init__.py",
     "_batch.py",
@@ -100,11 +68,15 @@ const GO: Files = files!["go":
 pub(super) fn update(project: &Path, language: Language) -> Result<(), Error> {
     let (files, folder, references): (_, _, &[&str]) = match language {
         Language::Rust => (RUST, "sdk", &["\"sdk\"", "\"./sdk\""]),
-        Language::JavaScript => (JAVASCRIPT, "sdk", &["\"file:sdk\"", "\"file:./sdk\""]),
+        Language::JavaScript => (JAVASCRIPT, "sdk", &["./sdk/index.d.ts"]),
         Language::Python => (PYTHON, "millstream", &[]),
         Language::Go => (GO, "sdk", &["=> ./sdk"]),
     };
-    let manifest = std::fs::read_to_string(project.join(language.manifest())).unwrap_or_default();
+    let manifest = match language {
+        Language::JavaScript => "tsconfig.json",
+        _ => language.manifest(),
+    };
+    let manifest = std::fs::read_to_string(project.join(manifest)).unwrap_or_default();
     let names_copy = |line: &str| {
         line.contains("millstream") && references.iter().any(|path| line.contains(path))
     };
@@ -112,9 +84,6 @@ pub(super) fn update(project: &Path, language: Language) -> Result<(), Error> {
         return Ok(());
     }
     let folder = project.join(folder);
-    if language == Language::JavaScript {
-        write(&folder.join("wit/deps/transform.wit"), WIT)?;
-    }
     files.iter().try_for_each(|&(path, content)| match path {
         "Cargo.toml" => write(&folder.join(path), without_workspace(content)),
         _ => write(&folder.join(path), content),

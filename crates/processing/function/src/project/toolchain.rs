@@ -141,7 +141,9 @@ fn command_output(command: &str, arguments: &[&str]) -> Option<String> {
 pub fn run(command: &mut Command) -> Result<String, Error> {
     let name = command.get_program().to_string_lossy().into_owned();
     let install_hint = match name.as_str() {
-        "node" | "npm" | "npx" => "Install Node.js 18 or later",
+        "npm" | "npx" => {
+            "Install Node.js 18 or later. A single .js or .ts file without packages needs no build: deploy the file itself"
+        }
         "pnpm" | "yarn" | "bun" => "Install it, or delete its lock file to build with npm",
         "python3" => PYTHON_HINT,
         "go" => "Install Go 1.24 or later: https://go.dev/doc/install",

@@ -14,13 +14,14 @@ use std::path::PathBuf;
 pub enum Verb {
     /// Create a folder with a working function as a starting point.
     New(New),
-    /// Build the function in a folder into a Wasm component.
+    /// Build the function in a folder into a Wasm component, or JavaScript with its packages into
+    /// one script.
     Build {
         /// The folder.
         #[arg(default_value = ".")]
         folder: PathBuf,
     },
-    /// Run a component without a node, on one record per line, and print each outcome.
+    /// Run a function without a node, on one record per line, and print each outcome.
     Test(Test),
 }
 
@@ -66,8 +67,8 @@ enum Template {
 #[derive(Args)]
 #[allow(clippy::struct_excessive_bools, reason = "these are flags")]
 pub struct Test {
-    /// The component.
-    component: PathBuf,
+    /// A script in JavaScript or TypeScript, or the file that `function build` writes.
+    file: PathBuf,
     /// The file with the records [default: standard input].
     #[arg(long, short)]
     input: Option<PathBuf>,

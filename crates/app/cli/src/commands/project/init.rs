@@ -22,7 +22,7 @@ configs = { "retention.ms" = "604800000" }
 "#;
 const FUNCTION: &str = r#"
 [function.large]
-source = "functions/large"
+source = "SOURCE"
 inputs = ["orders"]
 outputs = ["large_orders"]
 settings = { min = "${var:large}" }
@@ -70,8 +70,8 @@ pub struct Init {
     /// A new or empty folder. The project gets its name.
     #[arg(default_value = ".")]
     folder: PathBuf,
-    /// Write the filter as a function in this language, which needs its compiler. Otherwise it is
-    /// a stream in SQL.
+    /// Write the filter as a function in this language. All but JavaScript need their compiler.
+    /// Otherwise it is a stream in SQL.
     #[arg(long, short, value_enum)]
     language: Option<Language>,
 }
@@ -84,7 +84,11 @@ pub fn run(command: &Init) -> Result<(), Error> {
     let filter = match command.language {
         Some(language) => {
             function::scaffold(&folder.join("functions/large"), language)?;
-            manifest += FUNCTION;
+            let source = match language {
+                Language::Js => "functions/large/src/index.js",
+                Language::Rust | Language::Python | Language::Go => "functions/large",
+            };
+            manifest += &FUNCTION.replace("SOURCE", source);
             ("schemas/large_orders-value.json", SCHEMA)
         }
         None => ("sql/large_orders.sql", STREAM),

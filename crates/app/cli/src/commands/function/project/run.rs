@@ -2,7 +2,7 @@
 
 use super::{Language, New, Template, Test, Verb};
 use crate::args::Node;
-use crate::commands::function::settings;
+use crate::commands::function::{read, read_code, settings};
 use crate::commands::schema::latest_of_topic;
 use crate::commands::topic::record::NewRecord;
 use millstream_command::Error;
@@ -52,6 +52,15 @@ async fn new(node: &Node, command: New) -> Result<(), Error> {
     };
     project::scaffold(&command.folder, language, template, &name).map_err(local)?;
     let folder = command.folder.display();
+    if language == project::Language::JavaScript {
+        println!(
+            "{folder}: created; next: millstream function deploy {name} {folder}/src/index.js {options}"
+        );
+        println!(
+            "with packages or several files: millstream function build {folder}, and deploy {folder}/target/{name}.js"
+        );
+        return Ok(());
+    }
     println!("{folder}: created; next: millstream function build {folder}");
     println!("then: millstream function deploy {name} {folder}/{name}.wasm {options}");
     Ok(())
@@ -126,7 +135,7 @@ async fn test(command: Test) -> Result<(), Error> {
         ..StateSpec::default()
     };
     let trial = project::Trial {
-        component: read(&command.component)?.into(),
+        component: read_code(&command.file)?.into(),
         settings: settings::parse(&command.settings)?,
         tables: command.table.iter().map(table).collect::<Result<_, _>>()?,
         records: (!command.source)
@@ -191,10 +200,6 @@ fn push_record(records: &mut Columns, line: &[u8], now: i64) -> Result<(), Strin
             .map(|(name, value)| (*name, value.as_deref())),
     );
     Ok(())
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    std::fs::read(path).map_err(|error| Error::file("read", path, &error))
 }
 
 fn local(error: impl std::fmt::Display) -> Error {
