@@ -55,8 +55,9 @@ pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Erro
     if record.kind == functions::KIND {
         functions::check_generation(image, &record)?;
     }
-    if record.kind == SQL_FUNCTION {
-        let function = value["function"].as_str().unwrap_or_default();
+    if record.kind == SQL_FUNCTION
+        && let Some(function) = value["function"].as_str()
+    {
         functions::check_deployed(image, function)
             .map_err(|reason| Error::InvalidRequest { reason })?;
     }

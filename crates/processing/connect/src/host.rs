@@ -462,6 +462,7 @@ fn current_version(function: &str) -> FunctionReference {
     FunctionReference {
         name: function.to_owned(),
         component: None,
+        script: None,
     }
 }
 

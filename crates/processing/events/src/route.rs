@@ -310,6 +310,7 @@ pub fn reference(name: &str) -> FunctionReference {
     FunctionReference {
         name: name.to_owned(),
         component: None,
+        script: None,
     }
 }
 

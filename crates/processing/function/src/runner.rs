@@ -2,7 +2,7 @@
 
 use crate::pool::Mode;
 use crate::spec::checked_spec;
-use crate::{Caller, FunctionSpec, Ports};
+use crate::{Caller, ComponentStore, FunctionSpec, MemoryComponents, Ports};
 use async_trait::async_trait;
 use millstream_record::{Columns, Outcome};
 use millstream_runtime::Publish;
@@ -41,7 +41,9 @@ pub struct Runner {
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Key {
     function: String,
+    /// Null for a script that is not deployed.
     spec: Arc<Value>,
+    script: Option<String>,
     used_for: FunctionUse,
 }
 
@@ -93,12 +95,13 @@ impl Runner {
     /// Waits for a caller. It is opened in a task of its own, so a user that gives up loses nothing.
     async fn caller(
         &self,
-        function: &str,
+        function: &FunctionReference,
         spec: &Arc<Value>,
         used_for: FunctionUse,
     ) -> Result<Arc<Caller>, Error> {
         let mut opening = self.start(Key {
-            function: function.to_owned(),
+            function: function.name.clone(),
+            script: function.script.clone(),
             spec: spec.clone(),
             used_for,
         });
@@ -145,10 +148,23 @@ impl Runner {
     }
 
     async fn prepare(&self, key: &Key) -> Result<Arc<Caller>, Error> {
-        let mut deployment = self.with_deployment(&key.function, Deployment::clone)?;
-        deployment.spec = Value::clone(&key.spec);
-        let spec = checked_spec(&deployment, self.ports.engine.limits())?;
-        let caller = Caller::open(&self.ports, &key.function, &spec, Some(key.used_for)).await?;
+        let mut ports = self.ports.clone();
+        let spec = if let Some(script) = &key.script {
+            let store = MemoryComponents::new();
+            let component = store.put(script.clone().into()).await?.to_string();
+            ports.components = Arc::new(store);
+            // The owner of a deployed function with this name must not see the script's lines.
+            ports.logs = ports.logs.separate();
+            FunctionSpec {
+                component,
+                ..FunctionSpec::default()
+            }
+        } else {
+            let mut deployment = self.with_deployment(&key.function, Deployment::clone)?;
+            deployment.spec = Value::clone(&key.spec);
+            checked_spec(&deployment, ports.engine.limits())?
+        };
+        let caller = Caller::open(&ports, &key.function, &spec, Some(key.used_for)).await?;
         caller.prepare().await?;
         Ok(Arc::new(caller))
     }
@@ -167,7 +183,11 @@ impl FunctionRunner for Runner {
         function: &FunctionReference,
         used_for: FunctionUse,
     ) -> Result<Arc<dyn OpenFunction>, Error> {
-        let current = if function.component.is_none()
+        let current = if function.script.is_some() {
+            let spec = Arc::default();
+            let caller = self.caller(function, &spec, used_for).await?;
+            (spec, caller)
+        } else if function.component.is_none()
             && let Some(ready) = self.ready(&function.name, used_for)
         {
             ready
@@ -176,7 +196,7 @@ impl FunctionRunner for Runner {
                 Some(component) => Arc::new(pinned_spec(found, component)),
                 None => Arc::new(found.spec.clone()),
             })?;
-            let caller = self.caller(&function.name, &spec, used_for).await?;
+            let caller = self.caller(function, &spec, used_for).await?;
             (spec, caller)
         };
         Ok(Arc::new(Opened {
@@ -221,7 +241,7 @@ impl Opened {
     fn generation(&self) -> Result<Generation, Error> {
         let current = self.current.lock();
         let (spec, caller) = &*current;
-        if self.function.component.is_some() {
+        if self.function.component.is_some() || self.function.script.is_some() {
             return Ok(Generation::Open(caller.clone()));
         }
         self.runner.with_deployment(&self.function.name, |found| {
@@ -244,7 +264,7 @@ impl Opened {
             Generation::New(spec) => {
                 let caller = self
                     .runner
-                    .caller(&self.function.name, &spec, self.used_for)
+                    .caller(&self.function, &spec, self.used_for)
                     .await?;
                 *self.current.lock() = (spec, caller.clone());
                 caller

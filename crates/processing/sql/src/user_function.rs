@@ -120,6 +120,7 @@ impl SqlFunction {
         FunctionReference {
             name: self.function.clone(),
             component: self.component.clone(),
+            script: None,
         }
     }
 }

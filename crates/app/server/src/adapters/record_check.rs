@@ -62,6 +62,7 @@ impl NodeCheck {
             let reference = FunctionReference {
                 name,
                 component: None,
+                script: None,
             };
             let opened = self.functions.open(&reference, FunctionUse::Produce).await;
             function = Some(opened.map_err(|error| verdicts::call_error(error.into()))?);

@@ -1,4 +1,4 @@
-//! In-memory component store for tests.
+//! In-memory component store for tests, and for scripts that are not deployed.
 
 use super::ComponentStore;
 use crate::Error;

@@ -28,6 +28,7 @@ fn reference(component: Option<String>) -> FunctionReference {
     FunctionReference {
         name: "f".into(),
         component,
+        script: None,
     }
 }
 

@@ -29,6 +29,7 @@ async fn a_check_on_produce_rewrites_with_the_records_own_schema() {
     let reference = FunctionReference {
         name: "f".into(),
         component: None,
+        script: None,
     };
     let check = runner.open(&reference, FunctionUse::Produce).await.unwrap();
     let kept = "\0\0\0\0\x01\0\x08\0";

@@ -119,7 +119,11 @@ impl Footprint {
     pub fn add_function(&mut self, name: &str, component: Option<String>) {
         self.uses.push(ObjectId::new("function", name));
         let name = name.to_owned();
-        self.functions.push(FunctionReference { name, component });
+        self.functions.push(FunctionReference {
+            name,
+            component,
+            script: None,
+        });
     }
 
     /// Adds a connection, whose name is in the part of the spec at `pointer`.

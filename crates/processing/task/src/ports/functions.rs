@@ -30,6 +30,10 @@ pub struct FunctionReference {
     /// function as it is deployed at that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub component: Option<String>,
+    /// Script to run instead of a deployed function, with default limits. `name` then only names it
+    /// in messages and metrics.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub script: Option<String>,
 }
 
 /// The partition that the records of a call are read from or written to.
