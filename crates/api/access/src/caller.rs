@@ -295,6 +295,17 @@ impl Caller {
                 .allows_any(operation, ResourceType::Topic)
     }
 
+    /// Checks the right to send a function's code to the node, and audits a refusal.
+    ///
+    /// # Errors
+    /// `Unauthorized` for a user who may write no topic.
+    pub fn require_upload(&self) -> Result<(), Error> {
+        if self.may_on_some_topic(Operation::Write) {
+            return Ok(());
+        }
+        self.require(Right::Admin)
+    }
+
     pub fn lacks_login(&self) -> bool {
         self.identity.proof == Proof::None && self.access.needs_login()
     }

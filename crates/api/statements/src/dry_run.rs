@@ -2,8 +2,10 @@
 
 use crate::Statements;
 use crate::export::{
-    SQL_FUNCTION, STREAM, TABLE, VIEW, copied_names, id_of, kind_of, stored_reads, topic_id,
+    SQL_FUNCTION, STREAM, TABLE, VIEW, copied_names, function_id, id_of, kind_of, stored_reads,
+    topic_id,
 };
+use crate::functions::check_new_function;
 use crate::materialized_views::ViewPlan;
 use crate::permissions::Client;
 use crate::queries::Destination;
@@ -165,16 +167,16 @@ impl Statements {
         change: &mut Change,
     ) -> Result<(), Error> {
         identify(change, SQL_FUNCTION, &function.name);
-        change.reads = vec![format!("function/{}", function.function)];
+        change.reads = Vec::from_iter(function.deployed().map(function_id));
         match self.functions.get(&function.name) {
             Some(old) if old == function => return Ok(()),
             Some(old) => compare(change, &old.statement(), &function.statement()),
             None => change.action = Action::Create,
         }
-        check_new_name(client, &function.name)?;
-        client.require_function(&function.function)?;
+        check_new_function(client, &function)?;
         let checked = self.engine.check_function(function).await;
-        change.may_resolve = !matches!(checked, Err(millstream_sql::Error::AlreadyExists { .. }));
+        change.may_resolve = !change.reads.is_empty()
+            && !matches!(checked, Err(millstream_sql::Error::AlreadyExists { .. }));
         Ok(checked?)
     }
 
@@ -278,15 +280,11 @@ impl Statements {
     }
 
     fn is_current(&self, copy: &SqlFunction) -> bool {
-        let deployed = self
-            .streams
-            .host
-            .deployment(&FunctionSpec::key(&copy.function));
-        let deployed = deployed.as_ref().and_then(FunctionSpec::of);
-        let current = self.functions.get(&copy.name).zip(deployed);
-        current.is_some_and(|(signature, deployed)| {
-            copy.is_copy_of(signature, Some(deployed.component.as_str()))
-        })
+        let key = copy.deployed().map(FunctionSpec::key);
+        let deployed = key.and_then(|key| FunctionSpec::of(&self.streams.host.deployment(&key)?));
+        let component = deployed.map(|spec| spec.component);
+        let current = self.functions.get(&copy.name);
+        current.is_some_and(|signature| copy.is_copy_of(signature, component.as_deref()))
     }
 
     async fn try_stream(
@@ -400,7 +398,7 @@ impl Statements {
             && let Some(function) = self.functions.get(&name)
         {
             identify(change, SQL_FUNCTION, &name);
-            change.reads = vec![format!("function/{}", function.function)];
+            change.reads = Vec::from_iter(function.deployed().map(function_id));
             change.statements = vec![format!("DROP FUNCTION {name}")];
         } else {
             return Ok(());

@@ -31,7 +31,7 @@ impl Statements {
                 flow: Flow::default(),
                 kind: SQL_FUNCTION.to_owned(),
                 spec: row.sql.into(),
-                reads: vec![format!("function/{}", row.function)],
+                reads: Vec::from_iter(row.function.as_deref().map(function_id)),
                 writes: vec![format!("{SQL_FUNCTION}/{}", row.name)],
                 name: row.name,
             });
@@ -120,6 +120,10 @@ pub(crate) fn id_of(deployment: &Deployment) -> String {
     format!("{kind}/{}", deployment.key.name)
 }
 
+pub(crate) fn function_id(name: &str) -> String {
+    format!("function/{name}")
+}
+
 pub(crate) fn topic_id(name: impl AsRef<str>) -> String {
     format!("topic/{}", name.as_ref())
 }
@@ -129,7 +133,7 @@ pub(crate) fn copied_names(spec: &StreamSpec) -> Vec<String> {
     let mut names = Vec::from_iter(spec.copied_views().map(|(name, _)| topic_id(name)));
     for function in &spec.functions {
         names.push(format!("{SQL_FUNCTION}/{}", function.name));
-        names.push(format!("function/{}", function.function));
+        names.extend(function.deployed().map(function_id));
     }
     names
 }

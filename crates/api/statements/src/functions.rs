@@ -4,7 +4,7 @@
 use crate::Statements;
 use crate::dispatch::done;
 use crate::permissions::Client;
-use millstream_access::{Right, Target};
+use millstream_access::{Intent, Right, Target};
 use millstream_metadata::DeploymentRecord;
 use millstream_metadata::deployments::{Delete, Put, SQL_FUNCTION};
 use millstream_quorum::Handle as Quorum;
@@ -18,7 +18,8 @@ use serde::Deserialize;
 use serde_json::json;
 
 const FUNCTIONS_MAX: usize = 1_000;
-const SIGNATURE_BYTES_MAX: usize = 16 << 10;
+/// Limit of a signature with its body. Each kept generation of a stream that calls it has a copy.
+const SIGNATURE_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) struct QuorumFunctions(pub(crate) Quorum);
 
@@ -33,15 +34,6 @@ impl QuorumFunctions {
     }
 
     fn put(&self, function: &SqlFunction, generation: u32) -> Result<Put, Error> {
-        let value = json!(function);
-        let bytes = value.to_string().len();
-        if bytes > SIGNATURE_BYTES_MAX {
-            return Err(Error::TooComplex {
-                what: "a size in bytes of",
-                value: bytes,
-                limit: SIGNATURE_BYTES_MAX,
-            });
-        }
         if generation == 1 && self.rows().len() >= FUNCTIONS_MAX {
             let message = format!(
                 "the cluster has {FUNCTIONS_MAX} SQL functions, which is the limit; drop one first"
@@ -55,7 +47,7 @@ impl QuorumFunctions {
             kind: SQL_FUNCTION.to_owned(),
             name: function.name.clone(),
             generation,
-            value: value.into(),
+            value: json!(function).into(),
         };
         Ok(Put(record))
     }
@@ -67,6 +59,30 @@ impl SqlFunctions for QuorumFunctions {
     }
 }
 
+/// Checks the caller's rights for the name and the code of a new function, and its size.
+pub(crate) fn check_new_function(client: &Client, function: &SqlFunction) -> Result<(), Error> {
+    let name = &function.name;
+    crate::tables::check_new_name(client, name)?;
+    if let Some(deployed) = function.deployed() {
+        client.require_function(deployed)?;
+    } else {
+        // A body gets its callers' rows, like a deployed function without inputs.
+        let spec = json!(FunctionSpec::default());
+        client
+            .caller
+            .require_for(Intent::Store(&spec), &FunctionSpec::key(name))?;
+        client.caller.require_upload()?;
+    }
+    let bytes = json!(function).to_string().len();
+    if bytes > SIGNATURE_BYTES_MAX {
+        let reason = format!(
+            "function {name} has {bytes} bytes, expected at most {SIGNATURE_BYTES_MAX}: deploy longer code with `millstream function deploy`, and write AS 'its name'"
+        );
+        return Err(Error::Invalid { reason });
+    }
+    Ok(())
+}
+
 impl Statements {
     pub(crate) async fn create_function(
         &self,
@@ -76,19 +92,21 @@ impl Statements {
     ) -> Result<Outcome, Error> {
         const TAG: &str = "CREATE FUNCTION";
         let name = &function.name;
-        crate::tables::check_new_name(client, name)?;
-        let key = FunctionSpec::key(&function.function);
-        client.require_function(&key.name)?;
-        self.streams
-            .host
-            .deployment(&key)
-            .ok_or_else(|| Error::Service {
+        check_new_function(client, function)?;
+        if let Some(deployed) = function.deployed()
+            && self
+                .streams
+                .host
+                .deployment(&FunctionSpec::key(deployed))
+                .is_none()
+        {
+            return Err(Error::Service {
                 kind: ErrorKind::NotFound,
                 message: format!(
-                    "function {:?} is not deployed; first run `millstream function deploy`",
-                    key.name
+                    "function {deployed:?} is not deployed; first run `millstream function deploy`"
                 ),
-            })?;
+            });
+        }
         self.engine.check_function(function.clone()).await?;
         let _guard = self.streams.ddl_lock.lock().await;
         let image = self.functions.0.image();
@@ -155,15 +173,11 @@ impl Statements {
 }
 
 fn row(stored: SqlFunction) -> SqlFunctionRow {
-    let arguments = stored.arguments();
-    let returns = stored.returns();
-    let sql = stored.statement();
-    let SqlFunction { name, function, .. } = stored;
     SqlFunctionRow {
-        sql,
-        name,
-        arguments,
-        returns,
-        function,
+        sql: stored.statement(),
+        arguments: stored.arguments(),
+        returns: stored.returns(),
+        function: stored.deployed().map(str::to_owned),
+        name: stored.name,
     }
 }

@@ -21,6 +21,12 @@ pub fn split(text: &str) -> Vec<(usize, &str)> {
     statements.into_iter().chain(open).map(located).collect()
 }
 
+/// Returns whether a text ends outside of all statements, so also outside of a function's body.
+#[must_use]
+pub fn ends_statement(text: &str) -> bool {
+    split(&format!("{text}\nnext")).len() > split(text).len()
+}
+
 /// Returns the length of the white space or the comment that `text` starts with.
 fn blank_length(text: &str) -> Option<usize> {
     if text.starts_with("--") {
@@ -96,6 +102,7 @@ mod tests {
             assert_eq!(found.len(), 2, "{found:?}");
             assert_eq!(found[0], (2, statement));
             assert_eq!(found[1].1, "last");
+            assert!(ends_statement(&format!("{statement};")));
         }
     }
 
@@ -103,6 +110,7 @@ mod tests {
     fn nothing_is_lost_in_an_open_quote_or_comment() {
         for text in ["a 'b; c", "/* a; b", r"E'a\", "$$ a; b"] {
             assert_eq!(split(text), [(1, text)]);
+            assert!(!ends_statement(&format!("{text};")));
         }
     }
 }

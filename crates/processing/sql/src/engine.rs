@@ -240,7 +240,7 @@ impl Engine {
     /// Checks a function before it is stored.
     ///
     /// # Errors
-    /// Its name is taken, a type is unknown, or its deployed function cannot run in SQL.
+    /// Its name is taken, a type is unknown, or its code cannot run in SQL.
     pub fn check_function(&self, function: SqlFunction) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             if let Some(workers) = self.workers() {

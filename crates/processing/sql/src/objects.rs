@@ -56,7 +56,9 @@ pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
     }
     for one in &spec.functions {
         footprint.uses.push(ObjectId::new(SQL_FUNCTION, &one.name));
-        footprint.add_function(&one.function, one.component.clone());
+        if let Some(deployed) = one.deployed() {
+            footprint.add_function(deployed, one.component.clone());
+        }
     }
     footprint.behavior = Flow {
         columns: spec.columns(),
@@ -151,7 +153,9 @@ impl ObjectKind for Signatures {
 
     fn footprint(&self, name: &str, spec: &SqlFunction) -> Footprint {
         let mut footprint = Footprint::named(name);
-        footprint.add_function(&spec.function, None);
+        if let Some(deployed) = spec.deployed() {
+            footprint.add_function(deployed, None);
+        }
         footprint
     }
 }

@@ -1,13 +1,16 @@
-//! Functions of `CREATE FUNCTION`: a signature in front of a deployed WebAssembly function.
+//! Functions of `CREATE FUNCTION`: a signature in front of a deployed function, or of a body in
+//! JavaScript.
 //!
 //! Each statement opens only the functions that it names. A query runs them as they are deployed.
-//! A stream or materialized view stores their signatures and components in its spec.
+//! A stream or materialized view stores their signatures, and components or bodies, in its spec.
 
 mod call;
+mod javascript;
 mod syntax;
 pub(crate) mod values;
 
 pub(crate) use call::{calls_guest, is_guest_call, service_error};
+pub(crate) use javascript::Body;
 
 use crate::{Access, Error, Right};
 use call::GuestCall;
@@ -35,9 +38,9 @@ pub struct SqlFunction {
     /// Name and SQL type of each argument.
     pub(crate) arguments: Vec<(String, String)>,
     pub(crate) returns: Returns,
-    /// Name of the deployed function.
-    pub function: String,
-    /// Hash of its component, in the spec of a stream or materialized view.
+    #[serde(flatten)]
+    pub(crate) code: Code,
+    /// Hash of the deployed function's component, in the spec of a stream or materialized view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) component: Option<String>,
 }
@@ -49,6 +52,14 @@ pub(crate) enum Returns {
     Value(String),
     /// Rows with these names and SQL types.
     Table(Vec<(String, String)>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Code {
+    /// Name of a deployed function.
+    Function(String),
+    Javascript(Body),
 }
 
 /// Port to the signatures that `CREATE FUNCTION` has stored.
@@ -76,6 +87,15 @@ pub(crate) struct FunctionScope {
 }
 
 impl SqlFunction {
+    /// Returns the name of the deployed function that computes it, unless it has a body.
+    #[must_use]
+    pub fn deployed(&self) -> Option<&str> {
+        match &self.code {
+            Code::Function(name) => Some(name),
+            Code::Javascript(_) => None,
+        }
+    }
+
     /// Returns the arguments as SQL.
     #[must_use]
     pub fn arguments(&self) -> String {
@@ -94,10 +114,14 @@ impl SqlFunction {
     /// Returns the statement that creates it.
     #[must_use]
     pub fn statement(&self) -> String {
-        let Self { name, function, .. } = self;
+        let name = &self.name;
+        let code = match &self.code {
+            Code::Function(function) => format!("AS '{function}'"),
+            Code::Javascript(body) => body.clauses(),
+        };
         let arguments = self.arguments();
         let returns = self.returns();
-        format!("CREATE FUNCTION {name}({arguments}) RETURNS {returns} AS '{function}'")
+        format!("CREATE FUNCTION {name}({arguments}) RETURNS {returns} {code}")
     }
 
     /// Returns whether this copy in a stream or view has the stored `signature` and runs `component`.
@@ -116,11 +140,18 @@ impl SqlFunction {
         }
     }
 
-    pub(crate) fn reference(&self) -> FunctionReference {
+    const fn body(&self) -> Option<&Body> {
+        match &self.code {
+            Code::Function(_) => None,
+            Code::Javascript(body) => Some(body),
+        }
+    }
+
+    fn reference(&self, types: &values::Types) -> FunctionReference {
         FunctionReference {
-            name: self.function.clone(),
+            name: self.deployed().unwrap_or(&self.name).to_owned(),
             component: self.component.clone(),
-            script: None,
+            script: self.body().map(|body| body.script(&self.name, types)),
         }
     }
 }
@@ -179,7 +210,9 @@ impl FunctionScope {
             }
             access.require(Right::Read, name)?;
         }
-        function.component = Some(ports.runner.component(&function.function)?);
+        if let Some(deployed) = function.deployed() {
+            function.component = Some(ports.runner.component(deployed)?);
+        }
         bound.insert(name.to_owned(), function.clone());
         Ok(Some(function))
     }
@@ -190,7 +223,7 @@ impl FunctionScope {
             ports.ok_or_else(|| unsupported("CREATE FUNCTION", "this node has no functions"))?;
         let types = values::Types::of(state, &function)?;
         let runner = ports.runner.clone();
-        let reference = function.reference();
+        let reference = function.reference(&types);
         let opened = ports
             .compute
             .run(async move { runner.open(&reference, FunctionUse::Sql).await });

@@ -511,7 +511,7 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
     if key.kind == DeploymentKind::Delay {
         super::delays::extend_row(node, &mut described).await;
     }
-    described["spec"] = node.host.masked_spec(key.kind, &stored.spec);
+    described["spec"] = uses::shown_spec(node, caller, key.kind, &stored.spec);
     described["last_error"] = json!(status.last_error.as_ref().map(
         |last| json!({"time": format_time(last.at), "kind": last.kind, "message": last.message})
     ));
@@ -532,7 +532,7 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
         stored
             .history
             .iter()
-            .map(|(generation, spec)| json!({"generation": generation, "spec": node.host.masked_spec(key.kind, spec)}))
+            .map(|(generation, spec)| json!({"generation": generation, "spec": uses::shown_spec(node, caller, key.kind, spec)}))
             .collect::<Vec<_>>()
     );
     Ok(Json(described))

@@ -15,7 +15,6 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
-use millstream_metadata::access::Operation;
 use millstream_operations::Components;
 use millstream_task::function_spec::FunctionSpec;
 use millstream_task::{Deployment, DeploymentSpec, Error};
@@ -29,7 +28,7 @@ pub fn routes() -> Api {
     let hash = "fe7f4635791dfd8fe2ad31b26c5fd1f2d76fc9e54b3204b8ca5fa1c121da4bc3";
     let spec = json!({"component": hash, "inputs": ["orders"], "outputs": ["discounted"], "settings": {"min": 100}});
     let upload_doc = RouteDoc::new(
-        "Upload a Wasm component. The returned hash identifies it in a function's spec.",
+        "Upload a Wasm component, or a script in UTF-8. A script is one ES module, which a last line such as `//# sourceURL=large.ts` names; the ending `.ts` marks TypeScript. The returned hash identifies it in a function's spec.",
     )
     .needs(Permission::Login);
     Api::default()
@@ -44,7 +43,7 @@ pub fn routes() -> Api {
         .get(
             "/v1/components/{hash}",
             download,
-            RouteDoc::new("Download the Wasm component of a function that the caller may list.")
+            RouteDoc::new("Download the code of a function that the caller may describe: its Wasm component, or its script as `text/plain`.")
                 .needs(Permission::Login)
                 .text_response("application/wasm", "(the component)"),
         )
@@ -71,14 +70,12 @@ async fn upload(
     Extension(caller): Extension<Caller>,
     request: Request,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
-    if !caller.may_on_some_topic(Operation::Write) {
-        caller.require(Right::Admin)?;
-    }
+    caller.require_upload()?;
     let components = components(&node)?.clone();
     let limit = node.component_bytes_max;
     let too_large = |_| {
         let message = format!(
-            "the component could not be read, or is larger than {limit} bytes; raise function.component.bytes to accept more"
+            "the component or script could not be read, or is larger than {limit} bytes; raise function.component.bytes to accept more"
         );
         ApiError(Error::new(ErrorKind::Invalid, message))
     };
@@ -112,7 +109,16 @@ async fn download(
         caller.require(Right::Admin)?;
     }
     let component = components(&node)?.get(&hash).await?;
-    Ok(([(header::CONTENT_TYPE, "application/wasm")], component))
+    // A browser must never run a user's script with the console's origin.
+    let content_type = match component.starts_with(b"\0asm") {
+        true => "application/wasm",
+        false => "text/plain; charset=utf-8",
+    };
+    let headers = [
+        (header::CONTENT_TYPE, content_type),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ];
+    Ok((headers, component))
 }
 
 /// Returns the port to the components, or an error in a build without functions.

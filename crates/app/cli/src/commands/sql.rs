@@ -194,7 +194,7 @@ async fn prompt(client: &Client, format: Format) -> Result<(), Error> {
         }
         statement.push_str(&line);
         statement.push('\n');
-        if !line.trim_end().ends_with(';') {
+        if !line.trim_end().ends_with(';') || !millstream_project::ends_statement(&statement) {
             continue;
         }
         let _ = editor.add_history_entry(statement.trim());

@@ -98,6 +98,7 @@ impl<'a> Words<'a> {
             ) => {
                 format!("{sign}{text}")
             }
+            Some(Token::DollarQuotedString(text)) => format!("{sign}{}", text.value),
             _ => return self.name().map_err(|_| self.expected("a value")),
         };
         self.next += 1;

@@ -438,8 +438,8 @@ system_tables! {
         arguments: String,
         /// Type of the result, or `TABLE` with its columns.
         returns: String,
-        /// Deployed function that computes the result.
-        function: String,
+        /// Deployed function that computes the result; NULL for a body in JavaScript.
+        function: Option<String>,
         /// `CREATE FUNCTION` statement that creates the function again.
         sql: String,
     }

@@ -1,4 +1,4 @@
-//! A deployed function as a scalar function of DataFusion. It runs on the thread of its query.
+//! An SQL function as a scalar function of DataFusion. It runs on the thread of its query.
 
 use super::SqlFunction;
 use super::values::{Types, is_json};
@@ -66,7 +66,7 @@ impl GuestCall {
         }
     }
 
-    /// Returns a record for each row with an argument that is not NULL. Its offset is its row.
+    /// Returns a record for each row whose NULL arguments do not prevent the call. Its offset is its row.
     fn records(&self, arrays: Vec<ArrayRef>, rows: usize) -> Result<Columns> {
         let nulls: Vec<_> = arrays.iter().map(|array| array.logical_nulls()).collect();
         let values = self
@@ -74,7 +74,12 @@ impl GuestCall {
             .encode(arrays, rows)
             .map_err(|error| self.error(None, &format!("an argument has no JSON form: {error}")))?;
         let mut records = Columns::default();
-        if nulls.iter().any(Option::is_none) {
+        let nulls_max = match self.function.body() {
+            Some(body) if body.is_strict => 0,
+            Some(_) => nulls.len(),
+            None => nulls.len().saturating_sub(1),
+        };
+        if nulls.iter().flatten().count() <= nulls_max {
             records.offsets.extend((0_i64..).take(rows));
             records.timestamps.resize(rows, 0);
             records.values = values;
@@ -85,10 +90,8 @@ impl GuestCall {
             return Ok(records);
         }
         for (row, value) in values.iter().enumerate() {
-            let mut arguments = nulls.iter();
-            if nulls.is_empty()
-                || arguments.any(|nulls| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)))
-            {
+            let missing = nulls.iter().flatten().filter(|nulls| nulls.is_null(row));
+            if missing.count() <= nulls_max {
                 records.push(0, None, value, []);
                 let last = records.len() - 1;
                 records.offsets[last] = i64::try_from(row).unwrap_or(i64::MAX);
@@ -192,10 +195,16 @@ impl GuestCall {
     }
 
     fn error(&self, argument: Option<&[u8]>, reason: &str) -> DataFusionError {
-        let SqlFunction { name, function, .. } = &self.function;
+        let name = &self.function.name;
+        let function = self.function.deployed().unwrap_or(name);
+        let body = self.function.body();
+        let mut lines = reason.lines();
+        let reason = lines.next().unwrap_or_default();
+        let frames = lines.filter(|line| body.is_none_or(|body| !body.is_adapter_frame(line)));
+        let stack = String::from_iter(frames.flat_map(|line| ["\n", line]));
         let argument = argument.map_or_else(|| "...".into(), String::from_utf8_lossy);
         let reason = format!(
-            "{name}({argument:.QUOTED_CHARS_MAX$}) failed: {reason}; correct the function {function:?}, or leave out the row with WHERE"
+            "{name}({argument:.QUOTED_CHARS_MAX$}) failed: {reason}; correct the function {function:?}, or leave out the row with WHERE{stack}"
         );
         Error::Invalid { reason }.into()
     }

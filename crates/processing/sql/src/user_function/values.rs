@@ -29,6 +29,8 @@ pub(super) struct Types {
     pub(super) result: FieldRef,
     /// Columns of a table function.
     pub(super) columns: Option<Fields>,
+    /// Set if arguments and results are always JSON, as they are for a body in JavaScript.
+    is_always_json: bool,
 }
 
 impl Types {
@@ -51,6 +53,7 @@ impl Types {
             arguments: fields(&function.arguments)?,
             result: Arc::new(result),
             columns,
+            is_always_json: function.body().is_some(),
         })
     }
 
@@ -67,7 +70,9 @@ impl Types {
                 .with_data_type(array.data_type().clone())
         };
         let fields: Fields = self.arguments.iter().zip(&arrays).map(typed).collect();
-        if let [only] = arrays.as_slice() {
+        if let [only] = arrays.as_slice()
+            && !self.is_always_json
+        {
             if let Some(texts) = only.as_string_opt::<i32>() {
                 return Ok(bytes_of(texts));
             }
@@ -107,6 +112,7 @@ impl Types {
             .map(|count| if *count == 0 { None } else { values.next() });
         let by_row: Vec<Option<&[u8]>> = by_row.collect();
         match self.result.data_type() {
+            _ if self.is_always_json => from_json(&self.result, by_row),
             DataType::Binary => Ok(Arc::new(BinaryArray::from(by_row))),
             DataType::Utf8 if !is_json(&self.result) => texts(by_row),
             _ => from_json(&self.result, by_row),

@@ -33,6 +33,19 @@ pub fn extend_answer(node: &Node, caller: &Caller, function: &Deployment, answer
     answer["uses"] = json!(rows);
 }
 
+/// Returns a masked spec. That of a stream or view lacks the copies of the functions that the caller
+/// may not describe, because a copy has the function's source or the hash that leads to it.
+pub fn shown_spec(node: &Node, caller: &Caller, kind: DeploymentKind, spec: &Value) -> Value {
+    let mut spec = node.host.masked_spec(kind, spec);
+    if let Some(Value::Array(copies)) = spec.get_mut("functions") {
+        copies.retain(|copy| {
+            let owner = copy["function"].as_str().or_else(|| copy["name"].as_str());
+            owner.is_some_and(|name| caller.may(Right::Describe(name)))
+        });
+    }
+    spec
+}
+
 /// Checks the next generation of a function against its uses. Other kinds of deployment pass.
 pub fn check_generation(
     node: &Node,
