@@ -14,7 +14,7 @@ pub struct Stats {
     pub puts: u64,
     /// List and head requests.
     pub lists: u64,
-    /// Deleted objects.
+    /// Requests that delete objects.
     pub deletes: u64,
     pub bytes_fetched: u64,
     pub bytes_put: u64,

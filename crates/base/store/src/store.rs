@@ -1,12 +1,14 @@
 //! The object store, a folder or a bucket, with counters and with errors that name the object but never a
 //! secret.
 
+mod bulk;
+
 use crate::error::Error;
 use crate::multipart::{NotedUpload, note_of, noted_by};
 use crate::stats::Counters;
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt};
+use futures::TryStreamExt;
 use millstream_aws::without_credentials;
 use millstream_runtime::{Disk, OpenMode, Pause, create_private_folder};
 use millstream_types::with_causes;
@@ -14,8 +16,7 @@ use object_store::local::LocalFileSystem;
 use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{
-    MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload,
-    WriteMultipart,
+    MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, WriteMultipart,
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -34,7 +35,6 @@ const OBJECT_BYTES_MAX: u64 = 256 << 20;
 const CHECK_ATTEMPTS: usize = 4;
 /// Object that [`TierStore::check`] writes and deletes. No topic can have this name.
 const CHECK_OBJECT: &str = "millstream=check";
-const OBJECTS_LISTED_MAX: usize = 1_000_000;
 
 /// An object store and the prefix of all names in it.
 #[derive(Clone)]
@@ -530,19 +530,6 @@ impl CountingStore {
             self.disk.sync_dir(folder).await.map_err(failed)?;
         }
         Ok(())
-    }
-
-    /// Lists all objects below `prefix`.
-    pub async fn list(&self, prefix: &Path) -> Result<Vec<ObjectMeta>, Error> {
-        self.counters.listed();
-        let listed = self
-            .client()
-            .await
-            .list(Some(prefix))
-            .take(OBJECTS_LISTED_MAX)
-            .try_collect()
-            .await;
-        listed.map_err(|error| self.failed("list", prefix, error))
     }
 
     /// Lists the folders directly below `prefix`.
