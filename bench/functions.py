@@ -23,7 +23,6 @@ import shutil
 import statistics
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 import urllib.error
@@ -118,10 +117,10 @@ class Node(broker.Millstream):
     def deploy(self, name, engine, spec):
         if engine == "js-row":
             engine, spec = "js", {**spec, "settings": {"mode": "filter-row"}}
-        component = FUNCTIONS / {"rust": "conformance/conformance.wasm", "rust-scanner": "filter/filter.wasm"}.get(
-            engine, f"conformance-{engine}/conformance-{engine}.wasm")
+        component = FUNCTIONS / {"rust": "conformance/conformance.wasm", "rust-scanner": "filter/filter.wasm",
+                                 "js": "conformance-js/src/index.js"}.get(engine, f"conformance-{engine}/conformance-{engine}.wasm")
         # A component contains the SDK of the binary that has built it, so one from an earlier run is not used.
-        if not engine.startswith("rust") and engine not in self.built:
+        if engine in ("go", "python") and engine not in self.built:
             self.built.add(engine)
             subprocess.run([self.binary, "function", "build", component.parent], check=True, stdout=sys.stderr)
         uploaded = self.call("PUT", "/v1/components", component.read_bytes())
@@ -275,12 +274,7 @@ def run_shards(args):
     node, rates, answers = Node(), {1: [], 2: []}, []
     try:
         node.start()
-        with tempfile.TemporaryDirectory() as folder:
-            command = lambda *words: subprocess.run([node.binary, "function", *words], cwd=folder, check=True, stdout=subprocess.DEVNULL)
-            command("new", "heavy", "--language", "js")
-            pathlib.Path(folder, "heavy/src/index.js").write_text(HEAVY)
-            command("build", "heavy")
-            component = node.call("PUT", "/v1/components", pathlib.Path(folder, "heavy/heavy.wasm").read_bytes())["hash"]
+        component = node.call("PUT", "/v1/components", HEAVY.encode())["hash"]
         for number, shards in enumerate(list(rates) * args.rounds):
             name, source = f"heavy{number}", f"keys{number}"
             wait = lambda: node.call("POST", "/v1/wait", {"timeout_ms": 240_000})

@@ -29,7 +29,8 @@ for name in "${@:-conformance filter flights-enrich hostile}"; do
     parent=$here
     if [ "$folder" = flights-enrich ]; then parent=$root/examples/flights; fi
     case $folder in
-      filter-js | conformance-*) echo "$folder: use millstream function build" >&2; exit 1 ;;
+      *-js) echo "$folder: a script needs no build" >&2; exit 1 ;;
+      conformance-*) echo "$folder: use millstream function build" >&2; exit 1 ;;
       conformance) rust conformance conformance wasm32-unknown-unknown "" ;;
       hostile)
         rust hostile hostile wasm32-unknown-unknown ""

@@ -114,12 +114,11 @@ def deploy(kafka, http):
     for topic in ["flights", "cancelled", "airlines"]:
         post(f"/subjects/{topic}-value/versions", {"schemaType": "JSON", "schema": (FLIGHTS / f"schemas/{topic}-value.json").read_text()})
     for name, guest, spec in [
-        ("enrich", "flights-enrich", {"inputs": ["departures"], "outputs": ["flights", "cancelled"]}),
-        ("count", "conformance", {"inputs": ["ledger"], "outputs": ["counts"], "state": {}, "settings": {"mode": "count"}}),
+        ("enrich", FLIGHTS / "flights-enrich/flights-enrich.wasm", {"inputs": ["departures"], "outputs": ["flights", "cancelled"]}),
+        ("count", ROOT / "tests/guests/conformance-js/src/index.js",
+         {"inputs": ["ledger"], "outputs": ["counts"], "state": {}, "settings": {"mode": "count"}}),
     ]:
-        parent = "examples/flights" if guest == "flights-enrich" else "tests/guests"
-        component = (ROOT / f"{parent}/{guest}/{guest}.wasm").read_bytes()
-        uploaded = call(http, "PUT", "/v1/components", data=component, headers={"content-type": "application/wasm"})
+        uploaded = call(http, "PUT", "/v1/components", data=guest.read_bytes(), headers={"content-type": "application/wasm"})
         post("/v1/functions", {"name": name, "spec": {"component": uploaded["hash"], **spec}})
     source = {"path": str(FLIGHTS / "data/airlines.csv.zst"), "key": "carrier"}
     post("/v1/connectors", {"name": "airlines", "type": "file", "topics": ["airlines"], "settings": source})

@@ -9,14 +9,15 @@ use std::process::Command;
 /// The values of `function new --language`.
 pub const LANGUAGES: [&str; 4] = ["rust", "js", "python", "go"];
 
-/// Returns the path of a conformance guest. The Rust one is checked in. The others have megabytes,
-/// so they are built, and cached until their source, their SDK or their build steps change.
+/// Returns the path of a conformance guest. The Rust one is checked in, and JavaScript needs no
+/// build. The others have megabytes, so they are built, and cached until their source, their SDK or
+/// their build steps change.
 #[must_use]
 pub fn conformance(language: &str) -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let (source, steps) = match language {
         "rust" => return root.join("tests/guests/conformance/conformance.wasm"),
-        "js" => ("src/index.js", "javascript.rs"),
+        "js" => return root.join("tests/guests/conformance-js/src/index.js"),
         "python" => ("app.py", "python.rs"),
         "go" => ("main.go", "go.rs"),
         _ => panic!("{language} is none of {LANGUAGES:?}"),

@@ -46,6 +46,7 @@ mod project_tests;
 mod projects;
 mod random_queries;
 mod schema_import;
+mod scripts;
 mod sdks;
 mod serializers;
 mod share_groups;

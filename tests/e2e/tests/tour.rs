@@ -77,7 +77,9 @@ const NOT_RUN: &[(&str, &str)] = &[
 
 #[test]
 fn readme_runs_as_printed() {
-    paste_into(Terminal::with_ports(&[9092, 9080]), README).stop_node();
+    let terminal = Terminal::with_ports(&[9092, 9080]).with_programs("bash cat nsenter");
+    assert!(!terminal.run("command -v node npm npx").status.success());
+    paste_into(terminal, README).stop_node();
 }
 
 #[test]
@@ -162,10 +164,14 @@ fn rust_pages_run_as_printed() {
 }
 
 #[test]
-#[ignore = "builds components; `cargo xtask test --all` runs it"]
 fn javascript_pages_run_as_printed() {
     run_page(&format!("{LANGUAGE_GUIDES}javascript.md"));
     run_page("examples/enrich-over-http/README.md");
+}
+
+#[test]
+#[ignore = "installs packages; `cargo xtask test --all` runs it"]
+fn javascript_example_with_a_package_runs_as_printed() {
     run_page("examples/parse-user-agents/README.md");
 }
 

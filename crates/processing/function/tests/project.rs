@@ -6,6 +6,7 @@ use bytes::Bytes;
 use millstream_function::project::{Language, Template, Trial, TrialRow, build, scaffold, test};
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
+use millstream_task::script::stored_file;
 use std::path::{Path, PathBuf};
 
 fn cache() -> PathBuf {
@@ -23,19 +24,20 @@ fn trial<'a>(component: &Path, settings: &str, values: impl IntoIterator<Item = 
         records.push(TIME, None, Some(value.as_bytes()), []);
     }
     Trial {
-        component: Bytes::from(std::fs::read(component).unwrap()),
+        component: Bytes::from(stored_file(component, std::fs::read(component).unwrap()).unwrap()),
         settings: serde_json::from_str(settings).unwrap(),
         records: Some(records),
+        cache: Some(cache().join("compiled")),
         ..Trial::default()
     }
 }
 
-async fn from_folder_to_answer(language: Language) {
+async fn from_folder_to_answer(language: Language, file: &str) {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("my-function");
     scaffold(&project, language, Template::Transform, "my-function").unwrap();
     let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
-    assert_eq!(built.path, project.join("my-function.wasm"));
+    assert_eq!(built.path, project.join(file));
     let sample = std::fs::read_to_string(project.join("sample.jsonl")).unwrap();
     let trial = |settings: &str| Trial {
         cache: Some(folder.path().join("code")),
@@ -69,13 +71,13 @@ async fn from_folder_to_answer(language: Language) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "the tutorial also builds one; `cargo xtask test --all` runs it"]
 async fn a_new_rust_function_builds_and_runs() {
-    from_folder_to_answer(Language::Rust).await;
+    from_folder_to_answer(Language::Rust, "my-function.wasm").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "README also builds one; `cargo xtask test --all` runs it"]
+#[ignore = "the test of the commands also builds one; `cargo xtask test --all` runs it"]
 async fn a_new_javascript_function_builds_and_runs() {
-    from_folder_to_answer(Language::JavaScript).await;
+    from_folder_to_answer(Language::JavaScript, "target/my-function.js").await;
 }
 
 /// Uses every output type for a record, and text beyond ASCII and Latin-1.
@@ -110,8 +112,6 @@ async fn typescript_builds_and_writes_every_kind_of_output() {
     std::fs::remove_file(project.join("src/index.js")).unwrap();
     std::fs::write(project.join("src/index.ts"), TYPED).unwrap();
     let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
-    // The function names no web global, so the component has little more than the engine.
-    assert!(built.bytes < 2_400_000, "{built:?}");
     let exact = r#"{"id":9007199254740993,"a":[-18446744073709551615,0.30000000000000004],"s":"\"9007199254740993"}"#;
     let trial = trial(&built.path, "{}", ["zero \u{e9}", "one", "two", exact]);
     let report = test(&Runtime::real(), trial).await.unwrap();
@@ -133,7 +133,7 @@ async fn typescript_builds_and_writes_every_kind_of_output() {
     };
     let failed = TrialRow::Failed {
         input: Some(2),
-        message: "not th\u{ef}s one (src/index.ts:19)".into(),
+        message: "not th\u{ef}s one (src/index.ts:19)\n    at process (src/index.ts:19)".into(),
     };
     let [kept, first, second, third] = [
         (0, 1, Some("zero \u{e9}")),
@@ -292,7 +292,9 @@ const CASES: [(&str, Result<&str, &str>); 46] = [
     ),
     (
         "nameOf({})",
-        Err("cannot read property 'name' of undefined (src/index.ts:6)"),
+        Err(
+            "cannot read property 'name' of undefined (src/index.ts:6)\n    at nameOf (src/index.ts:6)",
+        ),
     ),
     (
         "new URL('nowhere')",
@@ -448,16 +450,20 @@ async fn javascript_features_work_or_fail_with_a_reason() {
     assert_eq!(lines, ["ada has {amount: [1, 2n]}"]);
 }
 
-/// The build loads the included packages, so it fails if one needs a global that is left out.
-#[test]
-fn each_group_of_web_globals_builds_alone() {
+#[tokio::test(flavor = "multi_thread")]
+async fn each_group_of_web_globals_loads_alone() {
     let folder = tempfile::tempdir().unwrap();
-    let project = folder.path().join("alone");
-    scaffold(&project, Language::JavaScript, Template::Transform, "alone").unwrap();
+    let path = folder.path().join("alone.js");
     for global in ["URL", "URLPattern", "AbortController", "Blob"] {
-        let source = format!("export const process = (_, out) => out.value({global}.name);");
-        std::fs::write(project.join("src/index.js"), source).unwrap();
-        build(&project, &cache()).unwrap_or_else(|error| panic!("{global}: {error}"));
+        let source = format!("export const process = (_, out) => out.value(typeof {global});");
+        std::fs::write(&path, source).unwrap();
+        let report = test(&Runtime::real(), trial(&path, "{}", [""]))
+            .await
+            .unwrap();
+        assert!(
+            matches!(&report.rows[0], TrialRow::Written { value: Some(value), .. } if value == "function"),
+            "{global}: {report:?}"
+        );
     }
 }
 

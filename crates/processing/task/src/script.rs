@@ -14,6 +14,7 @@ const NAME_COMMENT: &str = "\n//# sourceURL=";
 /// Characters that end a comment in JavaScript.
 const LINE_ENDS: [char; 4] = ['\n', '\r', '\u{2028}', '\u{2029}'];
 
+/// Source text of a function, with the name of its file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Script<'a> {
     /// Name of the file. The uploader chooses it, so it is not safe as a path.

@@ -4,8 +4,8 @@
 //! ```text
 //! cargo bench -p millstream-wasm --bench guests -- [COMPONENT[=MODE]..]
 //! ```
-//! The default is `tests/guests/filter`. For JavaScript, build `tests/guests/conformance-js`, and pass
-//! its absolute path with the mode `filter` (`out.json`) or `filter-row` (`out.row`).
+//! The default is `tests/guests/filter`. For JavaScript, pass the absolute path of
+//! `tests/guests/conformance-js/src/index.js` with the mode `filter` (`out.json`) or `filter-row` (`out.row`).
 //!
 //! Prints one line per component with the best of several rounds: CPU nanoseconds per record, in
 //! total and for the guest.

@@ -106,11 +106,11 @@ async fn the_rust_filter_matches_the_baseline() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_javascript_filter_matches_the_rust_one() {
-    assert_eq!(
-        filter_passes("filter-js/filter-js.wasm", 2).await,
-        filter_passes("filter/filter.wasm", 2).await
-    );
+async fn a_script_and_its_old_component_match_the_rust_filter() {
+    let expected = filter_passes("filter/filter.wasm", 2).await;
+    for path in ["filter-js/src/index.js", "filter-js/filter-js.wasm"] {
+        assert_eq!(filter_passes(path, 2).await, expected, "{path}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,6 @@
 //! Mistakes of other tools that manage a cluster from files, and mistakes of users.
 
-use super::{FILTER, Folder, ORDERS};
+use super::{Folder, ORDERS};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
 
@@ -35,17 +35,11 @@ pub fn only_own_options_of_a_topic_count(folder: &Folder<'_>) {
     folder.expect("diff", 1, &["project.toml:2: topic/a: it has 2 partitions"]);
 }
 
-/// The compiler here adds the number of its runs to the component, as a custom section.
+/// The bundler here adds the number of its runs to the script, as a comment.
 pub fn known_sources_are_not_built_again(folder: &Folder<'_>) {
-    let compiler = format!(
-        "#!/bin/sh\necho >> ../runs; echo 1 > package-lock.json\n\
-         {{ cat '{FILTER}'; printf '\\000\\002\\001%d' $(wc -l < ../runs); }} > f.wasm"
-    );
-    for (program, script) in [
-        ("bin/node", "#!/bin/sh\n"),
-        ("bin/npm", "#!/bin/sh\n"),
-        ("bin/npx", compiler.as_str()),
-    ] {
+    let bundler = "#!/bin/sh\necho >> ../runs; echo 1 > package-lock.json\n\
+                   echo 'export function process() {} //' $(wc -l < ../runs)";
+    for (program, script) in [("bin/npm", "#!/bin/sh\n"), ("bin/npx", bundler)] {
         let path = folder.write(program, script).path.join(program);
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
     }

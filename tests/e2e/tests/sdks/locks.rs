@@ -36,8 +36,8 @@ fn javascript_gets_the_version_of_a_pulled_lock_file() {
     )
     .unwrap();
     run_program(&mut function(folder.path(), "build f"), "");
-    let component = std::fs::read(project.join("f.wasm")).unwrap();
-    assert!(String::from_utf8_lossy(&component).contains("2.1.2"));
+    let script = read_to_string(project.join("target/f.js")).unwrap();
+    assert!(script.contains("2.1.2"));
 }
 
 #[test]

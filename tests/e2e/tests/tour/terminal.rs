@@ -142,6 +142,14 @@ exec '{python}/bin/duckdb' "$@"
         }
     }
 
+    /// Removes the machine's programs from `PATH`, except these, which are separated by spaces.
+    pub fn with_programs(mut self, names: &str) -> Self {
+        let tools = self.folder.path().join("tools");
+        self.printed(&format!("ln -s $(command -v {names}) {tools:?}"));
+        self.path = tools.display().to_string();
+        self
+    }
+
     /// Returns the working directory.
     fn folder(&self) -> PathBuf {
         self.folder.path().join("tour")

@@ -80,7 +80,10 @@ fn assert_deletes(shell: &Shell<'_>, kind: &str, name: &str) {
 
 /// Creates, builds and deploys a function from an empty folder, in two languages.
 fn scaffold_and_build(shell: &Shell<'_>) {
-    for (language, folder) in [("rust", "discount"), ("js", "discount-js")] {
+    for (language, folder, built) in [
+        ("rust", "discount", "discount.wasm"),
+        ("js", "discount-js", "target/discount-js.js"),
+    ] {
         let folder = shell.path(folder);
         shell.ok(&[
             "function",
@@ -92,7 +95,7 @@ fn scaffold_and_build(shell: &Shell<'_>) {
             "transform",
         ]);
         assert!(shell.ok(&["function", "build", &folder]).contains("hash"));
-        let component = format!("{folder}/{}.wasm", folder.rsplit('/').next().unwrap());
+        let component = format!("{folder}/{built}");
         let by_file = shell.ok(&[
             "function",
             "test",
@@ -125,6 +128,11 @@ fn scaffold_and_build(shell: &Shell<'_>) {
         );
         assert!(kept.starts_with("{\"outcome\":\"written\""), "{kept}");
     }
+    let script = shell.path("discount-js/src/index.js");
+    shell.ok(&["function", "deploy", "script", &script]);
+    let source = shell.ok(&["function", "source", "script"]);
+    assert_eq!(source, std::fs::read_to_string(script).unwrap());
+    shell.ok(&["function", "delete", "script"]);
 }
 
 /// Runs the options of `function test` and `function new --topic`. `sdks.rs` has the details.
