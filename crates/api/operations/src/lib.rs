@@ -50,5 +50,6 @@ pub use records::{
 pub use reset::{Reset, ResetOutcome, check_group_empty};
 pub use schemas::{Schemas, SchemasError};
 pub use tier::{
-    BackupStatus, OldTopic, RestorePlan, RestoreRequest, RestoredTopic, TierRow, Tiering,
+    BackupStatus, OldTopic, RestorePlan, RestoreRequest, RestoredTopic, TierFailure, TierRow,
+    Tiering,
 };

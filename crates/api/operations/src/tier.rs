@@ -11,22 +11,37 @@ use utoipa::ToSchema;
 pub struct TierRow {
     /// Topic name.
     pub topic: String,
-    /// Partition number.
+    /// Partition number, or -1 for a deleted topic whose objects could not be deleted.
     pub partition: i32,
     /// First offset in local or remote storage.
     pub log_start: i64,
-    /// First offset on the local disk.
+    /// First offset on the leader's disk.
     pub local_start: i64,
     /// High watermark.
     pub high_watermark: i64,
-    /// Size on the local disk in bytes.
+    /// Size on the disks of all replicas that answer, in bytes.
     pub bytes_hot: u64,
+    /// Size of the closed segments that wait for their upload, in bytes.
+    pub bytes_waiting: u64,
     /// Size in the object store in bytes.
     pub bytes_cold: u64,
     /// Number of segments in the object store.
     pub segments_cold: usize,
-    /// Last error. All numbers are 0 if it says that the partition's leader is missing.
+    /// Work that has failed and not succeeded since.
+    pub failures: Vec<TierFailure>,
+    /// The failures as one text. If it says that the leader does not answer, only `bytes_hot` is known.
     pub error: Option<String>,
+}
+
+/// A failure of tiered storage on one node.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct TierFailure {
+    /// `upload`, `read`, `delete`, or `follow` if a follower can't drop its local copies.
+    pub kind: String,
+    /// Node id.
+    pub node: i32,
+    /// The error, with its object.
+    pub message: String,
 }
 
 /// State of the backup of the cluster.

@@ -116,6 +116,7 @@ impl Probe for TierStatus {
             bytes_cold: status.as_ref().map_or(0, |status| status.bytes),
             segments_cold: status.as_ref().map_or(0, |status| status.segments),
             error: status.and_then(|status| status.error),
+            ..TierRow::default()
         })
     }
 }

@@ -14,6 +14,7 @@ const REQUEST_RETRIES: usize = 2;
 const REQUEST_RETRY_LIMIT: Duration = Duration::from_secs(10);
 /// The option that holds further options.
 const FURTHER_OPTIONS: &str = "options";
+const CHECKSUM: &str = "checksum_algorithm";
 
 type Problem = Box<dyn std::error::Error>;
 
@@ -71,6 +72,11 @@ pub fn open(
             )
         }
         _ => {
+            // A bucket with object lock refuses uploads without a checksum.
+            let mut options = BTreeMap::from_iter(options);
+            if *options.entry(CHECKSUM).or_insert("sha256") == "none" {
+                options.remove(CHECKSUM);
+            }
             let builder = Environment::of_process().s3(bucket, options)?;
             Arc::new(builder.with_retry(retry).build()?)
         }

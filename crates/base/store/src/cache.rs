@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use uuid::Uuid;
 
 /// Identifies a chunk by the unique id of its object and its position in it.
@@ -33,6 +34,7 @@ pub struct Cache {
     /// Objects that were used since the last [`Self::forget_idle`].
     active: Mutex<BTreeSet<Uuid>>,
     ready: tokio::sync::OnceCell<()>,
+    is_paused: AtomicBool,
 }
 
 impl Cache {
@@ -44,6 +46,7 @@ impl Cache {
             files: Mutex::new(Lru::new(limit)),
             active: Mutex::default(),
             ready: tokio::sync::OnceCell::new(),
+            is_paused: AtomicBool::new(false),
         }
     }
 
@@ -111,7 +114,10 @@ impl Cache {
 
     /// Stores a chunk. A disk error only costs another fetch.
     pub async fn put(&self, key: Key, content: &Bytes) {
-        if !self.ready().await || content.len() as u64 > self.limit {
+        if self.is_paused.load(Ordering::Relaxed)
+            || !self.ready().await
+            || content.len() as u64 > self.limit
+        {
             return;
         }
         let path = self.path(key, content.len() as u64);
@@ -156,6 +162,15 @@ impl Cache {
             let active = std::mem::take(&mut *self.active.lock());
             let is_idle = |key: &Key| !active.contains(&key.object);
             let gone = self.files.lock().remove_where(is_idle);
+            self.remove(gone).await;
+        }
+    }
+
+    /// Pauses or resumes the cache. A paused cache is empty, which leaves its space to the logs.
+    pub async fn set_paused(&self, is_paused: bool) {
+        self.is_paused.store(is_paused, Ordering::Relaxed);
+        if is_paused && self.disk.exists(&self.dir).await.unwrap_or(false) && self.ready().await {
+            let gone = self.files.lock().remove_where(|_| true);
             self.remove(gone).await;
         }
     }
@@ -222,6 +237,18 @@ mod tests {
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2);
         second.forget(&[Uuid::from_u128(7)]).await;
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_paused_cache_has_no_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let cache = cache(dir.path(), 10);
+        for (ordinal, is_paused) in [false, true, false].into_iter().enumerate() {
+            cache.set_paused(is_paused).await;
+            cache.put(key(ordinal), &Bytes::from_static(b"abcd")).await;
+            let files = std::fs::read_dir(dir.path()).unwrap().count();
+            assert_eq!(files, usize::from(!is_paused));
+        }
     }
 
     #[tokio::test]

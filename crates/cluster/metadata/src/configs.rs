@@ -4,7 +4,7 @@ use crate::election::RecordLoss;
 use crate::record::{BrokerConfigRecord, GroupConfigRecord, TopicConfigRecord};
 use crate::topics::{TopicRef, find};
 use crate::{Decision, Error, Image, Record, leaders};
-use millstream_types::internal_topics::{AUDIT_TOPIC, is_internal};
+use millstream_types::internal_topics::{AUDIT_TOPIC, is_internal, is_reserved};
 use millstream_types::{
     BROKER_CONFIGS, BROKER_THROTTLES, BrokerId, ConfigDef, ConfigError, ConfigType, GROUP_CONFIGS,
     InvalidOffsetReset, ListenerOption, OffsetReset, TOPIC_CONFIGS, TopicConfig,
@@ -200,6 +200,18 @@ pub fn check_cluster_wide(resource: &Resource, name: &str) -> Result<(), Error> 
     }
 }
 
+/// Returns the option whose default differs in a topic with remote storage, and that default. The
+/// active segment can't leave the disk, and a new replica copies it, so it is kept small.
+#[must_use]
+pub fn tiered_default(
+    overrides: &BTreeMap<String, String>,
+) -> Option<(&'static str, &'static str)> {
+    let enabled = overrides.get("remote.storage.enable")?.trim();
+    enabled
+        .eq_ignore_ascii_case("true")
+        .then_some(("segment.bytes", "134217728"))
+}
+
 /// Checks a topic's options individually and in combination.
 ///
 /// # Errors
@@ -217,7 +229,7 @@ pub fn check_topic(
     };
     if config.remote_storage_enable && config.compact {
         return refuse(
-            "remote.storage.enable can't be true for a compacted topic; set cleanup.policy to delete",
+            "remote.storage.enable can't be true for a compacted topic, which stays on the disks; the backup or lake.enable=true keeps a copy of it in the object store",
         );
     }
     if config.remote_storage_enable && exceeds(config.local_retention_ms, config.retention_ms) {
@@ -268,20 +280,28 @@ fn check_disabling_remote_storage(
     Ok(())
 }
 
-/// Rejects a change by which retention or compaction would delete the state in an internal topic.
+/// Rejects a change by which an internal topic would delete or refuse the state in it.
 /// Groups would lose their offsets, and deployments would write their outputs again.
 fn check_keeps_state(topic: &str, before: &TopicConfig, after: &TopicConfig) -> Result<(), Error> {
     let has_state = is_internal(topic) && topic != AUDIT_TOPIC;
     let expires = |config: &TopicConfig| {
         config.delete && (config.retention_ms >= 0 || config.retention_bytes >= 0)
     };
-    if has_state && ((expires(after) && !expires(before)) || (after.compact && !before.compact)) {
-        let reason = format!(
-            "topic {topic:?} stores the node's internal state, which this change would delete: keep its cleanup.policy and retention"
-        );
-        return Err(Error::ConfigRefused { reason });
-    }
-    Ok(())
+    let deletes = (expires(after) && !expires(before))
+        || (after.compact && !before.compact)
+        || (before.remote_storage_enable && !after.remote_storage_enable);
+    let refuses = after.max_message_bytes < before.max_message_bytes
+        || after.message_timestamp_before_max_ms < before.message_timestamp_before_max_ms;
+    let harm = if has_state && deletes {
+        "delete: keep its cleanup.policy, retention and remote.storage.enable"
+    } else if has_state && refuses && is_reserved(topic) {
+        "refuse: keep its max.message.bytes and message.timestamp.before.max.ms"
+    } else {
+        return Ok(());
+    };
+    let reason =
+        format!("topic {topic:?} stores the node's internal state, which this change would {harm}");
+    Err(Error::ConfigRefused { reason })
 }
 
 fn number(text: &str) -> i64 {

@@ -648,6 +648,11 @@ impl Image {
                 .iter()
                 .map(|(name, value)| (name.clone(), value.clone())),
         );
+        if let Some((name, value)) = crate::configs::tiered_default(overrides) {
+            merged
+                .entry(name.to_owned())
+                .or_insert_with(|| value.to_owned());
+        }
         Ok(TopicConfig::parse(&merged)?)
     }
 }

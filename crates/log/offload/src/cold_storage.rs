@@ -252,9 +252,6 @@ async fn start_at_remote_end(
         .log()
         .restore(recovered.log_start, recovered.end, &recovered.epochs)
         .await?;
-    for (base, content) in &recovered.aborted {
-        handle.log().restore_aborted(*base, content.clone()).await?;
-    }
     let snapshot = recovered.producer_snapshot.clone();
     let snapshot = snapshot.unwrap_or_else(|| OpenTransaction::snapshot(&recovered.manifest.open));
     handle
@@ -338,7 +335,6 @@ impl ColdReader for ColdStorage {
                 end: found.end,
                 epochs: found.epochs,
                 producer_snapshot: found.producer_snapshot?,
-                aborted: found.aborted,
             })
         }))
     }

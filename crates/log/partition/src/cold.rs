@@ -24,8 +24,6 @@ pub struct ColdPrefix {
     pub epochs: Epochs,
     /// Producer state at `end`.
     pub producer_snapshot: Bytes,
-    /// Indexes of aborted transactions, by the base offsets of their segments.
-    pub aborted: Vec<(Offset, Bytes)>,
 }
 
 /// Reads records below the local start of a log, from the store that holds its older segments.

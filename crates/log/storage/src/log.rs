@@ -100,8 +100,8 @@ struct Shared {
     /// Serializes the removal and replacement of segments. Taken after `writer` if both are needed.
     /// Appends do not wait for it.
     removal_lock: tokio::sync::Mutex<()>,
-    /// Write-locked while a compacted segment and its aborted transactions are swapped in. Readers
-    /// that need a consistent view of both take the read lock.
+    /// Write-locked while a compacted segment and its aborted transactions are swapped in, and
+    /// while a segment is removed. Readers that need a consistent view of both take the read lock.
     swapping: tokio::sync::RwLock<()>,
     /// Never held during I/O. Taken after `state` if both are needed.
     txn_indexes: Mutex<aborted::TxnIndexes>,

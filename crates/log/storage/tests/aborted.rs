@@ -1,5 +1,6 @@
 //! Tests the index of aborted transactions: range lookups, truncation, and recovery after unclean
 //! stops.
+use crate::compaction::stopping_disk::StoppingDisk;
 use crate::fixtures::{batch, id};
 use bytes::Bytes;
 use millstream_runtime::{Runtime, SimDisk};
@@ -12,6 +13,13 @@ fn config() -> TopicConfig {
     TopicConfig {
         segment_bytes: 500,
         ..TopicConfig::default()
+    }
+}
+
+fn remote() -> TopicConfig {
+    TopicConfig {
+        remote_storage_enable: true,
+        ..config()
     }
 }
 
@@ -117,27 +125,55 @@ async fn retention_removes_transaction_indexes() {
 }
 
 #[tokio::test]
-async fn aborts_of_offloaded_segments_stay_local() {
-    let remote = TopicConfig {
-        remote_storage_enable: true,
-        ..config()
-    };
-    let node = Node::new(remote.clone()).await;
+async fn an_index_is_deleted_with_its_offloaded_segment() {
+    let node = Node::new(remote()).await;
     node.log.delete_local_before(Offset(20)).await.unwrap();
-    assert!(node.log.local_start() > Offset(10));
-    assert_eq!(node.found(0, 30).await, [1, 2, 3]);
-    node.log
-        .close(Some(Bytes::from_static(b"producers")))
-        .await
-        .unwrap();
-    let node = Node::open(node.disk, remote, Recovery::CLEAN).await;
-    assert_eq!(node.found(0, 30).await, [1, 2, 3]);
-    node.log.delete_before(Offset(15)).await.unwrap();
-    // The end of the second index's segment is no longer known locally. It ends at the third
-    // index's segment at the latest.
-    assert_eq!((node.found(15, 30).await, node.indexes()), (vec![3], 2));
-    node.log.delete_before(Offset(24)).await.unwrap();
-    assert_eq!(node.indexes(), 1);
+    assert!(node.log.local_start() > Offset(12));
+    assert_eq!((node.found(0, 30).await, node.indexes()), (vec![3], 1));
+    let node = Node::open(node.disk, remote(), Recovery::KILLED).await;
+    assert_eq!((node.found(0, 30).await, node.indexes()), (vec![3], 1));
+}
+
+#[tokio::test]
+async fn an_interrupted_skip_happens_with_epochs_and_producers_or_not_at_all() {
+    let epochs = Node::new(remote()).await.log.epochs();
+    let producers = Bytes::from_static(b"producers");
+    let end = Offset(30);
+    for changes in 0.. {
+        let disk = Node::open(Arc::new(SimDisk::new()), remote(), Recovery::CLEAN)
+            .await
+            .disk;
+        let stopping = Arc::new(StoppingDisk::new(disk.clone()));
+        let runtime = Runtime::simulated(1, stopping.clone());
+        let log = Log::open(runtime, id(), Arc::new(remote()), Recovery::KILLED);
+        let log = log.await.unwrap();
+        log.reset(Offset(5)).await.unwrap();
+        stopping.stop_after(changes);
+        let is_done = tokio::select! {
+            done = log.skip_to(end, &epochs, producers.clone()) => done.map(|()| true).unwrap(),
+            () = stopping.fuse.blown.notified() => false,
+        };
+        for (disk, recovery) in [
+            (Arc::new(disk.after_power_cut(|_| 0)), Recovery::POWER_LOST),
+            (disk, Recovery::KILLED),
+        ] {
+            let log = Node::open(disk, remote(), recovery).await.log;
+            let snapshot = log.producer_snapshot(end).await.unwrap();
+            assert_eq!((log.log_start(), log.problem()), (Offset(5), None));
+            if is_done || log.log_end() != Offset(5) {
+                assert_eq!(
+                    (log.log_end(), log.latest_epoch()),
+                    (end, Some(LeaderEpoch(0)))
+                );
+                assert_eq!(snapshot, Some((end, producers.clone())), "{changes}");
+            } else {
+                assert_eq!(snapshot, None, "{changes}");
+            }
+        }
+        if is_done {
+            break;
+        }
+    }
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 //! producers, and kills and power failures at every step.
 mod model;
 mod simulation;
-mod stopping_disk;
+pub mod stopping_disk;
 
 use crate::fixtures::id;
 use millstream_record::{BatchBuilder, Codec};

@@ -6,7 +6,7 @@ mod request;
 mod stored;
 
 use async_trait::async_trait;
-use millstream_task::object::{About, Footprint, ObjectId, ObjectKind, parse_spec};
+use millstream_task::object::{About, Footprint, ObjectId, ObjectKind, TopicNeed, parse_spec};
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, Error, ErrorPolicy, Impact, Kind,
     Plan, StartAt, StatefulInput, StatefulMode, StatefulOutput, StatefulPlan, TopicView, Topics,
@@ -32,6 +32,7 @@ const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 const APPEND_TIME: &str = "LogAppendTime";
 const CLEANUP_POLICY: &str = "cleanup.policy";
 const MESSAGE_BYTES: &str = "max.message.bytes";
+const NEEDS: &[TopicNeed] = &[TopicNeed::NotCompacted, TopicNeed::AppendTime];
 
 /// Names and counts of the delay of a topic.
 pub struct Delay;
@@ -86,6 +87,7 @@ impl ObjectKind for Delay {
             outputs: vec![target.to_owned()],
             dead_letters: vec![spec.dead_letter_topic(target)],
             owned: vec![Self::topic(target)],
+            needs: vec![(Self::topic(target), NEEDS)],
             uses: vec![ObjectId::new("topic", target)],
             unstated_start: spec.from.is_none().then_some(STARTS),
             ..Footprint::named(target)

@@ -3,7 +3,7 @@
 use crate::{
     AlertSpec, Buses, Connection, DelaySpec, Destination, RuleSpec, ScheduleSpec, Target, Webhook,
 };
-use millstream_task::object::{About, Footprint, ObjectId, ObjectKind, Repeats};
+use millstream_task::object::{About, Footprint, ObjectId, ObjectKind, Repeats, TopicNeed};
 use millstream_task::{DeploymentKind, DeploymentSpec, DeploymentStatus, StartAt};
 use millstream_types::TimestampMs;
 use millstream_types::internal_topics::{
@@ -51,8 +51,10 @@ impl ObjectKind for BusObjects {
     }
 
     fn footprint(&self, name: &str, _: &BusSpec) -> Footprint {
+        const NEEDS: &[TopicNeed] = &[TopicNeed::NotCompacted];
         Footprint {
             owned: vec![Buses::topic(name)],
+            needs: vec![(Buses::topic(name), NEEDS)],
             ..Footprint::named(&Buses::topic(name))
         }
     }

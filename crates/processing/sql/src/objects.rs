@@ -4,6 +4,9 @@ use crate::stream::header::Header;
 use crate::{SqlFunction, StreamSpec};
 use millstream_schema::keyword::view_types;
 use millstream_task::object::Flow;
+use millstream_task::object::TopicNeed::{
+    self, Compacted, Complete, LargeBatches, NotCompacted, Unchecked,
+};
 use millstream_task::object::{
     About, Finding, FindingKind, Footprint, ObjectId, ObjectKind, Registry, Repeats,
 };
@@ -13,6 +16,9 @@ use std::collections::BTreeMap;
 
 const VIEW: &str = "view";
 const SQL_FUNCTION: &str = "sql-function";
+const KEYED_ROWS: &[TopicNeed] = &[Compacted, LargeBatches, Unchecked];
+const ADDED_ROWS: &[TopicNeed] = &[NotCompacted, Complete, LargeBatches, Unchecked];
+const LATE_ROWS: &[TopicNeed] = &[NotCompacted, LargeBatches, Unchecked];
 
 /// Adds the kinds that statements create.
 #[must_use]
@@ -39,8 +45,12 @@ pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
         ..Footprint::named(name)
     };
     footprint.outputs.extend(spec.late_topic.clone());
-    if spec.view.is_some() {
+    if let Some(view) = &spec.view {
         footprint.owned = footprint.outputs.clone();
+        let rows = view.key_schema.as_ref().map_or(ADDED_ROWS, |_| KEYED_ROWS);
+        footprint.needs.push((spec.output.clone(), rows));
+        let late = spec.late_topic.clone().map(|topic| (topic, LATE_ROWS));
+        footprint.needs.extend(late);
     } else if Header::parse(&spec.sql).is_ok_and(|header| header.start_at.is_none()) {
         footprint.unstated_start = Some(
             "WITH (start = 'earliest') processes all rows again, and start = 'latest' only new ones",

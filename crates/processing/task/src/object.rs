@@ -10,6 +10,7 @@ mod flow;
 mod footprint;
 mod graph;
 mod health;
+mod needs;
 mod parse;
 mod repeats;
 
@@ -19,6 +20,7 @@ pub use flow::{Effect, Flow, TopicFact, TopicFacts};
 pub use footprint::{Footprint, texts};
 pub use graph::{Graph, Object, ObjectId};
 pub use health::{Finding, FindingKind, Health, Probe};
+pub use needs::TopicNeed;
 pub use parse::{did_you_mean, parse_spec, with_nearest_field};
 pub use repeats::{RepeatFlow, RepeatPolicy, Repeats, skip_notice};
 

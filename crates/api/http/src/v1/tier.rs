@@ -23,7 +23,7 @@ const JSON_LINES: &str = "application/x-ndjson";
 
 pub fn routes() -> Api {
     let row = json!({"topic": "orders", "partition": 0, "log_start": 0, "local_start": 300, "high_watermark": 400,
-        "bytes_hot": 4100, "bytes_cold": 12300, "segments_cold": 3, "error": null});
+        "bytes_hot": 4100, "bytes_waiting": 0, "bytes_cold": 12300, "segments_cold": 3, "failures": [], "error": null});
     let copied = json!({"topic": "orders", "segments": 3, "bytes": 12300, "dropped_bytes": 12300, "lost_offsets": 0});
     let offload_doc = RouteDoc::new(
         "Roll the active segments of a topic and copy all closed segments to the object store immediately.",

@@ -111,9 +111,6 @@ async fn start_after(
         let log = &partition.log;
         let started = async {
             log.restore(log_start, prefix.end, &prefix.epochs).await?;
-            for (base, content) in prefix.aborted {
-                log.restore_aborted(base, content).await?;
-            }
             log.write_producer_snapshot(prefix.end, prefix.producer_snapshot)
                 .await?;
             reload(partition).await

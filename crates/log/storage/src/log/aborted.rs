@@ -18,8 +18,7 @@ use std::path::PathBuf;
 /// Existing transaction index files.
 #[derive(Default)]
 pub(super) struct TxnIndexes {
-    /// Content of each index file, by the base offset of its segment. The segment may exist only in
-    /// remote storage.
+    /// Content of each index file, by the base offset of its segment.
     pub(super) digests: BTreeMap<Offset, Digest>,
     unsynced: BTreeSet<Offset>,
 }
@@ -56,7 +55,8 @@ impl Log {
     }
 
     /// Returns the aborted transactions with records from `from` to `below` (exclusive), in the
-    /// order of their markers.
+    /// order of their markers. It lacks those whose markers are below [`Log::local_start`] when it
+    /// returns.
     ///
     /// # Errors
     /// I/O errors, and [`Error::Format`] for a damaged index.
@@ -120,27 +120,6 @@ impl Log {
             false => Vec::new(),
         };
         Ok((slice, aborted))
-    }
-
-    /// Stores the aborted transactions of a segment that exists only in remote storage. `content`
-    /// is the uploaded `.txnindex` file.
-    ///
-    /// # Errors
-    /// [`Error::Format`] for malformed content; I/O errors, after which the log accepts no more
-    /// writes.
-    pub async fn restore_aborted(&self, base: Offset, content: Bytes) -> Result<(), Error> {
-        let _writer = self.0.writer.lock().await;
-        self.0.writable()?;
-        if !txn_index::decode(content.clone()).1 {
-            return Err(Error::format(
-                &self.0.txn_index(base),
-                "the copy in the object store is damaged; restore it from a copy of the bucket",
-            ));
-        }
-        self.0
-            .replace_txn_index(base, content)
-            .await
-            .inspect_err(|error| self.0.fail(error))
     }
 
     /// Removes aborts whose markers are at or after `from`, because the caller reads the log again
@@ -265,31 +244,6 @@ impl Shared {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Removes the index files of remote-only segments that are entirely below the log start
-    /// offset.
-    pub(super) async fn drop_aborted_below(&self, start: Offset) -> Result<(), Error> {
-        let bases: Vec<Offset> = self.txn_indexes.lock().digests.keys().copied().collect();
-        for (place, base) in bases.iter().enumerate() {
-            let (is_here, local_start) = {
-                let state = self.state.lock();
-                (
-                    state.segments.contains_key(base),
-                    state
-                        .segments
-                        .keys()
-                        .next()
-                        .copied()
-                        .unwrap_or(state.log_start),
-                )
-            };
-            let next = bases.get(place + 1).copied().unwrap_or(local_start);
-            if !is_here && next <= start {
-                self.remove_txn_index(*base).await?;
-            }
-        }
-        Ok(())
     }
 
     pub(super) async fn remove_txn_indexes(&self) -> Result<(), Error> {

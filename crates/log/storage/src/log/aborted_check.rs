@@ -15,16 +15,14 @@ use std::path::Path;
 /// Returns the digests of the transaction indexes, and updates `listing` if files were removed.
 ///
 /// If the index of a local segment is missing or changed, the producer state after the first
-/// segment's start is removed. Its owner then reads the whole log, which rebuilds the indexes. A
-/// changed index of a remote segment is removed, because the object store has a copy.
+/// segment's start is removed. Its owner then reads the whole log, which rebuilds the indexes.
 pub(super) async fn check(
     (disk, folder): (&dyn Disk, &Path),
     listing: &mut Listing,
     stored: Option<&Checkpoint>,
-    has_remote: bool,
 ) -> Result<BTreeMap<Offset, Digest>, Error> {
     let segments = listing.segments();
-    let files = listing.txn_indexes(has_remote);
+    let files = listing.txn_indexes();
     let mut unmatched = stored
         .map(|stored| stored.aborted.clone())
         .unwrap_or_default();
@@ -36,7 +34,7 @@ pub(super) async fn check(
     let mut stale = Vec::new();
     for base in files {
         let path = names::file(folder, base, Suffix::TxnIndex);
-        let (entries, is_whole) =
+        let (entries, _) =
             txn_index::decode(disk.read(&path).await.map_err(Error::io("read", &path))?);
         let is_intact = unmatched
             .get(&base)
@@ -44,11 +42,7 @@ pub(super) async fn check(
         if is_intact {
             unmatched.remove(&base);
         }
-        if segments.contains(&base) || (is_intact && is_whole) {
-            digests.insert(base, Digest::of(&entries));
-        } else {
-            stale.push(path);
-        }
+        digests.insert(base, Digest::of(&entries));
     }
     if let Some(base) = unmatched.keys().find(|base| segments.contains(base)) {
         let file = names::file(folder, *base, Suffix::TxnIndex);

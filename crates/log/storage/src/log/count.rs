@@ -99,12 +99,13 @@ impl Log {
         }
     }
 
-    /// Checks the spans with transactional records against the aborted transactions.
-    async fn settle(&self, offsets: &Range<Offset>) -> Result<(), Error> {
+    /// Checks the local spans with transactional records against the aborted transactions.
+    pub(super) async fn settle(&self, offsets: &Range<Offset>) -> Result<(), Error> {
         let _swapping = self.0.swapping.read().await;
         let (unsettled, generation) = {
             let state = self.0.state.lock();
-            (state.tally.unsettled(offsets), state.tally.generation())
+            let local = offsets.start.max(state.local_start())..offsets.end;
+            (state.tally.unsettled(&local), state.tally.generation())
         };
         if let Some(unsettled) = unsettled {
             let aborted = self.aborted(unsettled.start, unsettled.end).await?;

@@ -82,26 +82,21 @@ impl Listing {
 
     /// Returns the base offsets of the transaction indexes that [`Listing::remove_leftovers`]
     /// keeps.
-    pub fn txn_indexes(&self, has_remote: bool) -> BTreeSet<Offset> {
+    pub fn txn_indexes(&self) -> BTreeSet<Offset> {
         let bases: BTreeSet<Offset> = self.of_kind(Suffix::Log).collect();
         self.of_kind(Suffix::TxnIndex)
-            .filter(|base| has_remote || bases.contains(base))
+            .filter(|base| bases.contains(base))
             .collect()
     }
 
-    /// Removes leftover files. With remote storage, keeps the transaction indexes of segments that
-    /// exist only there.
-    pub async fn remove_leftovers(
-        &self,
-        runtime: &Runtime,
-        folder: &Path,
-        has_remote: bool,
-    ) -> Result<(), Error> {
+    /// Removes leftover files.
+    pub async fn remove_leftovers(&self, runtime: &Runtime, folder: &Path) -> Result<(), Error> {
         let bases: BTreeSet<Offset> = self.of_kind(Suffix::Log).collect();
         for name in &self.names {
             let is_orphan = match names::parse(name) {
-                Some((base, Suffix::Index | Suffix::TimeIndex)) => !bases.contains(&base),
-                Some((base, Suffix::TxnIndex)) => !has_remote && !bases.contains(&base),
+                Some((base, Suffix::Index | Suffix::TimeIndex | Suffix::TxnIndex)) => {
+                    !bases.contains(&base)
+                }
                 Some((_, Suffix::Log | Suffix::Snapshot)) | None => false,
             };
             if is_orphan || names::is_leftover(name) {

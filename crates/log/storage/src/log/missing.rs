@@ -234,7 +234,7 @@ impl Shared {
         match is_vacant {
             false => Ok(()),
             // The records may still be in remote storage.
-            true if has_remote => self.drop_below(end, true).await.map(drop),
+            true if has_remote => self.drop_below(end).await.map(drop),
             true => self.start_at(end).await,
         }
     }

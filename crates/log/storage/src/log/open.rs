@@ -82,24 +82,16 @@ impl Log {
         let state = metadata_state(&listing, recovery, stored.as_ref());
         partition_metadata::check_or_write(&*runtime.disk, &folder, id.partition.topic, state)
             .await?;
-        let has_remote = config.remote_storage_enable;
         let expected = ExpectedFiles {
             is_compacted: config.compact,
-            has_remote,
+            has_remote: config.remote_storage_enable,
         };
         let missing = stored.as_mut().map_or_else(Vec::new, |stored| {
             missing::find(&listing, &bases, stored, expected)
         });
-        listing
-            .remove_leftovers(&runtime, &folder, has_remote)
-            .await?;
-        let digests = aborted_check::check(
-            (&*runtime.disk, &folder),
-            &mut listing,
-            stored.as_ref(),
-            has_remote,
-        )
-        .await?;
+        listing.remove_leftovers(&runtime, &folder).await?;
+        let digests =
+            aborted_check::check((&*runtime.disk, &folder), &mut listing, stored.as_ref()).await?;
         let mut opener = Opener {
             runtime: &runtime,
             folder: &folder,

@@ -118,9 +118,11 @@ impl Log {
     /// # Errors
     /// I/O errors.
     pub async fn delete_local_before(&self, offset: Offset) -> Result<usize, Error> {
+        // The counts need the transaction indexes. After an error they stay estimates.
+        let _ = self.settle(&(Offset::ZERO..offset)).await;
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
-        self.0.drop_below(offset, true).await
+        self.0.drop_below(offset).await
     }
 }
 
@@ -182,18 +184,12 @@ impl Shared {
         if active.size() > 0 && active.extent().next <= start {
             self.roll_to(&active, active.extent().next).await?;
         }
-        self.drop_below(start, false).await?;
-        self.drop_aborted_below(start).await
+        self.drop_below(start).await.map(drop)
     }
 
     /// Deletes closed segments that are entirely below `offset`, oldest first, so that a crash
-    /// leaves no gap. With `stays_remote` the transaction indexes stay, because the records are
-    /// still readable from remote storage.
-    pub(super) async fn drop_below(
-        &self,
-        offset: Offset,
-        stays_remote: bool,
-    ) -> Result<usize, Error> {
+    /// leaves no gap.
+    pub(super) async fn drop_below(&self, offset: Offset) -> Result<usize, Error> {
         let _removal_guard = self.removal_lock.lock().await;
         let segments = self.segments();
         let bases: Vec<Offset> = segments
@@ -202,11 +198,13 @@ impl Shared {
             .map(|pair| pair[0].base)
             .collect();
         for base in &bases {
-            self.state.lock().segments.remove(base);
-            match stays_remote {
-                true => self.remove_log_files(*base).await?,
-                false => self.remove_files(*base).await?,
+            {
+                // A reader that has found records in the segment still needs its aborts.
+                let _swapping = self.swapping.write().await;
+                self.state.lock().segments.remove(base);
             }
+            self.remove_log_files(*base).await?;
+            self.remove_txn_index(*base).await?;
             let snapshot = names::file(&self.folder, *base, Suffix::Snapshot);
             match self.runtime.disk.remove_file(&snapshot).await {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

@@ -5,6 +5,7 @@ use crate::epochs::Epochs;
 use crate::error::Error;
 use crate::names::{self, Suffix};
 use crate::segment::Segment;
+use bytes::Bytes;
 use millstream_types::Offset;
 use std::sync::Arc;
 
@@ -79,17 +80,34 @@ impl Log {
         self.0.forget_missing_from(Offset::ZERO);
         let restored = async {
             self.0.restart_between(start, end).await?;
-            self.0
-                .change_epochs(|known| {
-                    known.clone_from(epochs);
-                    known.truncate_end(end);
-                    true
-                })
-                .await
+            self.0.replace_epochs(epochs, end).await
         };
         restored.await.inspect_err(|error| self.0.fail(error))?;
         self.0.remove_producer_state().await?;
         self.remove_producer_snapshots(|_| true).await
+    }
+
+    /// Continues an empty log at `end`, because remote storage has the records before it.
+    /// `producers` is the producer snapshot there. The new segment is created last, so a crash
+    /// never leaves a log that ends there without its epochs and producers.
+    ///
+    /// # Errors
+    /// I/O errors. The log then accepts no more writes.
+    pub async fn skip_to(
+        &self,
+        end: Offset,
+        epochs: &Epochs,
+        producers: Bytes,
+    ) -> Result<(), Error> {
+        let _writer = self.0.writer.lock().await;
+        self.0.writable()?;
+        let skipped = async {
+            self.write_producer_snapshot(end, producers).await?;
+            self.0.replace_epochs(epochs, end).await?;
+            self.0.recreate_segments(self.log_start(), end).await?;
+            self.0.store_checkpoint().await
+        };
+        skipped.await.inspect_err(|error| self.0.fail(error))
     }
 }
 
@@ -151,6 +169,23 @@ impl Shared {
 
     /// Deletes all records. The log starts at `log_start`, and the next record gets offset `start`.
     async fn restart_between(&self, log_start: Offset, start: Offset) -> Result<(), Error> {
+        self.recreate_segments(log_start, start).await?;
+        self.change_epochs(|epochs| epochs.truncate_end(Offset::ZERO))
+            .await?;
+        self.store_checkpoint().await
+    }
+
+    async fn replace_epochs(&self, epochs: &Epochs, end: Offset) -> Result<(), Error> {
+        let replace = |known: &mut Epochs| {
+            known.clone_from(epochs);
+            known.truncate_end(end);
+            true
+        };
+        self.change_epochs(replace).await
+    }
+
+    /// Replaces all segments by an empty one at `start`.
+    async fn recreate_segments(&self, log_start: Offset, start: Offset) -> Result<(), Error> {
         let _removal_guard = self.removal_lock.lock().await;
         self.forget_synced_from(Offset::ZERO).await?;
         let gone = self.segments();
@@ -176,9 +211,7 @@ impl Shared {
             state.recovery_point = start;
             state.folder_changes += 1;
         }
-        self.change_epochs(|epochs| epochs.truncate_end(Offset::ZERO))
-            .await?;
-        self.store_checkpoint().await
+        Ok(())
     }
 
     /// Lowers the recovery point to `end`. It must be stored before new records are appended there,
@@ -206,8 +239,7 @@ impl Shared {
         self.remove_log_files(base).await
     }
 
-    /// Deletes the files of a segment except its transaction index, because the records remain in
-    /// remote storage.
+    /// Deletes the files of a segment except its transaction index.
     pub(super) async fn remove_log_files(&self, base: Offset) -> Result<(), Error> {
         for suffix in [Suffix::Log, Suffix::Index, Suffix::TimeIndex] {
             let path = names::file(&self.folder, base, suffix);

@@ -2,11 +2,15 @@
 
 use crate::{Delay, DelaySpec, WorkQueue};
 use async_trait::async_trait;
-use millstream_task::object::{About, Footprint, Health, Object, ObjectId, ObjectKind, Probe};
+use millstream_task::object::{
+    About, Footprint, Health, Object, ObjectId, ObjectKind, Probe, TopicNeed,
+};
 use millstream_task::{Error, StartAt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+const NEEDS: &[TopicNeed] = &[TopicNeed::NotCompacted, TopicNeed::LargeBatches];
 
 /// Settings of a work queue.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -97,6 +101,8 @@ impl ObjectKind for QueueObjects {
         if other.is_none() {
             let of_delay = Delay.footprint(&own, &DelaySpec::default());
             footprint.owned = [vec![own], of_delay.owned, of_delay.dead_letters].concat();
+            let needs = footprint.owned.iter().map(|topic| (topic.clone(), NEEDS));
+            footprint.needs = needs.collect();
         }
         if let Some(target) = &spec.dead_letter_queue {
             footprint.dead_letters.push(WorkQueue::own_topic(target));

@@ -1,7 +1,7 @@
 //! The topics, objects, addresses and secrets that a spec names.
 
 use super::flow::Flow;
-use super::{ObjectId, Repeats};
+use super::{ObjectId, Repeats, TopicNeed};
 use crate::{ErrorPolicy, FunctionReference};
 use serde::Serialize;
 use serde_json::Value;
@@ -29,6 +29,8 @@ pub struct Footprint {
     pub dead_letters: Vec<String>,
     /// Topics that are deleted with it. The first one is also created with it.
     pub owned: Vec<String>,
+    /// Properties that it needs in these topics. The node refuses options that take one away.
+    pub needs: Vec<(String, &'static [TopicNeed])>,
     /// Objects that must exist first. The kind `topic` stands for an output that it cannot create.
     pub uses: Vec<ObjectId>,
     /// Functions that it calls, which are among `uses` too.
