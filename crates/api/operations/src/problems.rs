@@ -114,6 +114,7 @@ kinds! {
     PositionUnknown "position_unknown" Warning "repair offline partitions and deployments that do not start, or turn the hold off with the topic option retention.hold.ms=0",
     OldBacklog "old_backlog" Warning "check that it or its workers run, and give it more partitions or workers; delete it if it is not needed",
     FailedRows "failed_rows" Warning "correct or delete these rows, or replace the view by one whose query accepts them",
+    LateRows "late_rows" Warning "the topic NAME-late has these rows with their reasons; repair their producer, or replace the statement by one with a longer lateness or idle_timeout",
     MessagesExpired "messages_expired" Warning "check that its workers run, or raise its retention with `millstream queue alter`",
 }
 

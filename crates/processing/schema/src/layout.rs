@@ -161,6 +161,23 @@ impl Layout {
         }
     }
 
+    /// Gives the decimals of a database source's topic the highest precision, so that a plan stays
+    /// valid when the database widens a column. Call it before the other changes of columns.
+    #[must_use]
+    pub fn with_widest_decimals(self) -> Self {
+        if self.former_values.is_none() {
+            return self;
+        }
+        let widen =
+            |table: Arc<TableSchema>| Arc::new(Arc::unwrap_or_clone(table).with_widest_decimals());
+        Self::with_schemas(
+            &self.topic,
+            self.rows,
+            self.values.map(widen),
+            self.keys.map(widen),
+        )
+    }
+
     /// Gives a database source's topic the present columns of its table, without the dropped ones
     /// that only old records have, and sets the handling of values of former types.
     #[must_use]

@@ -5,7 +5,7 @@ use crate::protobuf::{MessageColumns, every_message};
 use crate::schema::{Body, Schema};
 use crate::shape::{FieldShape, Shape};
 use crate::{Error, Registered, SchemaLookup, SchemaType};
-use arrow::datatypes::{Fields, Schema as ArrowSchema, SchemaRef};
+use arrow::datatypes::{DECIMAL128_MAX_PRECISION, Fields, Schema as ArrowSchema, SchemaRef};
 use std::sync::Arc;
 
 /// Columns of a schema.
@@ -66,6 +66,21 @@ impl TableSchema {
         for field in &mut self.fields {
             if let Shape::Struct(members) = &mut field.shape {
                 members.retain(|member| !names.contains(&member.name));
+            }
+        }
+        self
+    }
+
+    /// Gives all decimal columns the highest precision.
+    pub(crate) fn with_widest_decimals(mut self) -> Self {
+        for field in &mut self.fields {
+            let mut shape = &mut field.shape;
+            while let Shape::List(item) = shape {
+                shape = item;
+            }
+            if let Shape::Decimal(precision, _) = shape {
+                *precision = DECIMAL128_MAX_PRECISION;
+                field.kind = FieldShape::new("", field.shape.clone()).kind;
             }
         }
         self

@@ -86,10 +86,14 @@ impl SchemaProvider for PublicSchema {
         }
         let mut layout =
             Layout::of(topic, rows, self.0.schemas.as_ref()).map_err(crate::Error::from)?;
+        let is_continuous = self.0.bindings.is_continuous.load(Ordering::Relaxed);
+        if is_continuous {
+            layout = layout.with_widest_decimals();
+        }
         if name.ends_with(LATEST_SUFFIX) {
             // A source copies its table again after a change of a type, which replaces these values.
             layout = layout.with_present_columns(FormerValues::Null);
-        } else if rows == Rows::Valid && self.0.bindings.is_continuous.load(Ordering::Relaxed) {
+        } else if rows == Rows::Valid && is_continuous {
             layout = layout.with_present_columns(FormerValues::RefuseSelected);
         }
         self.0.note_sampled(&layout);
@@ -104,7 +108,7 @@ impl SchemaProvider for PublicSchema {
         };
         if name.ends_with(HISTORY_SUFFIX) {
             // The task runtime serves the table's rows as records.
-            if self.0.bindings.is_continuous.load(Ordering::Relaxed) {
+            if is_continuous {
                 return Ok(Some(Arc::new(table)));
             }
             return Ok(Some(Arc::new(LakeTable::new(table, true))));

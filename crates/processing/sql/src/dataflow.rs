@@ -11,6 +11,7 @@ mod compile;
 mod delta;
 mod expiry;
 mod failed_rows;
+pub(crate) mod late_share;
 mod operator;
 mod program;
 mod store;
@@ -73,6 +74,7 @@ pub(crate) struct Dataflow {
     /// Changes of the result since the last [`Self::take_changes`].
     pending: Vec<Delta>,
     pending_bytes: usize,
+    late_streak: late_share::Streak,
     /// Rest of the changes that [`Self::take_changes`] returns in parts, last part first.
     parts: Vec<Vec<Delta>>,
 }
@@ -87,6 +89,7 @@ impl Dataflow {
             read_times: ReadTimes::default(),
             pending: Vec::new(),
             pending_bytes: 0,
+            late_streak: late_share::Streak::default(),
             parts: Vec::new(),
         })
     }
@@ -136,6 +139,8 @@ impl Dataflow {
     /// [`Error::Invalid`] if the query fails on a row for good, [`Error::StateLimit`] if open
     /// windows exceed the limit, and a temporary error if the copy cannot be read.
     pub(crate) fn push(&mut self, input: Input<'_>) -> Result<PushOutput, Error> {
+        let source = self.program.sources.get(input.source);
+        let has_time = source.is_some_and(|source| source.event_time.is_some());
         let (late, delta) = self.atomically(|program, store| {
             let (rows, late) = watermark::admit(program, store, input)?;
             let delta = program.run(
@@ -145,10 +150,17 @@ impl Dataflow {
                     ..input
                 }),
             )?;
+            if has_time {
+                late_share::count(store, input.rows.num_rows())?;
+            }
             let is_stream = program.options.emit == Emit::Stream;
             Ok((late, if is_stream { delta.expanded()? } else { delta }))
         })?;
         self.read_times.observe(input);
+        if has_time {
+            self.late_streak
+                .add(input.rows.num_rows(), late.len(), input.now_ms);
+        }
         if self.program.options.emit == Emit::Stream {
             return Ok(PushOutput {
                 late,
@@ -190,6 +202,7 @@ impl Dataflow {
     /// Moves `now()` forward. Call this last before [`Self::take_changes`]. A call that fails
     /// changes nothing.
     pub(crate) fn tick(&mut self, now_ms: i64) -> Result<(), Error> {
+        self.late_streak.tick(now_ms);
         if self.program.reads_clock() {
             let delta =
                 self.atomically(|program, store| program.run(store, Event::Clock(now_ms)))?;
@@ -269,6 +282,8 @@ impl Dataflow {
             late_rows: options
                 .lateness_ms
                 .map(|_| watermark::late_rows(&self.store)),
+            late_percent: late_share::percent(&self.store),
+            late_minutes: self.late_streak.minutes,
             emits_final: options.emit == Emit::Final,
             failed_rows,
             row_error,

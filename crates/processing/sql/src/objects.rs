@@ -1,5 +1,6 @@
 //! Streams, views and SQL functions as kinds of objects.
 
+use crate::dataflow::late_share;
 use crate::stream::header::Header;
 use crate::{SqlFunction, StreamSpec};
 use millstream_schema::keyword::view_types;
@@ -120,7 +121,12 @@ impl ObjectKind for Continuous {
                 query.row_error.as_deref().unwrap_or("see its log")
             ))
         });
-        Finding::blocked(status).into_iter().chain(failed).collect()
+        let late = status.query.iter().filter_map(late_share::finding);
+        Finding::blocked(status)
+            .into_iter()
+            .chain(failed)
+            .chain(late)
+            .collect()
     }
 }
 

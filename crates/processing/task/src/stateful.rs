@@ -250,6 +250,12 @@ pub struct QueryStatus {
     pub watermark: Option<String>,
     /// Number of rows that were left out for their event time; `None` without a lateness.
     pub late_rows: Option<u64>,
+    /// Their share of all rows of the inputs with an event time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub late_percent: Option<serde_json::Number>,
+    /// Number of successive minutes, up to now, in which at least 1% of these rows were late.
+    #[serde(default)]
+    pub late_minutes: u64,
     /// Set if a row appears only when the watermark has passed it.
     pub emits_final: bool,
     /// Number of current rows on which the query fails.

@@ -354,6 +354,7 @@ fn of_finding(object: &Object, finding: &Finding) -> Problem {
         FindingKind::LogRetained => Kind::LogRetained,
         FindingKind::LakeTable => Kind::LakeTable,
         FindingKind::FailedRows => Kind::FailedRows,
+        FindingKind::LateRows => Kind::LateRows,
         FindingKind::Expired => Kind::MessagesExpired,
     };
     let subject = object.subject();

@@ -82,6 +82,8 @@ pub enum FindingKind {
     LakeTable,
     /// Its query fails on some current rows.
     FailedRows,
+    /// Its query keeps leaving out rows for their event time.
+    LateRows,
     /// Retention has removed messages before a worker finished them.
     Expired,
 }
