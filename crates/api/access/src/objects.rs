@@ -7,7 +7,7 @@ use millstream_metadata::deployments::DOCUMENT_PREFIX;
 use millstream_metadata::{DeploymentKey as StoredKey, Image};
 use millstream_quorum::Handle as Quorum;
 use millstream_task::object::{Graph, Object, ObjectId, Registry, texts};
-use millstream_task::{Author, DeploymentKey};
+use millstream_task::{Author, DeploymentKey, Held};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -112,6 +112,15 @@ impl Caller {
         self.may(Right::Describe(&object.footprint.acl_name))
     }
 
+    /// Like [`Self::may_list`], for the object `KIND/NAME`.
+    #[must_use]
+    pub fn may_list_id(&self, id: &str) -> bool {
+        let (kind, name) = id.split_once('/').unwrap_or_default();
+        self.graph()
+            .find(kind, name)
+            .is_some_and(|it| self.may_list(it))
+    }
+
     /// Returns whether the caller may see the problems of an object, which can quote its records.
     #[must_use]
     pub fn may_see_errors(&self, object: &Object) -> bool {
@@ -141,7 +150,7 @@ impl Caller {
                 let graph = self.graph();
                 let object = graph.find(kind, name).filter(|one| self.may_list(one))?;
                 Some(if self.may_see_errors(object) {
-                    message
+                    Held::hide_writer(message, |writer| self.may_list_id(writer))
                 } else {
                     format!(
                         "{subject} has a problem, whose details need the permission to read its inputs"

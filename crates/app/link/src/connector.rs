@@ -98,6 +98,7 @@ impl Source for LinkSource {
             handle: context.handle,
             position: position.unwrap_or_default(),
             link: None,
+            barrier: None,
         }))
     }
 }

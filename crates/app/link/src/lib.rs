@@ -14,6 +14,7 @@
 //! `state`, `partition`, `selection`, `offsets` and `drain` decide without I/O.
 
 mod acls;
+mod barrier;
 mod comparison;
 mod connector;
 mod drain;

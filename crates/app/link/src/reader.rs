@@ -1,6 +1,7 @@
 //! The link as the reader of a source: it starts and stops the link, and hands its position and
 //! status to the task runtime.
 
+use crate::barrier::OpenBarrier;
 use crate::link::{Link, Signals};
 use crate::position::Position;
 use crate::state::State;
@@ -10,6 +11,7 @@ use millstream_connect::{
     Lag, OperatorError, Phase, SourceBatch, SourceHandle, SourceProgress, SourceReader,
 };
 use millstream_kafka_client::Client;
+use millstream_metadata::links;
 use millstream_runtime::Backoff;
 use millstream_schema_import::Mirror;
 use millstream_task::Error;
@@ -32,6 +34,7 @@ pub struct Reader {
     /// The position that was last returned, or the stored one.
     pub position: Position,
     pub link: Option<Arc<Link>>,
+    pub barrier: Option<OpenBarrier>,
 }
 
 #[async_trait]
@@ -46,7 +49,18 @@ impl SourceReader for Reader {
             () = link.signals.position.notified() => {}
             () = link.sleep(STATUS_INTERVAL) => {}
         }
+        if let Some(open) = self.barrier.take_if(|it| it.is_reached(&link.state.lock())) {
+            self.handle.pass(open.barrier).await?;
+        }
+        if self.barrier.is_none() {
+            let requested = self.handle.barrier();
+            self.barrier = requested.map(|barrier| OpenBarrier::new(barrier, link.elapsed()));
+        }
         Ok(self.batch(&link))
+    }
+
+    fn has_end(&self) -> bool {
+        true
     }
 }
 
@@ -86,6 +100,9 @@ impl Reader {
             match self.settings.connect().await {
                 Err(error) if error.kind.is_retriable() || error.kind == ErrorKind::Corrupt => {
                     self.show_outage(Some(&error));
+                    if let Some(barrier) = self.handle.barrier().filter(|_| !self.has_copies()) {
+                        self.handle.pass(barrier).await?;
+                    }
                 }
                 outcome => {
                     self.show_outage(None);
@@ -99,6 +116,12 @@ impl Reader {
                 .sleep(backoff.next_delay())
                 .await;
         }
+    }
+
+    /// Returns false once all topics are promoted, after which the source may be gone for good.
+    fn has_copies(&self) -> bool {
+        let image = self.links.router.quorum.image();
+        links::topics(&image, &self.name).any(|(_, link)| link.is_copying())
     }
 
     fn show_outage(&self, cause: Option<&Error>) {

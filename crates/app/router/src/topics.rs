@@ -132,6 +132,15 @@ impl Topics for Router {
             .is_some_and(|topic| topic.link.is_some())
     }
 
+    fn link_of(&self, name: &str) -> Option<millstream_task::DeploymentKey> {
+        let image = self.quorum.image();
+        let link = image.topic_named(name)?.link.as_ref()?;
+        link.is_copying().then(|| millstream_task::DeploymentKey {
+            kind: millstream_task::DeploymentKind::Connector,
+            name: link.name.clone(),
+        })
+    }
+
     fn forks(&self, partition: TopicPartition) -> Vec<Fork> {
         let image = self.quorum.image();
         let index = usize::try_from(partition.partition.0).unwrap_or(usize::MAX);

@@ -286,6 +286,7 @@ impl Kind for Delays {
             inputs: vec![StatefulInput {
                 topic: Delay::topic(&name),
                 is_table: false,
+                time: millstream_task::InputTime::Clock,
             }],
             outputs: vec![StatefulOutput {
                 topic: name.clone(),
@@ -302,6 +303,7 @@ impl Kind for Delays {
             dead_letter_topic: Some(spec.dead_letter_topic(&name)),
             commit_interval: None,
             idle_timeout: Duration::ZERO,
+            follows_clock: false,
             fingerprint: FINGERPRINT.to_owned(),
             // With a constant definition, the task never discards state by itself.
             names: millstream_task::ColumnNames::default(),

@@ -84,6 +84,7 @@ impl ObjectKind for RuleObjects {
         let starts = "--from earliest routes all events again, and --from latest only new ones; a project has the field `from`";
         footprint.unstated_start = rule.from.is_none().then_some(starts);
         footprint.inputs.push(rule.input.topic());
+        footprint.origin_inputs.push(rule.input.topic());
         let sends = rule
             .all_targets()
             .iter()

@@ -1,6 +1,6 @@
 //! Functions as a kind of objects.
 
-use crate::{FunctionSpec, Start, Values};
+use crate::{FunctionSpec, Start, Time, Values};
 use millstream_task::DeploymentSpec;
 use millstream_task::object::{About, Footprint, ObjectKind, Repeats};
 use millstream_types::internal_topics::COMPONENTS_TOPIC;
@@ -29,11 +29,15 @@ impl ObjectKind for FunctionObjects {
         let mut footprint = Footprint {
             inputs: [spec.inputs.as_slice(), &spec.tables].concat(),
             by_key: spec.tables.clone(),
+            origin_inputs: spec.inputs.clone(),
             repeats: repeats.unless_processed(spec.repeats),
             outputs: spec.outputs.clone(),
             addresses: Vec::from_iter(has_http.then(|| "/http".to_owned())),
             ..Footprint::named(name)
         };
+        if let Some((_, Time::Event)) = spec.keying() {
+            footprint.timed_inputs.clone_from(&spec.inputs);
+        }
         let starts = "--from-earliest processes all records again, and --from-latest only new ones; a project has the field `from`";
         footprint.unstated_start = spec.from.is_none().then_some(starts);
         let flow = &mut footprint.behavior;

@@ -22,8 +22,8 @@ use crate::{Caller, FunctionSpec, Ports, Time};
 use clock::Clock;
 use millstream_task::keyed::unreadable;
 use millstream_task::{
-    Deployment, DeploymentKey, Error, StatefulInput, StatefulMode, StatefulOutput, StatefulPlan,
-    Topics, committed_state, partition_of, stored_shards,
+    Deployment, DeploymentKey, Error, InputTime, StatefulInput, StatefulMode, StatefulOutput,
+    StatefulPlan, Topics, committed_state, partition_of, stored_shards,
 };
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
@@ -109,10 +109,16 @@ pub(crate) fn plan(
     spec: FunctionSpec,
     caller: Arc<Caller>,
 ) -> StatefulPlan {
+    let time = match spec.keying() {
+        Some((_, Time::Event)) => InputTime::Event,
+        Some((_, Time::WallClock)) => InputTime::Clock,
+        None => InputTime::None,
+    };
     let input = |is_table| {
         move |topic: &String| StatefulInput {
             topic: topic.clone(),
             is_table,
+            time: if is_table { InputTime::None } else { time },
         }
     };
     let tables = spec.tables.iter().map(input(true));
@@ -138,6 +144,7 @@ pub(crate) fn plan(
         dead_letter_topic: spec.dead_letter_topic.clone(),
         commit_interval: spec.commit_interval_ms.map(Duration::from_millis),
         idle_timeout: IDLE_TIMEOUT,
+        follows_clock: true,
         fingerprint: FINGERPRINT.to_owned(),
         // With a constant definition, the task never discards state by itself.
         names: millstream_task::ColumnNames::default(),

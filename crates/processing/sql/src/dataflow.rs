@@ -24,7 +24,7 @@ pub(crate) use compile::compile;
 pub(crate) use operator::unnest::Unnest;
 pub(crate) use program::{Emit, Key, Options, Program, Source};
 pub(crate) use store::unavailable;
-pub(crate) use watermark::LateRow;
+pub(crate) use watermark::{LateRow, NotedTimes};
 
 use crate::Error;
 use crate::user_function::service_error;
@@ -33,12 +33,11 @@ use datafusion::error::DataFusionError;
 use delta::Delta;
 use millstream_local_copy::{LocalCopy, Position};
 use millstream_schema::{MisfitCounts, misfit_warning};
-use millstream_task::QueryStatus;
+use millstream_task::{Origins, QueryStatus};
 use operator::latest::ReadTimes;
 use operator::{Event, Operator};
 use std::sync::Arc;
 use store::{Slot, Store, TIMES, number};
-use watermark::Partitions;
 
 /// Numbers of the misfits of inferred schemas. An item is `TOPIC FIELD`.
 const MISFITS: Slot<'static> = Slot::permanent(TIMES, b"m");
@@ -53,7 +52,7 @@ pub(crate) struct Input<'a> {
     pub(crate) rows: &'a RecordBatch,
     /// One flag per row. Only `latest` sources need them.
     pub(crate) tombstones: &'a [bool],
-    /// The record of each row. Only `latest` sources need them.
+    /// The record of each row.
     pub(crate) records: &'a millstream_record::Columns,
     pub(crate) now_ms: i64,
 }
@@ -69,7 +68,7 @@ pub(crate) struct PushOutput {
 pub(crate) struct Dataflow {
     program: Arc<Program>,
     store: Store,
-    partitions: Partitions,
+    origins: Arc<Origins>,
     read_times: ReadTimes,
     /// Changes of the result since the last [`Self::take_changes`].
     pending: Vec<Delta>,
@@ -85,7 +84,7 @@ impl Dataflow {
         Ok(Self {
             program,
             store,
-            partitions: Partitions::default(),
+            origins: Arc::default(),
             read_times: ReadTimes::default(),
             pending: Vec::new(),
             pending_bytes: 0,
@@ -120,17 +119,17 @@ impl Dataflow {
         synced.unwrap_or(Ok(())).map_err(unavailable)
     }
 
-    /// Declares a partition. An idle partition does not hold the watermark back.
+    /// Declares a partition. An idle one does not keep the tombstones of `latest` in the state.
     pub(crate) fn set_idle(&mut self, source: usize, partition: i32, is_idle: bool) {
         self.read_times.set_idle(source, partition, is_idle);
-        if self
-            .program
-            .sources
-            .get(source)
-            .is_some_and(|source| source.event_time.is_some())
-        {
-            self.partitions.set_idle(source, partition, is_idle);
-        }
+    }
+
+    pub(crate) fn set_origins(&mut self, origins: Origins) {
+        self.origins = Arc::new(origins);
+    }
+
+    pub(crate) fn note_times(&self) -> NotedTimes {
+        NotedTimes::of(&self.store)
     }
 
     /// Processes rows. A call that fails changes nothing.
@@ -141,8 +140,9 @@ impl Dataflow {
     pub(crate) fn push(&mut self, input: Input<'_>) -> Result<PushOutput, Error> {
         let source = self.program.sources.get(input.source);
         let has_time = source.is_some_and(|source| source.event_time.is_some());
+        let origins = self.origins.clone();
         let (late, delta) = self.atomically(|program, store| {
-            let (rows, late) = watermark::admit(program, store, input)?;
+            let (rows, late) = watermark::admit(program, store, &origins, input)?;
             let delta = program.run(
                 store,
                 Event::Rows(Input {
@@ -174,10 +174,10 @@ impl Dataflow {
         })
     }
 
-    /// Moves the watermark, closes windows and frees their state. If all partitions are idle, event
-    /// time moves on to `quiet_until_ms`. A call that fails changes nothing.
-    pub(crate) fn advance(&mut self, quiet_until_ms: Option<i64>) -> Result<(), Error> {
-        let time = self.partitions.event_time_ms(&self.store, quiet_until_ms);
+    /// Moves the watermark, closes windows and frees their state. `reached_ms` is the event time of
+    /// the last horizon. A call that fails changes nothing.
+    pub(crate) fn advance(&mut self, reached_ms: Option<i64>) -> Result<(), Error> {
+        let time = watermark::direct_time(&self.store, &self.origins).max(reached_ms);
         let next = time
             .zip(self.program.options.lateness_ms)
             .map(|(time, lateness)| time.saturating_sub(lateness));
@@ -269,9 +269,10 @@ impl Dataflow {
         watermark::get(&self.store)
     }
 
-    /// Highest event time of a partition.
+    /// Highest event time of a partition that is in order.
     pub(crate) fn event_time_ms(&self, source: usize, partition: i32) -> Option<i64> {
         watermark::of_partition(&self.store, source, partition)
+            .filter(|_| self.origins.upstream.is_empty())
     }
 
     pub(crate) fn status(&self) -> QueryStatus {
@@ -279,6 +280,8 @@ impl Dataflow {
         let (failed_rows, row_error) = failed_rows::summary(&self.store);
         QueryStatus {
             watermark: self.watermark_ms().map(watermark::text),
+            watermark_ms: self.watermark_ms(),
+            is_closing: false,
             late_rows: options
                 .lateness_ms
                 .map(|_| watermark::late_rows(&self.store)),

@@ -62,8 +62,18 @@ pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
         (footprint.by_key).retain(|topic| !state.record_inputs.contains(topic));
         footprint.also_by_key.clone_from(&state.table_inputs);
         (footprint.also_by_key).retain(|topic| state.record_inputs.contains(topic));
+        if state.options.lateness_ms.is_some() {
+            footprint.timed_inputs = match state.record_inputs.is_empty() {
+                true => footprint.inputs.clone(),
+                false => state.record_inputs.clone(),
+            };
+        } else if spec.view.is_none() {
+            footprint.origin_inputs.extend(state.record_inputs.clone());
+        }
         let views = state.plain_views.keys();
         footprint.uses = views.map(|view| ObjectId::new(VIEW, view)).collect();
+    } else {
+        footprint.origin_inputs.clone_from(&footprint.inputs);
     }
     for one in &spec.functions {
         footprint.uses.push(ObjectId::new(SQL_FUNCTION, &one.name));

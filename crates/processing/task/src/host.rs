@@ -18,6 +18,7 @@ mod wait;
 
 pub use authors::AuthorRights;
 pub use wait::{Step, Wait};
+pub(crate) use wait::{Upstream, upstream};
 
 use crate::context::Context;
 use crate::repeats::Footprints;
@@ -39,7 +40,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -73,6 +74,7 @@ pub struct Host {
 }
 
 struct Inner {
+    this: Weak<Self>,
     context: Arc<Context>,
     positions: Arc<Positions>,
     fan_out: Arc<fan_out::Shared>,
@@ -111,9 +113,10 @@ impl Host {
         let footprints = Arc::new(Footprints {
             gapless: Mutex::default(),
             kinds: Arc::default(),
-            cache: Mutex::new((store.watch(), Vec::new())),
+            cache: Mutex::new((store.watch(), None)),
         });
-        let inner = Inner {
+        let inner = Arc::new_cyclic(|this| Inner {
+            this: this.clone(),
             fan_out: Arc::new(fan_out::Shared::new(context.clone())),
             context,
             positions,
@@ -124,10 +127,8 @@ impl Host {
             owners: OnceLock::new(),
             reconcile_needed: Arc::default(),
             tasks,
-        };
-        Self {
-            inner: Arc::new(inner),
-        }
+        });
+        Self { inner }
     }
 
     pub(crate) fn context(&self) -> &Context {

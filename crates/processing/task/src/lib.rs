@@ -26,8 +26,10 @@ pub mod keyed;
 mod lake;
 mod notes;
 pub mod object;
+mod origins;
 mod output;
 mod own_headers;
+mod pipeline;
 mod ports;
 mod repeats;
 mod runner;
@@ -58,6 +60,7 @@ pub use lake::object::LakeObjects;
 pub use lake::status::{LakeContent, LakeStatus, LakeTable};
 pub use lake::{LakeErasure, LakeRead, LakeRebuild, LakeSpec, LakeTask, LakeWriter};
 pub use millstream_record::{Failure, Outcome, Output};
+pub use origins::Origins;
 pub use output::partitioner::partition_for_key as partition_of;
 pub use own_headers::keep_own_headers;
 pub use ports::functions::{FunctionReference, FunctionRunner, FunctionUse, OpenFunction, Origin};
@@ -79,12 +82,13 @@ pub use source::{
     SourceReader,
 };
 pub use stateful::{
-    ColumnNames, DiskUsage, InputPartition, MergedBatch, MergedResult, MergedStop, MissingRows,
-    QueryStatus, Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator,
-    StatefulOutput, StatefulPlan, Waiting, WithTimers, committed_state, committed_waiting,
-    stored_shards,
+    ColumnNames, DiskUsage, Horizon, InputPartition, InputTime, MergedBatch, MergedResult,
+    MergedStop, MissingRows, QueryStatus, Rejection, StateSink, StatefulInput, StatefulMode,
+    StatefulOperator, StatefulOutput, StatefulPlan, Waiting, WithTimers, committed_state,
+    committed_waiting, stored_shards,
 };
 pub use status::error_log::LoggedError;
+pub use status::held::Held;
 pub use status::report::Report;
 pub use status::{Counts, DeploymentStatus, LastError, Notice, State, TaskStatus};
 pub use test_clock::{Round, TestClock};

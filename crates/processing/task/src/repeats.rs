@@ -8,6 +8,7 @@ use crate::input::tombstones::TombstoneWatch;
 use crate::notes::Notes;
 use crate::object::{Footprint, RepeatFlow, Repeats};
 use crate::output::handle::TaskHandle;
+use crate::pipeline::Pipeline;
 use crate::{Deployment, DeploymentKind, Error, Kind, Output, Report};
 use millstream_record::Columns;
 use millstream_types::{Offset, TopicPartition};
@@ -27,10 +28,13 @@ pub const MISSED_HEADER: &str = "millstream.missed";
 /// Follows the name of an output in the note with the time at which it last missed a repeat.
 pub(crate) const STALE_NOTE: &str = "/stale/warnings";
 
-/// The footprints of all stored deployments, which are parsed only while a snapshot needs them.
+/// The stored deployments, and the pipeline of those that were last seen.
+type PipelineCache = (watch::Receiver<Vec<Deployment>>, Option<Arc<Pipeline>>);
+
+/// The footprints of all stored deployments, which are parsed only when a task needs them.
 pub(crate) struct Footprints {
     pub kinds: Arc<Mutex<BTreeMap<DeploymentKind, Arc<dyn Kind>>>>,
-    pub cache: Mutex<(watch::Receiver<Vec<Deployment>>, Vec<Footprint>)>,
+    pub cache: Mutex<PipelineCache>,
     /// For each partition, the offsets from its last gap to the end of the search for gaps.
     pub gapless: Mutex<BTreeMap<TopicPartition, Arc<AsyncMutex<Range<Offset>>>>>,
 }
@@ -233,19 +237,25 @@ impl TaskHandle {
 }
 
 impl Footprints {
+    /// Returns the graph of the deployments that are stored now.
+    pub fn pipeline(&self) -> Arc<Pipeline> {
+        let mut cache = self.cache.lock();
+        let (stored, pipeline) = &mut *cache;
+        let stored = stored.borrow_and_update();
+        if let Some(current) = pipeline.as_ref().filter(|_| !stored.has_changed()) {
+            return current.clone();
+        }
+        let kinds = self.kinds.lock().clone();
+        let parse = |one: &Deployment| Some(kinds.get(&one.key.kind)?.footprint(one));
+        let updated = pipeline.take().unwrap_or_default().updated(&stored, parse);
+        pipeline.insert(Arc::new(updated)).clone()
+    }
+
     /// Returns the outputs to which a step passes repeats.
     pub fn passed_to(&self, own: &Footprint, topics: &dyn crate::Topics) -> Vec<String> {
-        let kinds = self.kinds.lock().clone();
-        let mut cache = self.cache.lock();
-        let (stored, footprints) = &mut *cache;
-        let stored = stored.borrow_and_update();
-        if stored.has_changed() || footprints.is_empty() {
-            let of = |one: &Deployment| Some(kinds.get(&one.key.kind)?.footprint(one));
-            *footprints = stored.iter().filter_map(of).collect();
-        }
-        drop(stored);
+        let pipeline = self.pipeline();
         let flow = RepeatFlow {
-            footprints: footprints.iter().collect(),
+            footprints: pipeline.footprints().collect(),
             is_compacted: &|name| topics.topic(name).is_some_and(|it| it.is_compacted()),
         };
         flow.passed_to(own)

@@ -42,6 +42,7 @@ const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_secs(320);
 
 /// One run of a generation of a deployment.
 pub(crate) struct Runner {
+    pub host: crate::Host,
     pub context: Arc<Context>,
     pub positions: Arc<Positions>,
     pub lanes: Arc<Lanes>,

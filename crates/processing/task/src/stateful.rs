@@ -8,16 +8,20 @@
 //! State that outgrows the memory moves to a local copy of the changelog. A new run then reads only
 //! the records that the copy lacks.
 
+mod activity;
 mod bisect;
 pub(crate) mod changelog;
 mod column_names;
 mod cursors;
 mod function;
+mod horizon;
 mod merged;
 mod misses;
 mod on_disk;
 mod order;
 mod outputs;
+mod rest;
+mod rounds;
 mod run;
 mod shards;
 mod skip;
@@ -29,13 +33,14 @@ mod whole;
 
 pub use changelog::{MissingRows, committed_state, stored_shards};
 pub use column_names::ColumnNames;
+pub use horizon::Horizon;
 pub use merged::{MergedBatch, MergedResult, MergedStop, WithTimers};
 pub(crate) use skip::{accept_loss, skip_records};
 pub use waiting::{Waiting, committed_waiting};
 
 use crate::commit::pending::{ErrorScope, error_scope};
 use crate::context::Halt;
-use crate::{Error, ErrorPolicy, Failure, Outcome, StartAt, TopicView};
+use crate::{Error, ErrorPolicy, Failure, Origins, Outcome, StartAt, TopicView};
 use async_trait::async_trait;
 use millstream_local_copy::Position;
 use millstream_record::Columns;
@@ -46,11 +51,11 @@ use std::path::Path;
 use std::time::Duration;
 
 /// A partition of one of the inputs of a plan.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct InputPartition {
     /// Index into [`StatefulPlan::inputs`].
     pub input: usize,
-    /// Partition index.
+    /// Partition index. That of an origin upstream is negative; see [`Origins`].
     pub partition: i32,
 }
 
@@ -130,7 +135,17 @@ pub trait StatefulOperator: Send {
     }
 
     /// Declares a partition before its first records, and reports when it becomes idle or active.
-    fn set_idle(&mut self, partition: InputPartition, is_idle: bool);
+    /// Records for it can still be upstream, so event time must not depend on this.
+    fn set_idle(&mut self, _partition: InputPartition, _is_idle: bool) {}
+
+    /// Called before the first records of an attempt and at each change, if an input has a time.
+    fn set_origins(&mut self, _origins: Origins) {}
+
+    /// Remembers the highest event time of each origin for [`Self::pass_horizon`].
+    fn note_times(&mut self) {}
+
+    /// Moves event time to the lowest noted time of the active origins.
+    fn pass_horizon(&mut self, _horizon: &Horizon) {}
 
     /// Returns the event time that a partition has reached. The task prefers the partition that is
     /// furthest behind, so that windows close early and the state stays small.
@@ -192,8 +207,7 @@ pub trait StatefulOperator: Send {
 
     /// Describes the records that wait for their timers at the last [`Self::flush`], if the operator
     /// holds back those of its only input partition. Such a timer returns its record, with the
-    /// offset. [`MergedBatch::caught_up_at`] then also covers the records that an open transaction
-    /// hides.
+    /// offset.
     fn waiting(&self) -> Option<Waiting> {
         None
     }
@@ -248,6 +262,11 @@ pub struct DiskUsage {
 pub struct QueryStatus {
     /// Event time before which rows are late, in the form of RFC 3339.
     pub watermark: Option<String>,
+    /// The watermark in milliseconds. In a deployment's status, its results are committed.
+    pub watermark_ms: Option<i64>,
+    /// Set if the watermark is short of its target, because many windows close in several commits.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_closing: bool,
     /// Number of rows that were left out for their event time; `None` without a lateness.
     pub late_rows: Option<u64>,
     /// Their share of all rows of the inputs with an event time.
@@ -278,6 +297,27 @@ pub struct StatefulInput {
     /// Set if the records are changes of a table. A task without state reads a table from its
     /// start.
     pub is_table: bool,
+    /// Effect of the input on the operator's time.
+    pub time: InputTime,
+}
+
+/// Effect of an input on the time of its operator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum InputTime {
+    /// The time does not wait for the input.
+    None,
+    /// Timers follow the node's clock, and wait for the records from before they were due.
+    Clock,
+    /// The records have event times.
+    Event,
+    /// The event time is the watermark of the query that writes the topic.
+    Writer,
+}
+
+impl InputTime {
+    const fn is_event_time(self) -> bool {
+        matches!(self, Self::Event | Self::Writer)
+    }
 }
 
 /// Output topic of a stateful task, with the properties for its creation.
@@ -332,6 +372,8 @@ pub struct StatefulPlan {
     pub commit_interval: Option<Duration>,
     /// Time without records after which a partition is idle.
     pub idle_timeout: Duration,
+    /// Set if event time moves with the node's clock while all origins are idle.
+    pub follows_clock: bool,
     /// Identifies the format and meaning of the state. State with another fingerprint is never
     /// restored.
     pub fingerprint: String,
@@ -361,6 +403,34 @@ fn no_operator() -> Factory {
 impl StatefulPlan {
     pub(crate) const fn is_function(&self) -> bool {
         matches!(self.mode, StatefulMode::Function { .. })
+    }
+
+    fn reads(&self, time: InputTime) -> bool {
+        self.inputs.iter().any(|input| input.time == time)
+    }
+
+    fn has_event_time(&self) -> bool {
+        self.inputs.iter().any(|input| input.time.is_event_time())
+    }
+
+    const fn has_timers(&self) -> bool {
+        matches!(
+            self.mode,
+            StatefulMode::Function {
+                has_timers: true,
+                ..
+            }
+        )
+    }
+
+    fn has_time(&self) -> bool {
+        self.has_timers() || self.has_event_time()
+    }
+
+    /// Returns the topics for which the time waits.
+    fn timed_topics(&self) -> Vec<String> {
+        let timed = self.inputs.iter().filter(|it| it.time != InputTime::None);
+        timed.map(|input| input.topic.clone()).collect()
     }
 
     /// Returns whether changes of tables and other records are ordered by their timestamps.

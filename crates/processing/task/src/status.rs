@@ -1,6 +1,7 @@
 //! Status of deployments and their tasks.
 
 pub(crate) mod error_log;
+pub(crate) mod held;
 pub(crate) mod hidden;
 pub(crate) mod instruments;
 pub(crate) mod report;
@@ -189,6 +190,20 @@ pub struct TaskStatus {
     /// Offset at which the task ends, if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<Offset>,
+    /// Topic of the task's lane.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) output: Option<String>,
+    /// Set if the input has an event time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) time: Option<TimeProgress>,
+}
+
+/// The part of an input partition that the committed watermark of a task accounts for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TimeProgress {
+    pub offset: Offset,
+    /// Watermark of the input's writer, if the task follows it.
+    pub watermark_ms: Option<i64>,
 }
 
 impl TaskStatus {
@@ -297,6 +312,9 @@ pub struct DeploymentStatus {
     /// Records that a delay held at its last commit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<crate::Waiting>,
+    /// Writer upstream for which its windows, timers or first lookups wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held: Option<crate::Held>,
     /// Status of each task.
     pub tasks: Vec<TaskStatus>,
 }
@@ -354,6 +372,7 @@ impl DeploymentStatus {
         self.disk_bytes = sum([self.disk_bytes, shard.disk_bytes]);
         self.disk_reads = sum([self.disk_reads, shard.disk_reads]);
         self.stored_time = self.stored_time.max(shard.stored_time);
+        self.held = self.held.take().or(shard.held);
         let restores = [self.restore_percent, shard.restore_percent];
         self.restore_percent = restores.into_iter().flatten().min();
         // There can be more shards than partitions.
@@ -423,6 +442,8 @@ impl Progress {
             caught_up: false,
             backlog_end: None,
             limit: None,
+            output: None,
+            time: None,
         };
         Self {
             status: Mutex::new(status),
@@ -552,6 +573,7 @@ impl StatusBoard {
             progress: None,
             lake: None,
             waiting: None,
+            held: None,
             tasks: Vec::new(),
         };
         Self {
@@ -652,6 +674,7 @@ impl StatusBoard {
         for task in &mut status.tasks {
             task.state = task.state.in_run(status.state);
         }
+        status.held.take_if(|_| status.state != State::Running);
         status.last_error = self.errors.last();
         status.caught_up = matches!(status.state, State::Running | State::Finished)
             && !status.recomputing
@@ -668,7 +691,7 @@ impl StatusBoard {
 }
 
 /// Returns the most severe state.
-fn most_severe(states: impl Iterator<Item = State>) -> Option<State> {
+pub(crate) fn most_severe(states: impl Iterator<Item = State>) -> Option<State> {
     states.max_by_key(|state| match state {
         State::Finished => 0,
         State::Paused => 1,

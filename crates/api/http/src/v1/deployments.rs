@@ -446,8 +446,11 @@ async fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> 
     rows
 }
 
-/// Removes the texts that can quote records, unless the caller may read these records.
+/// Removes the names that the caller may not see, and the texts that can quote such records.
 fn shown(caller: &Caller, stored: &Deployment, mut status: DeploymentStatus) -> DeploymentStatus {
+    if let Some(held) = &mut status.held {
+        held.writer.take_if(|writer| !caller.may_list_id(writer));
+    }
     if caller.may_see(stored) {
         return status;
     }
@@ -473,7 +476,9 @@ fn author(stored: &Deployment) -> Option<&str> {
 }
 
 fn row(stored: &Deployment, status: &DeploymentStatus) -> Value {
+    let held = status.held.as_ref().map(|held| format!("it {held}"));
     let mut warnings = status.task_warnings();
+    warnings.extend(held.as_deref());
     let of_source = status.progress.iter().flat_map(|it| &it.warnings);
     warnings.extend(of_source.map(String::as_str));
     json!({

@@ -127,12 +127,10 @@ async fn without_plain_views(
 /// Returns all deployments except the writers of Iceberg tables, on which no other depends.
 fn steps(node: &Node, name: impl Fn(&Object) -> Option<String>) -> Vec<Step> {
     let step = |one: &Arc<Object>| {
-        let footprint = &one.footprint;
+        let key = (one.key.clone()).filter(|key| !key.kind.is_part_of_topic())?;
         Some(Step {
-            key: (one.key.clone()).filter(|key| !key.kind.is_part_of_topic())?,
             name: name(one),
-            reads: footprint.inputs.clone(),
-            writes: [footprint.all_outputs(), footprint.dead_letters.clone()].concat(),
+            ..Step::new(key, &one.footprint)
         })
     };
     node.access.graph().objects().filter_map(step).collect()

@@ -101,7 +101,12 @@ impl Holder {
             } else {
                 *timestamp
             };
-            if !self.fire(appended.min(pass.now), pass).await? {
+            // A writer that is behind can still cancel a record that is due.
+            let reached = match appended < batch.backlog_from {
+                true => appended,
+                false => batch.caught_up_at.0,
+            };
+            if !self.fire(reached.min(pass.now), pass).await? {
                 break;
             }
             self.accept(records, index, appended, pass)?;
@@ -292,8 +297,6 @@ impl StatefulOperator for Holder {
         let checked = checked.and_then(|()| self.delays.check_input(&self.name));
         checked.map_err(until_resumed)
     }
-
-    fn set_idle(&mut self, _: InputPartition, _: bool) {}
 
     /// On disk, the copy has half of the memory.
     fn is_full(&self) -> bool {

@@ -12,8 +12,8 @@ use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_schema::MemorySchemas;
 use millstream_task::{
-    Deployment, DeploymentSpec, ErrorPolicy, InputPartition, MergedBatch, MergedStop, Rejection,
-    StatefulOperator,
+    Deployment, DeploymentSpec, ErrorPolicy, Horizon, InputPartition, MergedBatch, MergedStop,
+    Rejection, StatefulOperator,
 };
 use millstream_task_memory::MemoryTopics;
 use millstream_telemetry::Metrics;
@@ -181,9 +181,7 @@ impl Run {
             return Err(stop(format!("table {name}: {reason}")));
         }
         if let Some(records) = &trial.records {
-            self.operator.set_idle(INPUT, false);
             self.records(records).await?;
-            self.operator.set_idle(INPUT, true);
         }
         self.advance(self.now.0.saturating_add_unsigned(trial.advance_ms))
             .await
@@ -209,7 +207,13 @@ impl Run {
 
     /// Moves the clock, and fires the timers on the way.
     async fn advance(&mut self, to: i64) -> Result<(), Error> {
+        self.operator.note_times();
         loop {
+            self.operator.pass_horizon(&Horizon {
+                clock: self.now,
+                active: Vec::new(),
+                watermarks: BTreeMap::new(),
+            });
             let (_, has_fired) = self.call(&MergedBatch::empty(self.now)).await?;
             if has_fired {
                 continue;

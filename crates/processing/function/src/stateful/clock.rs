@@ -1,15 +1,16 @@
 //! The time of a function, and that of each of its records.
 //!
-//! Event time follows the slowest partition that is not idle. While all partitions are idle, it
+//! Event time follows the slowest origin that is not idle. While all origins are idle, it
 //! continues from the highest timestamp at the speed of the node's clock, so that the last timers
 //! fire. The wall clock follows the timestamps of a backlog, and otherwise the node's clock.
 //!
 //! The time of a record's own key depends only on its partition, so that it is the same whatever
-//! the size of the batches and the progress of the other partitions.
+//! the size of the batches and the progress of the other partitions. Behind a writer, a partition
+//! is not in order: a key then has the time of its record, and only horizons move that of all keys.
 
 use crate::{StateSpec, Time};
 use millstream_task::object::STORED_TIME_AHEAD_MS_MAX;
-use millstream_task::{InputPartition, MergedBatch};
+use millstream_task::{InputPartition, MergedBatch, Origins};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ const AHEAD_MS_MAX: i64 = 86_400_000;
 pub(super) struct Clock {
     /// The watermark or the wall clock. Timers and expiries are due up to here.
     pub time: Option<i64>,
-    /// Highest timestamp by topic and partition. A producer whose clock is fast cannot move it
+    /// Highest timestamp by topic and origin. A producer whose clock is fast cannot move it
     /// beyond the node's clock.
     highest: BTreeMap<String, BTreeMap<i32, i64>>,
     /// Time of the node's clock at the last record.
@@ -34,8 +35,7 @@ pub(super) struct Reading<'a> {
     pub options: &'a StateSpec,
     /// Names of the input topics.
     pub topics: &'a [String],
-    /// Partitions that are not idle.
-    pub active: &'a [InputPartition],
+    pub origins: &'a Origins,
     /// Time of the node's clock.
     pub now: i64,
 }
@@ -61,11 +61,8 @@ impl Clock {
         let reached = match reading.options.time {
             Time::WallClock => Some(batch.caught_up_at.0.min(reading.now)).filter(|at| *at >= 0),
             Time::Event if batch.records.is_empty() => {
-                let idle_ms = reading.now.saturating_sub(self.last_record_at);
-                let highest = self.highest.values().flat_map(BTreeMap::values).max();
-                self.slowest(reading)
-                    .unwrap_or(highest.map(|highest| highest.saturating_add(idle_ms)))
-                    .map(|time| time.saturating_sub_unsigned(reading.options.watermark_delay_ms))
+                let slowest = self.slowest(reading, &reading.origins.direct).flatten();
+                slowest.map(|time| time.saturating_sub_unsigned(reading.options.watermark_delay_ms))
             }
             Time::Event => None,
         };
@@ -73,6 +70,15 @@ impl Clock {
         if !batch.records.is_empty() {
             self.last_record_at = reading.now;
         }
+    }
+
+    /// Returns the watermark after a horizon at whose start this clock was noted.
+    pub fn at_horizon(&self, reading: &Reading<'_>, active: &[InputPartition]) -> Option<i64> {
+        let idle_ms = reading.now.saturating_sub(self.last_record_at);
+        let highest = self.highest.values().flat_map(BTreeMap::values).max();
+        self.slowest(reading, active)
+            .unwrap_or(highest.map(|highest| highest.saturating_add(idle_ms)))
+            .map(|time| time.saturating_sub_unsigned(reading.options.watermark_delay_ms))
     }
 
     /// Follows a node's clock that was set back. New timers would otherwise fire at once or late.
@@ -91,9 +97,14 @@ impl Clock {
     pub fn pass(&mut self, reading: &Reading<'_>, batch: &MergedBatch) -> Times {
         let is_event_time = reading.options.time == Time::Event;
         let start = self.time.unwrap_or(i64::MIN);
-        let mut own = self.observe(reading, batch);
-        let (mut lowest, delay_ms) = if is_event_time {
-            let slowest = self.slowest(reading);
+        let mut own = match reading.origins.has_writers {
+            true => self.observe_origins(reading, batch),
+            false => self.observe(reading, batch),
+        };
+        let (mut lowest, delay_ms) = if reading.origins.has_writers {
+            (i64::MIN, 0)
+        } else if is_event_time {
+            let slowest = self.slowest(reading, &reading.origins.direct);
             let slowest = slowest.map_or(i64::MAX, |time| time.unwrap_or(i64::MIN));
             (slowest, reading.options.watermark_delay_ms)
         } else {
@@ -138,14 +149,31 @@ impl Clock {
         each
     }
 
-    /// Returns the highest timestamp of the slowest active partition, if one is active.
-    fn slowest(&self, reading: &Reading<'_>) -> Option<Option<i64>> {
-        let active = reading.active.iter();
-        active.map(|id| self.highest_of(reading, *id)).min()
+    /// Notes the highest timestamp of each origin, and returns the timestamps of the records.
+    fn observe_origins(&mut self, reading: &Reading<'_>, batch: &MergedBatch) -> Vec<i64> {
+        let times = batch.records.timestamps.iter();
+        let times = Vec::from_iter(times.map(|time| reading.now.min(*time)));
+        let mut highest = BTreeMap::new();
+        for (at, time) in times.iter().enumerate() {
+            let origin = reading.origins.of(batch.partition(at), &batch.records, at);
+            let known = || self.highest_of(reading, origin).unwrap_or(i64::MIN);
+            let highest = highest.entry(origin).or_insert_with(known);
+            *highest = (*time).max(*highest);
+        }
+        for (origin, time) in highest {
+            let topic = self.highest.entry(reading.topics[origin.input].clone());
+            topic.or_default().insert(origin.partition, time);
+        }
+        times
+    }
+
+    /// Returns the highest timestamp of the slowest of these origins, if there are any.
+    fn slowest(&self, reading: &Reading<'_>, origins: &[InputPartition]) -> Option<Option<i64>> {
+        origins.iter().map(|id| self.highest_of(reading, *id)).min()
     }
 
     fn highest_of(&self, reading: &Reading<'_>, id: InputPartition) -> Option<i64> {
-        let topic = self.highest.get(&reading.topics[id.input])?;
+        let topic = self.highest.get(reading.topics.get(id.input)?)?;
         topic.get(&id.partition).copied()
     }
 }
@@ -189,11 +217,18 @@ mod tests {
         let reading = Reading {
             options: &options,
             topics: &["in".to_owned()],
-            active,
+            origins: &Origins {
+                direct: vec![id(0), id(1)],
+                ..Origins::default()
+            },
             now,
         };
         clock.begin(&reading, batch);
-        clock.pass(&reading, batch)
+        let times = clock.pass(&reading, batch);
+        if time == Time::Event {
+            clock.time = clock.time.max(clock.at_horizon(&reading, active));
+        }
+        times
     }
 
     #[test]
@@ -228,6 +263,27 @@ mod tests {
     }
 
     #[test]
+    fn behind_a_writer_a_record_moves_only_the_time_of_its_key() {
+        for time in [Time::WallClock, Time::Event] {
+            let reading = Reading {
+                options: &StateSpec {
+                    time,
+                    ..StateSpec::default()
+                },
+                topics: &["in".to_owned()],
+                origins: &Origins {
+                    has_writers: true,
+                    ..Origins::default()
+                },
+                now: 100_000,
+            };
+            let times = Clock::default().pass(&reading, &batch(NEVER, &[(0, 90_000), (0, 20)]));
+            assert_eq!(times.own, [90_000, 20]);
+            assert_eq!(times.all, [NEVER; 2]);
+        }
+    }
+
+    #[test]
     fn a_time_in_the_future_returns_to_the_nodes_clock() {
         for time in [Time::WallClock, Time::Event] {
             let options = StateSpec {
@@ -244,11 +300,14 @@ mod tests {
                 let reading = Reading {
                     options: &options,
                     topics: &[],
-                    active: &[],
+                    origins: &Origins::default(),
                     now,
                 };
                 clock.begin(&reading, &MergedBatch::empty(TimestampMs(now)));
-                assert_eq!(clock.time, Some(now));
+                let idle = clock
+                    .at_horizon(&reading, &[])
+                    .filter(|_| time == Time::Event);
+                assert_eq!(clock.time.max(idle), Some(now));
             }
         }
     }

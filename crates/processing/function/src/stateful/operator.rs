@@ -3,7 +3,7 @@
 
 mod calls;
 
-use super::clock::Reading;
+use super::clock::{Clock, Reading};
 use super::tables::Tables;
 use super::{KeyState, Layout, STATE, SUMMARY, Summary};
 use crate::{Caller, FunctionSpec, Input, Ports, StateSpec, Time};
@@ -13,8 +13,8 @@ use millstream_local_copy::Position;
 use millstream_record::{Columns, Outcome};
 use millstream_task::keyed::{DEADLINE, Disk, Entry, Index, Store, unreadable};
 use millstream_task::{
-    Deployment, DiskUsage, Error, InputPartition, MergedBatch, MergedResult, OperatorError,
-    Rejection, StateSink, StatefulOperator,
+    Deployment, DiskUsage, Error, Horizon, InputPartition, MergedBatch, MergedResult,
+    OperatorError, Origins, Rejection, StateSink, StatefulOperator,
 };
 use millstream_types::{ErrorKind, TimestampMs, TopicId};
 use millstream_wasm::{Call, Processed};
@@ -44,8 +44,9 @@ pub(crate) struct StatefulFunction {
     disk: Option<Disk>,
     /// Entries of the open transaction, which the disk gets after the commit.
     flushed: Vec<Entry>,
-    /// Input partitions that are not idle.
-    active: Vec<InputPartition>,
+    origins: Origins,
+    /// The clock at the start of the task's round.
+    noted: Clock,
     /// Number of records for the next attempt. It shrinks after a batch with too many timers.
     prefix_max: usize,
     summary: Summary,
@@ -82,7 +83,8 @@ impl StatefulFunction {
             tables,
             disk: None,
             flushed: Vec::new(),
-            active: Vec::new(),
+            origins: Origins::default(),
+            noted: Clock::default(),
             prefix_max: usize::MAX,
             summary: Summary::default(),
             committed: Summary::default(),
@@ -97,7 +99,7 @@ impl StatefulFunction {
         Reading {
             options: &self.options,
             topics: &self.spec.inputs,
-            active: &self.active,
+            origins: &self.origins,
             now: now.0,
         }
     }
@@ -263,7 +265,7 @@ impl StatefulOperator for StatefulFunction {
 
     fn start(&mut self, now: TimestampMs) -> Result<(), Error> {
         self.summary = self.committed.clone();
-        self.active.clear();
+        self.noted = Clock::default();
         let StateSpec { key_by, time, .. } = self.options.clone();
         if !self.spec.has_state() || key_by != self.summary.key_by || time != self.summary.time {
             if self.summary.keys > 0 {
@@ -286,10 +288,20 @@ impl StatefulOperator for StatefulFunction {
         Ok(())
     }
 
-    fn set_idle(&mut self, partition: InputPartition, is_idle: bool) {
-        self.active.retain(|active| *active != partition);
-        if !is_idle && partition.input < self.input_ids.len() {
-            self.active.push(partition);
+    fn set_origins(&mut self, origins: Origins) {
+        self.origins = origins;
+    }
+
+    fn note_times(&mut self) {
+        self.noted = self.summary.clock.clone();
+    }
+
+    fn pass_horizon(&mut self, horizon: &Horizon) {
+        if self.is_event_time() {
+            let reached = self
+                .noted
+                .at_horizon(&self.reading(horizon.clock), &horizon.active);
+            self.summary.clock.time = self.summary.clock.time.max(reached);
         }
     }
 

@@ -74,6 +74,8 @@ pub(crate) struct Source {
     pub(crate) projection: Vec<usize>,
     /// Set for `latest(topic)`.
     pub(crate) is_latest: bool,
+    /// Set if its time is the watermark of the query that writes the topic.
+    pub(crate) follows_writer: bool,
     pub(super) event_time: Option<Expression>,
 }
 

@@ -1,18 +1,18 @@
-//! Event time of partitions, the watermark of a view, and late rows.
+//! Event time of origins, the watermark of a view, and late rows.
 //!
-//! The watermark is the event time of the slowest partition that is not idle, minus the allowed
+//! The watermark is the event time of the slowest origin that is not idle, minus the allowed
 //! lateness. Rows before it never reach an operator, so operators can drop the state that only such
 //! rows would need.
 
 use super::delta::Expression;
 use super::expiry::milliseconds;
 use super::store::{Slot, Store, TIMES, number};
-use super::{Input, Program};
+use super::{Input, Program, Source};
 use arrow::array::{BooleanArray, Int64Array, RecordBatch};
 use arrow::compute::filter_record_batch;
 use chrono::{DateTime, SecondsFormat};
 use datafusion::common::Result;
-use millstream_task::Bisection;
+use millstream_task::{Bisection, Horizon, InputPartition, InputTime, Origins};
 use std::collections::BTreeMap;
 
 const WATERMARK: Slot<'static> = Slot::permanent(TIMES, b"w");
@@ -27,27 +27,61 @@ pub(crate) struct LateRow {
     pub(crate) reason: String,
 }
 
-/// Idle flags of the partitions that have an event time, by source and partition.
+impl Source {
+    pub(crate) const fn time(&self) -> InputTime {
+        match self.event_time {
+            _ if self.follows_writer => InputTime::Writer,
+            Some(_) => InputTime::Event,
+            None => InputTime::None,
+        }
+    }
+}
+
+/// The highest event time of each origin at the start of a round, by its item in the store.
 #[derive(Default)]
-pub(super) struct Partitions(BTreeMap<(usize, i32), bool>);
+pub(crate) struct NotedTimes(BTreeMap<Vec<u8>, i64>);
 
-impl Partitions {
-    pub(super) fn set_idle(&mut self, source: usize, partition: i32, is_idle: bool) {
-        self.0.insert((source, partition), is_idle);
+impl NotedTimes {
+    pub(super) fn of(store: &Store) -> Self {
+        let mut panes = store.panes_of_times();
+        let bucket = panes.find_map(|(_, pane)| pane.bucket(PARTITIONS.key));
+        let times = bucket.into_iter().flat_map(|bucket| bucket.iter());
+        Self(
+            times
+                .map(|(item, time)| (item.to_vec(), number(time)))
+                .collect(),
+        )
     }
 
-    /// Returns the time of the slowest active partition, or the highest time if all partitions are
-    /// idle.
-    pub(super) fn event_time_ms(&self, store: &Store, quiet_until_ms: Option<i64>) -> Option<i64> {
-        let time = |(source, partition): &(usize, i32)| of_partition(store, *source, *partition);
-        let slowest = self
-            .0
-            .iter()
-            .filter(|(_, is_idle)| !**is_idle)
-            .map(|(id, _)| time(id))
-            .min();
-        slowest.unwrap_or_else(|| Some(self.0.keys().filter_map(time).max()?).max(quiet_until_ms))
+    /// Returns the event time after the round: that of the slowest active origin or writer. If all
+    /// are idle, it is the highest time, or the horizon's clock if the view follows that.
+    pub(crate) fn reached(
+        &self,
+        program: &Program,
+        horizon: &Horizon,
+        follows_clock: bool,
+    ) -> Option<i64> {
+        let lateness_ms = program.options.lateness_ms?;
+        let of_origins = horizon.active.iter().map(|origin| {
+            self.0
+                .get(&item(origin.input, origin.partition)[..])
+                .copied()
+        });
+        let following = (0..program.sources.len()).filter(|at| program.sources[*at].follows_writer);
+        // A writer has no rows before its watermark, so the lateness does not apply to it.
+        let of_writers =
+            following.map(|at| Some(horizon.watermarks.get(&at)?.saturating_add(lateness_ms)));
+        let clock = follows_clock.then_some(horizon.clock.0);
+        let slowest = of_origins.chain(of_writers).min();
+        slowest.unwrap_or_else(|| Some(*self.0.values().max()?).max(clock))
     }
+}
+
+/// Returns the event time that needs no horizon, because all partitions have reached it in order.
+pub(super) fn direct_time(store: &Store, origins: &Origins) -> Option<i64> {
+    let all = origins.direct.iter();
+    all.map(|id| of_partition(store, id.input, id.partition))
+        .min()?
 }
 
 pub(super) fn get(store: &Store) -> Option<i64> {
@@ -72,10 +106,11 @@ pub(super) fn of_partition(store: &Store, source: usize, partition: i32) -> Opti
 }
 
 /// Separates the rows that are on time from the others, and moves the event time of their
-/// partition.
+/// origins.
 pub(super) fn admit(
     program: &Program,
     store: &mut Store,
+    origins: &Origins,
     input: Input<'_>,
 ) -> Result<(RecordBatch, Vec<LateRow>)> {
     let Some(event_time) = program
@@ -87,7 +122,11 @@ pub(super) fn admit(
     };
     let from = get(store).unwrap_or(i64::MIN);
     let to = input.now_ms.saturating_add(program.options.future_ms_max);
-    let mut highest = None;
+    let partition = InputPartition {
+        input: input.source,
+        partition: input.partition,
+    };
+    let mut highest = BTreeMap::new();
     let mut late = Vec::new();
     for (row, time) in (0..).zip(&event_times(event_time, input.rows)) {
         let reason = match time {
@@ -109,20 +148,23 @@ pub(super) fn admit(
             Some(time) => {
                 // A producer whose clock is fast must not make the rows of all other producers
                 // late.
-                highest = highest.max(Some(time.min(input.now_ms)));
+                let time = time.min(input.now_ms);
+                let origin = origins.of(partition, input.records, row as usize);
+                let highest = highest.entry(origin.partition).or_insert(time);
+                *highest = time.max(*highest);
                 continue;
             }
         };
         late.push(LateRow { row, reason });
     }
-    if let Some(time) =
-        highest.filter(|_| highest > of_partition(store, input.source, input.partition))
-    {
-        store.set(
-            PARTITIONS,
-            &item(input.source, input.partition),
-            Some(&time.to_le_bytes()),
-        );
+    for (origin, time) in highest {
+        if Some(time) > of_partition(store, input.source, origin) {
+            store.set(
+                PARTITIONS,
+                &item(input.source, origin),
+                Some(&time.to_le_bytes()),
+            );
+        }
     }
     if late.is_empty() {
         return Ok((input.rows.clone(), late));

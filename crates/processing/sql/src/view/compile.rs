@@ -270,6 +270,7 @@ impl Engine {
         let input = |source: &dataflow::Source| StatefulInput {
             topic: source.topic.clone(),
             is_table: source.is_latest,
+            time: source.time(),
         };
         let late = spec.late_topic.clone().map(|topic| StatefulOutput {
             topic,
@@ -292,6 +293,7 @@ impl Engine {
             dead_letter_topic: spec.dead_letter_topic(),
             commit_interval: spec.commit_interval_ms.map(Duration::from_millis),
             idle_timeout: Duration::from_millis(options.idle_timeout_ms.unsigned_abs()),
+            follows_clock: options.follows_clock,
             fingerprint: serde_json::json!([definition, program.fingerprint()]).to_string(),
             definition: serde_json::json!([definition, stored.schema_ids]).to_string(),
             names: spec.column_names(&program),

@@ -3,7 +3,7 @@
 use super::encoding::{RowEncoder, key_rows};
 use super::input_rows::InputRows;
 use super::late;
-use crate::dataflow::{Changes, Dataflow, Input, Program, Source, unavailable};
+use crate::dataflow::{Changes, Dataflow, Input, NotedTimes, Program, Source, unavailable};
 use crate::stream::rekey;
 use crate::topic::source_columns::{SourceColumns, read_columns};
 use crate::{Error, StreamSpec};
@@ -13,8 +13,8 @@ use millstream_local_copy::{Limits, LocalCopy, Position};
 use millstream_record::Columns;
 use millstream_schema::{SchemaLookup, key_subject};
 use millstream_task::{
-    DiskUsage, Error as TaskError, InputPartition, Outcome, Output, QueryStatus, Rejection,
-    StateSink, StatefulOperator,
+    DiskUsage, Error as TaskError, Horizon, InputPartition, Origins, Outcome, Output, QueryStatus,
+    Rejection, StateSink, StatefulOperator,
 };
 use millstream_types::{ErrorKind, TimestampMs};
 use std::path::Path;
@@ -43,6 +43,9 @@ pub(super) struct DataflowOperator {
     memory_bytes_max: usize,
     /// Error of a write to the copy, which the next flush returns.
     copy_error: Option<Error>,
+    noted: NotedTimes,
+    /// Event time of the horizons that this attempt has passed.
+    reached_ms: Option<i64>,
 }
 
 impl DataflowOperator {
@@ -69,6 +72,8 @@ impl DataflowOperator {
             source_columns,
             memory_bytes_max: program.state_bytes_max(),
             copy_error: None,
+            noted: NotedTimes::default(),
+            reached_ms: None,
             dataflow: Dataflow::new(program.clone())?,
             spec,
             program,
@@ -178,6 +183,21 @@ impl StatefulOperator for DataflowOperator {
             .set_idle(partition.input, partition.partition, is_idle);
     }
 
+    fn set_origins(&mut self, origins: Origins) {
+        self.dataflow.set_origins(origins);
+    }
+
+    fn note_times(&mut self) {
+        self.noted = self.dataflow.note_times();
+    }
+
+    fn pass_horizon(&mut self, horizon: &Horizon) {
+        let state = self.spec.state.as_ref();
+        let follows_clock = state.is_some_and(|state| state.options.follows_clock);
+        let reached_ms = self.noted.reached(&self.program, horizon, follows_clock);
+        self.reached_ms = self.reached_ms.max(reached_ms);
+    }
+
     fn event_time(&self, partition: InputPartition) -> Option<i64> {
         self.dataflow
             .event_time_ms(partition.input, partition.partition)
@@ -239,13 +259,8 @@ impl StatefulOperator for DataflowOperator {
     ) -> Result<Columns, TaskError> {
         self.fatal_error.clone().map_or(Ok(()), Err)?;
         self.copy_error.take().map_or(Ok(()), Err)?;
-        let follows_clock = self
-            .spec
-            .state
-            .as_ref()
-            .is_some_and(|state| state.options.follows_clock);
         if !self.is_flushing() {
-            self.dataflow.advance(follows_clock.then_some(now.0))?;
+            self.dataflow.advance(self.reached_ms)?;
             self.dataflow.tick(now.0)?;
         }
         let changes = self.dataflow.take_changes()?;
@@ -263,6 +278,8 @@ impl StatefulOperator for DataflowOperator {
 
     fn abort(&mut self) {
         self.dataflow.abort();
+        self.noted = NotedTimes::default();
+        self.reached_ms = None;
     }
 
     fn query_status(&self) -> Option<QueryStatus> {

@@ -496,6 +496,7 @@ impl Cursor {
             if let Some(marked) = handle.carry_marks(&readable, output, topic) {
                 *output = marked;
             }
+            handle.mark_origins(&readable, output, topic, |_| &handle.input);
         }
         let outputs = outcome
             .outputs

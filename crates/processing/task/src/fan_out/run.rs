@@ -85,6 +85,7 @@ impl RunningLane {
                 let progress = self
                     .board
                     .task(&format!("{prefix}{}-{index}", self.topic.name));
+                progress.update(|task| task.output.clone_from(&self.plan.output));
                 cursors.push(Box::pin(Cursor::supervise(self, partition, progress)));
             }
             started = partitions;

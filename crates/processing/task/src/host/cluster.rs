@@ -87,7 +87,9 @@ impl Host {
             OwnerRequest::CommitTable { key, id } => {
                 Ok(Vec::from_iter(self.answer_commit(&key, id)))
             }
-            OwnerRequest::Barrier { key, id } => Ok(Vec::from_iter(self.answer_barrier(&key, id))),
+            OwnerRequest::Barrier { key, id, is_urgent } => {
+                Ok(Vec::from_iter(self.answer_barrier(&key, id, is_urgent)))
+            }
             OwnerRequest::Purge { key } => self.purge_here(&key).await.map(|()| Vec::new()),
             OwnerRequest::Delete { key, is_forced } => {
                 self.remove(&key, is_forced).await.map(|()| Vec::new())

@@ -1,7 +1,7 @@
 //! A deployment on this node: its current run, and how it follows the store.
 
 use super::stopped::Measurement;
-use super::{Inner, cluster};
+use super::{Host, Inner, cluster};
 use crate::context::Context;
 use crate::deployment::shards::Shard;
 use crate::fan_out::Lanes;
@@ -261,6 +261,9 @@ impl Inner {
             tasks: tasks.clone(),
         };
         let runner = Runner {
+            host: Host {
+                inner: self.this.upgrade()?,
+            },
             context: entry.context_of(kind.as_ref(), &deployment),
             positions: entry.positions.clone(),
             lanes: entry.lanes.clone(),

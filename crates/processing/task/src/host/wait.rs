@@ -6,13 +6,16 @@
 
 mod graph;
 mod verdict;
+mod writers;
 
 pub use graph::Step;
+pub(crate) use graph::upstream;
+pub(crate) use writers::Upstream;
 
 use super::Host;
 use crate::{
-    DeploymentKey, DeploymentStatus, Error, OwnerRequest, State, TopicView, is_pattern,
-    matches_pattern,
+    DeploymentKey, DeploymentState, DeploymentStatus, Error, OwnerRequest, State, TopicView,
+    is_pattern, matches_pattern,
 };
 use futures::future::{join_all, try_join_all};
 use graph::Stage;
@@ -53,6 +56,10 @@ struct Waiter<'a> {
     outputs: BTreeMap<String, bool>,
     /// Description of the work that was left at the last look.
     left: String,
+    /// Set if a task waits, and not a user.
+    reader: Option<writers::Reader<'a>>,
+    /// Committed watermarks of the finished steps, by the topic of their results.
+    watermarks: BTreeMap<String, i64>,
 }
 
 impl Host {
@@ -64,16 +71,13 @@ impl Host {
     /// `Conflict` if a step is paused, has failed or is deleted. `Timeout` names the step that is
     /// not done, and its lag.
     pub async fn wait<'a>(&self, wait: &'a Wait) -> Result<Vec<&'a Step>, Error> {
-        let mut steps = graph::upstream(&wait.steps, &wait.keys, &wait.topics);
+        let mut steps = upstream(&wait.steps, &wait.keys, &wait.topics);
         steps.retain(|step| !(wait.is_lenient && step.reads.is_empty()));
         let stages = graph::stages(steps);
         let runtime = &self.inner.context.runtime;
         let mut waiter = Waiter {
-            host: self,
             is_lenient: wait.is_lenient,
-            id: runtime.random.next_u64(),
-            outputs: BTreeMap::new(),
-            left: "the nodes that run the deployments have not answered".to_owned(),
+            ..Waiter::new(self, runtime.random.next_u64())
         };
         let passed = tokio::select! {
             biased;
@@ -88,10 +92,16 @@ impl Host {
     }
 
     /// Passes a request for a barrier to the deployment on this node, and returns its status.
-    pub(super) fn answer_barrier(&self, key: &DeploymentKey, id: u64) -> Option<DeploymentStatus> {
+    pub(super) fn answer_barrier(
+        &self,
+        key: &DeploymentKey,
+        id: u64,
+        is_urgent: bool,
+    ) -> Option<DeploymentStatus> {
         let entry = self.inner.entries.lock().get(key).cloned()?;
         let board = entry.board();
-        let barrier = board.barriers.request(id);
+        let now = self.inner.context.runtime.clock.elapsed();
+        let barrier = board.barriers.request(id, is_urgent, now);
         let mut status = board.status();
         for task in &mut status.tasks {
             task.awaits_barrier = task.state != State::Finished
@@ -101,7 +111,19 @@ impl Host {
     }
 }
 
-impl Waiter<'_> {
+impl<'a> Waiter<'a> {
+    fn new(host: &'a Host, id: u64) -> Self {
+        Self {
+            host,
+            is_lenient: false,
+            id,
+            outputs: BTreeMap::new(),
+            left: "the nodes that run the deployments have not answered".to_owned(),
+            reader: None,
+            watermarks: BTreeMap::new(),
+        }
+    }
+
     async fn pass_all(&mut self, stages: &[Stage<'_>]) -> Result<(), Error> {
         if !self.is_lenient {
             // A step that can't finish must not wait for the stages before it.
@@ -111,11 +133,18 @@ impl Waiter<'_> {
         }
         for stage in stages {
             let ends = self.pass(&stage.steps).await?;
-            if stage.is_cycle {
+            if stage.is_cycle && self.reader.is_some() {
+                // A busy cycle is never quiet. These passes take a record once through each step.
+                for _ in 1..stage.steps.len() {
+                    self.pass(&stage.steps).await?;
+                }
+            } else if stage.is_cycle {
                 self.pass_until_quiet(stage, ends).await?;
             }
         }
-        self.settle_outputs().await;
+        if self.reader.is_none() {
+            self.settle_outputs().await;
+        }
         Ok(())
     }
 
@@ -135,11 +164,27 @@ impl Waiter<'_> {
 
     async fn check_running(&self, steps: &[&Step]) -> Result<(), Error> {
         let statuses = self.statuses(steps).await;
-        steps.iter().try_for_each(|step| {
-            let stored = self.host.deployment(&step.key);
-            let status = statuses.get(&step.key);
-            verdict::current(step, stored.as_ref(), status).map(drop)
-        })
+        steps
+            .iter()
+            .try_for_each(|step| self.current(step, statuses.get(&step.key)).map(drop))
+    }
+
+    /// Like [`verdict::current`], and reports a stopped step to the task that waits.
+    fn current<'s>(
+        &self,
+        step: &Step,
+        status: Option<&'s DeploymentStatus>,
+    ) -> Result<Option<&'s DeploymentStatus>, Error> {
+        let stored = self.host.deployment(&step.key);
+        let current = verdict::current(step, stored.as_ref(), status);
+        if let (Err(_), Some(reader), Some(stored)) = (&current, &self.reader, stored) {
+            let state = match stored.state {
+                DeploymentState::Paused => "is paused",
+                DeploymentState::Running => "has failed",
+            };
+            reader.report(step, Some(state));
+        }
+        current
     }
 
     /// Waits until steps are done, and returns the ends that their inputs had at the start.
@@ -162,13 +207,19 @@ impl Waiter<'_> {
                     }
                     open.push(step);
                 } else if let Some(status) = status {
-                    for name in status.outputs.iter().chain(&step.writes) {
+                    let watermark = status.query.as_ref().and_then(|query| query.watermark_ms);
+                    self.watermarks
+                        .extend(step.writes.first().cloned().zip(watermark));
+                    let written = status.outputs.iter().chain(&step.writes);
+                    for name in written.filter(|_| self.reader.is_none()) {
                         outputs.insert(name.clone(), step.name.is_some());
                     }
                 }
             }
             if open.is_empty() {
                 break;
+            } else if let Some(reader) = &self.reader {
+                reader.report(open[0], None);
             }
             self.pause(clock.elapsed().saturating_sub(began)).await;
         }
@@ -193,13 +244,21 @@ impl Waiter<'_> {
             let key = step.key.clone();
             if step.reads.is_empty() {
                 let node = host.inner.node_of(&key);
-                barriers.push(host.ask(node, OwnerRequest::Barrier { key, id: self.id }));
+                let request = OwnerRequest::Barrier {
+                    key,
+                    id: self.id,
+                    is_urgent: self.reader.is_none(),
+                };
+                barriers.push(host.ask(node, request));
             } else {
                 readers.push(key);
             }
         }
         let (mut all, answers) = tokio::join!(host.ask_owners(readers, false), join_all(barriers));
         all.extend(answers.into_iter().flatten().flatten());
+        if let Some(reader) = &self.reader {
+            all.iter_mut().for_each(|one| reader.drop_other_lanes(one));
+        }
         all.into_iter().map(|one| (one.key.clone(), one)).collect()
     }
 
@@ -210,8 +269,7 @@ impl Waiter<'_> {
         status: Option<&DeploymentStatus>,
         ends: &mut Ends,
     ) -> Result<Option<String>, Error> {
-        let stored = self.host.deployment(&step.key);
-        let Some(status) = verdict::current(step, stored.as_ref(), status)? else {
+        let Some(status) = self.current(step, status)? else {
             return Ok(Some(
                 "has not started yet, or its node does not answer".to_owned(),
             ));
@@ -226,7 +284,22 @@ impl Waiter<'_> {
             }
         }
         let inputs = inputs.iter().map(|name| (name.as_str(), &ends[name][..]));
-        Ok(verdict::left(status, &Vec::from_iter(inputs)))
+        let inputs = Vec::from_iter(inputs);
+        Ok(verdict::left(status, &inputs).or_else(|| self.left_of_round(status, &inputs)))
+    }
+
+    fn left_of_round(
+        &self,
+        status: &DeploymentStatus,
+        inputs: &[(&str, &[Offset])],
+    ) -> Option<String> {
+        // The rounds of the tasks in a cycle would wait for each other.
+        let is_cycle = self.reader.as_ref().is_some_and(|it| it.writers.is_cycle);
+        let is_skipped = is_cycle || self.is_lenient && status.held.is_some();
+        let is_open = inputs.iter().any(|(topic, ends)| {
+            verdict::has_open_round(status, topic, ends, self.watermarks.get(*topic).copied())
+        });
+        (is_open && !is_skipped).then(|| "has not moved its watermark yet".to_owned())
     }
 
     /// Returns the inputs of a step, with the topics that its patterns have not found yet.

@@ -21,6 +21,10 @@ pub struct Footprint {
     pub by_key_if_compacted: bool,
     /// Effect of the rows that a snapshot repeats in the inputs that it does not read by key.
     pub repeats: Repeats,
+    /// Inputs whose event times it follows.
+    pub timed_inputs: Vec<String>,
+    /// Inputs whose records it passes on at once, so that their results keep their origins.
+    pub origin_inputs: Vec<String>,
     /// Topics that get its results.
     pub outputs: Vec<String>,
     /// Patterns of the outputs that a source chooses while it runs.

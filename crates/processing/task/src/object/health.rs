@@ -4,6 +4,9 @@ use crate::{DeploymentKey, DeploymentStatus, Error, State, TaskStatus};
 use async_trait::async_trait;
 use millstream_types::{Offset, TopicPartition};
 
+/// Duration from which a wait for a paused or failed writer is a problem.
+const HELD_SECONDS_MAX: u64 = 60;
+
 /// Port to the measurements of the cluster.
 #[async_trait]
 pub trait Probe: Send + Sync {
@@ -102,6 +105,10 @@ impl Finding {
     #[must_use]
     pub fn blocked(status: &DeploymentStatus) -> Option<Self> {
         let error = status.error.as_ref().map(|error| error.message.as_str());
+        if let Some(held) = status.held.as_ref().filter(|_| error.is_none()) {
+            let is_lasting = held.is_stopped && held.seconds >= HELD_SECONDS_MAX;
+            return is_lasting.then(|| FindingKind::Blocked.with(format!(" {held}")));
+        }
         let state = match status.state {
             State::Failed => "has failed",
             State::Retrying => "is retrying",

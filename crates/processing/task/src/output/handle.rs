@@ -79,8 +79,12 @@ impl TaskHandle {
     pub async fn write_results(
         &self,
         input: &Columns,
-        outcome: Outcome,
+        mut outcome: Outcome,
     ) -> Result<Option<(Offset, Error)>, Halt> {
+        for output in &mut outcome.outputs {
+            let topic = &self.job.outputs[output.topic];
+            self.mark_origins(input, output, topic, |_| &self.input);
+        }
         let origin = self.origin();
         let outcome = self.fail_rejected_outputs(input, outcome).await;
         let decision = policy::decide(input, outcome, self.job.policy, &origin);

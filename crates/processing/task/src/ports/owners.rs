@@ -38,6 +38,9 @@ pub enum OwnerRequest {
         key: DeploymentKey,
         /// A request with the same id refers to the same barrier.
         id: u64,
+        /// Set if a user waits. Otherwise the source may delay the barrier, and need not look for
+        /// new input before its next poll.
+        is_urgent: bool,
     },
     /// Deletes the records that a delay holds or has not read.
     Purge {

@@ -256,6 +256,12 @@ pub trait Topics: Send + Sync + 'static {
         false
     }
 
+    /// Returns the link that still writes a topic.
+    fn link_of(&self, name: &str) -> Option<crate::DeploymentKey> {
+        let _ = name;
+        None
+    }
+
     /// Returns the state of a partition's compaction, or `None` if its topic is not compacted.
     async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, Error> {
         let _ = partition;

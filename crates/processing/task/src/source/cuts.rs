@@ -51,7 +51,7 @@ pub(crate) struct TableOffsets {
 
 impl TableOffsets {
     /// Value of an offset while the end of its snapshot or transaction is unknown.
-    const OPEN: Offset = Offset(i64::MAX);
+    pub const OPEN: Offset = Offset(i64::MAX);
 
     pub fn is_open(self) -> bool {
         self.applied.max(self.readable) == Self::OPEN

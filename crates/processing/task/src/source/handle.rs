@@ -136,22 +136,34 @@ impl SourceHandle {
     #[must_use]
     pub fn barrier(&self) -> Option<Barrier> {
         let newest = self.job.board.barriers.newest()?;
-        let mut is_passed = false;
-        self.progress
-            .update(|task| is_passed = task.passed_barrier >= Some(newest));
-        (!is_passed).then_some(newest)
+        (!self.has_passed(newest)).then_some(newest)
     }
 
-    /// Waits for `duration`, or until [`Self::barrier`] has a barrier.
+    /// Waits for `duration`, or until a user waits for a barrier. The reader must have returned all
+    /// input that it knows, because this passes the other barriers.
     pub async fn sleep_until_barrier(&self, duration: Duration) {
-        let requested = self.job.board.barriers.requested.notified();
-        if self.barrier().is_none() {
+        let barriers = &self.job.board.barriers;
+        let mut sleep = self.job.context.runtime.clock.sleep(duration);
+        loop {
+            let requested = barriers.requested.notified();
+            if let Some(barrier) = self.barrier()
+                && (!self.has_passed(barriers.newest_urgent()) || self.pass(barrier).await.is_err())
+            {
+                return;
+            }
             tokio::select! {
                 biased;
                 () = requested => {}
-                () = self.job.context.runtime.clock.sleep(duration) => {}
+                () = &mut sleep => return,
             }
         }
+    }
+
+    fn has_passed(&self, barrier: Barrier) -> bool {
+        let mut is_passed = false;
+        self.progress
+            .update(|task| is_passed = task.passed_barrier >= Some(barrier));
+        is_passed
     }
 
     /// Commits the batches that the reader has returned, and reports that they include everything

@@ -85,6 +85,8 @@ pub(super) struct Checkpoint {
     pub has_new_tables: bool,
     /// [`crate::ColumnNames::id`] of the results.
     pub names_id: i32,
+    /// Origins with an event time that the graph does not show; `None` before the first horizon.
+    pub joined_origins: Option<Vec<super::InputPartition>>,
 }
 
 /// Rows that the topic of a view lacks.
@@ -117,6 +119,7 @@ impl Checkpoint {
             self.stored_time,
             self.has_new_tables,
             self.names_id,
+            &self.joined_origins,
         )
     }
 }

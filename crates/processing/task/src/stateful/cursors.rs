@@ -32,6 +32,8 @@ pub(super) struct Cursor {
     /// Offset at which the cursor waits for tables; see [`super::order`].
     pub limit: Option<Offset>,
     pub required: TableOffsets,
+    /// Offset up to which a new table is read before the first lookup.
+    pub initial_end: Offset,
     /// Size of the records that were taken.
     pub taken_bytes: usize,
     buffer: Option<Batch>,
@@ -48,9 +50,9 @@ pub(super) struct Cursor {
     /// Time of the last read.
     read_at: Duration,
     /// The last read with records and the last read, in the time of idleness.
-    quiet: Range<Duration>,
-    /// Time of the node's clock before the last read.
-    pub read_started_at: TimestampMs,
+    pub quiet: Range<Duration>,
+    /// Set by a read, until the task has noted the origins of its records.
+    pub has_new_records: bool,
     /// Highest timestamp of the last read with records.
     highest: i64,
 }
@@ -75,6 +77,7 @@ impl Cursor {
             target: None,
             limit: None,
             required: TableOffsets::default(),
+            initial_end: Offset::ZERO,
             taken_bytes: 0,
             buffer: None,
             taken: 0,
@@ -84,7 +87,7 @@ impl Cursor {
             active_at,
             read_at: active_at,
             quiet: quiet_from..quiet_from,
-            read_started_at: TimestampMs(i64::MIN),
+            has_new_records: false,
             highest: i64::MIN,
         }
     }
@@ -95,7 +98,6 @@ impl Cursor {
             return Ok(());
         }
         let from = self.position.offset;
-        self.read_started_at = self.handle.job.context.runtime.clock.now();
         let batch = match self.tombstones.read(&self.handle, from..from).await {
             Err(error) if error.kind == ErrorKind::Invalid => {
                 self.require_processed_records().await?;
@@ -118,6 +120,7 @@ impl Cursor {
         self.quiet.end = context.idle_time();
         if let Some(highest) = batch.records.timestamps.iter().max() {
             self.highest = *highest;
+            self.has_new_records = true;
             self.active_at = self.read_at;
             self.quiet.start = self.quiet.end;
         }
@@ -147,6 +150,11 @@ impl Cursor {
     fn stop_offset(&self) -> i64 {
         let both = self.target.into_iter().chain(self.limit);
         both.min().map_or(i64::MAX, |offset| offset.0)
+    }
+
+    pub fn new_records(&self) -> Option<&Columns> {
+        let buffer = self.buffer.as_ref().filter(|_| self.has_new_records);
+        buffer.map(|batch| &batch.records)
     }
 
     pub fn has_append_times(&self) -> bool {
@@ -264,8 +272,7 @@ impl Cursor {
 }
 
 /// Restarts the idle timeout of all partitions when the first record arrives after an idle period.
-/// Records that are written together become readable one partition after another, and the first
-/// partition alone would advance the watermark and make the other records late.
+/// Records that are written together become readable one partition after another.
 pub(super) fn reset_idle_timers(cursors: &mut [Cursor], timeout: Duration) {
     let streams = || cursors.iter().filter(|cursor| !cursor.is_table);
     if streams().all(|cursor| cursor.is_idle == Some(true))

@@ -7,8 +7,7 @@ use crate::context::Halt;
 use crate::output::handle::TaskHandle;
 use crate::{Failure, Outcome, partition_of};
 use millstream_record::Columns;
-use millstream_types::Offset;
-use std::time::Duration;
+use millstream_types::{Offset, TimestampMs};
 
 /// Index of a cursor in a batch, with its position after that batch.
 type Part = (usize, Offset);
@@ -19,10 +18,29 @@ impl StatefulTask<'_> {
         self.streams().any(Cursor::is_behind)
     }
 
-    /// Advances `caught_up_at` by an idle wait, because a new record would have ended that wait.
-    pub(super) fn note_wait(&mut self, waited: Duration) {
-        if !self.has_backlog() && !self.holds_records {
-            self.caught_up_at.0 += i64::try_from(waited.as_millis()).unwrap_or(0);
+    /// Returns the time on the node's clock that the operator has reached. Only a horizon takes it
+    /// to the next timer, because a record that cancels the timer can still be on its way.
+    async fn caught_up_at(&self) -> TimestampMs {
+        if self.holds_records {
+            return self.rounds.clock();
+        }
+        let next = self.store.next_timer().await;
+        let limit = TimestampMs(next.map_or(i64::MAX, |due| due.0.saturating_sub(1)));
+        self.read_at.min(limit).max(self.rounds.clock())
+    }
+
+    /// Returns the timestamp from which records must not make timers due, because a writer or an
+    /// open transaction can have earlier ones.
+    fn hidden_from(&self) -> i64 {
+        let Some(horizon) = self.rounds.horizon() else {
+            return i64::MAX;
+        };
+        if self.holds_records && self.activity.origins.has_writers {
+            horizon.clock.0
+        } else if horizon.short(&self.cursors).all(Cursor::is_behind) {
+            i64::MAX
+        } else {
+            i64::MIN
         }
     }
 
@@ -33,9 +51,10 @@ impl StatefulTask<'_> {
             oldest,
             has_all_partitions: self.store.merges_partitions().await,
             records_max: self.store.records_max().await.unwrap_or(usize::MAX),
-            caught_up_at: self.caught_up_at,
+            caught_up_at: self.caught_up_at().await,
         };
         let (mut batch, parts) = take_merged(&mut self.cursors, &merge);
+        batch.backlog_from = batch.backlog_from.min(self.hidden_from());
         while let Some(rest) = self.process_merged(batch, &parts).await?.rest {
             self.commit().await?;
             if self.runner.shutdown.is_requested() {
@@ -55,15 +74,8 @@ impl StatefulTask<'_> {
         let clock = self.job.context.runtime.clock.clone();
         let deadline = clock.elapsed() + self.job.commit_interval.min(TICK);
         let mut has_moved = false;
-        if self.holds_records {
-            self.pass_horizon().await?;
-        }
         loop {
-            if !self.has_backlog() && !self.holds_records {
-                let read_at = self.streams().map(|cursor| cursor.read_started_at).min();
-                self.caught_up_at = read_at.unwrap_or_else(|| clock.now());
-            }
-            let empty = MergedBatch::empty(self.caught_up_at);
+            let empty = MergedBatch::empty(self.caught_up_at().await);
             if !self.process_merged(empty, &[]).await?.has_fired {
                 progress.update(|task| task.caught_up = true);
                 // The next held records are worth a wait, after which they share an append.
@@ -182,8 +194,10 @@ impl StatefulTask<'_> {
             true => partition_of(&records.offsets[input as usize].to_le_bytes(), i32::MAX),
             false => handles[origin(input)].input.partition.partition.0,
         };
-        for output in &outputs {
-            failures.extend(handles[0].write(records, output, &partition).await?);
+        for mut output in outputs {
+            let topic = &self.job.outputs[output.topic];
+            handles[0].mark_origins(records, &mut output, topic, |at| &handles[origin(at)].input);
+            failures.extend(handles[0].write(records, &output, &partition).await?);
         }
         failures.sort_by_key(|failure| (origin(failure.input), failure.input));
         failures.dedup_by_key(|failure| failure.input);

@@ -15,9 +15,9 @@ pub struct MergedBatch {
     pub origins: Vec<u32>,
     /// Partitions of the records.
     pub partitions: Vec<InputPartition>,
-    /// All records that were readable before this time of the node's clock are processed.
+    /// Timers on the node's clock are due up to this time, because no earlier record is left.
     pub caught_up_at: TimestampMs,
-    /// Lowest timestamp at which another partition has a backlog, or `i64::MAX`.
+    /// Lowest timestamp at which another partition or a writer has a backlog, or `i64::MAX`.
     pub backlog_from: i64,
 }
 

@@ -4,6 +4,9 @@
 //! whose marker has not reached the table yet, nor a row that only has a later record, from a
 //! snapshot or after compaction. So the task takes [`TableOffsets`] from the source's cut, and
 //! limits all other cursors until the tables have reached them.
+//!
+//! A table that is new to a join is read up to a horizon first, so that records that are older than
+//! its rows find them.
 
 use super::StatefulMode;
 use super::cursors::Cursor;
@@ -17,6 +20,11 @@ impl StatefulTask<'_> {
     pub(super) async fn require_tables(&mut self) -> Result<(), Error> {
         // A view corrects its results, unless it has a lateness and so a second output.
         let corrects = self.plan.mode == StatefulMode::View && self.plan.outputs.len() == 1;
+        // A function sees a table as of each record, unless it has asked for the current rows.
+        let is_versioned = self.plan.is_function() && self.plan.orders_tables();
+        if self.has_new_tables && !corrects && !is_versioned {
+            self.require_new_tables().await?;
+        }
         let streams = self.cursors.iter().filter(|cursor| !cursor.is_table);
         let read_to: i64 = streams.map(|cursor| cursor.end.0).sum();
         let is_open = self.cursors.iter().any(|one| one.required.is_open());
@@ -43,6 +51,34 @@ impl StatefulTask<'_> {
                 task.warnings
                     .extend(table.required.is_open().then_some(warning));
             });
+        }
+        Ok(())
+    }
+
+    /// Opens a horizon for the tables when the first record needs them.
+    async fn require_new_tables(&mut self) -> Result<(), Error> {
+        if self.table_horizon.is_none() && self.cursors.iter().any(Cursor::has_stream_records) {
+            let tables = self.plan.inputs.iter().filter(|input| input.is_table);
+            let tables = Vec::from_iter(tables.map(|input| input.topic.clone()));
+            // The writers in a cycle can wait for this task.
+            let is_cycle = self
+                .job
+                .repeats
+                .all
+                .pipeline()
+                .feeds(&self.job.key, &tables);
+            self.table_horizon = Some(self.open_horizon((!is_cycle).then_some(tables)));
+        }
+        let Some(horizon) = &mut self.table_horizon else {
+            return Ok(());
+        };
+        horizon.find_ends(&self.cursors, |it| it.is_table).await?;
+        for (at, cursor) in self.cursors.iter_mut().enumerate() {
+            cursor.initial_end = match &horizon.ends {
+                Some(ends) => ends.get(&at).copied().unwrap_or_default(),
+                None if cursor.is_table => TableOffsets::OPEN,
+                None => Offset::ZERO,
+            };
         }
         Ok(())
     }
@@ -77,6 +113,7 @@ impl Cursor {
     /// need no wait, because their timestamps order them.
     pub(super) fn awaited(&self) -> Option<Offset> {
         let TableOffsets { applied, readable } = self.required;
+        let applied = applied.max(self.initial_end);
         let offset = self.position.offset;
         if offset < applied {
             return Some(applied);

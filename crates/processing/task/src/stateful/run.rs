@@ -1,6 +1,7 @@
 //! Runs a stateful deployment: one attempt after another over the same state, until it is stopped
 //! or fails.
 
+use super::activity::Activity;
 use super::changelog::Checkpoint;
 use super::outputs::Results;
 use super::store::{Restore, Store, operator_halt};
@@ -188,6 +189,7 @@ impl Runner {
         .await
         .map_err(halt)?;
         let holds_records = store.waiting().await.is_some();
+        let activity = Activity::restore(store.committed.as_ref(), self.context.idle_time());
         StatefulTask {
             runner: self,
             assignment: self.assignment(plan),
@@ -199,9 +201,11 @@ impl Runner {
             output,
             cursors: Vec::new(),
             timers: None,
-            caught_up_at: TimestampMs(i64::MIN),
+            read_at: TimestampMs(i64::MIN),
             holds_records,
-            horizon: None,
+            activity,
+            rounds: Default::default(),
+            table_horizon: None,
             group: Default::default(),
             is_dirty: false,
             has_new_tables: false,

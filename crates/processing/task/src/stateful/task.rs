@@ -1,14 +1,16 @@
 //! One attempt of a stateful task: processes the inputs from the last checkpoint, and commits at
 //! intervals.
 
+use super::activity::Activity;
 use super::bisect::BatchResult;
 use super::changelog::{Changes, Checkpoint};
 use super::cursors::{Cursor, oldest, reset_idle_timers, take_oldest};
+use super::horizon::OpenHorizon;
 use super::outputs::{Results, check_results};
+use super::rounds::Rounds;
 use super::shards::Assignment;
 use super::store::Store;
-use super::waiting::Horizon;
-use super::{InputPartition, StatefulMode, StatefulPlan, Waiting, halt, staging};
+use super::{InputPartition, QueryStatus, StatefulMode, StatefulPlan, Waiting, halt, staging};
 use crate::commit::schedule::{CommitSchedule, Load};
 use crate::commit::transaction::Transaction;
 use crate::context::Halt;
@@ -20,9 +22,7 @@ use crate::output::writer::Write;
 use crate::runner::Runner;
 use crate::test_clock::Member;
 use crate::{CommittedOffset, Error, StartAt, State, TestClock, TopicView};
-use futures::StreamExt;
 use futures::future::try_join_all;
-use futures::stream::FuturesUnordered;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition};
 use std::convert::Infallible;
@@ -33,8 +33,6 @@ use std::time::Duration;
 pub(super) const TICK: Duration = Duration::from_secs(1);
 /// Interval at which a busy view copies its positions to its group.
 const GROUP_INTERVAL: Duration = Duration::from_secs(5);
-/// Shortest wait for a held record, so that those of several milliseconds share one append.
-const RELEASE_INTERVAL_MS: i64 = 20;
 /// Total size of the read buffers of an input's partitions. The next two constants bound the size
 /// for one partition.
 const BUFFERS_BYTES: usize = 32 << 20;
@@ -57,11 +55,13 @@ pub(super) struct StatefulTask<'a> {
     /// Handle for the results of timers, if the operator has any.
     pub timers: Option<TaskHandle>,
     /// All records of streams that were readable before this time are processed.
-    pub caught_up_at: TimestampMs,
+    pub read_at: TimestampMs,
     /// Set if the operator holds records back until their timers.
     pub holds_records: bool,
-    /// End of the input that the next held records wait for.
-    pub horizon: Option<Horizon>,
+    pub activity: Activity,
+    pub rounds: Rounds,
+    /// Horizon up to which new tables are read before the first lookup.
+    pub table_horizon: Option<OpenHorizon>,
     /// Set if records or timers were processed since the last commit.
     pub is_dirty: bool,
     /// Set until the first record of a stream is joined with tables that the state did not have.
@@ -95,29 +95,27 @@ impl StatefulTask<'_> {
         let test_clock = self.job.context.config.test_clock.as_ref();
         let member = test_clock.map(TestClock::join);
         self.add_partitions().await.map_err(halt)?;
-        if let StatefulMode::Function {
-            has_timers: true, ..
-        } = self.plan.mode
-        {
+        if self.plan.has_timers() {
             self.timers = Some(self.handle(Input::timers()));
         }
         self.rename_columns().await?;
         let interval = self.job.commit_interval;
         let mut schedule = CommitSchedule::new(interval, interval.max(TICK), Some(clock.elapsed()));
+        let mut test_round = None;
         loop {
             let round = member.as_ref().and_then(Member::open_round);
-            self.fill().await?;
-            let mut has_moved = self.process_buffers().await?;
-            has_moved |= self.fire_timers().await?;
+            self.rounds.is_requested |= round > std::mem::replace(&mut test_round, round);
+            let has_moved = self.work().await?;
             let is_dirty = self.needs_commit();
             let is_stopping = self.runner.shutdown.is_requested();
-            let load = match (is_dirty, self.cursors.iter().any(Cursor::is_behind)) {
+            let has_changes = is_dirty || self.rounds.needs_flush;
+            let load = match (has_changes, self.cursors.iter().any(Cursor::is_behind)) {
                 (false, _) => Load::Idle,
                 (true, false) => Load::Records,
                 (true, true) => Load::Backlog,
             };
             let left = schedule.due_in(load, clock.elapsed());
-            let round = round.filter(|_| !has_moved);
+            let round = round.filter(|_| !has_moved && self.rounds.is_at_rest());
             if left.is_zero() || is_stopping || round.is_some() || self.store.is_full().await {
                 self.add_partitions().await.map_err(halt)?;
                 if self.commits_whole() && (is_dirty || self.results != Results::Current) {
@@ -126,23 +124,35 @@ impl StatefulTask<'_> {
                 self.report_idleness().await?;
                 self.commit().await?;
                 schedule.record_commit(load, clock.elapsed());
+                let round = round.filter(|_| !self.rounds.needs_flush);
                 if let Some((member, round)) = member.as_ref().zip(round) {
                     let next_timer = self.store.next_timer().await;
                     member.report(round, self.transaction.commits(), next_timer);
                 }
             } else if !has_moved {
-                let started = clock.elapsed();
-                tokio::select! {
-                    biased;
-                    waited = self.wait(left) => waited?,
-                    () = Member::until_round(member.as_ref()) => {}
-                }
-                self.note_wait(clock.elapsed().saturating_sub(started).min(left));
+                self.rest(left, member.as_ref().filter(|_| test_round.is_none()))
+                    .await?;
             }
             if is_stopping {
                 return Err(Halt::Stopped);
             }
         }
+    }
+
+    /// Reads and processes records, and moves the time. Returns whether more work may be ready.
+    async fn work(&mut self) -> Result<bool, Halt> {
+        let started = self.job.context.runtime.clock.now();
+        self.fill().await?;
+        if !self.plan.has_event_time() {
+            // The records must not fire a due timer before its horizon is known.
+            self.advance_round().await.map_err(halt)?;
+        }
+        let has_records = self.process_buffers().await?;
+        if !self.has_backlog() {
+            self.read_at = started;
+        }
+        self.advance_round().await.map_err(halt)?;
+        Ok(self.fire_timers().await? || has_records)
     }
 
     /// The first commit is due even without input: it shows the deployment as running.
@@ -151,7 +161,7 @@ impl StatefulTask<'_> {
     }
 
     /// Adds a cursor for each partition without one.
-    async fn add_partitions(&mut self) -> Result<(), Error> {
+    pub(super) async fn add_partitions(&mut self) -> Result<(), Error> {
         let context = &self.job.context;
         for (input, topic) in start::refresh_topics(context.topics.as_ref(), &self.inputs)
             .iter()
@@ -208,6 +218,11 @@ impl StatefulTask<'_> {
                     self.warn_if_truncated(&handle, topic, is_cut).await?;
                 } else {
                     context.backfill.report_start(&handle, offset).await?;
+                }
+                if self.plan.inputs[input].time.is_event_time() {
+                    handle
+                        .progress
+                        .update(|it| it.time = Some(Default::default()));
                 }
                 handle.progress.update(|task| task.commit(offset));
                 let id = InputPartition {
@@ -309,6 +324,7 @@ impl StatefulTask<'_> {
     }
 
     async fn report_idleness(&mut self) -> Result<(), Error> {
+        self.follow_origins().await?;
         reset_idle_timers(&mut self.cursors, self.plan.idle_timeout);
         let mut changed = Vec::new();
         for cursor in &mut self.cursors {
@@ -458,9 +474,7 @@ impl StatefulTask<'_> {
             let query = self.store.query_status().await;
             if query.as_ref().is_some_and(|query| query.failed_rows > 0) {
                 // Queries must fail before they can see a result that lacks the failed rows.
-                self.runner
-                    .board
-                    .update(|head| head.query.clone_from(&query));
+                self.show_uncommitted(query.clone());
             }
             if self.results == Results::Old {
                 staging::stage(&output, &mut changes);
@@ -473,7 +487,8 @@ impl StatefulTask<'_> {
             self.store.append(&self.transaction, changes).await?;
             self.is_dirty = true;
         };
-        if self.results == Results::Partial && self.has_caught_up(false) {
+        let is_closing = query.as_ref().is_some_and(|query| query.is_closing);
+        if self.results == Results::Partial && !is_closing && self.has_caught_up(false) {
             self.results = Results::Current;
             self.is_dirty = true;
         }
@@ -490,13 +505,36 @@ impl StatefulTask<'_> {
             self.commit_changes(changes).await?;
         }
         let emits_final = query.as_ref().is_some_and(|query| query.emits_final);
-        if self.results == Results::Old && self.has_caught_up(emits_final) {
+        if self.results == Results::Old && !is_closing && self.has_caught_up(emits_final) {
             self.write_difference().await?;
             self.results = Results::Current;
             self.commit_changes(Changes::new(runtime.clock.now()))
                 .await?;
         }
         self.runner.board.update(|head| head.query = query);
+        self.rounds.needs_flush = is_closing;
+        self.report_time();
+        self.copy_to_group(is_idle).await;
+        if self.runner.shutdown.is_requested() {
+            return Ok(());
+        }
+        self.store.check_limits().await
+    }
+
+    /// Shows a status before its commit. Readers downstream must not follow its watermark yet.
+    fn show_uncommitted(&self, query: Option<QueryStatus>) {
+        self.runner.board.update(|head| {
+            let watermark_ms = head.query.as_ref().and_then(|it| it.watermark_ms);
+            head.query = query.map(|query| QueryStatus {
+                watermark_ms,
+                ..query
+            });
+        });
+    }
+
+    /// Writes the positions that a view has left out of its transactions, if they are due.
+    async fn copy_to_group(&mut self, is_idle: bool) {
+        let runtime = &self.job.context.runtime;
         let is_last = is_idle || self.runner.shutdown.is_requested();
         if self
             .group
@@ -516,16 +554,6 @@ impl StatefulTask<'_> {
                 self.group.due = None;
             }
         }
-        if self.runner.shutdown.is_requested() {
-            return Ok(());
-        }
-        self.store.check_limits().await
-    }
-
-    pub(super) fn has_caught_up(&self, emits_final: bool) -> bool {
-        self.cursors
-            .iter()
-            .all(|cursor| cursor.has_caught_up(emits_final))
     }
 
     /// Commits the open transaction with these changes of the state.
@@ -620,6 +648,7 @@ impl StatefulTask<'_> {
             is_on_disk: self.store.is_on_disk(),
             has_new_tables: self.has_new_tables,
             names_id: self.names_id(),
+            joined_origins: self.activity.joined(),
             waiting,
         }
     }
@@ -659,47 +688,5 @@ impl StatefulTask<'_> {
             .board
             .update(|head| head.counts.records_out += records.len() as u64);
         Ok(())
-    }
-
-    /// Waits at most `limit` for input, a timer or the stop of the task.
-    pub(super) async fn wait(&self, mut limit: Duration) -> Result<(), Halt> {
-        let context = &self.job.context;
-        // With a backlog, the records decide when a timer is due.
-        if !self.has_backlog()
-            && self.horizon.is_none()
-            && let Some(due) = self.store.next_timer().await
-        {
-            let least_ms = if self.holds_records {
-                RELEASE_INTERVAL_MS
-            } else {
-                1
-            };
-            let left_ms = due
-                .0
-                .saturating_sub(context.runtime.clock.now().0)
-                .max(least_ms);
-            limit = limit.min(Duration::from_millis(left_ms.unsigned_abs()));
-        }
-        let mut waits = FuturesUnordered::new();
-        for cursor in self.cursors.iter().filter(|one| !one.is_at_target()) {
-            waits.push(async move {
-                if cursor.is_behind() {
-                    // The last read returned nothing below the end of the partition, so this avoids
-                    // a busy loop.
-                    context.runtime.clock.sleep(self.job.commit_interval).await;
-                }
-                let readable = context
-                    .topics
-                    .readable(cursor.handle.input.partition, cursor.position.offset)
-                    .await;
-                readable.map_err(|error| halt(cursor.handle.input.explain(error)))
-            });
-        }
-        tokio::select! {
-            biased;
-            () = self.runner.shutdown.requested() => Ok(()),
-            Some(readable) = waits.next() => readable,
-            () = context.runtime.clock.sleep(limit) => Ok(()),
-        }
     }
 }

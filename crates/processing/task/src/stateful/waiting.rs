@@ -1,10 +1,6 @@
-//! Operators that hold records back until they are due: the number of these records, and the time
-//! up to which they may leave.
+//! Operators that hold records back until they are due: the number of these records.
 
 use super::changelog::{Checkpoint, search_checkpoint, settled_checkpoint};
-use super::halt;
-use super::task::StatefulTask;
-use crate::context::Halt;
 use crate::{DeploymentKey, Error, RecordCount, Topics};
 use millstream_types::{Offset, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -16,13 +12,6 @@ pub struct Waiting {
     pub records: u64,
     /// Time at which the first of them is due.
     pub next_due: Option<TimestampMs>,
-}
-
-/// The end of the input at some time, including the records of open transactions.
-#[derive(Clone, Copy)]
-pub(super) struct Horizon {
-    time: TimestampMs,
-    end: Offset,
 }
 
 /// Returns the waiting records at the last commit of a deployment, together with those that it has
@@ -65,29 +54,4 @@ pub async fn committed_waiting(
 fn position_in(checkpoint: Option<&Checkpoint>, input: TopicPartition) -> Option<Offset> {
     let (topic, offsets) = checkpoint?.inputs.first()?;
     offsets.first().copied().filter(|_| *topic == input.topic)
-}
-
-impl StatefulTask<'_> {
-    /// Advances `caught_up_at` to the time of a due timer once all records that were acknowledged by
-    /// then are processed. The end of the readable records is not enough: an open transaction can
-    /// hide a committed record that cancels the timer.
-    pub(super) async fn pass_horizon(&mut self) -> Result<(), Halt> {
-        let Some(cursor) = self.cursors.first() else {
-            return Ok(());
-        };
-        let partition = cursor.handle.input.partition;
-        let position = cursor.position.offset;
-        let time = self.job.context.runtime.clock.now();
-        let next = self.store.next_timer().await;
-        let caught_up_at = self.caught_up_at;
-        if self.horizon.is_none() && next.is_some_and(|due| caught_up_at < due && due <= time) {
-            let end = self.job.context.topics.log_end(partition).await;
-            let end = end.map_err(halt)?;
-            self.horizon = Some(Horizon { time, end });
-        }
-        if let Some(passed) = self.horizon.take_if(|horizon| horizon.end <= position) {
-            self.caught_up_at = passed.time;
-        }
-        Ok(())
-    }
 }

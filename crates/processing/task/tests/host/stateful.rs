@@ -179,6 +179,7 @@ impl Kind for Counters {
                 .map(|topic| StatefulInput {
                     topic: topic.into(),
                     is_table: topic == "more",
+                    time: millstream_task::InputTime::None,
                 })
                 .into(),
             outputs: vec![StatefulOutput {
@@ -190,6 +191,7 @@ impl Kind for Counters {
             policy,
             dead_letter_topic: Some("dead".into()),
             commit_interval: None,
+            follows_clock: false,
             idle_timeout: Duration::from_secs(5),
             fingerprint: format!("{step} {:?}", self.version),
             names: millstream_task::ColumnNames::default(),

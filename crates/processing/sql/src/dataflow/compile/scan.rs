@@ -101,6 +101,7 @@ impl Compiler<'_> {
                 layout,
                 projection: Vec::new(),
                 is_latest,
+                follows_writer: false,
                 event_time: None,
             });
             self.sources.len() - 1

@@ -90,7 +90,7 @@ async fn window_closes_when_the_slowest_active_partition_passes_it() {
     assert!(after(&mut view, &at(0, &[1000, 2000, 9000])).is_empty());
     assert!(after(&mut view, &at(1, &[1999, 2499])).is_empty());
     assert_eq!(after(&mut view, &at(1, &[2500])), ["1 2"]);
-    view.flow.set_idle(0, 1, true);
+    view.follow_partitions(1);
     view.commit();
     assert_eq!(view.rows(), ["1 2", "2 3"]);
 }
@@ -98,7 +98,7 @@ async fn window_closes_when_the_slowest_active_partition_passes_it() {
 #[tokio::test]
 async fn late_and_future_rows_are_left_out() {
     let mut view = view("lateness=0", PER_SECOND).await;
-    view.flow.set_idle(0, 1, true);
+    view.follow_partitions(1);
     after(&mut view, &at(0, &[5000]));
     view.restart();
     let late = view.push(&at(0, &[4999, 5000, 2 * NOW_MS])).unwrap().late;

@@ -14,7 +14,7 @@ async fn view(words: &str, sql: &str, now: &str) -> View {
     let database = Database::new(&["a n:integer"]).await;
     let mut view = database.view(sql, options(words)).await.expect(sql);
     view.now_ms = time_ms(now);
-    view.flow.set_idle(0, 1, true);
+    view.follow_partitions(1);
     view
 }
 

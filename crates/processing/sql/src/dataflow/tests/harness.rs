@@ -272,7 +272,21 @@ impl View {
             .count()
     }
 
+    /// Lets the watermark follow the first partitions of each source with an event time.
+    pub(super) fn follow_partitions(&mut self, count: i32) {
+        let mut origins = millstream_task::Origins::default();
+        for (input, source) in self.program.sources.iter().enumerate() {
+            let all =
+                (0..count).map(|partition| millstream_task::InputPartition { input, partition });
+            origins
+                .direct
+                .extend(all.filter(|_| source.event_time.is_some()));
+        }
+        self.flow.set_origins(origins);
+    }
+
     fn set_idle(&mut self, is_idle: bool) {
+        self.follow_partitions(PARTITIONS);
         for source in 0..self.row_builders.len() {
             (0..PARTITIONS).for_each(|partition| self.flow.set_idle(source, partition, is_idle));
         }

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use millstream_local_copy::Position;
 use millstream_record::Columns;
 use millstream_task::{
-    DiskUsage, Error as TaskError, InputPartition, Outcome, QueryStatus, Rejection, StateSink,
-    StatefulOperator, StatefulPlan,
+    DiskUsage, Error as TaskError, Horizon, InputPartition, Origins, Outcome, QueryStatus,
+    Rejection, StateSink, StatefulOperator, StatefulPlan,
 };
 use millstream_types::{ErrorKind, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,9 @@ const REJECTED_MAX: usize = 4_096;
 #[derive(Serialize, Deserialize)]
 enum Call {
     SetIdle(InputPartition, bool),
+    SetOrigins(Origins),
+    NoteTimes,
+    PassHorizon(Horizon),
     Commit,
     Abort,
     Restore,
@@ -242,6 +245,18 @@ impl StatefulOperator for RemoteOperator {
         self.deferred.push(Call::SetIdle(partition, is_idle));
     }
 
+    fn set_origins(&mut self, origins: Origins) {
+        self.deferred.push(Call::SetOrigins(origins));
+    }
+
+    fn note_times(&mut self) {
+        self.deferred.push(Call::NoteTimes);
+    }
+
+    fn pass_horizon(&mut self, horizon: &Horizon) {
+        self.deferred.push(Call::PassHorizon(horizon.clone()));
+    }
+
     fn event_time(&self, of: InputPartition) -> Option<i64> {
         *self.event_times.get(&(of.input, of.partition))?
     }
@@ -368,6 +383,9 @@ pub(in crate::worker) async fn serve(request: Message, channel: &Channel) -> Res
         for call in calls {
             match call {
                 Call::SetIdle(partition, is_idle) => operator.set_idle(partition, is_idle),
+                Call::SetOrigins(origins) => operator.set_origins(origins),
+                Call::NoteTimes => operator.note_times(),
+                Call::PassHorizon(horizon) => operator.pass_horizon(&horizon),
                 Call::Commit => operator.commit(),
                 Call::Abort => {
                     pending = PendingFlush::default();

@@ -1,5 +1,6 @@
 //! The steps of a pipeline, and the order in which a wait visits them. It decides without I/O.
 
+use crate::object::Footprint;
 use crate::{DeploymentKey, is_pattern, matches_pattern};
 use std::collections::BTreeSet;
 
@@ -17,6 +18,17 @@ pub struct Step {
 }
 
 impl Step {
+    /// Creates the step of a deployment, without a name for messages.
+    #[must_use]
+    pub fn new(key: DeploymentKey, footprint: &Footprint) -> Self {
+        Self {
+            key,
+            name: None,
+            reads: footprint.inputs.clone(),
+            writes: [footprint.all_outputs(), footprint.dead_letters.clone()].concat(),
+        }
+    }
+
     pub(super) fn subject(&self) -> &str {
         let hidden = "a deployment upstream that you may not see";
         self.name.as_deref().unwrap_or(hidden)
@@ -72,13 +84,13 @@ impl<'a> Names<'a> {
 }
 
 /// Returns the steps with these keys, the writers of these topics, and all that feed them.
-pub(super) fn upstream<'a>(
-    all: &'a [Step],
+pub(crate) fn upstream<'a>(
+    all: impl IntoIterator<Item = &'a Step>,
     keys: &BTreeSet<DeploymentKey>,
     topics: &[String],
 ) -> Vec<&'a Step> {
     let (mut found, mut rest): (Vec<&Step>, Vec<&Step>) =
-        all.iter().partition(|step| keys.contains(&step.key));
+        all.into_iter().partition(|step| keys.contains(&step.key));
     loop {
         let read = Names::of(found.iter().flat_map(|step| &step.reads).chain(topics));
         let writers = Vec::from_iter(rest.extract_if(.., |step| read.meets(&step.writes)));

@@ -67,6 +67,28 @@ pub(super) fn left(status: &DeploymentStatus, inputs: &[(&str, &[Offset])]) -> O
     })
 }
 
+/// Returns whether the event time of a step has yet to follow these ends of an input, or the
+/// watermark of that input's writer.
+pub(super) fn has_open_round(
+    status: &DeploymentStatus,
+    topic: &str,
+    ends: &[Offset],
+    watermark_ms: Option<i64>,
+) -> bool {
+    let is_behind = |task: &TaskStatus| {
+        let time = task.time?;
+        let index = task.partition().strip_prefix(topic)?.strip_prefix('-')?;
+        let end = ends.get(index.parse::<usize>().ok()?)?;
+        Some(
+            time.offset < *end
+                || time
+                    .watermark_ms
+                    .is_some_and(|own| Some(own) < watermark_ms),
+        )
+    };
+    status.tasks.iter().any(|it| is_behind(it) == Some(true))
+}
+
 /// Counts the offsets that are not committed. Returns `None` while a partition has no reader.
 fn unread(status: &DeploymentStatus, inputs: &[(&str, &[Offset])]) -> Option<i64> {
     let mut readers: BTreeMap<&str, Vec<&TaskStatus>> = BTreeMap::new();

@@ -1,0 +1,98 @@
+//! The wait of a stateful task for the writers of its inputs. It runs beside the task, has no
+//! timeout, and outlasts a paused or failed writer.
+
+use super::{Step, Waiter, graph};
+use crate::pipeline::Writers;
+use crate::status::most_severe;
+use crate::{DeploymentKey, DeploymentStatus, Held, Host, State, matches_pattern};
+use millstream_runtime::Publish;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Interval of the looks at a paused or failed writer.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// State of a wait for writers.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Upstream {
+    Waiting(Option<Held>),
+    /// The writers are done. Those with event time have committed these watermarks, by topic.
+    Passed(BTreeMap<String, i64>),
+}
+
+/// The task for which a [`Waiter`] runs.
+pub(super) struct Reader<'a> {
+    pub writers: &'a Writers,
+    state: &'a watch::Sender<Upstream>,
+}
+
+impl Host {
+    /// Starts a wait for the deployments upstream of `inputs`. It ends with its receiver.
+    pub(crate) fn await_writers(
+        &self,
+        reader: DeploymentKey,
+        inputs: Vec<String>,
+    ) -> watch::Receiver<Upstream> {
+        let (state, receiver) = watch::channel(Upstream::Waiting(None));
+        let host = self.clone();
+        self.inner.tasks.spawn_until_stopped("writers", async move {
+            tokio::select! {
+                biased;
+                () = state.closed() => {}
+                () = host.pass_writers(&reader, &inputs, &state) => {}
+            }
+        });
+        receiver
+    }
+
+    async fn pass_writers(
+        &self,
+        reader: &DeploymentKey,
+        inputs: &[String],
+        state: &watch::Sender<Upstream>,
+    ) {
+        let context = &self.inner.context;
+        let id = context.runtime.random.next_u64();
+        loop {
+            let pipeline = self.inner.footprints.pipeline();
+            let writers = &pipeline.writers(reader, inputs, context.topics.as_ref());
+            let stages = graph::stages(writers.steps.iter().collect());
+            let mut waiter = Waiter {
+                reader: Some(Reader { writers, state }),
+                ..Waiter::new(self, id)
+            };
+            if waiter.pass_all(&stages).await.is_ok() {
+                state.publish(Upstream::Passed(waiter.watermarks));
+                return;
+            }
+            context.runtime.clock.sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+impl Reader<'_> {
+    /// Reports the step that holds the reader, with its state if it has stopped.
+    pub fn report(&self, step: &Step, stopped: Option<&str>) {
+        let new = Upstream::Waiting(Some(Held {
+            writer: Some(format!("{}/{}", step.key.kind.as_str(), step.key.name)),
+            reason: stopped.unwrap_or("has not caught up").to_owned(),
+            is_stopped: stopped.is_some(),
+            seconds: 0,
+        }));
+        self.state
+            .publish_if(|state| std::mem::replace(state, new) != *state);
+    }
+
+    /// Removes the tasks of a rule's targets that do not lead to the reader.
+    pub fn drop_other_lanes(&self, status: &mut DeploymentStatus) {
+        if !status.key.kind.has_lanes() || status.tasks.is_empty() {
+            return;
+        }
+        let read = &self.writers.topics;
+        let is_read = |topic: &str| read.iter().any(|name| matches_pattern(name, topic));
+        let tasks = &mut status.tasks;
+        tasks.retain(|task| task.output.as_deref().is_some_and(is_read));
+        status.state = most_severe(tasks.iter().map(|task| task.state)).unwrap_or(State::Running);
+    }
+}

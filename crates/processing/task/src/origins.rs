@@ -1,0 +1,100 @@
+//! Origins: the partitions at which records entered the cluster.
+//!
+//! A step with several tasks mixes the records of its input partitions, so its output is in order
+//! only within each origin. While a reader with event time is downstream, the first step writes the
+//! origin into a header, and later steps keep it. The reader keeps one time for each origin.
+//!
+//! An origin is an [`InputPartition`] of the reader. A negative index stands for a partition
+//! upstream of that input.
+
+use crate::input::Input;
+use crate::output::handle::TaskHandle;
+use crate::{InputPartition, Output, partition_of};
+use millstream_record::{Columns, HeaderColumn};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Its value has eight hexadecimal digits, because many consumers expect text in headers.
+const HEADER: &str = "millstream.origin";
+
+/// The origins that the records of a stateful task can have.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origins {
+    /// Set if deployments write to the inputs. Time then moves only with a [`crate::Horizon`].
+    pub has_writers: bool,
+    /// Without writers, all partitions with an event time. The time of the slowest counts at once.
+    pub direct: Vec<InputPartition>,
+    /// Origins that a header may name. Clients can forge it, so other values are ignored.
+    pub upstream: BTreeSet<InputPartition>,
+    /// Origin of the records that are older than the reader, for each input that has only one.
+    pub unmarked: BTreeMap<usize, InputPartition>,
+}
+
+impl Origins {
+    /// Returns the origin of a record of the partition `from`.
+    #[must_use]
+    pub fn of(&self, from: InputPartition, records: &Columns, at: usize) -> InputPartition {
+        if self.upstream.is_empty() {
+            return from;
+        }
+        let known = marked(from, records, at).filter(|origin| self.upstream.contains(origin));
+        known.unwrap_or_else(|| *self.unmarked.get(&from.input).unwrap_or(&from))
+    }
+
+    /// Returns whether a header names an unknown origin, which can be a new partition.
+    pub(crate) fn lacks_any(&self, from: InputPartition, records: &Columns) -> bool {
+        let mut all = (0..records.len()).filter_map(|at| marked(from, records, at));
+        self.has_writers && all.any(|origin| !self.upstream.contains(&origin))
+    }
+}
+
+impl TaskHandle {
+    /// Writes the origins into the records for `topic`, if a reader needs them. `read_from` maps the
+    /// index of an input record to its partition.
+    pub fn mark_origins<'a>(
+        &self,
+        input: &Columns,
+        output: &mut Output,
+        topic: &str,
+        read_from: impl Fn(u32) -> &'a Input,
+    ) {
+        let footprints = &self.job.repeats;
+        if footprints.own.origin_inputs.is_empty() {
+            return;
+        }
+        let pipeline = footprints.all.pipeline();
+        if !pipeline.needs_origins(topic) {
+            return;
+        }
+        let mut partitions = BTreeMap::new();
+        let mut headers = HeaderColumn::default();
+        for (at, from) in output.inputs.iter().enumerate() {
+            let read = read_from(*from);
+            let (own, is_trusted) = &*partitions.entry(read.partition).or_insert_with(|| {
+                let index = upstream_index(&read.topic, read.partition.partition.0);
+                (format!("{index:08x}"), pipeline.has_origins(&read.topic))
+            });
+            let kept = header(input, *from as usize).filter(|_| *is_trusted);
+            // The result of a timer has no input topic, and enters the cluster at the output.
+            let origin = (!read.topic.is_empty()).then(|| (HEADER, kept.or(Some(own.as_bytes()))));
+            let others = output.records.headers.get(at).filter(|it| it.0 != HEADER);
+            headers.push(origin.into_iter().chain(others));
+        }
+        output.records.headers = headers;
+    }
+}
+
+/// Returns the negative index that stands for a partition upstream.
+pub(crate) fn upstream_index(topic: &str, partition: i32) -> i32 {
+    partition_of(topic.as_bytes(), i32::MAX).wrapping_add(partition) | i32::MIN
+}
+
+fn marked(from: InputPartition, records: &Columns, at: usize) -> Option<InputPartition> {
+    let digits = std::str::from_utf8(header(records, at)?).ok()?;
+    let partition = u32::from_str_radix(digits, 16).ok()?.cast_signed();
+    Some(InputPartition { partition, ..from })
+}
+
+fn header(records: &Columns, at: usize) -> Option<&[u8]> {
+    records.headers.get(at).find(|it| it.0 == HEADER)?.1
+}
