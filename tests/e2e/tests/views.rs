@@ -3,6 +3,7 @@
 mod bad_input;
 mod chains;
 mod changes;
+mod event_time;
 mod hostile;
 mod kills;
 mod large_reads;

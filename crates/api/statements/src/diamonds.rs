@@ -1,11 +1,13 @@
-//! Materialized views that compute their input views themselves, to see them at one moment.
+//! Materialized views that compute their input views themselves, to see them at one moment, and
+//! queries that take the watermarks of their inputs. Both depend on the statements of those inputs.
 
 use crate::permissions::Client;
 use crate::streams::Streams;
 use millstream_access::Caller;
-use millstream_sql::{Lineage, Request, StreamSpec};
+use millstream_sql::{Lineage, Request, StreamSpec, refuse_if_read};
 use millstream_task::{DeploymentSpec, Error};
 use millstream_types::ErrorKind;
+use std::collections::VecDeque;
 
 impl Streams {
     /// Returns `spec` with the queries of its input views if they form a diamond and that gives the
@@ -39,7 +41,7 @@ impl Streams {
     }
 
     /// Returns the views that hold a copy of the query of `old`, each after those that it has
-    /// copied too.
+    /// copied too, and then the views that have closed windows by its watermark.
     ///
     /// # Errors
     /// One of them cannot follow the change of `old` to `spec`.
@@ -52,10 +54,23 @@ impl Streams {
         let mut copies = self.specs();
         copies.retain(|other| other.inlined().contains(&old.name));
         copies.sort_by_key(|copy| copy.inlined().len());
+        let all = self.specs();
+        let mut writers = VecDeque::from([old]);
+        while let Some(writer) = writers.pop_front() {
+            for reader in all.iter().filter(|reader| reader.follows(writer)) {
+                if reader.view.is_none() {
+                    let noun = ["stream that takes its watermark".to_owned()];
+                    refuse_if_read(&writer.name, "be computed again", &noun)?;
+                }
+                copies.retain(|copy| copy != reader);
+                copies.push(reader.clone());
+                writers.push_back(reader);
+            }
+        }
         for copy in &copies {
             if !own.contains(copy) {
                 let message = format!(
-                    "{:?} can't be replaced, because a materialized view that is paused or belongs to another user computes it itself; resume that view, or create it with inline = false",
+                    "{:?} can't be replaced, because a materialized view that is paused or belongs to another user computes it itself or takes its watermark; resume or drop that view, or create it with inline = false",
                     old.name
                 );
                 return Err(Error::new(ErrorKind::Conflict, message));
@@ -68,6 +83,22 @@ impl Streams {
             }
         }
         Ok(copies)
+    }
+
+    /// Refuses a stream whose rows would be late for a query that takes the watermark of its topic.
+    pub(crate) fn check_followers(&self, spec: &StreamSpec) -> Result<(), Error> {
+        if self
+            .specs()
+            .iter()
+            .any(|reader| reader.loses_time_with(spec))
+        {
+            let message = format!(
+                "a stream or view closes its windows by the event time of {:?}, which this statement would change; drop that reader first, and create it again afterwards",
+                spec.output
+            );
+            return Err(Error::new(ErrorKind::Conflict, message));
+        }
+        Ok(())
     }
 
     async fn lineage(&self, caller: &Caller) -> Lineage {

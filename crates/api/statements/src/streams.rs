@@ -127,6 +127,7 @@ impl Streams {
             return Ok(self.unchanged(&spec));
         };
         self.check(&spec, existing_names.stream.as_ref()).await?;
+        self.check_followers(&spec)?;
         let notices = match &existing_names.stream {
             None => spec.choose_starts(None, &self.host).await?,
             Some(old) if spec.history.iter().all(|it| old.history.contains(it)) => Vec::new(),

@@ -119,7 +119,7 @@ pub enum Error {
     TotalMemoryLimit { limit: usize },
     /// The state that a continuous query must keep in memory exceeded its limit.
     #[error(
-        "the open windows and failed rows of {view:?} need more than its limit of {limit} bytes, and they can't move to disk; use shorter windows or a shorter lateness or retention, or raise the limit: WITH (state_bytes = ...)"
+        "the failed rows of {view:?} need more than its limit of {limit} bytes, and they can't move to disk; correct the query, or raise the limit: WITH (state_bytes = ...)"
     )]
     StateLimit { view: String, limit: usize },
     /// A query exceeded its time limit.

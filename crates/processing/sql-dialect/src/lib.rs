@@ -8,6 +8,7 @@
 //! registers PostgreSQL's functions. These steps can take any amount of memory, stack and time, so
 //! a node runs them in worker processes.
 
+mod as_of;
 mod budget;
 mod error;
 mod error_messages;
@@ -35,6 +36,7 @@ mod tokens;
 pub mod value_text;
 pub mod walk;
 
+pub use as_of::as_of_versions;
 pub use budget::QueryBudget;
 pub use error::{Error, SqlState};
 pub use error_messages::{ErrorContext, explain_error};

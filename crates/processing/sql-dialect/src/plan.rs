@@ -2,8 +2,8 @@
 
 use crate::moving_frames::MovingFrames;
 use crate::{
-    functions, guards, lateral, names, opaque_filters, optimizer_rules, orders, result_types,
-    semantics, subqueries, syntax,
+    as_of, functions, guards, lateral, names, opaque_filters, optimizer_rules, orders,
+    result_types, semantics, subqueries, syntax,
 };
 use datafusion::common::Result;
 use datafusion::execution::{SessionState, SessionStateBuilder};
@@ -33,6 +33,7 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
     names::labels::rewrite(&mut statement, state);
     // Aliases are the texts of expressions, and must not show the rewrite of arrays.
     syntax::arrays::rewrite(&mut statement);
+    as_of::mark(&mut statement)?;
     let planned = state.statement_to_plan(statement).await?;
     result_types::check(planned.schema().fields())?;
     let planned = lateral::rewrite(crate::source_types::rewrite(planned)?)?;
@@ -40,7 +41,7 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
     let planned = subqueries::outer_types::rewrite(planned, state)?;
     let planned = semantics::rewrite(planned, state)?;
     functions::text_form::check(&planned)?;
-    subqueries::rewrite(planned)
+    subqueries::rewrite(as_of::expand(planned, state)?)
 }
 
 /// Optimizes the plan of a batch query.

@@ -125,14 +125,13 @@ pub fn parse_continuous_query(sql: &str) -> Result<Statement, Error> {
     Ok(statement)
 }
 
-/// Rejects `EXCEPT ALL` and `INTERSECT ALL`, for which DataFusion returns too few or too many
-/// copies of a row.
-fn check_set_operations(tokens: &[PositionedToken]) -> Result<(), Error> {
+/// Returns the keyword of each token that is no white space.
+pub(crate) fn keywords(tokens: &[PositionedToken]) -> Vec<Keyword> {
     let significant = tokens
         .iter()
         .map(|positioned| &positioned.token)
         .filter(|token| !matches!(token, Token::Whitespace(_)));
-    let keywords: Vec<Keyword> = significant
+    significant
         .map(|token| {
             if let Token::Word(word) = token {
                 word.keyword
@@ -140,8 +139,13 @@ fn check_set_operations(tokens: &[PositionedToken]) -> Result<(), Error> {
                 Keyword::NoKeyword
             }
         })
-        .collect();
-    let name = keywords.windows(2).find_map(|pair| match pair {
+        .collect()
+}
+
+/// Rejects `EXCEPT ALL` and `INTERSECT ALL`, for which DataFusion returns too few or too many
+/// copies of a row.
+fn check_set_operations(tokens: &[PositionedToken]) -> Result<(), Error> {
+    let name = keywords(tokens).windows(2).find_map(|pair| match pair {
         [Keyword::EXCEPT, Keyword::ALL] => Some("EXCEPT"),
         [Keyword::INTERSECT, Keyword::ALL] => Some("INTERSECT"),
         _ => None,
@@ -160,6 +164,9 @@ fn parse(sql: &str) -> Result<Statement, Error> {
         .with_recursion_limit(PARSER_DEPTH_MAX)
         .build()
         .and_then(|mut parser| parser.parse_statements());
+    if parsed.is_err() {
+        crate::as_of::check_spelling(&tokens(sql)?)?;
+    }
     let mut statements = parsed.map_err(|error| crate::error_messages::syntax_error(&error))?;
     let mut statement = statements.pop_front().ok_or(Error::Empty)?;
     time_windows::rewrite(&mut statement);

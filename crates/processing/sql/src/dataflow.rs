@@ -20,7 +20,7 @@ mod tests;
 mod watermark;
 
 pub(crate) use changes::Changes;
-pub(crate) use compile::compile;
+pub(crate) use compile::{ColumnTimes, compile};
 pub(crate) use operator::unnest::Unnest;
 pub(crate) use program::{Emit, Key, Options, Program, Source};
 pub(crate) use store::unavailable;
@@ -37,10 +37,12 @@ use millstream_task::{Origins, QueryStatus};
 use operator::latest::ReadTimes;
 use operator::{Event, Operator};
 use std::sync::Arc;
-use store::{Slot, Store, TIMES, number};
+use store::{COPIES, Slot, Store, TIMES, number};
 
 /// Numbers of the misfits of inferred schemas. An item is `TOPIC FIELD`.
 const MISFITS: Slot<'static> = Slot::permanent(TIMES, b"m");
+/// While windows close in parts, the watermark that all operators have reached.
+const CLOSED: Slot<'static> = Slot::permanent(TIMES, b"c");
 
 /// Rows of one partition of a source, in offset order.
 #[derive(Clone, Copy)]
@@ -135,21 +137,25 @@ impl Dataflow {
     /// Processes rows. A call that fails changes nothing.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the query fails on a row for good, [`Error::StateLimit`] if open
-    /// windows exceed the limit, and a temporary error if the copy cannot be read.
+    /// [`Error::Invalid`] if the query fails on a row for good, [`Error::StateLimit`] if failed
+    /// rows exceed the limit, and a temporary error if the copy cannot be read.
     pub(crate) fn push(&mut self, input: Input<'_>) -> Result<PushOutput, Error> {
         let source = self.program.sources.get(input.source);
-        let has_time = source.is_some_and(|source| source.event_time.is_some());
+        let has_time = source.is_some_and(|source| !source.deadline.is_never());
         let origins = self.origins.clone();
         let (late, delta) = self.atomically(|program, store| {
             let (rows, late) = watermark::admit(program, store, &origins, input)?;
-            let delta = program.run(
-                store,
-                Event::Rows(Input {
-                    rows: &rows,
-                    ..input
-                }),
-            )?;
+            let mut kept = Input {
+                rows: &rows,
+                ..input
+            };
+            let of_table;
+            if !late.is_empty() && program.sources[input.source].is_latest {
+                of_table = records_on_time(input, &late);
+                kept.records = &of_table.0;
+                kept.tombstones = &of_table.1;
+            }
+            let delta = program.run(store, Event::Rows(kept))?;
             if has_time {
                 late_share::count(store, input.rows.num_rows())?;
             }
@@ -182,14 +188,9 @@ impl Dataflow {
             .zip(self.program.options.lateness_ms)
             .map(|(time, lateness)| time.saturating_sub(lateness));
         let next = next.filter(|next| Some(*next) > self.watermark_ms());
+        let next = next.or(self.partly_closed_ms().and(self.watermark_ms()));
         self.forget_tombstones()?;
-        let advanced = self.atomically(|program, store| {
-            if let Some(next) = next {
-                watermark::set(store, next);
-                failed_rows::expire(store, next);
-            }
-            program.run(store, Event::Watermark(next.unwrap_or(i64::MIN)))
-        });
+        let advanced = self.atomically(|program, store| close(program, store, next));
         match advanced {
             Ok(delta) => self.add_pending(delta),
             // In a stream, `count(a) / count(*)` of a table has no result before its first row.
@@ -222,8 +223,13 @@ impl Dataflow {
             self.parts.reverse();
         }
         let part = self.parts.pop().unwrap_or_default();
+        let closed_ms = self.closed_ms().filter(|_| !self.has_parts());
         self.atomically(|program, store| {
-            Changes::of(program, store, Delta::concat(&program.schema, part)?)
+            let changes = Changes::of(program, store, Delta::concat(&program.schema, part)?)?;
+            if let Some(closed_ms) = closed_ms {
+                store.expire(COPIES, closed_ms, 2 * program.options.part_bytes)?;
+            }
+            Ok(changes)
         })
     }
 
@@ -280,8 +286,8 @@ impl Dataflow {
         let (failed_rows, row_error) = failed_rows::summary(&self.store);
         QueryStatus {
             watermark: self.watermark_ms().map(watermark::text),
-            watermark_ms: self.watermark_ms(),
-            is_closing: false,
+            watermark_ms: self.closed_ms(),
+            is_closing: self.partly_closed_ms().is_some(),
             late_rows: options
                 .lateness_ms
                 .map(|_| watermark::late_rows(&self.store)),
@@ -318,6 +324,15 @@ impl Dataflow {
             Some(misfit_warning(topic, field, number(count).unsigned_abs()))
         });
         warnings.collect()
+    }
+
+    fn partly_closed_ms(&self) -> Option<i64> {
+        self.store.get_in_memory(CLOSED, &[]).map(number)
+    }
+
+    /// Returns the watermark up to which the result is complete.
+    fn closed_ms(&self) -> Option<i64> {
+        self.partly_closed_ms().or(self.watermark_ms())
     }
 
     fn add_pending(&mut self, delta: Delta) {
@@ -365,4 +380,44 @@ impl Dataflow {
         self.store.roll_back(savepoint);
         Err(error)
     }
+}
+
+/// Closes the next part of the state before a watermark. Without one, operators only start and
+/// retry their failed rows.
+fn close(
+    program: &Program,
+    store: &mut Store,
+    watermark_ms: Option<i64>,
+) -> Result<Delta, DataFusionError> {
+    let Some(watermark_ms) = watermark_ms else {
+        return program.run(store, Event::Watermark(i64::MIN));
+    };
+    watermark::set(store, watermark_ms);
+    failed_rows::expire(store, watermark_ms)?;
+    let mut event = Event::Watermark(watermark_ms);
+    let delta = program.pass(store, &mut event)?;
+    if let Event::Watermark(closed_ms) = event {
+        store.set(
+            CLOSED,
+            &[],
+            (closed_ms < watermark_ms).then_some(&closed_ms.to_le_bytes()),
+        );
+    }
+    Ok(delta)
+}
+
+/// Returns the records that are not late, and which of them are tombstones.
+fn records_on_time(input: Input<'_>, late: &[LateRow]) -> (millstream_record::Columns, Vec<bool>) {
+    let mut records = millstream_record::Columns::default();
+    let mut tombstones = Vec::new();
+    for (row, is_tombstone) in input.tombstones.iter().enumerate() {
+        if late
+            .binary_search_by_key(&row, |late| late.row as usize)
+            .is_err()
+        {
+            records.push_from(input.records, row);
+            tombstones.push(*is_tombstone);
+        }
+    }
+    (records, tombstones)
 }

@@ -139,6 +139,7 @@ pub(crate) fn using_columns(join: &Join) -> Option<&[ObjectName]> {
     | J::LeftOuter(on)
     | J::Right(on)
     | J::RightOuter(on)
+    | J::AsOf { constraint: on, .. }
     | J::FullOuter(on) = &join.join_operator
         && let JoinConstraint::Using(columns) = on
     {

@@ -145,7 +145,11 @@ fn a_view_continues_after_poison_rows_and_its_state_limit() {
         "orders",
         &(0..2000).map(|id| order(id, 0, 1.0)).collect::<String>(),
     );
-    shop.expect_failure("big", "open windows%big%20000%state_bytes");
+    shop.expect("SELECT count(*), sum(n) FROM big", &["2000,2003"]);
+    shop.expect(
+        "SELECT state, disk_bytes > 0 FROM system.materialized_views WHERE name = 'big'",
+        &["running,true"],
+    );
     shop.sql(&groups(20_000_000));
     assert_eq!(shop.rows("SELECT count(*), sum(n) FROM big"), ["2000,2003"]);
 }

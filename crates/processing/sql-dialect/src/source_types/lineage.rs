@@ -210,6 +210,7 @@ impl<'a> Inputs<'a> {
 
 fn is_null(expr: &Expr) -> bool {
     match expr {
+        Expr::Alias(alias) => is_null(&alias.expr),
         Expr::Cast(cast) => is_null(&cast.expr),
         _ => matches!(expr, Expr::Literal(value, _) if value.is_null()),
     }
@@ -252,7 +253,15 @@ pub(super) fn of_output<T: Carried>(plan: &LogicalPlan, index: usize) -> Option<
         ))),
         _ => match plan.inputs().as_slice() {
             [] => T::of_field(field),
-            inputs => T::merged(inputs.iter().map(|input| of_output(input, index))),
+            inputs => {
+                let has_values = |input: &&&LogicalPlan| !matches!(input, LogicalPlan::Projection(part) if inputs.len() > 1 && part.expr.get(index).is_some_and(is_null));
+                T::merged(
+                    inputs
+                        .iter()
+                        .filter(has_values)
+                        .map(|input| of_output(input, index)),
+                )
+            }
         },
     }
 }

@@ -113,7 +113,9 @@ pub(crate) const fn parts(join: &mut JoinOperator) -> Option<(Kind, &mut JoinCon
         JoinOperator::Join(on) | JoinOperator::Inner(on) | JoinOperator::CrossJoin(on) => {
             Some((Kind::Inner, on))
         }
-        JoinOperator::Left(on) | JoinOperator::LeftOuter(on) => Some((Kind::Left, on)),
+        JoinOperator::Left(on)
+        | JoinOperator::LeftOuter(on)
+        | JoinOperator::AsOf { constraint: on, .. } => Some((Kind::Left, on)),
         JoinOperator::Right(on) | JoinOperator::RightOuter(on) => Some((Kind::Right, on)),
         JoinOperator::FullOuter(on) => Some((Kind::Full, on)),
         _ => None,

@@ -2,6 +2,7 @@
 
 use super::codec::{Codec, Groups};
 use super::delta::Delta;
+use super::expiry::Expiry;
 use super::store::{COPIES, Slot, Store};
 use super::{Key, Program};
 use arrow::array::RecordBatch;
@@ -35,7 +36,9 @@ impl Changes {
         let (delta, copies) = match (&program.codec, &program.key) {
             (None, _) => (delta.expanded()?, Vec::new()),
             (Some(_), Key::Columns(key)) => (by_key(&delta, key)?, Vec::new()),
-            (Some(codec), Key::Row | Key::Append) => by_copy(&delta, codec, store)?,
+            (Some(codec), Key::Row | Key::Append) => {
+                by_copy(&delta, codec, &program.expiry, store)?
+            }
         };
         Ok(Self {
             deleted: delta.weights.iter().map(|weight| *weight < 0).collect(),
@@ -125,14 +128,24 @@ fn by_key(delta: &Delta, key: &[usize]) -> Result<Delta> {
     delta.take(&chosen)
 }
 
-fn by_copy(delta: &Delta, codec: &Codec, store: &mut Store) -> Result<(Delta, Vec<u32>)> {
+fn by_copy(
+    delta: &Delta,
+    codec: &Codec,
+    expiry: &Expiry,
+    store: &mut Store,
+) -> Result<(Delta, Vec<u32>)> {
     let expanded = delta.expanded()?;
     let rows = codec.encode(delta.columns())?;
     let mut order = Vec::from_iter(0..delta.len());
     store.sort_for_reading(&mut order, |row| rows.get(row));
+    let expiries = expiry.of(delta)?;
     let mut olds = vec![0; delta.len()];
     for row in order {
-        let slot = Slot::permanent(COPIES, rows.get(row));
+        let slot = Slot {
+            table: COPIES,
+            expiry: expiries[row],
+            key: rows.get(row),
+        };
         olds[row] = store.add(slot, &[], delta.weights[row])?;
     }
     let mut copies = Vec::new();

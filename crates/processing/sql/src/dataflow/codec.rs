@@ -2,8 +2,8 @@
 
 use super::delta::conform;
 use super::store::Store;
-use arrow::array::ArrayRef;
-use arrow::compute::SortOptions;
+use arrow::array::{ArrayRef, UInt32Array};
+use arrow::compute::{SortOptions, take};
 use arrow::datatypes::{DataType, Schema};
 use arrow::row::{RowConverter, Rows, SortField};
 use datafusion::common::utils::normalize_float_zero;
@@ -79,9 +79,21 @@ impl Codec {
             .converter
             .convert_rows(rows.into_iter().map(|row| parser.parse(row)))?)
     }
+
+    /// Decodes the last column, with NULL for each empty row.
+    pub(super) fn decode_last_or_null(&self, rows: &[&[u8]]) -> Result<ArrayRef> {
+        let columns = self.decode(rows.iter().copied().filter(|row| !row.is_empty()))?;
+        let mut indexes = 0_u32..;
+        let indexes: UInt32Array = rows
+            .iter()
+            .map(|row| if row.is_empty() { None } else { indexes.next() })
+            .collect();
+        Ok(take(&columns[self.types.len() - 1], &indexes, None)?)
+    }
 }
 
 /// Encoded rows; `None` if they have no columns.
+#[derive(Default)]
 pub(super) struct EncodedRows(Option<Rows>);
 
 impl EncodedRows {

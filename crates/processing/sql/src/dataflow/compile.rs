@@ -3,19 +3,24 @@
 
 mod aggregate;
 mod bounds;
+mod carriers;
 mod clock;
 mod guests;
 mod join;
 mod local_time;
 mod optimize;
 mod over;
+mod published;
 mod record_checks;
+mod requirements;
 mod result;
 mod scan;
 mod stateless;
 mod temporal;
 mod time;
 mod window;
+
+pub(crate) use published::ColumnTimes;
 
 use super::codec::Codec;
 use super::delta::Expression;
@@ -31,6 +36,7 @@ use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion::physical_expr::create_physical_expr;
 use millstream_sql_dialect::{guard_expression, unsupported};
+use requirements::Deadline;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use time::Time;
@@ -47,11 +53,14 @@ pub(crate) fn compile(
 ) -> Result<Program> {
     let optimized = guests::extract_calls(optimize::optimize(state, plan)?)?;
     let optimized = clock::split_filters(optimized)?;
-    let build = |options: Options, trusts_table_keys: bool| {
+    let attempt = |options: Options, trusts_table_keys: bool, is_eager: bool| {
         let mut compiler = Compiler {
             state,
             options,
             trusts_table_keys,
+            is_eager,
+            is_sealed: false,
+            deadlines: Vec::new(),
             drafts: Vec::new(),
             sources: Vec::new(),
             event_times: BTreeMap::new(),
@@ -59,6 +68,14 @@ pub(crate) fn compile(
         };
         let root = compiler.node(&optimized)?;
         compiler.finish(root)
+    };
+    let build = |options: Options, trusts_table_keys: bool| match attempt(
+        options.clone(),
+        trusts_table_keys,
+        false,
+    ) {
+        Err(_) if options.lateness_ms.is_some() => attempt(options, trusts_table_keys, true),
+        lazy => lazy,
     };
     let program = build(options.clone(), false)?;
     if program.key != Key::Row {
@@ -104,6 +121,13 @@ struct Compiler<'a> {
     options: Options,
     /// Set if the primary keys of tables count as unique.
     trusts_table_keys: bool,
+    /// Set if deduplications and window functions choose an event time, and make their own rows
+    /// final. That makes more rows late, so the first attempt leaves both to the windows above them.
+    is_eager: bool,
+    /// Set once it is decided which rows are late.
+    is_sealed: bool,
+    /// The deadlines of the rows of sources, each with its source.
+    deadlines: Vec<(usize, Deadline)>,
     drafts: Vec<DraftNode<'a>>,
     sources: Vec<Source>,
     /// Event time by source, as an expression over unqualified columns.
@@ -114,7 +138,7 @@ struct Compiler<'a> {
 impl<'a> Compiler<'a> {
     /// Compiles a node and its inputs, and returns its index.
     fn node(&mut self, plan: &'a LogicalPlan) -> Result<usize> {
-        let inputs = plan
+        let mut inputs = plan
             .inputs()
             .into_iter()
             .map(|input| self.node(input))
@@ -127,7 +151,10 @@ impl<'a> Compiler<'a> {
         if let Some(index) = self.drafts.iter().position(is_same) {
             return Ok(index);
         }
-        let (operator, mut properties) = self.operator(plan, &inputs)?;
+        let (operator, mut properties) = match self.carriers(plan) {
+            Some(carriers) => self.timed_operator(plan, &carriers, &mut inputs[0])?,
+            None => self.operator(plan, &inputs)?,
+        };
         let keeps_records = matches!(
             operator,
             Operator::Aggregate(_) | Operator::TopN(_) | Operator::Over(_) | Operator::Session(_)
@@ -183,10 +210,7 @@ impl<'a> Compiler<'a> {
                 continue;
             };
             if self.apply_requirements(&mut time)? {
-                let instant = self.instant(key, &time)?;
-                expiry
-                    .0
-                    .push((self.expression(&instant, schema)?, time.lag_ms));
+                expiry.add(self.expiry(&self.deadline(key, &time)?, input)?);
             }
             windows.push((index, time));
         }

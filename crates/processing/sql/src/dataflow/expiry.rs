@@ -3,7 +3,7 @@
 use super::delta::{Delta, Expression, conform};
 use super::store::NEVER;
 use crate::windows::{DAY_MS, ticks, ticks_per_second};
-use arrow::array::{ArrayRef, Int64Array};
+use arrow::array::{ArrayRef, AsArray, Int64Array};
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::{Result, internal_err};
 
@@ -15,6 +15,12 @@ pub(crate) struct Expiry(pub(super) Vec<(Expression, i64)>);
 impl Expiry {
     pub(super) const fn is_never(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub(super) fn add(&mut self, time: (Expression, i64)) {
+        if !self.0.contains(&time) {
+            self.0.push(time);
+        }
     }
 
     pub(super) fn of(&self, delta: &Delta) -> Result<Vec<i64>> {
@@ -33,12 +39,23 @@ impl Expiry {
     }
 }
 
-/// Converts timestamps or dates to milliseconds, rounded down.
+/// Converts timestamps or dates to milliseconds, rounded down. A list counts with its earliest time.
 pub(super) fn milliseconds(times: &ArrayRef) -> Result<Int64Array> {
     Ok(match times.data_type() {
         DataType::Timestamp(unit, _) => ticks(times)?.unary(|time| to_milliseconds(time, *unit)),
         DataType::Date32 => {
             ticks(&conform(times.clone(), &DataType::Int32)?)?.unary(|days| days * DAY_MS)
+        }
+        DataType::List(_) => {
+            let lists = times.as_list::<i32>();
+            let all = milliseconds(lists.values())?;
+            let earliest = |ends: &[i32]| {
+                all.values()[ends[0] as usize..ends[1] as usize]
+                    .iter()
+                    .copied()
+                    .min()
+            };
+            lists.offsets().windows(2).map(earliest).collect()
         }
         other => return internal_err!("an event time has the type {other}"),
     })

@@ -212,8 +212,8 @@ pub(super) fn summary(store: &Store) -> (u64, Option<String>) {
 }
 
 /// Deletes the failed rows of windows whose retention has ended.
-pub(super) fn expire(store: &mut Store, watermark_ms: i64) {
-    store.expire(TIMES, watermark_ms);
+pub(super) fn expire(store: &mut Store, watermark_ms: i64) -> Result<()> {
+    store.expire(TIMES, watermark_ms, usize::MAX).map(drop)
 }
 
 fn belongs_to_row(error: &DataFusionError) -> bool {

@@ -5,6 +5,7 @@ pub(super) mod accumulator;
 pub(super) mod aggregate;
 pub(super) mod batch_aggregate;
 mod float_sum;
+pub(super) mod hold;
 pub(super) mod join;
 pub(super) mod latest;
 pub(super) mod memoized;
@@ -24,11 +25,12 @@ use super::codec::{Codec, EncodedRows, Groups};
 use super::delta::{Delta, Expression};
 use super::expiry::Expiry;
 use super::failed_rows::FailedRows;
-use super::store::{Slot, Store};
+use super::store::{Pane, Slot, Store};
 use super::{Input, Program};
 use arrow::array::ArrayRef;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::{Result, resources_err};
+use std::sync::Arc;
 
 #[derive(Clone, Copy)]
 pub(super) enum Event<'a> {
@@ -71,6 +73,29 @@ impl Step<'_> {
         self.output
             .push(output.consolidated(&Codec::of(self.schema)?)?);
         Ok(())
+    }
+
+    /// Removes and returns the next part of the panes of a table that are due, oldest first.
+    fn expire(&mut self, table: usize, watermark_ms: i64) -> Result<Vec<Arc<Pane>>> {
+        let expired = self
+            .store
+            .expire(table, watermark_ms, self.closing_bytes_max())?;
+        if let Some(expiry) = expired.rest {
+            self.postpone(expiry);
+        }
+        Ok(expired.panes)
+    }
+
+    /// Keeps the watermark of the later operators before state that this one has not closed yet.
+    fn postpone(&mut self, expiry: i64) {
+        if let Event::Watermark(watermark_ms) = &mut self.event {
+            *watermark_ms = expiry.saturating_sub(1).min(*watermark_ms);
+        }
+    }
+
+    /// Size of the state that an operator closes at once.
+    const fn closing_bytes_max(&self) -> usize {
+        self.program.options.part_bytes / 2
     }
 
     fn check_size(&self, bytes: usize) -> Result<()> {
@@ -140,10 +165,21 @@ pub(super) enum Operator {
     Over(Box<over::Over>),
     Temporal(Box<temporal::Temporal>),
     Session(session::Session),
+    Hold(hold::Hold),
     Retention(retention::Retention),
 }
 
 impl Operator {
+    /// Returns the keys of an operator whose groups close as a whole.
+    pub(super) fn grouping_mut(&mut self) -> Option<&mut Grouping> {
+        match self {
+            Self::Aggregate(aggregate) => Some(&mut aggregate.grouping),
+            Self::TopN(top) => Some(&mut top.grouping),
+            Self::Over(over) => Some(&mut over.grouping),
+            _ => None,
+        }
+    }
+
     /// Applies the changes of the inputs before the event, so that the last rows of a window arrive
     /// before it closes.
     pub(super) fn run(&self, inputs: &[&Delta], step: &mut Step<'_>) -> Result<()> {
@@ -195,16 +231,19 @@ impl Operator {
             Self::Over(over) => over.apply(input, step),
             Self::Temporal(temporal) => temporal.apply(input, step),
             Self::Session(session) => session.apply(input, step),
+            Self::Hold(hold) => hold.apply(input, step),
             Self::Retention(retention) => retention.apply(input, step),
         }
     }
 
     fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
         match self {
-            Self::Memoized(memoized) => {
-                step.store.expire(memoized.table, watermark_ms);
-                Ok(())
-            }
+            Self::Memoized(memoized) => step.expire(memoized.table, watermark_ms).map(drop),
+            Self::Scan(scan::Scan {
+                latest: Some(latest),
+                ..
+            }) => latest.close(watermark_ms, step),
+            Self::Hold(hold) => hold.close(watermark_ms, step),
             Self::Aggregate(aggregate) => aggregate.close(watermark_ms, step),
             Self::Join(join) => join.close(watermark_ms, step),
             Self::TopN(top) => top.close(watermark_ms, step),

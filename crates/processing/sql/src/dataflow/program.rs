@@ -1,7 +1,9 @@
 //! A compiled query: its sources, its operators and the shape of its result.
 
 use super::codec::Codec;
+use super::compile::ColumnTimes;
 use super::delta::{Delta, Expression};
+use super::expiry::Expiry;
 use super::failed_rows::Lifetime;
 use super::operator::{Event, Operator, Step};
 use super::store::Store;
@@ -10,12 +12,13 @@ use arrow::datatypes::SchemaRef;
 use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::logical_expr::LogicalPlan;
 use millstream_schema::keyword;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Memory that the output of one operator may take for one record, even if the state limit is lower.
 const OUTPUT_BYTES_MIN: usize = 256 << 20;
 /// Version of the entries that operators store.
-const STATE_FORMAT: u32 = 2;
+const STATE_FORMAT: u32 = 3;
 
 /// Determines when results are emitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -49,6 +52,10 @@ pub(crate) struct Options {
     pub(crate) part_bytes: usize,
     /// Names of the columns of a declared key.
     pub(crate) key: Vec<String>,
+    /// Set for a stream with [`Emit::Final`]. It emits each row as soon as it is final, without a key.
+    pub(crate) appends: bool,
+    /// Event times that the writers of the inputs publish, by topic.
+    pub(crate) input_times: BTreeMap<String, ColumnTimes>,
 }
 
 impl Default for Options {
@@ -62,6 +69,8 @@ impl Default for Options {
             state_bytes_max: 1 << 30,
             part_bytes: 16 << 20,
             key: Vec::new(),
+            appends: false,
+            input_times: BTreeMap::new(),
         }
     }
 }
@@ -77,6 +86,8 @@ pub(crate) struct Source {
     /// Set if its time is the watermark of the query that writes the topic.
     pub(crate) follows_writer: bool,
     pub(super) event_time: Option<Expression>,
+    /// Watermark from which a row is late: the end of its first window, or else its event time.
+    pub(super) deadline: Expiry,
 }
 
 /// Identity of the rows of a result.
@@ -107,6 +118,10 @@ pub(crate) struct Program {
     pub(crate) sources: Vec<Source>,
     pub(crate) schema: SchemaRef,
     pub(crate) key: Key,
+    /// Event times of the result, for the queries that read it.
+    pub(crate) times: ColumnTimes,
+    /// Time after which a row of the result does not change.
+    pub(super) expiry: Expiry,
     pub(super) options: Options,
     /// Operators in topological order. The last one yields the result.
     pub(super) nodes: Vec<Node>,
@@ -133,6 +148,12 @@ impl Program {
         )];
         for source in &self.sources {
             parts.push(format!("{} {}", source.topic, source.is_latest));
+            let times = self.options.input_times.get(&source.topic);
+            parts.extend(
+                source
+                    .follows_writer
+                    .then(|| serde_json::json!(times).to_string()),
+            );
             parts.extend(
                 source
                     .projection
@@ -181,7 +202,13 @@ impl Program {
     }
 
     /// Passes an event through all operators and returns the change of the result.
-    pub(super) fn run(&self, store: &mut Store, event: Event<'_>) -> Result<Delta> {
+    pub(super) fn run(&self, store: &mut Store, mut event: Event<'_>) -> Result<Delta> {
+        self.pass(store, &mut event)
+    }
+
+    /// Like [`Self::run`]. An operator that closes only a part of its due state lowers the watermark
+    /// in `event`.
+    pub(super) fn pass(&self, store: &mut Store, event: &mut Event<'_>) -> Result<Delta> {
         let bytes_max = match event {
             // The task passes the records again in smaller batches.
             Event::Rows(input) if input.rows.num_rows() > 1 => 4 * self.options.part_bytes,
@@ -195,13 +222,16 @@ impl Program {
                 program: self,
                 node: index,
                 store,
-                event,
+                event: *event,
                 schema: &node.schema,
                 output: Vec::new(),
                 bytes_max,
                 is_stream,
             };
             node.operator.run(&inputs, &mut step)?;
+            if let Event::Watermark(reached_ms) = step.event {
+                *event = Event::Watermark(reached_ms);
+            }
             deltas.push(Delta::concat(&node.schema, step.output)?);
         }
         deltas

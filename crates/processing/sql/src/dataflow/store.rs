@@ -5,10 +5,11 @@
 //! dropped as a whole. In the changelog an address is the table (2 bytes), the expiry (8), the
 //! length of the key (4), the key and the item.
 //!
-//! Permanent panes can be on disk. All others, and the table [`TIMES`], are always in memory.
+//! A table is in memory or on disk as a whole. The table [`TIMES`] is always in memory.
 
 mod cursor;
 mod disk;
+mod expire;
 mod load;
 mod pane;
 #[cfg(test)]
@@ -27,8 +28,6 @@ use millstream_local_copy::LocalCopy;
 use pane::{Entry, Items};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
-use std::ops::RangeInclusive;
-use std::sync::Arc;
 use undo::{Undo, UndoLog};
 
 /// Expiry of entries that never expire.
@@ -74,7 +73,7 @@ impl<'a> Slot<'a> {
 
     fn write(self, item: &[u8], address: &mut Vec<u8>) {
         address.extend_from_slice(&(self.table as u16).to_be_bytes());
-        address.extend_from_slice(&self.expiry.to_be_bytes());
+        address.extend_from_slice(&sortable(self.expiry));
         address.extend_from_slice(&(self.key.len() as u32).to_be_bytes());
         address.extend_from_slice(self.key);
         address.extend_from_slice(item);
@@ -82,13 +81,13 @@ impl<'a> Slot<'a> {
 
     fn parse(address: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let (table, rest) = address.split_first_chunk()?;
-        let (expiry, rest) = rest.split_first_chunk()?;
+        let (expiry, rest) = rest.split_first_chunk::<8>()?;
         let (length, rest) = rest.split_first_chunk()?;
         let (key, item) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
         Some((
             Self {
                 table: u16::from_be_bytes(*table).into(),
-                expiry: i64::from_be_bytes(*expiry),
+                expiry: time_of(expiry),
                 key,
             },
             item,
@@ -99,12 +98,14 @@ impl<'a> Slot<'a> {
 /// Table and expiry.
 type PaneId = (usize, i64);
 
+/// The panes of a table. If it is on disk, they have only its uncommitted changes.
 #[derive(Clone, Default)]
 struct Table {
     expiring: BTreeMap<i64, Pane>,
-    /// On disk, it has only the uncommitted changes.
+    expiring_bytes: usize,
     permanent: Pane,
-    /// Set if the permanent pane is on disk: the memory that it needed when it was last loaded.
+    /// Set if the table is on disk: the memory that it needed when it was last loaded, less the
+    /// entries that have expired since.
     size_on_disk: Option<usize>,
 }
 
@@ -112,11 +113,14 @@ impl Table {
     const fn is_on_disk(&self) -> bool {
         self.size_on_disk.is_some()
     }
+
+    fn bytes(&self) -> usize {
+        self.expiring_bytes + self.permanent.bytes()
+    }
 }
 
 pub(super) struct Store {
     tables: Vec<Table>,
-    expiring_bytes: usize,
     undo: UndoLog,
     /// Set if the state has a local copy. It also has the panes that are in memory.
     disk: Option<Disk>,
@@ -134,7 +138,6 @@ impl Store {
         }
         Ok(Self {
             tables: vec![Table::default(); tables],
-            expiring_bytes: 0,
             undo: UndoLog::default(),
             disk: None,
         })
@@ -143,18 +146,18 @@ impl Store {
     /// Memory of the panes that are not on disk.
     pub(super) fn bytes(&self) -> usize {
         let loaded = self.tables.iter().filter(|table| !table.is_on_disk());
-        self.expiring_bytes + loaded.map(|table| table.permanent.bytes()).sum::<usize>()
+        loaded.map(Table::bytes).sum()
     }
 
     /// Memory of the panes that cannot move to disk.
     pub(super) fn pinned_bytes(&self) -> usize {
-        self.expiring_bytes + self.tables[TIMES].permanent.bytes()
+        self.tables[TIMES].bytes()
     }
 
     /// Memory that the next commit frees.
     pub(super) fn uncommitted_bytes(&self) -> usize {
         let on_disk = self.tables.iter().filter(|table| table.is_on_disk());
-        self.undo.memory_bytes() + on_disk.map(|table| table.permanent.bytes()).sum::<usize>()
+        self.undo.memory_bytes() + on_disk.map(Table::bytes).sum::<usize>()
     }
 
     pub(super) fn copy(&self) -> Option<&LocalCopy> {
@@ -173,21 +176,11 @@ impl Store {
         }
     }
 
-    /// Returns the panes of a table in a range of expiries, without the permanent one.
-    pub(super) fn expiring_panes(
-        &self,
-        table: usize,
-        expiries: RangeInclusive<i64>,
-    ) -> impl Iterator<Item = (i64, &Pane)> {
-        let panes = self.tables[table].expiring.range(*expiries.start()..);
-        panes
-            .map(|(expiry, pane)| (*expiry, pane))
-            .take_while(move |(expiry, _)| expiry <= expiries.end())
-    }
-
     /// Returns all panes of [`TIMES`].
     pub(super) fn panes_of_times(&self) -> impl Iterator<Item = (i64, &Pane)> {
-        self.expiring_panes(TIMES, i64::MIN..=NEVER)
+        let expiring = self.tables[TIMES].expiring.iter();
+        expiring
+            .map(|(expiry, pane)| (*expiry, pane))
             .chain([(NEVER, &self.tables[TIMES].permanent)])
     }
 
@@ -273,25 +266,9 @@ impl Store {
         self.set(slot, item, (count != 0).then_some(&count.to_le_bytes()));
     }
 
-    /// Removes and returns the panes of a table that expire at or before the watermark, oldest
-    /// first.
-    pub(super) fn expire(&mut self, table: usize, watermark_ms: i64) -> Vec<Arc<Pane>> {
-        let mut expired = Vec::new();
-        while let Some(expiry) = self.tables[table].expiring.keys().next().copied()
-            && expiry <= watermark_ms
-            && let Some(pane) = self.remove_pane((table, expiry))
-        {
-            let pane = Arc::new(pane);
-            let change = Undo::Expired((table, expiry), pane.clone());
-            self.undo.changes.push(change);
-            expired.push(pane);
-        }
-        expired
-    }
-
     #[inline]
     fn is_on_disk(&self, slot: Slot<'_>) -> bool {
-        slot.expiry == NEVER && self.tables[slot.table].is_on_disk()
+        self.tables[slot.table].is_on_disk()
     }
 
     #[inline]
@@ -310,14 +287,14 @@ impl Store {
     }
 
     fn insert_pane(&mut self, (table, expiry): PaneId, pane: Pane) {
-        self.expiring_bytes += PANE_BYTES + pane.bytes();
+        self.tables[table].expiring_bytes += PANE_BYTES + pane.bytes();
         self.tables[table].expiring.insert(expiry, pane);
     }
 
     /// Removes a pane unless it is permanent.
     fn remove_pane(&mut self, (table, expiry): PaneId) -> Option<Pane> {
         let pane = self.tables[table].expiring.remove(&expiry)?;
-        self.expiring_bytes -= PANE_BYTES + pane.bytes();
+        self.tables[table].expiring_bytes -= PANE_BYTES + pane.bytes();
         Some(pane)
     }
 
@@ -327,12 +304,12 @@ impl Store {
             return table.permanent.replace(slot.key, item, value);
         }
         let pane = table.expiring.entry(slot.expiry).or_insert_with(|| {
-            self.expiring_bytes += PANE_BYTES;
+            table.expiring_bytes += PANE_BYTES;
             Pane::default()
         });
-        self.expiring_bytes -= pane.bytes();
+        table.expiring_bytes -= pane.bytes();
         let old = pane.replace(slot.key, item, value);
-        self.expiring_bytes += pane.bytes();
+        table.expiring_bytes += pane.bytes();
         old
     }
 }

@@ -5,6 +5,7 @@ mod allocator;
 mod behavior;
 mod changes;
 mod clock;
+mod event_time;
 mod harness;
 mod nexmark;
 #[cfg(target_os = "linux")]

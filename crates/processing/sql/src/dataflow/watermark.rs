@@ -1,19 +1,19 @@
 //! Event time of origins, the watermark of a view, and late rows.
 //!
 //! The watermark is the event time of the slowest origin that is not idle, minus the allowed
-//! lateness. Rows before it never reach an operator, so operators can drop the state that only such
-//! rows would need.
+//! lateness. Rows whose deadline it has reached never get to an operator, so operators can drop the
+//! state that only such rows would need.
 
 use super::delta::Expression;
 use super::expiry::milliseconds;
 use super::store::{Slot, Store, TIMES, number};
 use super::{Input, Program, Source};
 use arrow::array::{BooleanArray, Int64Array, RecordBatch};
-use arrow::compute::filter_record_batch;
+use arrow::compute::{filter_record_batch, min};
 use chrono::{DateTime, SecondsFormat};
 use datafusion::common::Result;
 use millstream_task::{Bisection, Horizon, InputPartition, InputTime, Origins};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const WATERMARK: Slot<'static> = Slot::permanent(TIMES, b"w");
 const LATE_ROWS: Slot<'static> = Slot::permanent(TIMES, b"l");
@@ -113,11 +113,8 @@ pub(super) fn admit(
     origins: &Origins,
     input: Input<'_>,
 ) -> Result<(RecordBatch, Vec<LateRow>)> {
-    let Some(event_time) = program
-        .sources
-        .get(input.source)
-        .and_then(|source| source.event_time.as_ref())
-    else {
+    let source = program.sources.get(input.source);
+    let Some(source) = source.filter(|source| !source.deadline.is_never()) else {
         return Ok((input.rows.clone(), Vec::new()));
     };
     let from = get(store).unwrap_or(i64::MIN);
@@ -128,10 +125,31 @@ pub(super) fn admit(
     };
     let mut highest = BTreeMap::new();
     let mut late = Vec::new();
-    for (row, time) in (0..).zip(&event_times(event_time, input.rows)) {
+    let times = source
+        .event_time
+        .as_ref()
+        .map(|time| event_times(time, input.rows));
+    // A row at the watermark or after it meets every deadline.
+    let is_recent = times.as_ref().is_some_and(|times| min(times) >= Some(from));
+    let missed = if is_recent {
+        BTreeSet::new()
+    } else {
+        missed_deadlines(source, input.rows, from)
+    };
+    if times.is_none() {
+        let reason = format!(
+            "its writer changed the row after the watermark {} had passed it; reset this reader",
+            text(from)
+        );
+        late.extend(missed.iter().map(|&row| LateRow {
+            row,
+            reason: reason.clone(),
+        }));
+    }
+    for (row, time) in (0..).zip(times.iter().flatten()) {
         let reason = match time {
             None => "the record has no valid event time".to_owned(),
-            Some(time) if time < from => {
+            Some(time) if missed.contains(&row) => {
                 format!(
                     "the event time {} is before the watermark {}",
                     text(time),
@@ -166,6 +184,14 @@ pub(super) fn admit(
             );
         }
     }
+    leave_out(late, store, input)
+}
+
+fn leave_out(
+    late: Vec<LateRow>,
+    store: &mut Store,
+    input: Input<'_>,
+) -> Result<(RecordBatch, Vec<LateRow>)> {
     if late.is_empty() {
         return Ok((input.rows.clone(), late));
     }
@@ -177,6 +203,19 @@ pub(super) fn admit(
         filter_record_batch(input.rows, &BooleanArray::from(on_time))?,
         late,
     ))
+}
+
+/// Returns the rows with a deadline at or before the watermark.
+fn missed_deadlines(source: &Source, rows: &RecordBatch, watermark_ms: i64) -> BTreeSet<u32> {
+    let mut missed = BTreeSet::new();
+    for (instant, lag_ms) in &source.deadline.0 {
+        for (row, time) in (0..).zip(&event_times(instant, rows)) {
+            if time.is_some_and(|time| time.saturating_add(*lag_ms) <= watermark_ms) {
+                missed.insert(row);
+            }
+        }
+    }
+    missed
 }
 
 /// Evaluates the event time, with NULL where that fails. The query does not fail then, because

@@ -99,7 +99,9 @@ pub(crate) async fn spec(
     )
     .await?;
     refuse_encoded(&plan)?;
-    let mut spec = if header.is_view || PlanCounts::of(&plan)?.needs_state() {
+    let mut spec = if header.is_view
+        || PlanCounts::of(&plan)?.needs_state(header.state.lateness_ms.is_some())
+    {
         view::compile::spec(state, &plan, &header, context)?
     } else {
         let program = chain(state, &plan, context)?;
@@ -315,6 +317,8 @@ fn check(plan: &LogicalPlan) -> Result<(), Error> {
     }
 }
 
+const ADD_LATENESS: &str =
+    "use CREATE MATERIALIZED VIEW, or order by the event time and add WITH (lateness = '1 minute')";
 const USE_A_QUERY: &str = "a stream filters, projects and joins; use CREATE MATERIALIZED VIEW, or a query over its output";
 
 fn unsupported_node(node: &LogicalPlan) -> Option<(&'static str, &'static str)> {
@@ -325,11 +329,11 @@ fn unsupported_node(node: &LogicalPlan) -> Option<(&'static str, &'static str)> 
         | LogicalPlan::Unnest(_)
         | LogicalPlan::SubqueryAlias(_) => None,
         LogicalPlan::Aggregate(_) => Some(("GROUP BY or an aggregate such as count", USE_A_QUERY)),
-        LogicalPlan::Distinct(_) => Some(("DISTINCT", USE_A_QUERY)),
+        LogicalPlan::Distinct(_) => Some(("DISTINCT", ADD_LATENESS)),
         LogicalPlan::Join(_) => Some(("a join", USE_A_QUERY)),
         LogicalPlan::Sort(_) => Some(("ORDER BY", "records keep the order of their partition")),
         LogicalPlan::Limit(_) => Some(("LIMIT or OFFSET", "a stream has no end; filter by WHERE")),
-        LogicalPlan::Window(_) => Some(("a window function", USE_A_QUERY)),
+        LogicalPlan::Window(_) => Some(("a window function", ADD_LATENESS)),
         LogicalPlan::Union(_) => Some((
             "UNION",
             "make a stream of each part, both WITH (topic = 'the same')",

@@ -18,7 +18,7 @@ use datafusion::datasource::source_as_provider;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use millstream_schema::{key_subject, keyword, value_subject};
-use millstream_sql_dialect::{check_distinct, typed_columns, unsupported};
+use millstream_sql_dialect::{as_of_versions, check_distinct, typed_columns, unsupported};
 use millstream_task::{StatefulInput, StatefulMode, StatefulOutput, StatefulPlan};
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,10 +29,16 @@ use std::time::Duration;
 #[derive(Default)]
 pub(crate) struct PlanCounts {
     joins: usize,
+    /// Groupings, DISTINCT and window functions.
+    groupings: usize,
     /// Scans of `latest(...)` and of views with a key.
     tables: usize,
     /// Other scans.
     topics: usize,
+    /// Names of all scanned tables.
+    names: Vec<String>,
+    /// Names of the tables on the right side of an ASOF JOIN.
+    versions: Vec<String>,
 }
 
 impl PlanCounts {
@@ -40,7 +46,16 @@ impl PlanCounts {
         let mut counts = Self::default();
         let visited = plan.apply_with_subqueries(|node| {
             counts.joins += usize::from(matches!(node, LogicalPlan::Join(_)));
+            counts.groupings += usize::from(matches!(
+                node,
+                LogicalPlan::Aggregate(_) | LogicalPlan::Distinct(_) | LogicalPlan::Window(_)
+            ));
+            if let Some(versions) = as_of_versions(node) {
+                counts.joins += 1;
+                counts.versions.extend(Self::of(versions)?.names);
+            }
             if let LogicalPlan::TableScan(scan) = node {
+                counts.names.push(scan.table_name.table().to_owned());
                 let provider = source_as_provider(&scan.source)?;
                 let provider: &dyn Any = provider.as_ref();
                 let is_table = provider.is::<LatestTable>()
@@ -58,8 +73,10 @@ impl PlanCounts {
         })
     }
 
-    pub(crate) const fn needs_state(&self) -> bool {
-        self.joins > 0 || (self.tables > 0 && self.topics > 0)
+    pub(crate) const fn needs_state(&self, has_lateness: bool) -> bool {
+        self.joins > 0
+            || (has_lateness && self.groupings > 0)
+            || (self.tables > 0 && self.topics > 0)
     }
 }
 
@@ -70,13 +87,15 @@ pub(crate) fn spec(
     header: &Header,
     context: &Context,
 ) -> Result<StreamSpec, Error> {
-    let program = program(
-        state,
-        plan,
-        header.state.dataflow_options(&header.name),
-        header.is_view,
-        context,
-    )?;
+    let counts = PlanCounts::of(plan)?;
+    let timed = counts
+        .names
+        .iter()
+        .filter(|_| header.state.lateness_ms.is_some());
+    let times_of = |name: &String| Some((name.clone(), context.materialized.column_times(name)?));
+    let input_times = BTreeMap::from_iter(timed.filter_map(times_of));
+    let options = header.state.dataflow_options(&header.name, &input_times);
+    let program = program(state, plan, options, header.is_view, context)?;
     let inputs: BTreeSet<String> = program
         .sources
         .iter()
@@ -93,6 +112,10 @@ pub(crate) fn spec(
     let mut spec = header.spec(&first.topic, &columns)?;
     let records = program.sources.iter().filter(|source| !source.is_latest);
     let tables = program.sources.iter().filter(|source| source.is_latest);
+    let followed = program.sources.iter().filter(|one| one.follows_writer);
+    let mut times = program.times.clone();
+    // A reader of a stream finds the record's own time under this name.
+    times.retain(|name, _| header.is_view || name != "_timestamp");
     let plain_views = context.bindings.queries.lock().clone();
     let is_materialized = |name: &&String| context.materialized.spec(name).is_some();
     let inlined = plain_views
@@ -111,6 +134,10 @@ pub(crate) fn spec(
         inlined,
         record_inputs: records.map(|source| source.topic.clone()).collect(),
         table_inputs: tables.map(|source| source.topic.clone()).collect(),
+        version_inputs: counts.versions,
+        times,
+        input_times,
+        followed: followed.map(|source| source.topic.clone()).collect(),
         continues: None,
     });
     for source in &program.sources {
@@ -181,7 +208,16 @@ fn program(
     is_view: bool,
     context: &Context,
 ) -> Result<Program, Error> {
-    if !is_view && PlanCounts::of(plan)?.topics == 1 {
+    let counts = PlanCounts::of(plan)?;
+    if !is_view && counts.groupings > 0 && options.lateness_ms.is_some() {
+        options.emit = Emit::Final;
+        options.appends = true;
+    } else if !is_view && !counts.versions.is_empty() {
+        return Err(unsupported(
+            "ASOF JOIN in a stream without lateness",
+            "say how long a record waits for its version, as in WITH (lateness = '1 minute'), or use CREATE MATERIALIZED VIEW",
+        ));
+    } else if !is_view && counts.topics == 1 {
         options.emit = Emit::Stream;
     }
     let program =
@@ -244,7 +280,9 @@ impl Engine {
         let state = self.session(&context)?;
         let query = spec.query.clone();
         let is_view = spec.view.is_some();
-        let options = stored.options.dataflow_options(&spec.name);
+        let options = stored
+            .options
+            .dataflow_options(&spec.name, &stored.input_times);
         let compiled = self.runtime().compute.run(async move {
             program(
                 &state,

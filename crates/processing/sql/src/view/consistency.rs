@@ -140,11 +140,14 @@ impl StreamSpec {
         self.state.as_ref().map_or(&[], |state| &state.inlined)
     }
 
-    /// Refuses a rollback of a view whose query one of `all` has copied.
+    /// Refuses a rollback of a view whose query one of `all` has copied, or whose watermark it takes.
     pub(crate) fn check_not_inlined(&self, all: &[Self]) -> Result<(), Error> {
-        if all.iter().any(|other| other.inlined().contains(&self.name)) {
+        if all
+            .iter()
+            .any(|other| other.inlined().contains(&self.name) || other.follows(self))
+        {
             let reason = format!(
-                "another materialized view computes {:?} itself, and would not follow a rollback; run the earlier statement with OR REPLACE",
+                "another materialized view computes {:?} itself or takes its watermark, and would not follow a rollback; run the earlier statement with OR REPLACE",
                 self.name
             );
             return Err(Error::Invalid { reason });

@@ -9,6 +9,7 @@ mod snapshot;
 
 pub(crate) use snapshot::Snapshot;
 
+use crate::dataflow::ColumnTimes;
 use crate::query::Context;
 use crate::worker::Proxy;
 use crate::{Engine, EngineConfig, Error, StreamSpec};
@@ -71,6 +72,20 @@ impl MaterializedViews {
             .filter(|one| one.key.name == name)
             .find_map(StreamSpec::of)
             .filter(|spec| spec.view.is_some())
+    }
+
+    /// Returns the event times of a topic, if it belongs to one stream or view that has any.
+    pub(crate) fn column_times(&self, topic: &str) -> Option<ColumnTimes> {
+        if let Some(node) = self.node.get() {
+            return node.column_times(topic);
+        }
+        let deployments = self.deployments.get()?.borrow();
+        let specs = deployments.iter().filter_map(StreamSpec::of);
+        let mut writers = specs.filter(|spec| spec.output == topic);
+        let writer = writers
+            .next()
+            .filter(|one| !one.shares_topic && writers.next().is_none())?;
+        Some(writer.state?.times).filter(|times| !times.is_empty())
     }
 
     /// Returns at most `limit` of the current rows whose key starts with `prefix`.

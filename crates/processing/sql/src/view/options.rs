@@ -1,8 +1,9 @@
 //! Options in `WITH (...)` of views, and of streams with a join.
 
 use crate::Error;
-use crate::dataflow::{Emit, Options};
+use crate::dataflow::{ColumnTimes, Emit, Options};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Names of the options of a view.
 pub(crate) const VIEW_OPTIONS: [&str; 14] = [
@@ -95,7 +96,11 @@ impl StateOptions {
         Ok(true)
     }
 
-    pub(crate) fn dataflow_options(&self, name: &str) -> Options {
+    pub(crate) fn dataflow_options(
+        &self,
+        name: &str,
+        input_times: &BTreeMap<String, ColumnTimes>,
+    ) -> Options {
         Options {
             name: name.to_owned(),
             emit: if self.emits_final {
@@ -107,6 +112,7 @@ impl StateOptions {
             retention_ms: self.retention_ms,
             state_bytes_max: self.state_bytes,
             key: self.key.clone(),
+            input_times: input_times.clone(),
             ..Options::default()
         }
     }

@@ -139,7 +139,8 @@ impl StreamSpec {
         Ok(())
     }
 
-    /// Returns a warning for each table of a new computation whose topic has lost its start.
+    /// Returns a warning for each table of a new computation whose topic has lost its start, and
+    /// for each topic of versions that compaction thins out.
     pub async fn truncation_warnings(&self, topics: &dyn Topics) -> Vec<String> {
         let mut warnings = Vec::new();
         for input in self.inputs() {
@@ -149,6 +150,18 @@ impl StreamSpec {
                 .any(|it| !it.record_inputs.contains(input));
             if is_table && matches!(self.lost_records(input, topics, None).await, Ok(Some(_))) {
                 warnings.extend(topics.topic(input).map(|it| it.truncation_warning()));
+            }
+            if self
+                .state
+                .iter()
+                .any(|it| it.version_inputs.contains(input))
+                && topics
+                    .topic(input)
+                    .is_some_and(|topic| topic.is_compacted())
+            {
+                warnings.push(format!(
+                    "{input:?} is compacted, so ASOF JOIN misses the versions that compaction has deleted; make their time a part of the key, or set cleanup.policy=delete"
+                ));
             }
         }
         warnings

@@ -3,6 +3,7 @@
 use super::late;
 use super::options::{RecordFormat, StateOptions};
 use crate::StreamSpec;
+use crate::dataflow::ColumnTimes;
 use millstream_schema::{Registered, SchemaLookup, SchemaType, key_subject, value_subject};
 use millstream_task::StatefulOutput;
 use millstream_types::{Offset, TopicId};
@@ -29,6 +30,18 @@ pub struct StateSpec {
     /// Inputs that are read by key, which can be among `record_inputs` too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) table_inputs: Vec<String>,
+    /// Inputs that have the versions of an ASOF JOIN.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) version_inputs: Vec<String>,
+    /// Event times of the result.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) times: ColumnTimes,
+    /// The `times` of the writers of the inputs when the statement ran, by topic.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) input_times: BTreeMap<String, ColumnTimes>,
+    /// Those of `input_times` whose writer's watermark this query takes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) followed: Vec<String>,
     /// Definition of an earlier statement with the same plan, whose state this one continues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) continues: Option<serde_json::Value>,
@@ -88,6 +101,28 @@ impl StreamSpec {
         } else {
             &self.inputs
         }
+    }
+
+    /// Returns whether this query closes its windows by the watermark of `writer`.
+    #[must_use]
+    pub fn follows(&self, writer: &Self) -> bool {
+        self.state
+            .iter()
+            .any(|state| state.followed.contains(&writer.output))
+    }
+
+    /// Returns whether `writer` lacks an event time that this query has taken from its topic.
+    #[must_use]
+    pub fn loses_time_with(&self, writer: &Self) -> bool {
+        let taken = self
+            .state
+            .iter()
+            .filter_map(|state| state.input_times.get(&writer.output));
+        let published = |name: &String| writer.state.as_ref()?.times.get(name);
+        self.follows(writer)
+            && taken
+                .flatten()
+                .any(|(name, time)| published(name) != Some(time))
     }
 
     /// Returns the schemas of the output topic, unless it is shared, and of the topic for late

@@ -60,6 +60,10 @@ impl Proxy {
         self.lookup(&Lookup::ViewSpec(name.to_owned())).ok()?
     }
 
+    pub(crate) fn column_times(&self, topic: &str) -> Option<crate::dataflow::ColumnTimes> {
+        self.lookup(&Lookup::ColumnTimes(topic.to_owned())).ok()?
+    }
+
     /// Keeps answers that came with a query, each after its lookup.
     pub(super) fn preload(&self, parts: Vec<Bytes>) {
         if let Some(cache) = self.cache.lock().as_mut() {

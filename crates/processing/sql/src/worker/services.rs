@@ -32,6 +32,7 @@ pub(super) enum Lookup {
     SavedView(String),
     SavedViews,
     ViewSpec(String),
+    ColumnTimes(String),
     Function(String),
     Component(String),
     May(Right, String),
@@ -229,6 +230,9 @@ impl Lookup {
             Self::SavedView(name) => Message::new(&views.and_then(|views| views.query(&name))),
             Self::SavedViews => Message::new(&views.map(|views| views.names()).unwrap_or_default()),
             Self::ViewSpec(name) => Message::new(&engine.view_spec(&name)),
+            Self::ColumnTimes(topic) => {
+                Message::new(&engine.context().materialized.column_times(&topic))
+            }
             Self::Function(name) => Message::new(&engine.function_ports()?.signatures.get(&name)),
             Self::Component(name) => {
                 Message::new(&engine.function_ports()?.runner.component(&name)?)

@@ -9,12 +9,13 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::execution::FunctionRegistry;
 use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
 use millstream_schema::UTC;
+use serde::{Deserialize, Serialize};
 
 /// Largest distance by which a local time is behind UTC.
 const BEHIND_UTC_MS_MAX: i64 = 12 * 3_600_000;
 
 /// Part of a time's lag that is measured on the wall clock of a zone.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Local {
     pub(super) zone: String,
     pub(super) lag_ms: i64,

@@ -1,16 +1,19 @@
 //! Compiles window functions, and determines which rows each of them reads.
 
 use super::aggregate::ordered_codec;
+use super::carriers::ascending_key;
 use super::{Compiler, nullable};
 use crate::dataflow::codec::Codec;
+use crate::dataflow::expiry::Expiry;
 use crate::dataflow::operator::batch_aggregate::BatchAggregate;
-use crate::dataflow::operator::over::{Over, Reach};
-use crate::dataflow::operator::window_function::{Ranking, Running, WindowFunction};
+use crate::dataflow::operator::over::{Over, Pruning, Reach};
+use crate::dataflow::operator::window_function::{Fold, Ranking, Running, WindowFunction};
 use crate::dataflow::operator::{Grouping, Operator};
 use arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::{NullTreatment, WindowFunction as Call};
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
+use datafusion::logical_expr::utils::conjunction;
 use datafusion::logical_expr::{
     Expr, LogicalPlan, Window, WindowFrameBound, WindowFrameUnits, WindowFunctionDefinition,
 };
@@ -36,6 +39,7 @@ impl Compiler<'_> {
             functions: Vec::new(),
             preceding: Vec::new(),
             following: Vec::new(),
+            pruning: None,
         };
         for call in calls {
             let function = self.window_function(call, schema)?;
@@ -69,14 +73,52 @@ impl Compiler<'_> {
         Ok(())
     }
 
+    /// Lets each window function in the order of an event time delete its old rows.
+    pub(super) fn prune_partitions(&mut self) -> Result<()> {
+        // A later node can still make an earlier one close its partitions.
+        for node in (0..self.drafts.len()).rev() {
+            let draft = &self.drafts[node];
+            let (Operator::Over(over), LogicalPlan::Window(plan)) = (&draft.operator, draft.plan)
+            else {
+                continue;
+            };
+            let input = draft.inputs[0];
+            let params = &self.window_calls(plan)?[0].params;
+            let mut reaches = over.preceding.iter().chain(&over.following);
+            if over.grouping.expiry.is_never()
+                && !reaches.any(|reach| matches!(reach, Reach::All))
+                && let Some(key) = ascending_key(&params.order_by, &params.partition_by)
+                && let Some(mut time) = self.time_of(input, key)
+                && self.is_compatible(&time)
+                && self.apply_requirements(&mut time)?
+            {
+                let pruning = Pruning {
+                    timers: self.new_table(),
+                    expiry: Expiry(vec![self.expiry(&self.deadline(key, &time)?, input)?]),
+                };
+                if let Operator::Over(over) = &mut self.drafts[node].operator {
+                    over.pruning = Some(pruning);
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn window_function(&self, call: &Call, schema: &DFSchema) -> Result<WindowFunction> {
         if let Some(ranking) = ranking(call) {
             return Ok(WindowFunction::Ranking(ranking));
         }
         let params = &call.params;
         let arguments = self.expressions(&params.args, schema)?;
-        let filter = params
-            .filter
+        let picks = matches!(call.fun.name(), "first_value" | "last_value");
+        let skips_nulls = picks && params.null_treatment == Some(NullTreatment::IgnoreNulls);
+        let present = params
+            .args
+            .iter()
+            .filter(|_| skips_nulls)
+            .cloned()
+            .map(Expr::is_not_null);
+        let filter = conjunction(present.chain(params.filter.as_deref().cloned()))
             .as_ref()
             .map(|filter| self.expression(filter, schema))
             .transpose()?;
@@ -86,22 +128,33 @@ impl Compiler<'_> {
             self.state.execution_props(),
             &PhysicalPlanningContext::default(),
         )?;
-        // The frame of a plain aggregate starts with the partition.
-        if let Some(plain) = function.as_any().downcast_ref::<PlainAggregateWindowExpr>()
-            && params.window_frame.end_bound == WindowFrameBound::CurrentRow
-            && BatchAggregate::has_small_state(plain.get_aggregate_expr())
-        {
-            return Ok(WindowFunction::Running(Box::new(Running {
-                aggregate: BatchAggregate::new(Arc::new(plain.get_aggregate_expr().clone()), true)?,
-                arguments,
-                filter,
-                includes_peers: params.window_frame.units != WindowFrameUnits::Rows,
-            })));
-        }
         // The batch engine rejects some arguments and frames only here.
         function.create_window_fn()?;
         let codec = Codec::new([function.field()?.data_type().clone()])?;
-        Ok(WindowFunction::Framed(function, codec))
+        let frame = &params.window_frame;
+        let is_running =
+            frame.start_bound.is_unbounded() && frame.end_bound == WindowFrameBound::CurrentRow;
+        let plain = function.as_any().downcast_ref::<PlainAggregateWindowExpr>();
+        let fold = match (
+            call.fun.name(),
+            plain.map(|plain| plain.get_aggregate_expr()),
+        ) {
+            ("first_value", _) if is_running => Fold::First(codec),
+            ("last_value", _) if is_running => Fold::Last(codec),
+            (_, Some(aggregate)) if is_running && BatchAggregate::has_small_state(aggregate) => {
+                Fold::Aggregate(Box::new(BatchAggregate::new(
+                    Arc::new(aggregate.clone()),
+                    true,
+                )?))
+            }
+            _ => return Ok(WindowFunction::Framed(function, codec)),
+        };
+        Ok(WindowFunction::Running(Box::new(Running {
+            fold,
+            arguments,
+            filter,
+            includes_peers: frame.units != WindowFrameUnits::Rows,
+        })))
     }
 }
 
@@ -114,21 +167,41 @@ pub(super) fn ranking(call: &Call) -> Option<Ranking> {
     }
 }
 
+/// Returns whether a call reads no row with a higher sort key than the current one.
+pub(super) fn looks_back(call: &Call) -> bool {
+    if uses_frame(call) {
+        return !matches!(
+            call.params.window_frame.end_bound,
+            WindowFrameBound::Following(_)
+        );
+    }
+    ranking(call).is_some() || (call.fun.name() == "lag" && offset(call).is_some())
+}
+
+fn uses_frame(call: &Call) -> bool {
+    matches!(call.fun, WindowFunctionDefinition::AggregateUDF(_))
+        || matches!(call.fun.name(), "first_value" | "last_value" | "nth_value")
+}
+
+/// Returns the offset of `lag` or `lead`, unless it is negative or varies.
+fn offset(call: &Call) -> Option<usize> {
+    let offset = call.params.args.get(1);
+    offset.map_or(Some(1), |offset| count(offset.as_literal()?))
+}
+
 /// Returns the preceding and the following rows that a call reads.
 fn reaches(call: &Call) -> [Reach; 2] {
     let frame = &call.params.window_frame;
-    let uses_frame = matches!(call.fun, WindowFunctionDefinition::AggregateUDF(_))
-        || matches!(call.fun.name(), "first_value" | "last_value" | "nth_value");
-    if uses_frame {
-        return [&frame.start_bound, &frame.end_bound].map(|bound| reach(frame.units, bound));
+    if uses_frame(call) {
+        let end = if looks_back(call) {
+            &WindowFrameBound::CurrentRow
+        } else {
+            &frame.end_bound
+        };
+        return [&frame.start_bound, end].map(|bound| reach(frame.units, bound));
     }
-    let offset = call
-        .params
-        .args
-        .get(1)
-        .map_or(Some(1), |offset| count(offset.as_literal()?));
     let skips_nulls = call.params.null_treatment == Some(NullTreatment::IgnoreNulls);
-    match (call.fun.name(), offset.filter(|_| !skips_nulls)) {
+    match (call.fun.name(), offset(call).filter(|_| !skips_nulls)) {
         ("lag", Some(offset)) => [Reach::Rows(offset), Reach::Rows(0)],
         ("lead", Some(offset)) => [Reach::Rows(0), Reach::Rows(offset)],
         _ => [Reach::All, Reach::All],

@@ -21,9 +21,14 @@ const ONE_TOPIC: &str = "a stream reads the records of exactly one topic, and ca
     use CREATE MATERIALIZED VIEW for anything else";
 const NO_LATENESS: &str = "emit = 'final' and retention need to know when a window closes; add the option lateness, such as lateness = '1 minute'";
 const NO_EVENT_TIME: &str = "the option lateness needs an event time: a timestamp of a topic, not of latest(...), in date_bin, hop, \
-    session or the interval of a join; add one, or leave the option out";
+    session, the interval of a join, MATCH_CONDITION or the ORDER BY of OVER; add one, or leave the option out";
 const NOT_FINAL: &str = "rows of this query can change at any time, so emit = 'final' is impossible; group by a window last \
     (date_bin, or window_end of hop or session), or use emit = 'changes'";
+const LOST_TIME: &str = "a step of this query has no event time that the option lateness could use, so its rows can change at any time. \
+    A deduplication or window function keeps the event time if ORDER BY starts with that timestamp, ascending, and it reads no later rows, \
+    or if the window is among its keys: PARTITION BY id, date_bin(...). Tables have no event time, and a view has one only with lateness and \
+    without retention. Change that step, or use a materialized view without lateness";
+const CHANGING_STREAM: &str = "rows of this query can change at any time, but a stream never corrects its output; use CREATE MATERIALIZED VIEW";
 const NO_WINDOW: &str = "the option retention needs a window that closes among the columns of the view; select date_bin of a topic's time, \
     or window_end of hop or session";
 
@@ -31,8 +36,11 @@ impl Compiler<'_> {
     pub(super) fn finish(mut self, root: usize) -> Result<Program> {
         let retention = self.retention(root)?;
         let mut properties = self.inherit(root);
-        self.check(&properties, retention.as_ref())?;
         self.finish_rankings()?;
+        self.prune_partitions()?;
+        self.check(&properties, retention.as_ref())?;
+        let (times, expiry) = self.publish(root)?;
+        properties.keys.retain(|_| !self.options.appends);
         self.finish_sources()?;
         properties.is_append_only &= retention.is_none();
         let schema = plain_schema(self.schema(root));
@@ -69,6 +77,8 @@ impl Compiler<'_> {
         }
         Ok(Program {
             plan,
+            times,
+            expiry,
             codec: (!properties.is_append_only)
                 .then(|| Codec::of(&schema))
                 .transpose()?,
@@ -180,6 +190,8 @@ impl Compiler<'_> {
     fn check(&self, result: &Properties, retention: Option<&Retention>) -> Result<()> {
         let emit = self.options.emit;
         let has_lateness = self.options.lateness_ms.is_some();
+        let lacks_time = has_lateness && self.deadlines.is_empty();
+        let is_open = emit == Emit::Final && !result.is_append_only;
         let problems = [
             (self.sources.is_empty(), NO_TOPIC),
             (
@@ -196,8 +208,10 @@ impl Compiler<'_> {
                 !has_lateness && (emit == Emit::Final || retention.is_some()),
                 NO_LATENESS,
             ),
-            (has_lateness && self.event_times.is_empty(), NO_EVENT_TIME),
-            (emit == Emit::Final && !result.is_append_only, NOT_FINAL),
+            ((lacks_time || is_open) && self.can_lose_time(), LOST_TIME),
+            (lacks_time, NO_EVENT_TIME),
+            (is_open && self.options.appends, CHANGING_STREAM),
+            (is_open, NOT_FINAL),
             (
                 retention.is_some_and(|retention| retention.expiry.is_never()),
                 NO_WINDOW,
@@ -212,15 +226,42 @@ impl Compiler<'_> {
         })
     }
 
+    /// Returns whether the query has a step below its last grouping that can lack an event time.
+    fn can_lose_time(&self) -> bool {
+        let mut groupings = 0;
+        self.drafts.iter().any(|draft| match &draft.operator {
+            Operator::Aggregate(_) => {
+                groupings += 1;
+                groupings > 1
+            }
+            Operator::TopN(_) | Operator::Over(_) => true,
+            _ => false,
+        }) || self
+            .sources
+            .iter()
+            .all(|source| source.is_latest && !source.follows_writer)
+    }
+
     fn finish_sources(&mut self) -> Result<()> {
         for source in &mut self.sources {
             source.projection.sort_unstable();
             source.projection.dedup();
         }
-        for (index, time) in std::mem::take(&mut self.event_times) {
+        for (index, (instant, lag_ms)) in std::mem::take(&mut self.deadlines) {
             let source = &self.sources[index];
             let schema = DFSchema::try_from(source.layout.schema.project(&source.projection)?)?;
-            self.sources[index].event_time = Some(self.expression(&time, &schema)?);
+            if let Some(time) = self.event_times.remove(&index) {
+                if source.follows_writer {
+                    let what = format!(
+                        "a second event time for {:?} ({time} beside that of its writer)",
+                        source.topic
+                    );
+                    return Err(self.refuse(&what, "use one of them, or leave out lateness"));
+                }
+                self.sources[index].event_time = Some(self.expression(&time, &schema)?);
+            }
+            let instant = self.expression(&instant, &schema)?;
+            self.sources[index].deadline.add((instant, lag_ms));
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use super::{Compiled, Compiler, Properties};
 use crate::dataflow::Source;
 use crate::dataflow::codec::Codec;
+use crate::dataflow::expiry::Expiry;
 use crate::dataflow::operator::Operator;
 use crate::dataflow::operator::latest::Latest;
 use crate::dataflow::operator::scan::Scan;
@@ -62,6 +63,7 @@ impl Compiler<'_> {
                 identity: table.key_identity(),
                 keys,
                 rows,
+                expiry: Expiry::default(),
             });
             self.sources[source].projection.push(index);
         }
@@ -82,7 +84,7 @@ impl Compiler<'_> {
             grows_with_records,
             reads_records: grows_with_records,
             keys,
-            times: Vec::new(),
+            times: self.input_times(source, &scan.projected_schema)?,
         };
         Ok((Operator::Scan(Scan { source, latest }), properties))
     }
@@ -103,6 +105,7 @@ impl Compiler<'_> {
                 is_latest,
                 follows_writer: false,
                 event_time: None,
+                deadline: Expiry::default(),
             });
             self.sources.len() - 1
         })

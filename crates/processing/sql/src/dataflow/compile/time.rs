@@ -5,6 +5,7 @@
 
 use super::bounds::split_shift;
 use super::local_time::{Local, conversion};
+use super::requirements::Requirement;
 use super::{Compiler, column};
 use crate::dataflow::Emit;
 use crate::dataflow::operator::Operator;
@@ -12,7 +13,7 @@ use crate::dataflow::operator::join::Unpaired;
 use crate::windows::{DAY_MS, HopStarts, LENGTH_MS_MAX, interval_ms};
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::expr_rewriter::unnormalize_col;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator as Arithmetic};
@@ -42,20 +43,6 @@ pub(super) struct Time {
     pub(super) requirements: Vec<Requirement>,
 }
 
-#[derive(Clone)]
-pub(super) enum Requirement {
-    /// A source must use this expression as its event time and drop late rows.
-    EventTime { source: usize, time: Expr },
-    /// A side of a join must forget the rows of closed windows, so that the table no longer
-    /// corrects them.
-    Forget {
-        join: usize,
-        side: usize,
-        time: Expr,
-        lag_ms: i64,
-    },
-}
-
 /// A function of a time.
 #[derive(Clone, Copy)]
 pub(super) enum TimeFunction<'a> {
@@ -79,7 +66,7 @@ impl Time {
         }
     }
 
-    fn apply_function(self, time_function: TimeFunction<'_>) -> Option<Self> {
+    pub(super) fn apply_function(self, time_function: TimeFunction<'_>) -> Option<Self> {
         match time_function {
             TimeFunction::Shift(0) => Some(self),
             TimeFunction::LocalBin(zone, size_ms) => self
@@ -154,8 +141,15 @@ impl Compiler<'_> {
         };
         match (&draft.operator, draft.plan) {
             (Operator::Scan(scan), _) if scan.latest.is_none() => {
-                strip_functions(&expr, schema, &|expr| event_time(scan.source, expr, schema))
+                self.time_of_records(scan.source, &expr, schema)
             }
+            (Operator::Hold(_), _) => {
+                let (key, time) = draft.properties.times.first()?;
+                self.derive(node, [&expr, key], time)
+            }
+            (Operator::Aggregate(aggregate), _) => self.carried(node, &expr, &aggregate.grouping),
+            (Operator::TopN(top), _) => self.carried(node, &expr, &top.grouping),
+            (Operator::Over(over), _) => self.carried(node, &expr, &over.grouping),
             (_, LogicalPlan::Projection(plan)) => self.time_of(
                 draft.inputs[0],
                 &substitute(&expr, schema, &|index| plan.expr[index].clone())?,
@@ -185,31 +179,17 @@ impl Compiler<'_> {
         }
     }
 
-    /// Applies `time.needs`, so that the lag is guaranteed. Returns whether this time can be used
-    /// to expire state.
-    pub(super) fn apply_requirements(&mut self, time: &mut Time) -> Result<bool> {
-        if self.options.lateness_ms.is_none() {
-            return Ok(false);
-        }
-        for need in std::mem::take(&mut time.requirements) {
-            match need {
-                Requirement::EventTime { source, time } => self.set_event_time(source, &time)?,
-                Requirement::Forget { .. } if !time.closes => {}
-                Requirement::Forget {
-                    join,
-                    side,
-                    time,
-                    lag_ms,
-                } => {
-                    let time =
-                        self.expression(&time, self.schema(self.drafts[join].inputs[side]))?;
-                    if let Operator::Join(join) = &mut self.drafts[join].operator {
-                        join.sides[side].expiry.0.push((time, lag_ms));
-                    }
-                }
+    /// A record is on time as long as the whole expression is, for example while its window is open.
+    fn time_of_records(&self, source: usize, expr: &Expr, schema: &DFSchema) -> Option<Time> {
+        let mut time = strip_functions(expr, schema, &|expr| event_time(source, expr, schema))?;
+        let has_instant = time.local.is_none() || !expr.get_type(schema).ok()?.is_nested();
+        if time.is_window && has_instant {
+            let of_window = self.deadline(&unnormalize_col(expr.clone()), &time).ok()?;
+            if let [Requirement::EventTime { deadline, .. }] = time.requirements.as_mut_slice() {
+                *deadline = of_window;
             }
         }
-        Ok(time.closes)
+        Some(time)
     }
 
     /// Returns the side of a join that has all columns of an expression.
@@ -240,51 +220,14 @@ impl Compiler<'_> {
             }
             _ => time.closes = false,
         }
-        let instant = self.instant(&expr, &time).ok()?;
+        let deadline = self.deadline(&expr, &time).ok()?;
         time.requirements.push(Requirement::Forget {
             join,
             side,
-            time: instant,
-            lag_ms: time.lag_ms,
+            deadline,
         });
         Some(time)
     }
-
-    fn set_event_time(&mut self, source: usize, time: &Expr) -> Result<()> {
-        let schema = DFSchema::try_from(self.sources[source].layout.schema.clone())?;
-        let converted = conversion(time, &schema).map_or(time, |(_, inner)| inner);
-        if converted.exists(|inner| Ok(changes_zone(inner)))? {
-            let instead = "name one zone, as in date_trunc('day', _timestamp AT TIME ZONE 'Europe/Oslo'), or leave out lateness";
-            return Err(self.refuse("this local time as event time", instead));
-        }
-        let first = self
-            .event_times
-            .entry(source)
-            .or_insert_with(|| time.clone());
-        if first == time {
-            return Ok(());
-        }
-        let what = format!(
-            "a second event time for {:?} ({time} beside {first})",
-            self.sources[source].topic
-        );
-        Err(self.refuse(
-            &what,
-            "use one time for all windows and joins of a topic, or leave out lateness",
-        ))
-    }
-}
-
-/// A local time is ahead of the clock or behind it, and goes back when summer time ends.
-fn changes_zone(expr: &Expr) -> bool {
-    let Expr::ScalarFunction(call) = expr else {
-        return false;
-    };
-    let zone = call
-        .args
-        .first()
-        .and_then(|zone| zone.as_literal()?.try_as_str()?);
-    call.name() == "timezone" && !zone.is_some_and(|zone| zone.eq_ignore_ascii_case("utc"))
 }
 
 /// Splits off the outermost function of a time, if its effect is bounded.
@@ -339,7 +282,7 @@ fn local_bin<'a>(expr: &'a Expr, schema: &DFSchema) -> Option<(TimeFunction<'a>,
 }
 
 /// Strips the outer functions of a time until `base` recognizes the remaining expression.
-fn strip_functions(
+pub(super) fn strip_functions(
     expr: &Expr,
     schema: &DFSchema,
     base: &dyn Fn(&Expr) -> Option<Time>,
@@ -364,6 +307,7 @@ fn event_time(source: usize, expr: &Expr, schema: &DFSchema) -> Option<Time> {
         vec![Requirement::EventTime {
             source,
             time: unnormalize_col(expr.clone()),
+            deadline: (unnormalize_col(expr.clone()), 1),
         }]
     })?;
     Some(Time {
@@ -417,7 +361,11 @@ pub(super) fn utc_unit(expr: &Expr, schema: &DFSchema) -> Option<TimeUnit> {
 }
 
 /// Replaces each column of `schema` in an expression.
-fn substitute(expr: &Expr, schema: &DFSchema, replacement: &dyn Fn(usize) -> Expr) -> Option<Expr> {
+pub(super) fn substitute(
+    expr: &Expr,
+    schema: &DFSchema,
+    replacement: &dyn Fn(usize) -> Expr,
+) -> Option<Expr> {
     let replaced = expr.clone().transform_up(|expr| match &expr {
         Expr::Column(column) => Ok(Transformed::yes(replacement(
             schema.index_of_column(column)?,

@@ -7,8 +7,7 @@ use super::float_sum::FloatSum;
 use crate::dataflow::codec::{Codec, EncodedRows};
 use crate::dataflow::delta::{self, Delta, Expression, conform};
 use crate::dataflow::store::{Blob, Slot, Store, after_number, number};
-use arrow::array::{ArrayRef, AsArray, Decimal128Array, Float64Array, Int64Array, UInt32Array};
-use arrow::compute::take;
+use arrow::array::{ArrayRef, AsArray, Decimal128Array, Float64Array, Int64Array};
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Decimal128Type, Float64Type};
 use datafusion::common::{DataFusionError, Result, exec_datafusion_err};
 use std::borrow::Cow;
@@ -116,16 +115,7 @@ impl Accumulator {
                     .collect::<Float64Array>(),
                 ))
             }
-            Function::First(codec) => {
-                let columns =
-                    codec.decode(cells.iter().copied().filter(|cell| !cell.is_empty()))?;
-                let mut rows = 0_u32..;
-                let rows: UInt32Array = cells
-                    .iter()
-                    .map(|cell| if cell.is_empty() { None } else { rows.next() })
-                    .collect();
-                Ok(take(&columns[self.arguments.len() - 1], &rows, None)?)
-            }
+            Function::First(codec) => codec.decode_last_or_null(cells),
         }
     }
 

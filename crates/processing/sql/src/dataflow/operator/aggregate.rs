@@ -84,9 +84,9 @@ impl Aggregate {
     pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
         self.start(step)?;
         for accumulator in &self.accumulators {
-            step.store.expire(accumulator.table, watermark_ms);
+            step.expire(accumulator.table, watermark_ms)?;
         }
-        let panes = step.store.expire(self.table, watermark_ms);
+        let panes = step.expire(self.table, watermark_ms)?;
         let groups = panes
             .iter()
             .filter(|_| self.grouping.is_final)

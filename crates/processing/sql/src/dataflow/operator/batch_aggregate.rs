@@ -38,9 +38,15 @@ impl BatchAggregate {
     /// Returns whether the state of a function consists of a few numbers.
     pub(crate) fn has_small_state(function: &AggregateFunctionExpr) -> bool {
         let fields = function.state_fields();
+        let keeps_one_value = matches!(
+            function.fun().name(),
+            "min" | "max" | "bool_and" | "bool_or"
+        );
         !function.is_distinct()
-            && fields
-                .is_ok_and(|fields| fields.iter().all(|field| field.data_type().is_primitive()))
+            && (keeps_one_value
+                || fields.is_ok_and(|fields| {
+                    fields.iter().all(|field| field.data_type().is_primitive())
+                }))
     }
 
     /// Returns the cell after more rows. `cell` must be empty unless the aggregate is resumable.

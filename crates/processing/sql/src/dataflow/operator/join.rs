@@ -100,7 +100,7 @@ impl Join {
 
     pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
         for (index, side) in self.sides.iter().enumerate() {
-            let panes = step.store.expire(side.table, watermark_ms);
+            let panes = step.expire(side.table, watermark_ms)?;
             let (Unpaired::Expired, Some(codec)) = (side.unpaired, &side.codec) else {
                 continue;
             };

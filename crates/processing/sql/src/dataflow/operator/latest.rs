@@ -4,6 +4,9 @@
 //! record there, the partition, a flag that is 0 for a tombstone, and the row. A tombstone stays
 //! while an older record of its key can be unread. The bucket with the empty key indexes the
 //! tombstones: its items are a timestamp and a key.
+//!
+//! The row of a view with an event time becomes final. The pane of that time has a copy of the row,
+//! and its expiry deletes the key.
 
 use super::Step;
 use super::aggregate::{next_cell, write_cells};
@@ -11,6 +14,7 @@ use super::scan::column;
 use crate::dataflow::Input;
 use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::Delta;
+use crate::dataflow::expiry::Expiry;
 use crate::dataflow::store::{Blob, NEVER, Slot, Store, after_number, number, sortable, time_of};
 use crate::topic::key_identity::KeyIdentity;
 use datafusion::common::{HashSet, Result};
@@ -25,6 +29,8 @@ pub(crate) struct Latest {
     pub(crate) identity: KeyIdentity,
     pub(crate) keys: Codec,
     pub(crate) rows: Codec,
+    /// Time after which a row does not change.
+    pub(crate) expiry: Expiry,
 }
 
 impl Latest {
@@ -81,7 +87,34 @@ impl Latest {
             )?;
         }
         inserted.sort_unstable();
-        step.output.push(delta.take(&inserted)?);
+        let new = delta.take(&inserted)?;
+        if !self.expiry.is_never() {
+            let expiries = inserted.iter().zip(self.expiry.of(&new)?);
+            for (at, expiry) in expiries.filter(|(_, expiry)| *expiry != NEVER) {
+                let slot = Slot {
+                    table: self.table,
+                    expiry,
+                    key: keys.get(*at),
+                };
+                step.store.set(slot, &[], Some(rows.get(*at)));
+            }
+        }
+        step.output.push(new);
+        Ok(())
+    }
+
+    pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
+        let panes = step.expire(self.table, watermark_ms)?;
+        for (key, _, row) in panes.iter().flat_map(|pane| pane.entries()) {
+            let slot = Slot::permanent(self.table, key);
+            if step
+                .store
+                .get(slot, &[])?
+                .is_some_and(|value| newest(&value) == Some(row))
+            {
+                step.store.set(slot, &[], None);
+            }
+        }
         Ok(())
     }
 

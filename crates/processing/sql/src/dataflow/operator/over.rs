@@ -3,15 +3,19 @@
 //!
 //! An item consists of the sort key, the row and the number of the copy. Its value has one cell per
 //! function, and is empty until the row is evaluated.
+//!
+//! If the order is that of event time, no row arrives behind the watermark. A partition then keeps
+//! only those of its old rows that a frame can still reach.
 
 use super::aggregate::{next_cell, write_cells};
 use super::window_function::{Slice, WindowFunction};
 use super::{Grouping, Step, sorted};
 use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::{Delta, Expression};
+use crate::dataflow::expiry::Expiry;
 use crate::dataflow::store::{Blob, Direction, Slot, Store, Stored};
 use arrow::datatypes::SchemaRef;
-use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::common::{HashMap, Result, ScalarValue, internal_err};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 pub(crate) struct Over {
@@ -28,6 +32,15 @@ pub(crate) struct Over {
     pub(crate) preceding: Vec<Reach>,
     /// Later rows that each function reads.
     pub(crate) following: Vec<Reach>,
+    pub(crate) pruning: Option<Pruning>,
+}
+
+/// Timers for the deletion of old rows.
+pub(crate) struct Pruning {
+    /// For each batch and partition, the highest sort key as an item without a row.
+    pub(crate) timers: usize,
+    /// Time from which all changes have a higher sort key than a row.
+    pub(crate) expiry: Expiry,
 }
 
 /// Extent of a frame on one side of the current row.
@@ -64,9 +77,25 @@ impl Over {
             .sort_keys
             .encode_keys(&input.evaluate_all(&self.order)?)?;
         let rows = self.rows.encode(input.columns())?;
+        let expiries = self
+            .pruning
+            .as_ref()
+            .map(|pruning| pruning.expiry.of(&input));
+        let expiries = expiries.transpose()?.unwrap_or_default();
         let mut changes = Vec::new();
         for (group, members) in grouped.groups.members().into_iter().enumerate() {
             let slot = grouped.slot(self.table, group);
+            if let Some(pruning) = &self.pruning
+                && let Some(last) = members.iter().max_by_key(|row| keys.get(**row))
+            {
+                let timer = Slot {
+                    table: pruning.timers,
+                    expiry: expiries[*last],
+                    ..slot
+                };
+                step.store
+                    .set(timer, &sorted::item(keys.get(*last), &[]), Some(&[]));
+            }
             let mut touched = Vec::new();
             for row in members {
                 let item = |copy: u32| {
@@ -100,7 +129,10 @@ impl Over {
     }
 
     pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
-        let panes = step.store.expire(self.table, watermark_ms);
+        if let Some(pruning) = &self.pruning {
+            self.prune(pruning.timers, watermark_ms, step)?;
+        }
+        let panes = step.expire(self.table, watermark_ms)?;
         let changes: Vec<Change> = panes
             .iter()
             .filter(|_| self.grouping.is_final)
@@ -110,9 +142,49 @@ impl Over {
         self.emit(&changes, step)
     }
 
+    /// Deletes the rows that no later change reads.
+    fn prune(&self, timers: usize, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
+        let panes = step.expire(timers, watermark_ms)?;
+        let bytes_max = step.store.uncommitted_bytes() + step.closing_bytes_max();
+        // Each search starts after the rows that the last one of its partition has deleted.
+        let mut starts = HashMap::<&[u8], Blob>::new();
+        for (key, passed, _) in panes.iter().flat_map(|pane| pane.entries()) {
+            if step.store.uncommitted_bytes() > bytes_max {
+                let timer = Slot {
+                    table: timers,
+                    expiry: watermark_ms,
+                    key,
+                };
+                step.store.set(timer, passed, Some(&[]));
+                step.postpone(watermark_ms);
+                continue;
+            }
+            let slot = Slot::permanent(self.table, key);
+            let partition = Partition {
+                store: step.store,
+                slot,
+            };
+            let first = self.first_affected(partition, passed)?;
+            let start = self.farthest(partition, &first, &self.preceding, Direction::Back)?;
+            let from = starts
+                .get(key)
+                .map_or(Unbounded, |item| Included(item.as_slice()));
+            let old = step
+                .store
+                .range(slot, (from, Unbounded), Direction::Forward)?;
+            let old = old.collect_while(|item| item < start.as_slice())?;
+            for item in Vec::from_iter(old.into_iter().map(|(item, _)| Blob::from_slice(&item))) {
+                step.store.set(slot, &item, None);
+            }
+            starts.insert(key, start);
+        }
+        Ok(())
+    }
+
     /// Returns the changes of results after rows between two items were inserted or deleted.
-    fn evaluate(&self, partition: Partition<'_>, touched: [&[u8]; 2]) -> Result<Vec<Change>> {
-        let [first, last] = self.affected(partition, touched)?;
+    fn evaluate(&self, partition: Partition<'_>, [low, high]: [&[u8]; 2]) -> Result<Vec<Change>> {
+        let first = self.first_affected(partition, low)?;
+        let last = self.last_affected(partition, high)?;
         let start = self.farthest(partition, &first, &self.preceding, Direction::Back)?;
         let end = self.farthest(partition, &last, &self.following, Direction::Forward)?;
         let range = (Included(start.as_slice()), Included(end.as_slice()));
@@ -157,19 +229,44 @@ impl Over {
         Ok(changes)
     }
 
-    /// Returns the first and the last item whose result can depend on the touched items.
-    fn affected(&self, partition: Partition<'_>, [low, high]: [&[u8]; 2]) -> Result<[Blob; 2]> {
-        let mut first = self.farthest(partition, low, &self.following, Direction::Back)?;
-        let mut last = self.farthest(partition, high, &self.preceding, Direction::Forward)?;
+    /// Returns the first item whose result can depend on an item.
+    fn first_affected(&self, partition: Partition<'_>, item: &[u8]) -> Result<Blob> {
+        let mut first = self.farthest(partition, item, &self.following, Direction::Back)?;
         for function in &self.functions {
-            if !matches!(function, WindowFunction::Framed(..)) {
-                last = self.farthest(partition, &last, &[Reach::All], Direction::Forward)?;
-            }
             if matches!(function, WindowFunction::Running(running) if running.includes_peers) {
                 first = self.farthest(partition, &first, &[Reach::Peers], Direction::Back)?;
             }
         }
-        Ok([first, last])
+        Ok(first)
+    }
+
+    /// Returns the last item whose result can depend on an item.
+    fn last_affected(&self, partition: Partition<'_>, item: &[u8]) -> Result<Blob> {
+        let mut last = self.farthest(partition, item, &self.preceding, Direction::Forward)?;
+        if self
+            .functions
+            .iter()
+            .all(|one| matches!(one, WindowFunction::Framed(..)))
+        {
+            return Ok(last);
+        }
+        let later = (Excluded(last.as_slice()), Unbounded);
+        for entry in partition
+            .store
+            .range(partition.slot, later, Direction::Forward)?
+        {
+            let (item, value) = entry?;
+            let mut cells = &*value;
+            if self
+                .functions
+                .iter()
+                .all(|one| one.starts_over(next_cell(&mut cells)))
+            {
+                break;
+            }
+            last = Blob::from_slice(&item);
+        }
+        Ok(last)
     }
 
     /// Returns the farthest item within any of the reaches, or `from`, which need not exist.

@@ -1,10 +1,11 @@
 //! Finds the stored partners of the rows that arrive on one side of a join.
 
-use super::Step;
 use super::join::{Join, Unpaired};
+use super::{Event, Step};
 use crate::dataflow::codec::EncodedRows;
 use crate::dataflow::delta::Delta;
 use crate::dataflow::store::{Blob, Cursor, NEVER, Slot, Stored, after_number, number};
+use crate::dataflow::watermark;
 use arrow::buffer::NullBuffer;
 use datafusion::common::{HashMap, Result, exec_err};
 use std::ops::RangeInclusive;
@@ -105,6 +106,7 @@ impl<'a> Probe<'a> {
         // Rows with one key share a read from the disk.
         let has_disk = step.store.copy().is_some();
         let is_same = |a: &usize, b: &usize| has_disk && keyed.keys.get(*a) == keyed.keys.get(*b);
+        let panes = probe.open_panes(step)?;
         let mut unbounded = Vec::new();
         for rows in keyed.matchable.chunk_by(is_same) {
             let key = keyed.keys.get(rows[0]);
@@ -112,10 +114,13 @@ impl<'a> Probe<'a> {
             for row in rows {
                 let expiries = probe.partner_panes(*row);
                 unbounded.extend(expiries.contains(&NEVER).then_some(*row));
-                for (expiry, pane) in step.store.expiring_panes(table, expiries) {
-                    if let Some(bucket) = pane.bucket(key) {
-                        probe.pair(&[*row], (expiry, Cursor::of(bucket)), &mut candidates, step)?;
-                    }
+                let first = panes.partition_point(|expiry| expiry < expiries.start());
+                for &expiry in panes[first..]
+                    .iter()
+                    .take_while(|one| *one <= expiries.end())
+                {
+                    let stored = step.store.all_items(Slot { table, expiry, key })?;
+                    probe.pair(&[*row], (expiry, stored), &mut candidates, step)?;
                 }
             }
             if !unbounded.is_empty() {
@@ -156,6 +161,27 @@ impl<'a> Probe<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the expiries of the stored panes that can have partners of any row.
+    fn open_panes(&self, step: &Step<'_>) -> Result<Vec<i64>> {
+        let other = &self.join.sides[1 - self.index];
+        if other.expiry.is_never() {
+            return Ok(Vec::new());
+        }
+        let ranges = self
+            .keyed
+            .matchable
+            .iter()
+            .map(|row| self.partner_panes(*row));
+        let (mut from, to) = ranges.fold((NEVER, i64::MIN), |(from, to), range| {
+            (from.min(*range.start()), to.max(*range.end()))
+        });
+        // A change of a table must not correct the rest of a window that is closing in parts.
+        if let (Event::Rows(_), Some(watermark_ms)) = (step.event, watermark::get(step.store)) {
+            from = from.max(watermark_ms.saturating_add(1));
+        }
+        step.store.expiries(other.table, from..=to)
     }
 
     /// Returns the panes that can have partners of a row.

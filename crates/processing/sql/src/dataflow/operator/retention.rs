@@ -32,7 +32,7 @@ impl Retention {
     }
 
     pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
-        for pane in step.store.expire(self.table, watermark_ms) {
+        for pane in step.expire(self.table, watermark_ms)? {
             let (rows, weights): (Vec<_>, _) = pane
                 .entries()
                 .map(|(row, _, count)| (row, -number(count)))

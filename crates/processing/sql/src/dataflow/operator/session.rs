@@ -8,7 +8,7 @@ use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::{Delta, Expression};
 use crate::dataflow::expiry::to_milliseconds;
 use crate::dataflow::store::{
-    Blob, Cursor, Direction, Slot, Store, after_number, number, sortable, time_of,
+    Blob, Cursor, Direction, NEVER, Slot, Store, after_number, number, sortable, time_of,
 };
 use crate::windows::{Edge, ticks};
 use arrow::array::Int64Array;
@@ -79,7 +79,8 @@ impl Session {
     }
 
     pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
-        let timers = step.store.expire(self.timers, watermark_ms);
+        let timers = step.expire(self.timers, watermark_ms)?;
+        let bytes_max = step.store.uncommitted_bytes() + step.closing_bytes_max();
         let mut members = Vec::new();
         for key in timers
             .iter()
@@ -89,10 +90,9 @@ impl Session {
             let slot = Slot::permanent(self.rows, key);
             while let Some(first) = first_time(step.store, slot)? {
                 let span = self.widen(step.store, slot, (first, first))?;
-                if self
-                    .expiry(span.1)
-                    .is_none_or(|expiry| expiry > watermark_ms)
-                {
+                let expiry = self.expiry(span.1).unwrap_or(NEVER);
+                if expiry > watermark_ms || step.store.uncommitted_bytes() > bytes_max {
+                    step.postpone(expiry);
                     self.set_timer(step.store, key, span.1)?;
                     break;
                 }

@@ -85,7 +85,7 @@ impl TopN {
     }
 
     pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
-        let panes = step.store.expire(self.table, watermark_ms);
+        let panes = step.expire(self.table, watermark_ms)?;
         let mut changes = Vec::new();
         for bucket in panes
             .iter()

@@ -2,12 +2,13 @@
 
 use super::batch_aggregate::BatchAggregate;
 use super::sorted;
-use crate::dataflow::codec::Codec;
+use crate::dataflow::codec::{Codec, EncodedRows};
 use crate::dataflow::delta::{Delta, Expression, take};
 use crate::dataflow::store::{Blob, after_number, number};
 use arrow::array::{ArrayRef, Int64Array};
 use datafusion::common::Result;
 use datafusion::physical_expr::window::WindowExpr;
+use std::iter::once;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -40,12 +41,26 @@ pub(crate) enum WindowFunction {
 
 /// An aggregate over all rows up to the current one.
 pub(crate) struct Running {
-    pub(crate) aggregate: BatchAggregate,
+    pub(crate) fold: Fold,
     pub(crate) arguments: Vec<Expression>,
     pub(crate) filter: Option<Expression>,
     /// Set if the frame includes the later rows with the same sort key.
     pub(crate) includes_peers: bool,
 }
+
+/// Computation of a running cell from the previous one.
+pub(crate) enum Fold {
+    Aggregate(Box<BatchAggregate>),
+    /// `first_value`. The cell is [`OWN`] or [`INHERITED`] and the value, or empty without a value.
+    First(Codec),
+    /// `last_value`, with the same cell.
+    Last(Codec),
+}
+
+/// Marks a value that the row itself or one of its peers has.
+const OWN: u8 = 1;
+/// Marks the value of an earlier row.
+const INHERITED: u8 = 0;
 
 /// Rows whose results can have changed, amid the rows that their frames need.
 pub(super) struct Slice<'a> {
@@ -90,8 +105,20 @@ impl WindowFunction {
             Self::Ranking(_) => Ok(Arc::new(Int64Array::from_iter_values(
                 cells.iter().map(|cell| number(cell)),
             ))),
-            Self::Running(running) => running.aggregate.results(cells),
+            Self::Running(running) => match &running.fold {
+                Fold::Aggregate(aggregate) => aggregate.results(cells),
+                Fold::First(codec) | Fold::Last(codec) => {
+                    let values = cells.iter().map(|cell| cell.get(1..).unwrap_or_default());
+                    codec.decode_last_or_null(&Vec::from_iter(values))
+                }
+            },
         }
+    }
+
+    /// Returns whether this cell and all later ones are independent of the earlier rows.
+    pub(super) fn starts_over(&self, cell: &[u8]) -> bool {
+        matches!(self, Self::Running(running) if matches!(running.fold, Fold::Last(_)) && !running.includes_peers)
+            && cell.first() == Some(&OWN)
     }
 }
 
@@ -108,13 +135,28 @@ impl Running {
                 .as_ref()
                 .is_none_or(|rows| rows.binary_search(row).is_ok())
         };
+        let values = match &self.fold {
+            Fold::Aggregate(_) => EncodedRows::default(),
+            Fold::First(codec) | Fold::Last(codec) => codec.encode(&arguments)?,
+        };
+        let marked =
+            |mark: u8, value: &[u8]| Blob::from_iter(once(mark).chain(value.iter().copied()));
         let items = &slice.items[slice.affected.clone()];
         let mut cells: Vec<Blob> = Vec::with_capacity(items.len());
         for peers in items.chunk_by(|one, next| self.includes_peers && are_peers(one, next)) {
             let start = slice.affected.start + cells.len();
             let rows: Vec<usize> = (start..start + peers.len()).filter(passes).collect();
             let previous = cells.last().map_or(previous, Blob::as_slice);
-            let cell = self.aggregate.add(previous, &take(&arguments, &rows)?)?;
+            let cell = match (&self.fold, rows.as_slice(), previous) {
+                (Fold::Aggregate(aggregate), ..) => {
+                    aggregate.add(previous, &take(&arguments, &rows)?)?
+                }
+                (Fold::First(_), [row, ..], []) | (Fold::Last(_), [.., row], _) => {
+                    marked(OWN, values.get(*row))
+                }
+                (_, _, [_, value @ ..]) => marked(INHERITED, value),
+                (_, _, []) => Blob::new(),
+            };
             cells.extend(std::iter::repeat_n(cell, peers.len()));
         }
         Ok(cells)

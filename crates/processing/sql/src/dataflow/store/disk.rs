@@ -1,11 +1,11 @@
 //! The committed state in a local copy, whose keys are the addresses of the changelog.
 //!
-//! A table on disk keeps its uncommitted changes in its permanent pane. Their values start with
+//! A table on disk keeps its uncommitted changes in its panes. Their values start with
 //! [`SET`] or [`DELETED`], and they hide the entries of the copy.
 
 use super::cursor::{Direction, ItemRange, Pair, Stored};
 use super::pane::{Blob, Items};
-use super::{ADDRESS_BYTES, Slot};
+use super::{NEVER, Slot};
 use crate::Error;
 use datafusion::common::{HashMap, Result};
 use millstream_local_copy::{self as local_copy, Bytes, LocalCopy, prefix_end};
@@ -13,11 +13,12 @@ use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::iter::Peekable;
 use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::RangeInclusive;
 
 pub(super) const DELETED: u8 = 0;
 pub(super) const SET: u8 = 1;
-/// Number of floors at which they are forgotten, except those of the empty key. Such a bucket is
-/// the queue of a whole operator, which has the most tombstones.
+/// Number of floors at which they are forgotten, except those of the permanent empty key. Such a
+/// bucket is the queue of a whole operator, which has the most tombstones.
 pub(super) const FLOORS_MAX: usize = 1 << 14;
 /// Limits the keys that get a floor, and the length of a floor.
 const FLOOR_BYTES_MAX: usize = 128;
@@ -30,6 +31,9 @@ pub(super) struct Disk {
     /// `None` if there are none. `min`, top-N, sessions and `now()` delete their first items, and
     /// each read would cross all these tombstones again.
     floors: RefCell<HashMap<Vec<u8>, Option<Blob>>>,
+    /// For each table that was read by expiry: a lower bound of the expiries in the copy, which
+    /// spares the reads the tombstones of closed windows.
+    first_expiries: RefCell<HashMap<usize, i64>>,
 }
 
 impl Disk {
@@ -38,6 +42,7 @@ impl Disk {
             copy,
             flushed: Vec::new(),
             floors: RefCell::default(),
+            first_expiries: RefCell::default(),
         }
     }
 
@@ -84,11 +89,42 @@ impl Disk {
             let floor = merge.peek_committed()?.map(shortened);
             let mut floors = self.floors.borrow_mut();
             if floors.len() >= FLOORS_MAX {
-                floors.retain(|bucket, _| bucket.len() == ADDRESS_BYTES);
+                floors.retain(|bucket, _| {
+                    Slot::parse(bucket)
+                        .is_some_and(|(slot, _)| slot.key.is_empty() && slot.expiry == NEVER)
+                });
             }
             floors.insert(bucket, floor);
         }
         Ok(merge)
+    }
+
+    /// Returns the committed entries of a table in a range of expiries, without the permanent ones.
+    pub(super) fn expiring(
+        &self,
+        table: usize,
+        expiries: RangeInclusive<i64>,
+    ) -> Result<impl Iterator<Item = Result<(Bytes, Bytes), local_copy::Error>> + use<>> {
+        let start_of = |expiry| {
+            Slot {
+                table,
+                expiry,
+                key: &[],
+            }
+            .address(&[])
+        };
+        let mut first_expiries = self.first_expiries.borrow_mut();
+        let first = first_expiries.entry(table).or_insert(i64::MIN);
+        let from = (*first).max(*expiries.start());
+        let end = expiries.end().saturating_add(1);
+        let entries = (from < end).then(|| self.copy.range(&start_of(from), Some(&start_of(end))));
+        let mut entries = entries.into_iter().flatten();
+        let head = entries.next().transpose().map_err(unavailable)?;
+        if from == *first {
+            let slot = head.as_ref().and_then(|(address, _)| Slot::parse(address));
+            *first = slot.map_or(end.max(from), |(slot, _)| slot.expiry);
+        }
+        Ok(head.map(Ok).into_iter().chain(entries))
     }
 
     pub(super) fn flush(&mut self, address: &[u8], value: Option<&[u8]>) {
@@ -100,9 +136,13 @@ impl Disk {
         let floors = self.floors.get_mut();
         for (address, value) in std::mem::take(&mut self.flushed) {
             self.copy.put(&address, value.as_deref());
-            if value.is_some()
-                && let Some((_, item)) = Slot::parse(&address)
-                && let Some(floor) = floors.get_mut(&address[..address.len() - item.len()])
+            let Some((slot, item)) = Slot::parse(&address).filter(|_| value.is_some()) else {
+                continue;
+            };
+            if let Some(first) = self.first_expiries.get_mut().get_mut(&slot.table) {
+                *first = slot.expiry.min(*first);
+            }
+            if let Some(floor) = floors.get_mut(&address[..address.len() - item.len()])
                 && floor.as_deref().is_none_or(|floor| item < floor)
             {
                 *floor = Some(shortened(item));

@@ -1,12 +1,12 @@
-//! Fills a new store: from the changelog, or from a local copy with the panes that fit in memory.
+//! Fills a new store: from the changelog, or from a local copy with the tables that fit in memory.
 
 use super::disk::{Disk, unavailable};
 use super::pane::{Pane, estimated_bytes};
-use super::{NEVER, Slot, Store, TIMES, number};
+use super::{ADDRESS_BYTES, Slot, Store, TIMES, number};
 use crate::Error;
-use millstream_local_copy::{LocalCopy, prefix_end};
+use millstream_local_copy::LocalCopy;
 
-/// Size of each permanent pane when it was last in memory, by table.
+/// Size of each table when it was last in memory.
 const SIZES: Slot<'static> = Slot::permanent(TIMES, b"s");
 /// Unit of the recorded sizes, so that a small state records none.
 const SIZE_UNIT_BYTES: usize = 64 << 10;
@@ -29,28 +29,17 @@ impl Store {
         Ok(())
     }
 
-    /// Loads the panes that expire, and then the permanent ones, smallest first, while the state
-    /// has less than `bytes_max`. The others stay on disk.
+    /// Loads the tables, smallest first, while the state has less than `bytes_max`. The others stay
+    /// on disk.
     pub(crate) fn open(&mut self, copy: LocalCopy, bytes_max: usize) -> Result<(), Error> {
-        for table in 0..self.tables.len() {
-            let start = (table as u16).to_be_bytes();
-            let permanent = permanent_prefix(table);
-            let before = copy.range(&start, Some(permanent.as_slice()));
-            let negative = prefix_end(&permanent).unwrap_or_default();
-            let after = copy.range(&negative, prefix_end(&start).as_deref());
-            let times = (table == TIMES).then(|| copy.prefix(&permanent));
-            for entry in before.chain(after).chain(times.into_iter().flatten()) {
-                let (address, value) = entry.map_err(unavailable)?;
-                self.restore(&address, Some(&value))?;
-            }
-        }
+        self.load(&copy, TIMES, usize::MAX)?;
         let tables = TIMES + 1..self.tables.len();
         let mut sizes = Vec::from_iter(tables.map(|table| (self.recorded_size(table), table)));
         sizes.sort_unstable();
         for (size, table) in sizes {
             let room = bytes_max.saturating_sub(self.bytes());
             self.tables[table].size_on_disk = if size < room {
-                self.load_permanent(&copy, table, room)?
+                self.load(&copy, table, room)?
             } else {
                 Some(size)
             };
@@ -62,7 +51,7 @@ impl Store {
     pub(super) fn record_sizes(&mut self) {
         for table in TIMES + 1..self.tables.len() {
             let of_table = &self.tables[table];
-            let size = of_table.size_on_disk.unwrap_or(of_table.permanent.bytes());
+            let size = of_table.size_on_disk.unwrap_or(of_table.bytes());
             let units = size / SIZE_UNIT_BYTES;
             if units != self.recorded_size(table) / SIZE_UNIT_BYTES {
                 let value = (units as i64).to_le_bytes();
@@ -77,20 +66,20 @@ impl Store {
         units.map_or(0, number) as usize * SIZE_UNIT_BYTES
     }
 
-    /// Loads a permanent pane. If it has grown beyond `room` on disk, returns the size that was
+    /// Loads a table. If it has grown beyond `room` on disk, returns the size that was
     /// read instead.
-    fn load_permanent(
+    fn load(
         &mut self,
         copy: &LocalCopy,
         table: usize,
         room: usize,
     ) -> Result<Option<usize>, Error> {
-        let prefix = permanent_prefix(table);
-        // The allocator keeps the memory of a pane that was loaded in vain, in small pieces.
+        let prefix = (table as u16).to_be_bytes();
+        // The allocator keeps the memory of a table that was loaded in vain, in small pieces.
         let mut size = 0;
         for entry in copy.prefix(&prefix) {
             let (address, value) = entry.map_err(unavailable)?;
-            size += estimated_bytes(address.len() - prefix.len() + value.len());
+            size += estimated_bytes(address.len().saturating_sub(ADDRESS_BYTES) + value.len());
             if size > room {
                 return Ok(Some(size.next_multiple_of(SIZE_UNIT_BYTES)));
             }
@@ -98,17 +87,12 @@ impl Store {
         for entry in copy.prefix(&prefix) {
             let (address, value) = entry.map_err(unavailable)?;
             self.restore(&address, Some(&value))?;
-            let pane = &mut self.tables[table].permanent;
-            if pane.bytes() > room {
-                let size = std::mem::take(pane).bytes();
+            let loaded = &mut self.tables[table];
+            if loaded.bytes() > room {
+                let size = std::mem::take(loaded).bytes();
                 return Ok(Some(size.next_multiple_of(SIZE_UNIT_BYTES)));
             }
         }
         Ok(None)
     }
-}
-
-/// Returns the start of the addresses of a permanent pane.
-fn permanent_prefix(table: usize) -> Vec<u8> {
-    [&(table as u16).to_be_bytes()[..], &NEVER.to_be_bytes()].concat()
 }

@@ -28,7 +28,8 @@ impl Store {
         let mut expected = changelog.clone();
         expected.retain(|address, _| !self.is_on_disk(Slot::parse(address).unwrap().0));
         assert!(loaded == expected, "the memory differs from the changelog");
-        assert_eq!(self.expiring_bytes, expiring_bytes);
+        let counted = self.tables.iter().map(|table| table.expiring_bytes);
+        assert_eq!(counted.sum::<usize>(), expiring_bytes);
         if let Some(copy) = self.copy() {
             let entries = copy.prefix(&[]).map(Result::unwrap);
             let copied =
@@ -108,6 +109,42 @@ fn assert_random_range(store: &Store, slot: Slot<'_>, model: &Entries, random: &
     assert_eq!(found, expected);
 }
 
+/// Expires panes in parts, each of which must consist of whole buckets.
+fn assert_expires(store: &mut Store, model: &mut Entries, random: &SeededRandom) {
+    let watermark_ms = random.below(3) as i64 - 1;
+    let listed = store.expiries(2, i64::MIN..=watermark_ms).unwrap();
+    let mut expected = BTreeMap::<_, Vec<_>>::new();
+    model.retain(|address, value| {
+        let (slot, item) = Slot::parse(address).unwrap();
+        if slot.expiry <= watermark_ms {
+            assert!(listed.contains(&slot.expiry));
+            let bucket = expected.entry(slot.address(&[])).or_default();
+            bucket.push((item.to_vec(), value.clone()));
+        }
+        slot.expiry > watermark_ms
+    });
+    let mut found = Vec::new();
+    loop {
+        let expired = store
+            .expire(2, watermark_ms, random.below(400) as usize)
+            .unwrap();
+        for bucket in expired.panes.iter().flat_map(|pane| pane.buckets()) {
+            found.push(Vec::from_iter(
+                bucket
+                    .iter()
+                    .map(|(item, value)| (item.to_vec(), value.to_vec())),
+            ));
+        }
+        if expired.rest.is_none() {
+            break;
+        }
+    }
+    let mut expected = Vec::from_iter(expected.into_values());
+    expected.sort();
+    found.sort();
+    assert_eq!(found, expected);
+}
+
 #[test]
 fn store_equals_a_map() {
     for seed in millstream_testing::seeds(20).iter() {
@@ -122,7 +159,12 @@ fn store_equals_a_map() {
         let mut saved = (0, Entries::new());
         for _ in 0..1_500 {
             let key = [&b""[..], b"\xff"][random.below(2) as usize];
-            let slot = Slot::permanent(2, key);
+            let expiry = [-1, 0, 1, NEVER, NEVER][random.below(5) as usize];
+            let slot = Slot {
+                table: 2,
+                expiry,
+                key,
+            };
             let item = word(&random);
             match random.below(40) {
                 0..12 => {
@@ -151,6 +193,7 @@ fn store_equals_a_map() {
                     store.assert_equals(&changelog);
                     saved = (0, model.clone());
                 }
+                30 => assert_expires(&mut store, &mut model, &random),
                 _ => assert_random_range(&store, slot, &model, &random),
             }
             let value = store.get(slot, &item).unwrap().map(|value| value.to_vec());
@@ -160,7 +203,7 @@ fn store_equals_a_map() {
 }
 
 #[test]
-fn a_start_loads_windows_and_then_the_smallest_panes() {
+fn a_start_loads_the_smallest_tables() {
     let fill = |store: &mut Store, slot: Slot<'_>, count: u32| {
         (0..count).for_each(|item| store.set(slot, &item.to_be_bytes(), Some(&[7; 1000])));
     };

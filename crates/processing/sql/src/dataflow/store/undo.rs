@@ -2,7 +2,7 @@
 
 use super::disk::changed_value;
 use super::pane::{Entry, Pane};
-use super::{PaneId, Slot, Store, Visitor};
+use super::{PaneId, Slot, Store, Table, Visitor};
 use datafusion::common::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -89,7 +89,12 @@ impl Store {
         if let Some(disk) = &mut self.disk {
             disk.commit();
             let on_disk = self.tables.iter_mut().filter(|table| table.is_on_disk());
-            on_disk.for_each(|table| table.permanent = Pane::default());
+            for table in on_disk {
+                *table = Table {
+                    size_on_disk: table.size_on_disk,
+                    ..Table::default()
+                };
+            }
         }
     }
 

@@ -140,15 +140,15 @@ async fn missing_json_fields_are_null_and_invalid_times_are_left_out() {
 }
 
 #[tokio::test]
-async fn only_open_windows_fail_at_the_state_limit() {
+async fn only_failed_rows_fail_at_the_state_limit() {
     let database = database().await;
     let limited = |words| Options {
         state_bytes_max: 2000,
         ..options(words)
     };
     let rows = Vec::from_iter((0..100).map(|k| row("a", k, 0)));
-    let sql = "SELECT k, count(*) FROM a GROUP BY k, date_trunc('second', _timestamp)";
-    let mut view = database.view(sql, limited("lateness=0")).await.unwrap();
+    let sql = "SELECT k, 1 / n FROM latest(a)";
+    let mut view = database.view(sql, limited("")).await.unwrap();
     assert_eq!(
         view.push(&rows).err(),
         Some(Error::StateLimit {
@@ -156,12 +156,15 @@ async fn only_open_windows_fail_at_the_state_limit() {
             limit: 2000
         })
     );
-    assert_eq!(after(&mut view, &[row("a", 1, 0)]), ["1 1"]);
-    let mut view = database.view(sql, limited("")).await.unwrap();
-    assert_eq!(after(&mut view, &rows).len(), 100);
-    assert!(view.flow.needs_disk(2000));
-    view.move_to(Storage::Fake, 1000);
-    assert!(!view.flow.needs_disk(2000));
+    assert_eq!(after(&mut view, &[row("a", 1, 1)]), ["1 1"]);
+    let sql = "SELECT k, count(*) FROM a GROUP BY k, date_trunc('second', _timestamp)";
+    for words in ["", "lateness=0"] {
+        let mut view = database.view(sql, limited(words)).await.unwrap();
+        assert_eq!(after(&mut view, &rows).len(), 100);
+        assert!(view.flow.needs_disk(2000));
+        view.move_to(Storage::Fake, 1000);
+        assert!(!view.flow.needs_disk(2000));
+    }
 }
 
 #[tokio::test]

@@ -154,7 +154,7 @@ pub(super) struct View {
     /// Committed rows by key.
     result: BTreeMap<String, String>,
     changelog: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// Limit of the permanent panes that a start from a copy loads.
+    /// Limit of the tables that a start from a copy loads.
     loaded_bytes_max: usize,
     /// Folder of a copy in files.
     pub(super) folder: Option<TempDir>,
@@ -192,7 +192,15 @@ impl View {
         Ok(pushed)
     }
 
+    /// Commits until all windows before the watermark are closed.
     pub(super) fn commit(&mut self) {
+        self.commit_once();
+        while self.flow.status().is_closing {
+            self.commit_once();
+        }
+    }
+
+    pub(super) fn commit_once(&mut self) {
         self.flow.advance(None).unwrap();
         self.flow.tick(self.now_ms).unwrap();
         loop {

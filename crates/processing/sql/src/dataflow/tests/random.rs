@@ -1,6 +1,6 @@
 //! A view equals its query, for random statements and inputs with shuffled time, late rows,
 //! updates, deletes, poison rows, aborts and restores. Each statement runs with its state in memory,
-//! and with its permanent panes on disk.
+//! and with its state on disk.
 
 use super::harness::{Database, Record, Storage, View, by_partition, options, read_lines};
 use crate::Error;
@@ -20,7 +20,7 @@ const STEP_MS: u64 = 250;
 
 #[tokio::test]
 async fn view_equals_query() {
-    let seeds = millstream_testing::seeds(140);
+    let seeds = millstream_testing::seeds(200);
     let grammar = read_lines("src/dataflow/tests/grammar.txt");
     let mut failed = Vec::new();
     let mut with_rows = 0;
@@ -144,7 +144,7 @@ fn feed(view: &mut View, batches: &[Vec<Record>], random: &SeededRandom, sql: &s
         view.now_ms += (STEP_MS * random.below(2)) as i64;
         match random.below(20) {
             0..6 => {
-                view.commit();
+                view.commit_once();
                 committed = (next, accepted.len());
             }
             6..12 => view.flow.advance(None).unwrap(),

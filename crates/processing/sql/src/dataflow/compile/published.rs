@@ -1,0 +1,100 @@
+//! Passes event time from one continuous query to the next. The writer publishes how far each of
+//! its columns can be behind its watermark, and the reader takes that watermark for the topic.
+
+use super::local_time::Local;
+use super::requirements::Requirement;
+use super::time::{Time, utc_unit};
+use super::{Compiler, column};
+use crate::dataflow::expiry::Expiry;
+use arrow::datatypes::DataType;
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::Expr;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The event times of a result, by the names of their columns.
+pub(crate) type ColumnTimes = BTreeMap<String, ColumnTime>;
+
+/// The stored form of a [`Time`] that is guaranteed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ColumnTime {
+    lag_ms: i64,
+    is_window: bool,
+    local: Option<Local>,
+}
+
+impl Compiler<'_> {
+    /// Returns the event times of the result, and the time at which each of its rows is final.
+    pub(super) fn publish(&mut self, root: usize) -> Result<(ColumnTimes, Expiry)> {
+        self.is_sealed = true;
+        let mut times = ColumnTimes::new();
+        let mut expiry = Expiry::default();
+        // Retention deletes rows after their windows have closed.
+        if self.options.lateness_ms.is_none() || self.options.retention_ms.is_some() {
+            return Ok((times, expiry));
+        }
+        let schema = self.schema(root);
+        for (index, field) in schema.fields().iter().enumerate() {
+            let expr = column(schema, index);
+            if let Some(mut time) = self.time_of(root, &expr)
+                && self.is_guaranteed(&time)
+                && self.apply_requirements(&mut time)?
+            {
+                expiry.add(self.expiry(&self.deadline(&expr, &time)?, root)?);
+                let Time {
+                    lag_ms,
+                    is_window,
+                    local,
+                    ..
+                } = time;
+                times.insert(
+                    field.name().clone(),
+                    ColumnTime {
+                        lag_ms,
+                        is_window,
+                        local,
+                    },
+                );
+            }
+        }
+        Ok((times, expiry))
+    }
+
+    /// Returns the published times among the columns of a scan, which becomes the next node.
+    pub(super) fn input_times(
+        &self,
+        source: usize,
+        schema: &DFSchema,
+    ) -> Result<Vec<(Expr, Time)>> {
+        let published = self.options.input_times.get(&self.sources[source].topic);
+        let mut times = Vec::new();
+        for (index, field) in schema.fields().iter().enumerate() {
+            let expr = column(schema, index);
+            if let Some(known) = published.and_then(|all| all.get(field.name()))
+                && (*field.data_type() == DataType::Date32 || utc_unit(&expr, schema).is_some())
+            {
+                let ColumnTime {
+                    lag_ms,
+                    is_window,
+                    local,
+                } = known.clone();
+                let mut time = Time {
+                    lag_ms,
+                    is_window,
+                    local,
+                    closes: true,
+                    ..Time::default()
+                };
+                let deadline = self.deadline(&expr, &time)?;
+                let scan = self.drafts.len();
+                time.requirements.push(Requirement::Writer {
+                    source,
+                    scan,
+                    deadline,
+                });
+                times.push((expr, time));
+            }
+        }
+        Ok(times)
+    }
+}

@@ -1,0 +1,82 @@
+//! Event time through deduplication, window functions and `ASOF JOIN`, and from one query to the next.
+
+use super::shop::{Shop, order};
+use millstream_e2e::{Node, run_script};
+
+#[test]
+fn generated_queries_equal_duckdb() {
+    let node = Node::start(&[]);
+    for seed in millstream_testing::seeds(1).iter() {
+        println!("{}", millstream_testing::replay_hint(seed));
+        let printed = run_script("event_time.py", &[&node.http, &seed.to_string()], &[]);
+        println!("{}", printed.last().unwrap());
+    }
+}
+
+#[test]
+fn a_new_computation_reaches_the_views_that_take_its_watermark() {
+    let node = Node::start(&[]);
+    let shop = Shop::create(&node);
+    let minutes = [1, 2, 12, 59].map(|minute| order(1, minute, 1.0));
+    shop.produce("orders", &minutes.concat());
+    let create = |name: &str, minutes: u32, input: &str| {
+        shop.sql(&format!(
+            "CREATE OR REPLACE MATERIALIZED VIEW {name} WITH (lateness = '1 second', emit = 'final', idle_timeout = '200 ms') AS
+             SELECT date_bin(INTERVAL '{minutes} minutes', t) AS t, sum(n) AS n FROM {input} GROUP BY 1"
+        ))
+    };
+    create("ones", 1, "(SELECT created_at AS t, 1 AS n FROM orders)");
+    create("tens", 10, "ones");
+    create("thirties", 30, "tens");
+    shop.expect("SELECT n FROM thirties", &["3"]);
+    create("ones", 1, "(SELECT created_at AS t, 5 AS n FROM orders)");
+    shop.expect("SELECT n FROM tens", &["10", "5"]);
+    shop.expect("SELECT n FROM thirties", &["15"]);
+
+    let stream = "CREATE OR REPLACE STREAM once";
+    shop.sql(&format!("{stream} WITH (lateness = '1 second') AS SELECT DISTINCT created_at AS t, customer_id AS n FROM orders"));
+    create("of_stream", 10, "once");
+    shop.refuses(
+        &format!("{stream} AS SELECT created_at AS t, customer_id AS n FROM orders"),
+        "drop that reader first",
+    );
+}
+
+#[test]
+fn as_of_join_keeps_types_and_warns_of_compaction() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql("CREATE TABLE payments (currency text, day date, id uuid)");
+    shop.sql("CREATE TABLE rates (currency text, since timestamptz, rate numeric(6, 3), note jsonb, PRIMARY KEY (currency, since))");
+    shop.sql("INSERT INTO payments (currency, day) VALUES ('a', '2020-01-01'), ('a', '2020-01-02'), ('a', NULL), (NULL, '2020-01-02')");
+    shop.sql("INSERT INTO rates VALUES ('a', '2020-01-02T00:00:00Z', 1.5, '[7]'), ('a', '2020-01-02T00:00:00.000001Z', 2, '[8]')");
+    let query =
+        "SELECT * FROM payments ASOF JOIN rates MATCH_CONDITION (day >= since) USING (currency)";
+    let created = node.run(&[
+        "sql",
+        "-c",
+        &format!("CREATE MATERIALIZED VIEW paid AS {query}"),
+    ]);
+    let warning = String::from_utf8_lossy(&created.stderr);
+    assert!(
+        created.status.success() && warning.contains("is compacted"),
+        "{warning}"
+    );
+    for table in ["paid", &format!("({query})")] {
+        let rows = shop.rows(&format!(
+            "SELECT currency, day, rate, jsonb_build_array(note) FROM {table}"
+        ));
+        assert_eq!(
+            rows,
+            [
+                ",2020-01-02,,[null]",
+                "a,,,[null]",
+                "a,2020-01-01,,[null]",
+                "a,2020-01-02,1.500,[[7]]"
+            ],
+            "{table}"
+        );
+    }
+    assert!(node.ok(&["schema", "show", "paid-value"]).contains("uuid"));
+    shop.refuses(&format!("CREATE STREAM s AS {query}"), "WITH (lateness");
+}
