@@ -23,8 +23,8 @@ CLIENT = {"reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 100, "log_leve
 
 
 class Node(Millstream):
-    def __init__(self):
-        super().__init__("delays")
+    def __init__(self, folder):
+        super().__init__(folder)
         self.http = f"127.0.0.1:{free_port()}"
 
     def command(self):
@@ -63,7 +63,7 @@ def lateness(consumer, dues, numbers):
 
 def measure(waiting, rate, seconds):
     """Writes a table with one row before the kill and one after it."""
-    node = Node()
+    node = Node("delays")
     count = rate * seconds
     try:
         node.start()

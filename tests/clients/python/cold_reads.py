@@ -5,13 +5,17 @@ import http.client
 import http.server
 import json
 import re
+import socket
+import struct
 import sys
 import time
 
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, OffsetSpec
 
 FIRST_DAY_MS = 1_704_067_200_000
 DAY_MS = 86_400_000
+SIGNED = {"authorization": "AWS4-HMAC-SHA256 Credential=test/20240101/us-east-1/s3/aws4_request"}
 
 
 def send(address, method, path, body=None, headers=None):
@@ -22,30 +26,45 @@ def send(address, method, path, body=None, headers=None):
 
 
 def proxy(upstream, mode):
-    """`POST /delay/SECONDS` sets the delay of all requests, and returns how many are waiting."""
+    """`POST /delay/SECONDS` sets the delay of all requests, and returns how many are waiting. `POST /mode/NAME` sets the fault."""
     delay = 0
     waiting = set()
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def forward(self):
-            nonlocal delay
+            nonlocal delay, mode
             body = self.rfile.read(int(self.headers.get("content-length", 0)))
             if self.path.startswith("/delay/"):
                 delay = float(self.path.removeprefix("/delay/"))
                 return self.answer(200, [], str(len(waiting)).encode())
+            if self.path.startswith("/mode/"):
+                mode = self.path.removeprefix("/mode/")
+                return self.answer(200, [], b"")
             arrived = time.monotonic()
             waiting.add(self)
-            while time.monotonic() < arrived + delay:
+            while time.monotonic() < arrived + delay or mode == "silent":
                 time.sleep(0.02)
             waiting.remove(self)
             if mode == "no-completion" and self.command == "POST" and "uploadId=" in self.path:
                 print(json.dumps({"held": self.path}), flush=True)
                 return self.rfile.read()
+            slow = mode == "slow-topics" and re.search(rb"(slow-\w+)/[^<]*\.log", self.path.encode() + body)
+            if slow:
+                print(json.dumps({"held": slow[1].decode()}) + "\n", end="", flush=True)
+                return self.rfile.read()
+            if mode == "down":
+                return self.answer(503, [], b"")
+            if mode == "no-deletion" and (self.command == "DELETE" or "?delete" in self.path):
+                return self.answer(403, [], b"AccessDenied")
+            if mode == "object-lock" and self.command == "PUT" and not re.search("content-md5|x-amz-checksum-", str(self.headers)):
+                return self.answer(400, [], b"an upload needs a checksum")
             if mode == "unconditional":
                 del self.headers["if-none-match"]
             if mode == "bucket-in-host":
                 self.headers.replace_header("host", "cold.s3.amazonaws.com")
             response, body = send(upstream, self.command, self.path, body, dict(self.headers))
+            if mode.startswith("format-") and "/0/manifest/" in self.path:
+                body = re.sub(rb'("format": ?)\d', rb"\g<1>" + mode[-1].encode(), body)
             self.answer(response.status, response.getheaders(), body)
 
         def answer(self, status, headers, body):
@@ -65,6 +84,51 @@ def proxy(upstream, mode):
 
 def set_delay(store, seconds):
     return int(send(store, "POST", f"/delay/{seconds}")[1])
+
+
+def set_mode(_kafka, store, mode):
+    send(store, "POST", f"/mode/{mode}")
+
+
+def segments(_kafka, store):
+    return re.findall(r"<Key>([^<]*\.log)<", send(store, "GET", "/cold", None, SIGNED)[1].decode())
+
+
+def delete_second_segment(kafka, store):
+    name = segments(kafka, store)[1]
+    assert send(store, "DELETE", f"/cold/{name}", None, SIGNED)[0].status == 204
+    return name
+
+
+def replay(kafka, _store, topic):
+    consumer = Consumer({"bootstrap.servers": kafka, "group.id": "replay", "enable.auto.commit": False, "enable.partition.eof": True})
+    consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
+    count = 0
+    while not (record := consumer.poll(120)).error():
+        count += 1
+    assert record.error().code() == KafkaError._PARTITION_EOF, record.error()
+    return count
+
+
+def offset_of_largest_timestamp(kafka, _store, topic):
+    admin = AdminClient({"bootstrap.servers": kafka})
+    (answer,) = admin.list_offsets({TopicPartition(topic, 0): OffsetSpec.max_timestamp()}).values()
+    return answer.result().offset
+
+
+def fetch_error(kafka, _store, topic):
+    """Returns the first error of a Fetch of version 6 from offset 0, except NOT_LEADER_OR_FOLLOWER. Libraries hide it."""
+    request = struct.pack(f">hhih iiiib ih{len(topic)}s iiqqi", 1, 6, 0, -1, -1, 500, 1, 1000, 0, 1, len(topic), topic.encode(), 1, 0, 0, -1, 1000)
+    stream = socket.create_connection(kafka.split(":")).makefile("rwb")
+    deadline = time.monotonic() + 60
+    while time.monotonic() < deadline:
+        stream.write(struct.pack(">i", len(request)) + request)
+        stream.flush()
+        response = stream.read(int.from_bytes(stream.read(4), "big"))
+        (code,) = struct.unpack_from(">h", response, 22 + len(topic))
+        if code not in (0, 6):
+            return code
+        time.sleep(0.1)
 
 
 def fill(kafka, _store, topic, partitions, records):
@@ -117,9 +181,8 @@ def read_with_delay(kafka, store):
 
 
 def key_of_first_object(_kafka, store):
-    signed = {"authorization": "AWS4-HMAC-SHA256 Credential=test/20240101/us-east-1/s3/aws4_request"}
-    name = re.search(r"<Key>(millstream/small[^<]*)", send(store, "GET", "/", None, signed)[1].decode())[1]
-    return send(store, "HEAD", f"/{name}", None, signed)[0].getheader("x-amz-server-side-encryption-aws-kms-key-id")
+    name = re.search(r"<Key>(millstream/small[^<]*)", send(store, "GET", "/", None, SIGNED)[1].decode())[1]
+    return send(store, "HEAD", f"/{name}", None, SIGNED)[0].getheader("x-amz-server-side-encryption-aws-kms-key-id")
 
 
 print(json.dumps(globals()[sys.argv[1]](*sys.argv[2:])))

@@ -217,7 +217,6 @@ fn assert_offload_is_transparent(settings: &[String]) {
     for partition in 0..2 {
         std::fs::remove_dir_all(node.data().join(format!("history-{partition}"))).unwrap();
     }
-    std::fs::remove_dir_all(node.data().join("cold-cache")).unwrap();
     node.restart();
     assert_read_from_the_store(&node, &before);
     assert_eq!(query_results(&node), answered);
@@ -281,6 +280,13 @@ fn topic_offloaded_to_a_folder_is_readable_and_recoverable() {
 fn topic_offloaded_to_s3_is_readable_and_recoverable() {
     let moto = Moto::start();
     assert_offload_is_transparent(&Moto::settings(&moto.address));
+}
+
+#[test]
+#[ignore = "needs `with_azurite.py`; `cargo xtask test --all` runs it"]
+fn topic_offloaded_to_azurite_is_readable_and_recoverable() {
+    std::env::var("AZURITE_BLOB_STORAGE_URL").expect("the test runs inside with_azurite.py");
+    assert_offload_is_transparent(&["tier.url=az://cold/e2e".to_owned()]);
 }
 
 /// Reads one record like a client that needs no others.

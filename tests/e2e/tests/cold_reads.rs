@@ -1,38 +1,58 @@
 //! Reads from an S3 server that is slow or hangs, the bytes that a query fetches, and the options
 //! of stores. The scenarios are in `clients/python/cold_reads.py`.
 
+mod disks;
+mod failures;
+
 use millstream_e2e::{Interactive, Moto, Node, eventually, run_script};
 use serde_json::Value;
 use std::time::Duration;
 
 const SCRIPT: &str = "cold_reads.py";
+const FAST: &str = "tier.interval.ms=100";
+const NO_TIMEOUT: &str = "tier.store.options=timeout=1h";
 const FETCHED: &str = "kafka_server_brokertopicmetrics_remotefetchbytes_total";
 
-/// A node whose requests reach moto through a proxy with faults.
-struct Setup {
-    node: Node,
+/// Moto behind a proxy with faults.
+struct Bucket {
     proxy: String,
-    _servers: (Interactive, Moto),
+    server: Interactive,
+    settings: Vec<String>,
+    _moto: Moto,
 }
 
-impl Setup {
-    fn start(proxy_mode: &str, more: &[&str]) -> Self {
+impl Bucket {
+    fn start(proxy_mode: &str) -> Self {
         let moto = Moto::start();
         let server = Interactive::script(SCRIPT, &["proxy", &moto.address, proxy_mode]);
         let proxy = eventually("the proxy listens", Duration::from_secs(60), || {
             Some(server.seen().first()?["address"].as_str()?.to_owned())
         });
-        let settings = Moto::settings(&proxy);
         Self {
-            node: Node::start(&Vec::from_iter(
-                settings
-                    .iter()
-                    .map(String::as_str)
-                    .chain(more.iter().copied()),
-            )),
+            settings: Moto::settings(&proxy),
             proxy,
-            _servers: (server, moto),
+            server,
+            _moto: moto,
         }
+    }
+
+    fn settings<'a>(&'a self, more: &[&'a str]) -> Vec<&'a str> {
+        let own = self.settings.iter().map(String::as_str);
+        own.chain(more.iter().copied()).collect()
+    }
+}
+
+/// A node with such a bucket.
+struct Setup {
+    node: Node,
+    bucket: Bucket,
+}
+
+impl Setup {
+    fn start(proxy_mode: &str, more: &[&str]) -> Self {
+        let bucket = Bucket::start(proxy_mode);
+        let node = Node::start(&bucket.settings(more));
+        Self { node, bucket }
     }
 
     fn ok(&self, command: &str) -> String {
@@ -53,9 +73,33 @@ impl Setup {
     }
 
     fn script(&self, args: &[&str]) -> Value {
-        let args = [&[args[0], &self.node.kafka, &self.proxy], &args[1..]].concat();
+        let args = [&[args[0], &self.node.kafka, &self.bucket.proxy], &args[1..]].concat();
         run_script(SCRIPT, &args, &[]).remove(0)
     }
+}
+
+fn until(what: &str, is_true: impl Fn() -> bool) {
+    eventually(what, Duration::from_secs(60), || is_true().then_some(()));
+}
+
+fn status(node: &Node, topic: &str) -> Vec<Value> {
+    crate::cold::rows(&node.ok(&["tier", "status", topic, "-o", "json"]))
+}
+
+/// Waits until the status of a topic and the list of problems show a failure. Returns its message.
+fn until_failure(node: &Node, topic: &str, kind: &str) -> String {
+    eventually(
+        &format!("{topic} shows a failed {kind}"),
+        Duration::from_secs(60),
+        || {
+            let rows = status(node, topic);
+            let mut failures = rows.first()?["failures"].as_array()?.iter();
+            let message = failures.find(|one| one["kind"] == kind)?["message"].to_string();
+            node.status("table")
+                .contains(&format!("can't {kind}"))
+                .then_some(message)
+        },
+    )
 }
 
 #[test]
@@ -70,7 +114,6 @@ fn cold_partitions_are_read_in_parallel_and_do_not_hold_up_local_ones() {
     assert_eq!(report["cold"], 24 * 1500, "{report}");
     if millstream_testing::is_long() {
         setup.node.kill();
-        std::fs::remove_dir_all(setup.node.data().join("cold-cache")).unwrap();
         setup.node.restart();
         println!("{}", setup.script(&["read_with_delay"]));
     }
@@ -134,4 +177,20 @@ fn a_store_without_conditional_writes_is_refused() {
         "{error}"
     );
     assert_eq!(setup.ok("topic consume kept").lines().count(), 3);
+}
+
+#[test]
+fn a_bucket_with_object_lock_needs_no_option() {
+    let mut setup = Setup::start("object-lock", &[]);
+    // The segment is uploaded in parts.
+    setup.fill("locked", 1, 10_000);
+    setup.ok("tier offload locked --drop-local");
+    assert_eq!(setup.script(&["replay", "locked"]), 10_000);
+    setup.node.kill();
+    setup
+        .node
+        .restart_with("tier.store.options=checksum_algorithm=none");
+    setup.script(&["fill", "locked", "1", "1"]);
+    let error = setup.node.fails(&["tier", "offload", "locked"]);
+    assert!(error.contains("needs a checksum"), "{error}");
 }

@@ -93,7 +93,7 @@ fn group_and_lag_metrics_are_current() {
     let state = |state: &str| {
         format!("kafka_coordinator_group_groupmetadatamanager_numgroups{{state=\"{state}\"}}")
     };
-    let lag = "millstream_group_lag{group=\"billing\",partition=\"0\",topic=\"orders\"}";
+    let lag = "millstream_group_lag{group=\"billing\",topic=\"orders\",partition=\"0\"}";
     eventually("the group has read all", TIMEOUT, || {
         let metrics = metrics(&node);
         (metrics.get(&state("Stable")) == Some(&1.0) && metrics.get(lag) == Some(&0.0))
@@ -108,7 +108,7 @@ fn group_and_lag_metrics_are_current() {
     });
     let exporter =
         |metric: &str, labels: &str| now.get(&format!("kafka_{metric}{{{labels}}}")).copied();
-    let billing = "consumergroup=\"billing\",partition=\"0\",topic=\"orders\"";
+    let billing = "consumergroup=\"billing\",topic=\"orders\",partition=\"0\"";
     assert_eq!(
         exporter("consumergroup_lag", billing),
         Some(7.0),
@@ -636,4 +636,23 @@ fn a_new_stream_can_be_read_by_the_next_statement() {
         node.ok(&["sql", "-c", statements, "--output", "json"])
             .contains("100")
     );
+}
+
+#[test]
+fn options_that_break_the_owner_of_a_topic_are_refused() {
+    Node::start(&[]).check_with("owned_topics.py", &[]);
+}
+
+#[test]
+fn the_lags_of_many_groups_do_not_overwrite_each_other() {
+    let node = Node::start(&[]);
+    node.ok(&["topic", "create", "orders", "--partitions", "256"]);
+    produce(&node, "orders", 7);
+    for group in 0..18 {
+        let reset = format!("group reset g{group} --create --topic orders --to earliest -y");
+        node.ok(&Vec::from_iter(reset.split(' ')));
+    }
+    eventually("all 4,608 lags count", TIMEOUT, || {
+        (node.metric("millstream_group_lag{") == 18 * 7).then_some(())
+    });
 }

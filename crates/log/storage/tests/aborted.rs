@@ -144,7 +144,10 @@ async fn an_interrupted_skip_happens_with_epochs_and_producers_or_not_at_all() {
             .await
             .disk;
         let stopping = Arc::new(StoppingDisk::new(disk.clone()));
-        let runtime = Runtime::simulated(1, stopping.clone());
+        let runtime = Runtime {
+            disk: stopping.clone(),
+            ..Runtime::simulated(1, disk.clone())
+        };
         let log = Log::open(runtime, id(), Arc::new(remote()), Recovery::KILLED);
         let log = log.await.unwrap();
         log.reset(Offset(5)).await.unwrap();

@@ -143,12 +143,11 @@ fn a_new_replica_of_a_tiered_topic_copies_only_the_local_part() {
     let skips = |index| {
         let name = format!("big-{index}");
         let mut lines = log.lines().filter(|line| line.contains(&name));
-        lines.any(|line| line.contains("copies only the leader's local records"))
+        lines.any(|line| line.contains("skips the records that are in the object store"))
     };
     assert!((0..3).all(skips), "{log}");
-    // The first fetch of each partition returns one cold batch, and may be sent twice.
     let sent = node.metric("kafka_server_brokertopicmetrics_replicationbytesout_total");
-    assert!((1..7 * VALUE_BYTES as u64).contains(&sent), "{sent} bytes");
+    assert!((1..VALUE_BYTES as u64).contains(&sent), "{sent} bytes");
     let mut read = committed(&node.kafka, "big");
     read.sort();
     values.extend(vec!["z".to_owned(); 3]);
