@@ -1,6 +1,7 @@
 //! Converts DataFusion's errors to messages that name the missing object, its place and existing
 //! alternatives. Only this module reads the words of those errors.
 
+use crate::foreign::our_form;
 use crate::statement::{no_sequences, unsupported};
 use crate::{Error, SqlState};
 use arrow::error::ArrowError;
@@ -133,6 +134,9 @@ fn not_implemented(reason: &str) -> Error {
             "a different ORDER BY in each of these aggregates",
             "write string_agg as array_to_string(array_agg(x ORDER BY y), ',')",
         );
+    }
+    if reason.starts_with("FLOOR with datetime") {
+        return unsupported("FLOOR of a time", "write date_trunc('hour', time)");
     }
     let mut what = reason.trim_end_matches('.');
     while let Some(rest) = [" supported", " yet", " not", " is"]
@@ -303,6 +307,8 @@ fn unknown_column(name: &str, relation: Option<&str>, valid: &[Column]) -> Error
         hint: if names.is_empty() {
             "check its name and the tables in FROM; a function there sees only the tables before it"
                 .to_owned()
+        } else if let Some(instead) = our_form("column", name) {
+            format!("{instead}; {}", hint(name, &names, "columns"))
         } else {
             hint(name, &names, "columns")
         },
@@ -316,11 +322,13 @@ fn plan_error(reason: &str, context: &ErrorContext<'_>) -> Error {
     let Some((table, _)) = named else {
         let function = reason
             .strip_prefix("Invalid function '")
+            .or_else(|| reason.strip_prefix("table function '"))
             .and_then(|rest| rest.split_once('\''));
         return match function {
             Some(("nextval" | "currval" | "setval" | "lastval", _)) => no_sequences(),
             Some((name, _)) => SqlState::UndefinedFunction.error(format!(
-                "function {name:?} does not exist; SHOW FUNCTIONS lists all functions"
+                "function {name:?} does not exist; {}",
+                our_form("function", name).unwrap_or("SHOW FUNCTIONS lists all functions")
             )),
             None => invalid(with_sql_types(&strip_prefixes(reason))),
         };

@@ -32,6 +32,7 @@ mod template;
 pub(crate) mod text_form;
 mod text_functions;
 mod time_zone;
+mod timestamp_diff;
 mod to_char;
 mod widened;
 
@@ -46,6 +47,7 @@ pub(crate) use operators::corrected_concat;
 pub use arithmetic::unchecked_formula;
 pub use array_text::{ARRAY_ELEMENTS_MAX, text_array};
 pub use bytes::parse_bytea;
+pub use decimal_text::{plain_digits, without_exponent};
 pub use time_zone::{parse_instant, wall_clock_text};
 
 use crate::jsonb;
@@ -84,10 +86,14 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
         state.deregister_udf(name)?;
     }
     let definitions = json_functions::ALL.into_iter().chain(text_functions::ALL);
-    let definitions = definitions.chain(bytes::ALL);
+    let definitions = definitions
+        .chain(bytes::ALL)
+        .chain([timestamp_diff::TIMESTAMP_DIFF]);
     for definition in definitions.chain([array_text::TEXT_AS_ARRAY, text_form::INTERVAL_WORDS]) {
         state.register_udf(Arc::new(by_row::ByRow::new(definition).into()))?;
     }
+    // This also removes its alias `date_format`, which has other templates in Flink and MySQL.
+    state.deregister_udf("to_char")?;
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(to_char::ToChar::new())))?;
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(age::Age::new())))?;
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(modulo::Mod::new())))?;

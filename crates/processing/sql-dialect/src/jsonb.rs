@@ -185,7 +185,7 @@ impl fmt::Display for Jsonb {
 }
 
 /// Converts `1.50e1` to `15.0`, and `-0` to `0`.
-fn without_exponent(number: &str) -> Option<String> {
+pub(crate) fn without_exponent(number: &str) -> Option<String> {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let exponent: i32 = exponent.parse().ok()?;
     if exponent.unsigned_abs() > EXPONENT_MAX {

@@ -12,6 +12,7 @@ mod as_of;
 mod budget;
 mod error;
 mod error_messages;
+mod foreign;
 mod functions;
 mod grammar;
 mod guards;
@@ -40,10 +41,12 @@ pub use as_of::as_of_versions;
 pub use budget::QueryBudget;
 pub use error::{Error, SqlState};
 pub use error_messages::{ErrorContext, explain_error};
+pub use foreign::refuse_foreign_definition;
 pub use functions::internal::{function_parameters, internal_function};
 pub use functions::text_form::postgres_texts;
 pub use functions::{
-    ARRAY_ELEMENTS_MAX, parse_bytea, parse_instant, text_array, unchecked_formula, wall_clock_text,
+    ARRAY_ELEMENTS_MAX, parse_bytea, parse_instant, plain_digits, text_array, unchecked_formula,
+    wall_clock_text, without_exponent,
 };
 pub use grammar::Postgres;
 pub use guards::{guard_condition, guard_expression};

@@ -37,6 +37,7 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
     let planned = state.statement_to_plan(statement).await?;
     result_types::check(planned.schema().fields())?;
     let planned = lateral::rewrite(crate::source_types::rewrite(planned)?)?;
+    crate::set_returning::check_depths(&planned)?;
     subqueries::check(&planned)?;
     let planned = subqueries::outer_types::rewrite(planned, state)?;
     let planned = semantics::rewrite(planned, state)?;

@@ -167,6 +167,9 @@ fn parse(sql: &str) -> Result<Statement, Error> {
     if parsed.is_err() {
         crate::as_of::check_spelling(&tokens(sql)?)?;
     }
+    if parsed.is_err() {
+        crate::foreign::refuse_phrases(sql)?;
+    }
     let mut statements = parsed.map_err(|error| crate::error_messages::syntax_error(&error))?;
     let mut statement = statements.pop_front().ok_or(Error::Empty)?;
     time_windows::rewrite(&mut statement);

@@ -206,6 +206,8 @@ impl VisitorMut for Rewriter {
                 ));
             }
             Expr::Function(call) => {
+                crate::foreign::check_call(call)
+                    .map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
                 if let Some(replacement) = calls::replacement(call)
                     .or_else(|| array_query::replacement(call))
                     .or_else(|| json_calls::replacement(call))
@@ -306,7 +308,7 @@ pub(crate) fn string(text: &str) -> Expr {
     Expr::value(Value::SingleQuotedString(text.to_owned()))
 }
 
-fn string_of(expr: &Expr) -> Option<&str> {
+pub(crate) fn string_of(expr: &Expr) -> Option<&str> {
     let Expr::Value(literal) = expr else {
         return None;
     };

@@ -90,6 +90,7 @@ pub(crate) fn parser_tokens(text: &str) -> Result<Vec<TokenWithSpan>, Error> {
             _ => all.push(one),
         }
     }
+    crate::syntax::time_windows::blank_flink_words(&mut all);
     Ok(all)
 }
 

@@ -7,6 +7,7 @@ pub(crate) mod header;
 mod kind;
 mod operator;
 pub(crate) mod ownership;
+pub(crate) mod record_time;
 pub(crate) mod rekey;
 mod spec;
 pub(crate) mod wildcard;

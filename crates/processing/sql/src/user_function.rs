@@ -28,7 +28,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Names that are syntax of the dialect rather than registered functions.
-const RESERVED_NAMES: [&str; 5] = ["hop", "latest", "read_parquet", "session", "unnest"];
+const RESERVED_NAMES: [&str; 6] = [
+    "hop",
+    "latest",
+    "read_parquet",
+    "session",
+    "tumble",
+    "unnest",
+];
 
 /// Content of a `CREATE FUNCTION` statement. It is stored: fields are only ever added.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]

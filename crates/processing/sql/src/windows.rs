@@ -1,11 +1,12 @@
-//! The table functions `hop` and `session`. Both return the rows of a table with the columns
-//! `window_start` and `window_end`, and leave out rows without a time.
+//! The table functions `tumble`, `hop` and `session`. They return the rows of a table with the
+//! columns `window_start` and `window_end`, and leave out rows without a time.
 //!
-//! They expand to ordinary plans, so that batch queries and views share them: `hop` to an unnest,
-//! `session` to window functions.
+//! They expand to ordinary plans, so that batch queries and views share them: `tumble` to
+//! `date_bin`, `hop` to an unnest, `session` to window functions.
 
 mod hop;
 mod session;
+mod tumble;
 
 pub(crate) use hop::HopStarts;
 pub(crate) use session::{Edge, SessionEdge};
@@ -26,6 +27,8 @@ const START: &str = "window_start";
 const END: &str = "window_end";
 /// Longest window or gap. It fits into 64 bits as nanoseconds.
 pub(crate) const LENGTH_MS_MAX: i64 = 36_600 * DAY_MS;
+const TUMBLE_USAGE: &str =
+    "tumble(topic, time, size), such as tumble(clicks, _timestamp, INTERVAL '1 minute')";
 const HOP_USAGE: &str = "hop(topic, time, slide, size), such as hop(clicks, _timestamp, INTERVAL '1 minute', INTERVAL '1 hour')";
 const SESSION_USAGE: &str = "session(topic, time, gap, keys...), such as session(clicks, _timestamp, INTERVAL '30 minutes', user_id)";
 
@@ -48,6 +51,7 @@ impl RelationPlanner for WindowPlanner {
             return Ok(RelationPlanning::Original(Box::new(relation)));
         };
         let plan = match name.to_string().to_ascii_lowercase().as_str() {
+            "tumble" => tumble::plan(Call::new(TUMBLE_USAGE, &arguments.args, context)?)?,
             "hop" => hop::plan(Call::new(HOP_USAGE, &arguments.args, context)?)?,
             "session" => session::plan(Call::new(SESSION_USAGE, &arguments.args, context)?)?,
             _ => return Ok(RelationPlanning::Original(Box::new(relation))),

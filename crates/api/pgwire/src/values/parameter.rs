@@ -4,6 +4,7 @@ use super::{EPOCH_DAYS, EPOCH_MICROS, numeric, text, types};
 use crate::message::Fields;
 use bytes::{Buf, Bytes};
 use millstream_sql::Parameter;
+use millstream_sql_dialect::without_exponent;
 use millstream_sql_dialect::{ARRAY_ELEMENTS_MAX, text_array};
 use pgwire::api::Type;
 use serde_json::Value;
@@ -93,7 +94,7 @@ fn normalize_text(data_type: &Type, text: &str) -> Option<String> {
             Some(text[..zone.unwrap_or(text.len())].trim().to_owned())
         }
         Type::TIMESTAMPTZ if !text.contains(':') => Some(text.replacen(' ', " 00:00:00", 1)),
-        Type::NUMERIC => without_exponent(text),
+        Type::NUMERIC => without_exponent(text).or_else(|| Some(text.to_owned())),
         Type::INTERVAL => Some(
             text.split_whitespace()
                 .map(with_units)
@@ -116,25 +117,6 @@ fn with_units(word: &str) -> String {
         .map(|(count, unit)| format!("{sign}{count} {unit}"))
         .collect::<Vec<_>>()
         .join(" ")
-}
-
-/// Rewrites `1.5E-7` as `0.00000015`.
-fn without_exponent(text: &str) -> Option<String> {
-    let Some((mantissa, exponent)) = text.split_once(['e', 'E']) else {
-        return Some(text.to_owned());
-    };
-    let exponent: i8 = exponent.parse().ok()?;
-    let (sign, unsigned) = mantissa.split_at(usize::from(mantissa.starts_with(['-', '+'])));
-    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
-    let zeros = "0".repeat(exponent.unsigned_abs().into());
-    let digits = format!("{zeros}{whole}{fraction}{zeros}");
-    let (whole, fraction) = digits
-        .split_at_checked((zeros.len() + whole.len()).checked_add_signed(exponent.into())?)?;
-    Some(
-        format!("{sign}0{whole}.{}", fraction.trim_end_matches('0'))
-            .trim_end_matches('.')
-            .to_owned(),
-    )
 }
 
 fn binary(data_type: &Type, mut bytes: Bytes) -> Option<String> {

@@ -5,7 +5,10 @@ use crate::{Error, jsonb};
 use arrow::array::{Array, ArrayRef, AsArray, ListArray, StringArray, new_empty_array};
 use arrow::buffer::OffsetBuffer;
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, Field, FieldRef, Float64Type, Int64Type};
+use arrow::datatypes::{
+    DataType, Field, FieldRef, Float64Type, Int64Type, TimeUnit, TimestampMicrosecondType,
+};
+use chrono::NaiveDateTime;
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
@@ -22,6 +25,7 @@ pub(super) enum Type {
     Float,
     Text,
     Bytes,
+    Timestamp,
     /// An array of texts, or its literal such as `'{a,b}'`.
     Texts,
     /// JSON text. A struct or an array is converted.
@@ -172,6 +176,11 @@ impl Type {
             Self::Float if is_text || given.is_numeric() => DataType::Float64,
             Self::Text | Self::Texts | Self::Json if is_text => DataType::Utf8,
             Self::Bytes if given.is_binary() || given.is_null() => DataType::Binary,
+            Self::Timestamp
+                if is_text || matches!(given, DataType::Timestamp(..) | DataType::Date32) =>
+            {
+                DataType::Timestamp(TimeUnit::Microsecond, None)
+            }
             Self::Texts if matches!(given, DataType::List(_)) => {
                 DataType::new_list(DataType::Utf8, true)
             }
@@ -217,6 +226,13 @@ impl<'a> Row<'a> {
     pub(super) fn float(&self, index: usize) -> Option<f64> {
         let (column, at) = self.get(index)?;
         Some(column.as_primitive::<Float64Type>().value(at))
+    }
+
+    pub(super) fn timestamp(&self, index: usize) -> Option<NaiveDateTime> {
+        let (column, at) = self.get(index)?;
+        column
+            .as_primitive::<TimestampMicrosecondType>()
+            .value_as_datetime(at)
     }
 
     pub(super) fn texts(&self, index: usize) -> Result<Vec<Option<String>>, Error> {

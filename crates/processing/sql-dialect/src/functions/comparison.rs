@@ -1,6 +1,7 @@
 //! Comparisons for which DataFusion's type coercion fails or gives a different result than
 //! PostgreSQL.
 
+use super::decimal_text::without_exponent;
 use super::difference::length;
 use super::postgres_semantics::text;
 use super::time_zone::wall_clock_text;
@@ -223,9 +224,11 @@ fn decimal_to_float(side: &Expr, side_type: &DataType) -> Option<Expr> {
 /// DataFusion rounds a text to the scale of the other side, so that 10.05 is not greater than
 /// '10.049'.
 fn exact_decimal(text: &str) -> Option<Expr> {
+    let plain = without_exponent(text);
+    let text = plain.as_deref().unwrap_or(text);
     let (whole, fraction) = text
         .split_once('.')
-        .filter(|_| !text.contains(['e', 'E']))?;
+        .or(plain.as_ref().map(|_| (text, "")))?;
     let precision = u8::try_from(whole.len() + fraction.len())
         .ok()
         .filter(|all| *all <= DECIMAL128_MAX_PRECISION)?;

@@ -1,21 +1,71 @@
-//! Casts of floats to decimals. Arrow multiplies in floating point, which turns 19999999.99 into
-//! 19999999.9899999968, so they go through the shortest text of the float.
+//! Casts of floats and texts to decimals. Arrow multiplies in floating point, which turns 19999999.99
+//! into 19999999.9899999968, and reads no exponent. So both go through their plain digits.
 
-use arrow::array::{AsArray, StringArray};
-use arrow::datatypes::{DataType, Float64Type};
-use datafusion::common::Result;
+use arrow::array::{Array, ArrayRef, AsArray, ListArray, StringArray, new_empty_array};
+use arrow::compute::cast;
+use arrow::datatypes::{DataType, Field, Float64Type};
 use datafusion::common::utils::take_function_args;
+use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, lit,
 };
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// Smaller numbers are zero in a decimal of 38 digits.
 const MAGNITUDE_MIN: f64 = 1e-39;
+const NAME: &str = "decimal_text";
 
-/// Returns the digits of a float, without an exponent.
-pub(super) fn decimal_text(float: Expr) -> Expr {
-    ScalarUDF::new_from_impl(DecimalText::new()).call(vec![float])
+/// Applies [`plain_digits`] to an expression, unless it has them already.
+pub(super) fn decimal_text(number: &Expr) -> Option<Expr> {
+    match number {
+        Expr::ScalarFunction(call) if call.name() == NAME => None,
+        Expr::Literal(ScalarValue::Utf8(text), _) => without_exponent(text.as_ref()?).map(lit),
+        _ => Some(ScalarUDF::new_from_impl(DecimalText::new()).call(vec![number.clone()])),
+    }
+}
+
+/// Converts floats, texts or lists of them to texts without an exponent.
+pub fn plain_digits(numbers: &dyn Array) -> Result<ArrayRef> {
+    if let Some(lists) = numbers.as_list_opt::<i32>() {
+        let (_, offsets, items, nulls) = lists.clone().into_parts();
+        let items = plain_digits(&items)?;
+        let field = Arc::new(Field::new_list_field(items.data_type().clone(), true));
+        return Ok(Arc::new(ListArray::try_new(field, offsets, items, nulls)?));
+    }
+    if let Some(floats) = numbers.as_primitive_opt::<Float64Type>() {
+        let text = |float: f64| {
+            if float.abs() < MAGNITUDE_MIN {
+                0.0
+            } else {
+                float
+            }
+            .to_string()
+        };
+        let texts: StringArray = floats.iter().map(|float| float.map(text)).collect();
+        return Ok(Arc::new(texts));
+    }
+    let texts = cast(numbers, &DataType::Utf8)?;
+    let plain = |text| without_exponent(text).map_or(Cow::Borrowed(text), Cow::Owned);
+    let texts: StringArray = texts
+        .as_string::<i32>()
+        .iter()
+        .map(|text| text.map(plain))
+        .collect();
+    Ok(Arc::new(texts))
+}
+
+/// Converts `1.5e3` to `1500`. Returns `None` for any other kind of text.
+#[must_use]
+pub fn without_exponent(text: &str) -> Option<String> {
+    let text = text.trim();
+    let (mantissa, _) = text.split_once(['e', 'E'])?;
+    let digits = mantissa
+        .strip_prefix(['+', '-'])
+        .unwrap_or(mantissa)
+        .replacen('.', "", 1);
+    let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    is_number.then(|| crate::jsonb::without_exponent(text.trim_start_matches('+')))?
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -23,41 +73,26 @@ pub(super) struct DecimalText(Signature);
 
 impl DecimalText {
     pub(super) fn new() -> Self {
-        Self(Signature::exact(
-            vec![DataType::Float64],
-            Volatility::Immutable,
-        ))
+        Self(Signature::any(1, Volatility::Immutable))
     }
 }
 
 impl ScalarUDFImpl for DecimalText {
     fn name(&self) -> &'static str {
-        "decimal_text"
+        NAME
     }
 
     fn signature(&self) -> &Signature {
         &self.0
     }
 
-    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
-        Ok(DataType::Utf8)
+    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
+        let [number] = take_function_args(NAME, types)?;
+        Ok(plain_digits(&new_empty_array(number))?.data_type().clone())
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [floats] =
-            take_function_args(self.name(), ColumnarValue::values_to_arrays(&args.args)?)?;
-        let text = |float: f64| {
-            if float.abs() < MAGNITUDE_MIN {
-                "0".to_owned()
-            } else {
-                float.to_string()
-            }
-        };
-        let texts: StringArray = floats
-            .as_primitive::<Float64Type>()
-            .iter()
-            .map(|float| float.map(text))
-            .collect();
-        Ok(ColumnarValue::Array(Arc::new(texts)))
+        let [numbers] = take_function_args(NAME, args.args)?;
+        plain_digits(&numbers.into_array(args.number_rows)?).map(ColumnarValue::Array)
     }
 }

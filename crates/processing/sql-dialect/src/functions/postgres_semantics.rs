@@ -318,7 +318,15 @@ fn before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
             .is_string()
             .then(|| wall_clock(expr))?,
         DataType::List(_) if expr.get_type(schema).ok()?.is_string() => {
-            Some(ScalarUDF::new_from_impl(ByRow::new(TEXT_AS_ARRAY)).call(vec![expr.clone()]))
+            let texts =
+                ScalarUDF::new_from_impl(ByRow::new(TEXT_AS_ARRAY)).call(vec![expr.clone()]);
+            before_cast(&texts, to, schema).or(Some(texts))
+        }
+        DataType::List(item) if item.data_type().is_decimal() => {
+            match expr.get_type(schema).ok()? {
+                DataType::List(from) if from.data_type().is_string() => decimal_text(expr),
+                _ => None,
+            }
         }
         DataType::Interval(_)
             if text(expr).is_none() && expr.get_type(schema).ok()?.is_string() =>
@@ -339,7 +347,7 @@ fn round_before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Ex
             DataType::Decimal128(_, finer) if finer > *scale && !expr.column_refs().is_empty() => {
                 Some(round().call(vec![expr.clone(), lit(i32::from(*scale))]))
             }
-            DataType::Float64 => Some(decimal_text(expr.clone())),
+            from if from == DataType::Float64 || from.is_string() => decimal_text(expr),
             _ => None,
         };
     }

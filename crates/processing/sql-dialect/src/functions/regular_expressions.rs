@@ -1,6 +1,7 @@
 //! PostgreSQL's semantics for regular expressions.
 
 use super::postgres_semantics::text;
+use super::text_functions::EXTRACT;
 use crate::Error;
 use arrow::array::{AsArray, ListBuilder, StringBuilder};
 use arrow::datatypes::DataType;
@@ -28,7 +29,9 @@ pub(super) fn with_pattern(expr: &Expr) -> Option<Expr> {
             *op,
             Box::new(convert_pattern(right, true)?),
         ))),
-        Expr::ScalarFunction(call) if call.name().starts_with("regexp_") => {
+        Expr::ScalarFunction(call)
+            if call.name().starts_with("regexp_") && call.name() != EXTRACT =>
+        {
             let pattern = convert_pattern(call.args.get(1)?, call.name() == "regexp_like")?;
             let mut call = call.clone();
             call.args[1] = pattern;

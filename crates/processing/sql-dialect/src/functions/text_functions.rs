@@ -12,6 +12,9 @@ use std::sync::Arc;
 
 type Answer = Result<Option<ScalarValue>, Error>;
 
+/// Flink's function, in whose patterns a dot does not match a newline.
+pub(super) const EXTRACT: &str = "regexp_extract";
+
 const SPLIT: Definition = Definition {
     name: "regexp_split_to_array",
     usage: "text, pattern [, flags]",
@@ -21,7 +24,7 @@ const SPLIT: Definition = Definition {
     body: split,
 };
 
-pub(super) const ALL: [Definition; 6] = [
+pub(super) const ALL: [Definition; 7] = [
     SPLIT,
     Definition {
         name: "regexp_split_to_table",
@@ -47,6 +50,14 @@ pub(super) const ALL: [Definition; 6] = [
         arguments: &[Text, Text, Integer, Integer, Text, Integer],
         returns: text_field,
         body: nth_match,
+        ..SPLIT
+    },
+    Definition {
+        name: EXTRACT,
+        usage: "text, pattern [, group]",
+        arguments: &[Text, Text, Integer],
+        returns: text_field,
+        body: extract,
         ..SPLIT
     },
     Definition {
@@ -76,7 +87,8 @@ fn regex<'a>(row: &'a mut Row<'_>, flags: &str) -> Result<&'a Regex, Error> {
         }
     }
     let pattern = row.text(1);
-    let source = format!("(?s{case}){pattern}");
+    let dot = if name == EXTRACT { "-s" } else { "s" };
+    let source = format!("(?{case}{dot}){pattern}");
     let compiled = match row.regex.take().filter(|(last, _)| *last == source) {
         Some((_, regex)) => regex,
         None => Regex::new(&source).map_err(|error| {
@@ -138,6 +150,14 @@ fn substring(row: &mut Row<'_>) -> Answer {
     let text = row.text(0);
     let groups = regex(row, "")?.captures(text);
     let found = groups.and_then(|groups| groups.get(usize::from(groups.len() > 1)));
+    Ok(found.map(|found| found.as_str().into()))
+}
+
+fn extract(row: &mut Row<'_>) -> Answer {
+    let text = row.text(0);
+    let group = usize::try_from(row.integer(2).unwrap_or(0)).ok();
+    let groups = regex(row, "")?.captures(text);
+    let found = groups.and_then(|groups| groups.get(group?));
     Ok(found.map(|found| found.as_str().into()))
 }
 

@@ -18,14 +18,12 @@ use std::sync::Arc;
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct ToChar {
     signature: Signature,
-    aliases: Vec<String>,
 }
 
 impl ToChar {
     pub(super) fn new() -> Self {
         Self {
             signature: Signature::user_defined(Volatility::Immutable),
-            aliases: vec!["date_format".to_owned()],
         }
     }
 }
@@ -33,10 +31,6 @@ impl ToChar {
 impl ScalarUDFImpl for ToChar {
     fn name(&self) -> &'static str {
         "to_char"
-    }
-
-    fn aliases(&self) -> &[String] {
-        &self.aliases
     }
 
     fn signature(&self) -> &Signature {

@@ -174,7 +174,9 @@ impl<'a> Zone<'a> {
             // The wall clock would merge the two hours at the end of daylight saving time.
             ("date_trunc", "hour") if self.has_whole_hours => None,
             ("date_trunc", _) => on_wall_time().map(|start| self.convert(start)),
-            ("date_part" | "age" | "to_date", _) => on_wall_time(),
+            ("timestampdiff", "month" | "quarter" | "year") => on_wall_time(),
+            ("timestampdiff", _) if types.iter().skip(1).all(is_instant) => None,
+            ("date_part" | "age" | "to_date" | "timestampdiff", _) => on_wall_time(),
             ("to_char" | "array_to_string", _) => in_zone(),
             ("concat" | "concat_ws" | "format", _) => with(&|arg| self.text(arg, schema)),
             ("generate_series" | "range", _) => in_zone().map(|series| cast(series, result_type())),

@@ -1,8 +1,9 @@
 //! Functions and literals of times and intervals that other expressions replace.
 
 use super::calls::cast;
-use super::{normalized, plain_arguments, string};
+use super::{normalized, plain_arguments, string, string_of};
 use crate::set_returning::call_with;
+use arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
     TimezoneInfo,
@@ -36,7 +37,58 @@ pub(super) fn replacement(call: &Function) -> Option<Expr> {
             }
         }
         "make_interval" => make_interval(call),
+        // Flink, Spark and MySQL give the wall time of the session's zone, and DataFusion that of UTC.
+        "from_unixtime" => {
+            let instant = call_with("to_timestamp", plain_arguments(call)?.into_iter().cloned());
+            Some(cast(instant, timestamp(TimezoneInfo::None)))
+        }
+        "timestampdiff" => match plain_arguments(call)?[..] {
+            [Expr::Identifier(unit), from, to] => Some(call_with(
+                "timestampdiff",
+                [string(&unit.value), from.clone(), to.clone()],
+            )),
+            _ => None,
+        },
+        "tumble" | "tumble_start" => window_start(call),
+        "tumble_end" => window_end(call, 0),
+        "tumble_rowtime" => window_end(call, 1),
         _ => None,
+    }
+}
+
+/// Converts Flink's group window `TUMBLE(time, size)`.
+fn window_start(call: &Function) -> Option<Expr> {
+    let [time, size] = plain_arguments(call)?[..] else {
+        return None;
+    };
+    Some(call_with("date_bin", [size.clone(), time.clone()]))
+}
+
+/// Adds the size in milliseconds, because a day in the session's zone can have 23 or 25 hours.
+fn window_end(call: &Function, before_ms: i64) -> Option<Expr> {
+    let [_, Expr::Interval(size)] = plain_arguments(call)?[..] else {
+        return None;
+    };
+    let mut size = size.clone();
+    let unit = size.leading_field.take().map(|unit| unit.to_string());
+    let text = format!("{} {}", string_of(&size.value)?, unit.unwrap_or_default());
+    let parts = parse_interval_month_day_nano(text.trim()).ok();
+    let parts = parts.filter(|parts| parts.months == 0 && parts.nanoseconds % 1_000_000 == 0)?;
+    let length_ms = i64::from(parts.days) * 86_400_000 + parts.nanoseconds / 1_000_000;
+    *size.value = string(&format!("{} milliseconds", length_ms - before_ms));
+    let end = binary(
+        window_start(call)?,
+        BinaryOperator::Plus,
+        Expr::Interval(size),
+    );
+    Some(Expr::Nested(Box::new(end)))
+}
+
+fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
+    Expr::BinaryOp {
+        left: Box::new(left),
+        op,
+        right: Box::new(right),
     }
 }
 
@@ -50,11 +102,6 @@ fn make_interval(call: &Function) -> Option<Expr> {
             precision: None,
         };
         cast(string(text), data_type)
-    };
-    let binary = |left, op, right| Expr::BinaryOp {
-        left: Box::new(left),
-        op,
-        right: Box::new(right),
     };
     let mut sum = interval("0 seconds");
     for (at, argument) in list.args.iter().enumerate() {

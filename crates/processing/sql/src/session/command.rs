@@ -4,7 +4,9 @@
 use super::table_columns::TableColumns;
 use super::{AddColumns, Modify, Returning, Upsert, Words, create_function};
 use crate::{Error, SqlFunction};
-use millstream_sql_dialect::{StatementKind, statement_kind, unsupported};
+use millstream_sql_dialect::{
+    StatementKind, refuse_foreign_definition, statement_kind, unsupported,
+};
 use millstream_types::SQL_TABLE;
 use std::collections::BTreeMap;
 
@@ -163,7 +165,7 @@ impl Command {
             words.require("ON")?;
             words.table().map(Self::CreateIndex)
         } else if words.skip_over("CREATE TABLE") {
-            create_table(words)
+            create_table(words, sql)
         } else if words.skip_over("CREATE VIEW IF NOT EXISTS") {
             create_view(words, OnExisting::Keep)
         } else if words.skip_over("CREATE VIEW") {
@@ -303,7 +305,8 @@ fn create_view(words: &mut Words<'_>, on_existing: OnExisting) -> Result<Command
     }))
 }
 
-fn create_table(words: &mut Words<'_>) -> Result<Command, Error> {
+fn create_table(words: &mut Words<'_>, sql: &str) -> Result<Command, Error> {
+    refuse_foreign_definition(sql)?;
     let if_not_exists = words.skip_over("IF NOT EXISTS");
     let name = words.table()?;
     let columns = words

@@ -21,7 +21,7 @@ use millstream_schema::{
     closed_json_schema, value_subject, wire,
 };
 use millstream_sql_dialect::{
-    SqlState, check_distinct, interval_text, jsonb_text, parse_bytea, parse_instant,
+    SqlState, check_distinct, interval_text, jsonb_text, parse_bytea, parse_instant, plain_digits,
     postgres_texts, text_array, time_text, unsupported, uuid_key, wall_clock_text, zoned_type,
 };
 use millstream_types::TimestampMs;
@@ -502,14 +502,9 @@ fn spelled(column: ArrayRef, target: &FieldRef) -> Result<ArrayRef, String> {
             interval_text(text)
                 .ok_or_else(|| format!("{text:?} is not an interval such as '1 day 02:30:00'"))
         },
-        // Arrow's cast reads no exponent.
-        _ if is_text && target.data_type().is_decimal() => |text| {
-            let float = text
-                .parse::<f64>()
-                .ok()
-                .filter(|_| text.contains(['e', 'E']));
-            Ok(float.map_or_else(|| text.to_owned(), |float| float.to_string()))
-        },
+        _ if is_text && target.data_type().is_decimal() => {
+            return plain_digits(&column).map_err(|error| error.to_string());
+        }
         _ => return Ok(column),
     };
     let texts = cast(&column, &DataType::Utf8)?;
@@ -538,7 +533,10 @@ fn array_literals(column: &ArrayRef, to: &DataType) -> Result<Option<ArrayRef>, 
             elements => lists.append_option(elements.flatten()),
         }
     }
-    let lists: ArrayRef = Arc::new(lists.finish());
+    let mut lists: ArrayRef = Arc::new(lists.finish());
+    if element.is_decimal() {
+        lists = plain_digits(&lists).map_err(|error| error.to_string())?;
+    }
     cast(&lists, to).map(Some)
 }
 

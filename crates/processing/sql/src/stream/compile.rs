@@ -2,14 +2,14 @@
 
 use super::header::Header;
 use super::spec::StreamSpec;
-use super::wildcard;
+use super::{record_time, wildcard};
 use crate::dataflow::Unnest;
 use crate::files::lake_table::HISTORY_SUFFIX;
 use crate::query::Context;
 use crate::table_references::Purpose;
 use crate::topic::inferred::used_fields;
 use crate::topic::latest::LatestTable;
-use crate::topic::layout::Layout;
+use crate::topic::layout::{Layout, TIMESTAMP};
 use crate::topic::source_columns::read_columns;
 use crate::topic::table::TopicTable;
 use crate::view::compile::PlanCounts;
@@ -217,6 +217,7 @@ pub(crate) async fn logical(
             "write AS SELECT ... FROM topic",
         ));
     }
+    let sets_time = target != Target::Follower && record_time::has_alias(&statement);
     let planning = async {
         if is_view {
             view::bindings::plan_views(state, &statement, context, 0).await?;
@@ -232,7 +233,15 @@ pub(crate) async fn logical(
         } else {
             Purpose::Stream
         };
-        context.plan(state, statement, purpose).await
+        let plan = context.plan(state, statement, purpose).await?;
+        if !sets_time || !plan.schema().has_column_with_unqualified_name(TIMESTAMP) {
+            return Ok(plan);
+        }
+        if is_view {
+            let instead = "its records have the time of their change; choose another name, or set the time in a stream";
+            return Err(unsupported("AS _timestamp in a materialized view", instead).into());
+        }
+        record_time::plan(state, plan, context.semantics.time_zone.as_deref())
     };
     let planned = planning.await;
     context.bindings.tables.lock().clear();
@@ -432,7 +441,7 @@ impl Chain<'_> {
             LogicalPlan::Unnest(unnest) => {
                 let below = self.walk(&unnest.input)?;
                 let step = Unnest::of(unnest).ok_or_else(|| {
-                    unsupported("unnest of anything but one array in a stream", USE_A_QUERY)
+                    unsupported("unnest of anything but arrays in a stream", USE_A_QUERY)
                 })?;
                 let fields = unnest.schema.fields().iter();
                 let fields = fields.map(|field| field.as_ref().clone().with_nullable(true));

@@ -4,8 +4,10 @@
 //! CREATE [OR REPLACE] STREAM [IF NOT EXISTS] name [WITH (option = value, ...)] AS query [PARTITION BY column, ...]
 //! CREATE [OR REPLACE] MATERIALIZED VIEW [IF NOT EXISTS] name [WITH (option = value, ...)] AS query
 //! ```
+//!
+//! Both can end with ksqlDB's `EMIT CHANGES` or `EMIT FINAL`, which set the option `emit`.
 
-use super::rekey;
+use super::{record_time, rekey};
 use crate::session::topic_of;
 use crate::view::options::{RecordFormat, StateOptions, VIEW_OPTIONS};
 use crate::{Error, StreamSpec};
@@ -13,7 +15,9 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use millstream_schema::json_schema;
-use millstream_sql_dialect::{PositionedToken, identifier, split_statements, tokens, unsupported};
+use millstream_sql_dialect::{
+    PositionedToken, identifier, refuse_foreign_definition, split_statements, tokens, unsupported,
+};
 use millstream_task::object::{RepeatPolicy, did_you_mean};
 use millstream_task::{ErrorPolicy, Guarantee, SHARDS_MAX, StartAt};
 
@@ -78,7 +82,10 @@ impl Header {
                 }
             });
         };
-        let tokens = tokens(statement)?;
+        refuse_foreign_definition(statement)?;
+        let mut tokens = tokens(statement)?;
+        let emit = cut_emit(&mut tokens);
+        let statement = &statement[..emit.map_or(statement.len(), |(offset, _)| offset)];
         let mut rest = Tokens(&tokens);
         rest.word("create")?;
         let mut existing = Existing::Refuse;
@@ -108,10 +115,7 @@ impl Header {
             is_view,
             ..Self::default()
         };
-        if rest.has_word("with") {
-            rest.word("with")?;
-            header.options(&mut rest)?;
-        }
+        header.options(&mut rest, emit.map(|(_, value)| value))?;
         rest.word("as")?;
         let (query, clause) = rest.split_at_partition_by();
         let end = clause
@@ -136,10 +140,11 @@ impl Header {
     /// Returns the spec of a query over `input` with these result columns, without the statement's
     /// text.
     pub(crate) fn spec(&self, input: &str, columns: &SchemaRef) -> Result<StreamSpec, Error> {
-        rekey::keys(&self.partition_by, &RecordBatch::new_empty(columns.clone()))?;
+        let (rows, _) = record_time::split(&RecordBatch::new_empty(columns.clone()));
+        rekey::keys(&self.partition_by, &rows)?;
         let output = self.topic.clone().unwrap_or_else(|| self.name.clone());
         Ok(StreamSpec {
-            schema: json_schema(&output, columns),
+            schema: json_schema(&output, rows.schema_ref()),
             name: self.name.clone(),
             query: self.query.clone(),
             input: input.to_owned(),
@@ -156,12 +161,23 @@ impl Header {
         })
     }
 
-    fn options(&mut self, rest: &mut Tokens<'_>) -> Result<(), Error> {
+    /// Reads the `WITH` clause, if there is one. `emit` is the word after `EMIT`.
+    fn options(&mut self, rest: &mut Tokens<'_>, emit: Option<&str>) -> Result<(), Error> {
+        self.state.emits_final = emit == Some("final");
+        if !rest.has_word("with") {
+            return Ok(());
+        }
+        rest.word("with")?;
         rest.token(&Token::LParen)?;
         loop {
             let option = rest.name()?.to_ascii_lowercase();
             rest.token(&Token::Eq)?;
             let value = rest.value()?;
+            if option == "emit" && emit.is_some_and(|emit| emit != value) {
+                let reason =
+                    format!("the option emit = {value:?} contradicts the EMIT clause; remove one");
+                return Err(Error::Invalid { reason });
+            }
             // `StreamSpec::check_shards` explains why a view has no shards.
             if self.is_view && option != "shards" && !VIEW_OPTIONS.contains(&option.as_str()) {
                 let reason = format!(
@@ -250,6 +266,17 @@ impl Header {
         }
         Ok(())
     }
+}
+
+/// Removes an `EMIT` clause at the end, and returns its offset and its word.
+fn cut_emit(tokens: &mut Vec<PositionedToken>) -> Option<(usize, &'static str)> {
+    let words = (0..tokens.len()).filter(|at| !matches!(tokens[*at].token, Token::Whitespace(_)));
+    let at = words.rev().nth(1)?;
+    let is_clause = |word: &&str| Tokens(&tokens[at..]).has_words(&["emit", word]);
+    let word = ["changes", "final"].into_iter().find(is_clause)?;
+    let offset = tokens[at].offset;
+    tokens.truncate(at);
+    Some((offset, word))
 }
 
 fn unknown_stream_option(option: &str) -> Error {

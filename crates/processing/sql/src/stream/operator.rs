@@ -3,7 +3,7 @@
 //! filter stays a tombstone.
 
 use super::compile::{Program, Step};
-use super::rekey;
+use super::{record_time, rekey};
 use crate::topic::rows::RowBuilder;
 use crate::topic::source_columns::SourceColumns;
 use crate::user_function::service_error;
@@ -83,6 +83,7 @@ impl Program {
             (None, error) => OperatorError::new(ErrorKind::Guest, error.strip_backtrace()),
         };
         let (batch, sources) = self.steps(converted.batch, sources).map_err(guest_error)?;
+        let (batch, times) = record_time::split(&batch);
         let mut values = BinaryColumn::with_capacity(batch.num_rows(), input.values.data().len());
         self.encoder
             .encode(&batch, &mut values)
@@ -95,8 +96,11 @@ impl Program {
             outputs: vec![rekey::output(
                 input,
                 sources.values(),
-                keys.as_ref(),
-                &values,
+                &rekey::Encoded {
+                    keys,
+                    values,
+                    times,
+                },
             )],
             failures: failures
                 .map(|bad| Failure {

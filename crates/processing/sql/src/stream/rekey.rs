@@ -1,5 +1,6 @@
 //! Keys of a stream's records: those of the input, or the columns of `PARTITION BY`.
 
+use super::record_time::RecordTimes;
 use crate::Error;
 use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::cast;
@@ -51,23 +52,29 @@ pub(crate) fn keys(
     Ok(Some(keys))
 }
 
-/// Returns a record for each of `values`, with the timestamp and headers of the input record that
+/// The parts of the records that a query has computed.
+pub(crate) struct Encoded {
+    pub(crate) keys: Option<BinaryColumn>,
+    pub(crate) values: BinaryColumn,
+    pub(crate) times: RecordTimes,
+}
+
+/// Returns a record for each value. Its other parts are those of the input record that
 /// `sources` names. A tombstone stays a tombstone. With new keys it is dropped, because it has no
 /// columns to make a key from.
-pub(crate) fn output(
-    input: &Columns,
-    sources: &[u32],
-    keys: Option<&BinaryColumn>,
-    values: &BinaryColumn,
-) -> Output {
+pub(crate) fn output(input: &Columns, sources: &[u32], encoded: &Encoded) -> Output {
+    let keys = encoded.keys.as_ref();
     let mut output = Output::default();
     for (row, source) in sources.iter().enumerate() {
         let index = *source as usize;
-        let value = input.values.get(index).and_then(|_| values.get(row));
+        let value = input
+            .values
+            .get(index)
+            .and_then(|_| encoded.values.get(row));
         if keys.is_none() || value.is_some() {
             let key = keys.map_or_else(|| input.keys.get(index), |keys| keys.get(row));
             output.records.push(
-                input.timestamps[index],
+                encoded.times.get(row).unwrap_or(input.timestamps[index]),
                 key,
                 value,
                 input.headers.get(index),

@@ -4,7 +4,7 @@ use super::encoding::{RowEncoder, key_rows};
 use super::input_rows::InputRows;
 use super::late;
 use crate::dataflow::{Changes, Dataflow, Input, NotedTimes, Program, Source, unavailable};
-use crate::stream::rekey;
+use crate::stream::{record_time, rekey};
 use crate::topic::source_columns::{SourceColumns, read_columns};
 use crate::{Error, StreamSpec};
 use arrow::array::RecordBatch;
@@ -90,17 +90,18 @@ impl DataflowOperator {
         rows: &RecordBatch,
         inputs: &[u32],
     ) -> Result<Output, Error> {
-        let keys = rekey::keys(&self.spec.partition_by, rows)?;
-        Ok(rekey::output(
-            input,
-            inputs,
-            keys.as_ref(),
-            &RowEncoder::JSON.encode(rows)?,
-        ))
+        let (rows, times) = record_time::split(rows);
+        let encoded = rekey::Encoded {
+            keys: rekey::keys(&self.spec.partition_by, &rows)?,
+            values: RowEncoder::JSON.encode(&rows)?,
+            times,
+        };
+        Ok(rekey::output(input, inputs, &encoded))
     }
 
     fn change_records(&self, changes: &Changes, now: TimestampMs) -> Result<Columns, Error> {
-        let values = RowEncoder::of(&self.spec, &self.spec.subject()).encode(&changes.rows)?;
+        let (rows, times) = record_time::split(&changes.rows);
+        let values = RowEncoder::of(&self.spec, &self.spec.subject()).encode(&rows)?;
         let keys = match key_rows(&self.program.key, changes)? {
             Some(rows) => Some(
                 RowEncoder::of(&self.spec, &key_subject(&self.spec.output)).encode_keys(&rows)?,
@@ -108,8 +109,8 @@ impl DataflowOperator {
             None => rekey::keys(&self.spec.partition_by, &changes.rows)?,
         };
         let mut records = Columns::default();
-        for _ in &changes.deleted {
-            records.push(now.0, None, None, []);
+        for row in 0..changes.deleted.len() {
+            records.push(times.get(row).unwrap_or(now.0), None, None, []);
         }
         records.keys = keys.unwrap_or(records.keys);
         records.values = if changes.deleted.contains(&true) {

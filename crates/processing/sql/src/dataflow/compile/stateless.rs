@@ -114,8 +114,8 @@ impl Compiler<'_> {
     pub(super) fn unnest(&self, unnest: &Unnest, input: usize) -> Result<Compiled> {
         let schema = self.schema(input);
         let operator = unnest::Unnest::of(unnest)
-            .ok_or_else(|| self.refuse("unnest of anything but one array", USE_A_QUERY))?;
-        let index = operator.column;
+            .ok_or_else(|| self.refuse("unnest of anything but arrays", USE_A_QUERY))?;
+        let index = operator.columns[0];
         let start = self
             .time_of(input, &column(schema, index))
             .map(|time| time.of_hop(self.drafts.len()));

@@ -160,9 +160,11 @@ impl Compiler<'_> {
                 .map(|input| below(*input))
                 .reduce(|all, one| Some(all?.union(one?)))?,
             (Operator::Unnest(unnest), _) => {
-                let reads_element = expr
+                let mut read = expr
                     .column_refs()
-                    .contains(column(schema, unnest.column).try_as_col()?);
+                    .into_iter()
+                    .filter_map(|one| schema.maybe_index_of_column(one));
+                let reads_element = read.any(|index| unnest.columns.contains(&index));
                 if reads_element {
                     None
                 } else {
