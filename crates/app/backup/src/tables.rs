@@ -39,7 +39,7 @@ impl TableEnd {
         name: &str,
         manifests: &mut [Manifest],
     ) -> Result<Vec<String>, Error> {
-        let has_log = manifests.iter().any(|one| !one.segments.is_empty());
+        let has_log = manifests.iter().any(|one| !one.entries.is_empty());
         if self.is_upsert && !has_log {
             let message = format!(
                 "topic {name:?} was compacted, and an empty log would clear its table; copy the rows from {} with another engine, and restore the rest `--without {name}`",
@@ -51,7 +51,7 @@ impl TableEnd {
         let mut is_ahead = false;
         for (manifest, end) in manifests.iter_mut().zip(&self.offsets) {
             manifest.leader_epoch = manifest.leader_epoch.max(self.leader_epoch);
-            if manifest.segments.is_empty() && !self.is_upsert {
+            if manifest.entries.is_empty() && !self.is_upsert {
                 manifest.vacant_to = manifest.vacant_to.max(*end);
                 manifest.log_start = manifest.vacant_to;
                 manifest.open.clear();

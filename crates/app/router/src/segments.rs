@@ -1,11 +1,11 @@
 //! Local and remote segments of a partition, for the table `system.segments`.
 
 use crate::report::Probe;
-use crate::{Failure, Router};
+use crate::{Failure, Router, tier_error};
 use millstream_peer::Api;
 use millstream_storage::LocalSegment;
 use millstream_task::Error;
-use millstream_tier::Segment;
+use millstream_tier::Entry;
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -60,9 +60,11 @@ impl Probe for ListSegments {
         };
         let local = handle.log().local_segments().await;
         let local = local.map_err(|error| Error::new(error.kind(), error.to_string()))?;
-        let manifest = node.tier.manifest(self.0);
-        let cold = manifest.as_ref().map_or(&[][..], |one| &one.segments);
-        let segments = merge(&local, cold).into_iter().map(|row| StoredSegment {
+        let cold = match node.tier.manifest(self.0) {
+            Some(manifest) => node.tier.segments(&manifest).await.map_err(tier_error)?,
+            None => Vec::new(),
+        };
+        let segments = merge(&local, &cold).into_iter().map(|row| StoredSegment {
             topic: handle.topic().to_owned(),
             partition: self.0.partition.0,
             offsets: row.base..row.next,
@@ -109,21 +111,21 @@ struct Row<'a> {
     max_timestamp: Option<TimestampMs>,
     state: State,
     /// Metadata of the copy in the object store.
-    cold: Option<&'a Segment>,
+    cold: Option<&'a Entry>,
 }
 
 /// Merges local and remote segments in offset order. Segments with the same offsets and size are
 /// one row. Others stay separate, because a new leader may have rolled its segments at different
 /// offsets.
-fn merge<'a>(local: &[LocalSegment], cold: &'a [Segment]) -> Vec<Row<'a>> {
-    let is_copy = |one: &LocalSegment, other: &Segment| {
-        (one.base, one.next, one.size) == (other.base, other.end, other.bytes())
+fn merge<'a>(local: &[LocalSegment], cold: &'a [Entry]) -> Vec<Row<'a>> {
+    let is_copy = |one: &LocalSegment, other: &Entry| {
+        (one.base, one.next, one.size) == (other.base, other.end, other.bytes)
     };
     let time = |largest: TimestampMs| (largest != TimestampMs::NONE).then_some(largest);
     let cold_rows = cold.iter().map(|segment| Row {
         base: segment.base,
         next: segment.end,
-        bytes: segment.bytes(),
+        bytes: segment.bytes,
         max_timestamp: time(segment.max_timestamp),
         state: if local.iter().any(|one| is_copy(one, segment)) {
             State::Both
@@ -151,8 +153,6 @@ fn merge<'a>(local: &[LocalSegment], cold: &'a [Segment]) -> Vec<Row<'a>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millstream_tier::Object;
-    use millstream_types::LeaderEpoch;
 
     fn local(base: i64, next: i64) -> LocalSegment {
         LocalSegment {
@@ -163,22 +163,13 @@ mod tests {
         }
     }
 
-    fn cold(base: i64, end: i64) -> Segment {
-        let log = Object {
-            name: "segments/x.log".into(),
-            bytes: (end - base) as u64,
-            crc32c: 0,
-        };
-        Segment {
-            id: uuid::Uuid::nil(),
+    fn cold(base: i64, end: i64) -> Entry {
+        Entry {
             base: Offset(base),
             end: Offset(end),
+            bytes: (end - base) as u64,
             max_timestamp: TimestampMs(9),
-            min_timestamps: Vec::new(),
-            records: 1,
-            leader_epoch: LeaderEpoch(0),
-            uploaded: TimestampMs(1),
-            objects: [("log".to_owned(), log)].into(),
+            ..Entry::default()
         }
     }
 

@@ -115,7 +115,7 @@ impl Probe for TierStatus {
             bytes_hot: handle.size(),
             bytes_cold: status.as_ref().map_or(0, |status| status.bytes),
             segments_cold: status.as_ref().map_or(0, |status| status.segments),
-            error: status.and_then(|status| status.error),
+            error: status.and_then(|status| status.failures.into_values().next()),
             ..TierRow::default()
         })
     }

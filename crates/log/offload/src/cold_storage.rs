@@ -346,7 +346,7 @@ impl ColdReader for ColdStorage {
     ) -> Result<Option<OffsetAt>, ColdError> {
         let found = self
             .tier
-            .offset_for_time(partition, time)
+            .offset_for_time(partition, Offset::ZERO, time)
             .await
             .map_err(|error| cold_error(&error))?;
         Ok(found.map(|found| OffsetAt {

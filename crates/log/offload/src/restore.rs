@@ -44,7 +44,7 @@ pub async fn restore_replica(
 async fn download(tier: &Tier, log: &Log, manifest: &Manifest) -> Result<(), Error> {
     let start = manifest.log_start;
     log.reset(start).await?;
-    for segment in &manifest.segments {
+    for segment in &tier.patiently(|| tier.segments(manifest)).await? {
         let mut batches = tier.patiently(|| tier.download(manifest, segment)).await?;
         let from = start.max(log.log_end());
         batches.retain(|batch| batch.next_offset() > from && batch.base_offset() < segment.end);

@@ -1,29 +1,29 @@
-//! Copies of a partition for checkpoints. A copy is an immutable manifest whose segments are ranges
-//! of the log, so no local segment has to be closed for it. It shares most of them with the
-//! previous copy, and with remote storage. No object is deleted while a copy names it.
+//! Copies of a partition for checkpoints. A copy is an immutable root of a manifest. It shares the
+//! pages and segments of remote storage, and adds its own segments. Those are ranges of the log, so
+//! no local segment has to be closed for them, and it shares most of them with the previous copy.
+//! The name of a copy has its log start, above which nothing is deleted while it exists.
 
 mod garbage;
-mod range;
 
 pub use garbage::Garbage;
-pub(crate) use garbage::is_copy;
 
 use crate::StoreError;
 use crate::checkpoint::SavedPartition;
+use crate::entry::Entry;
 use crate::error::Error;
-use crate::layout::{self, Kind};
-use crate::manifest::{Manifest, Object, Segment};
+use crate::layout::{self, Kind, Name};
+use crate::manifest::{Manifest, Object};
 use crate::source::SegmentSource;
 use crate::state::Partition;
 use crate::tier::{Shared, Tier};
 use crate::transactions::OpenTransaction;
+use crate::turn::Turn;
 use millstream_storage::Log;
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use uuid::Uuid;
 
 /// Size at which a segment of a copy is complete. Its upload holds it in memory.
 const SEGMENT_BYTES: u64 = 16 << 20;
@@ -63,45 +63,51 @@ impl Tier {
         let shared = &self.0;
         let log = source.log();
         let partition = Partition::new(&log.id().topic, cut.partition);
-        let start = self.end_of_remote_storage(source, cut).await?;
-        let before = match previous {
-            Some(object) => shared.copy_if_intact(&partition, object).await?,
+        let remote = cut.has_remote_storage.then(|| self.turn(source));
+        let cold_end = match &remote {
+            Some(remote) => remote.manifest_for_copy().await?.end(),
+            None => None,
+        };
+        let start = log
+            .local_start()
+            .max(cold_end.unwrap_or_default())
+            .min(cut.end);
+        let before = match previous.map(|copy| shared.object_path(&partition, &copy.name)) {
+            Some(object) => shared.copy_if_intact(&object).await?,
+            None => None,
+        };
+        let reused = before
+            .as_ref()
+            .map(|before| reusable(before, log, start..cut.end));
+        let mut own = reused.unwrap_or_default();
+        let end = Box::pin(shared.extend(&partition, source, &mut own, start..cut.end)).await?;
+        let _pins = match &remote {
+            Some(remote) => Some(remote.partition.pins.lock().await),
             None => None,
         };
         let mut copy = Manifest::empty(&partition.topic, cut.partition);
-        if let Some(before) = &before {
-            copy.segments = reusable(before, log, start..cut.end);
-        }
-        copy.vacant_to = shared
-            .extend(&partition, source, &mut copy.segments, start..cut.end)
-            .await?;
-        let remote = cut
-            .has_remote_storage
-            .then(|| shared.register(&partition.topic, cut.partition));
-        let _pins = match &remote {
-            Some(remote) => Some(remote.pins.lock().await),
-            None => None,
-        };
-        copy.log_start = log.log_start().min(copy.vacant_to);
+        copy.log_start = log.log_start().min(end);
+        copy.vacant_to = end;
         if let Some(remote) = &remote {
-            shared.add_remote(remote, log, &mut copy).await?;
+            let border = own.first().map_or(end, |first| first.base);
+            remote.share_with(&mut copy, border).await?;
         }
+        let shares = !copy.entries.is_empty();
+        own.retain(|segment| segment.end > copy.log_start);
+        own.into_iter().for_each(|segment| copy.push(segment));
         copy.epochs = log.epochs().iter().collect();
-        copy.epochs.retain(|(_, first)| *first < copy.vacant_to);
+        copy.epochs.retain(|(_, first)| *first < end);
         let manifest = match previous {
             Some(object) if before.as_ref() == Some(&copy) => object.clone(),
-            _ => {
-                let unique = Uuid::from_u128(shared.runtime.random.next_u128());
-                let name = layout::backup_object(copy.vacant_to, unique, "json");
-                shared.put_object(&partition, name, copy.encode()).await?
-            }
+            _ => shared.put_copy(&partition, &copy).await?,
         };
+        // A newer leader may have listed the copies before this one existed, and deleted segments.
+        if let Some(remote) = remote.as_ref().filter(|_| shares) {
+            remote.require_leadership().await?;
+        }
         Ok(SavedPartition {
             topic: partition.topic,
-            cut: Cut {
-                end: copy.vacant_to,
-                ..cut.clone()
-            },
+            cut: Cut { end, ..cut.clone() },
             manifest,
         })
     }
@@ -123,96 +129,70 @@ impl Tier {
             found => Ok(found.map(drop)?),
         }
     }
+}
 
-    /// Returns the first offset that a copy needs.
-    async fn end_of_remote_storage(
-        &self,
-        source: &dyn SegmentSource,
-        cut: &Cut,
-    ) -> Result<Offset, Error> {
-        let mut start = source.log().local_start();
-        if cut.has_remote_storage {
-            let partition = self.0.register(&source.log().id().topic, cut.partition);
-            let manifest = self.checked_manifest(&partition, source).await?;
-            start = start.max(manifest.end().unwrap_or(start));
-        }
-        Ok(start.min(cut.end))
-    }
-
-    /// Returns a manifest that the local log continues. Uploads hold the writer lock for their
-    /// whole backlog, which must not delay a checkpoint; it then relies on their check.
-    async fn checked_manifest(
-        &self,
-        partition: &Partition,
-        source: &dyn SegmentSource,
-    ) -> Result<Arc<Manifest>, Error> {
+impl Turn<'_> {
+    /// Returns a manifest that the local log continues. Uploads hold the writer lock for long, which
+    /// must not delay a checkpoint; it then relies on their check.
+    async fn manifest_for_copy(&self) -> Result<Arc<Manifest>, Error> {
         loop {
-            if let Ok(_writer) = partition.writer.try_lock() {
-                self.0.lead(partition, source.leader_epoch()).await?;
-                return self.check_continues_store(partition, source).await;
+            if let Ok(_writer) = self.partition.writer.try_lock() {
+                return self.checked_manifest().await;
             }
-            let remote = source.log_start()..source.log().local_start();
-            if partition.is_loaded_in(source.leader_epoch())
-                && let Some(manifest) = partition.manifest()
-                && partition.matches_local_log.load(Ordering::Acquire)
-                && manifest.lacks(&remote).is_none()
-            {
+            if let Some(manifest) = self.verified_manifest() {
                 return Ok(manifest);
             }
-            self.0
-                .runtime
-                .clock
-                .sleep(self.0.config.backoff.delay(0))
-                .await;
+            let delay = self.shared.config.backoff.delay(0);
+            self.shared.runtime.clock.sleep(delay).await;
         }
+    }
+
+    /// Gives an empty copy the entries of remote storage below `border`.
+    async fn share_with(&self, copy: &mut Manifest, border: Offset) -> Result<(), Error> {
+        let Self {
+            shared, partition, ..
+        } = self;
+        let local_start = self.source.log().local_start();
+        let mut remote = Arc::unwrap_or_clone(shared.manifest(partition).await?);
+        copy.log_start = copy.log_start.max(remote.log_start).min(copy.vacant_to);
+        if let Some(lost) = remote.lacks(&(copy.log_start..border.min(local_start))) {
+            return Err(Error::Incomplete {
+                folder: shared.manifests(partition).to_string(),
+                first: lost.start,
+                last: lost.end + -1,
+            });
+        }
+        shared
+            .start_at(partition, &mut remote, copy.log_start)
+            .await?;
+        shared.truncate(partition, &mut remote, border).await?;
+        copy.entries = remote.entries;
+        copy.holes = remote.holes;
+        copy.live = remote.live;
+        Ok(())
     }
 }
 
 impl Shared {
-    pub(crate) async fn copy(
-        &self,
-        partition: &Partition,
-        object: &Object,
-    ) -> Result<Manifest, Error> {
-        let path = self.object_path(partition, &object.name);
-        Manifest::decode(path.as_ref(), &self.store.get(&path).await?)
+    pub(crate) async fn copy(&self, object: &Path) -> Result<Manifest, Error> {
+        Manifest::decode(object.as_ref(), &self.store.get(object).await?)
     }
 
-    async fn copy_if_intact(
-        &self,
-        partition: &Partition,
-        object: &Object,
-    ) -> Result<Option<Manifest>, Error> {
-        match self.copy(partition, object).await {
+    async fn copy_if_intact(&self, object: &Path) -> Result<Option<Manifest>, Error> {
+        match self.copy(object).await {
             Err(Error::Store(StoreError::Missing { .. }) | Error::Corrupt { .. }) => Ok(None),
             copy => copy.map(Some),
         }
     }
 
-    /// Adds the segments of remote storage that precede those of `copy`.
-    async fn add_remote(
-        &self,
-        partition: &Partition,
-        log: &Log,
-        copy: &mut Manifest,
-    ) -> Result<(), Error> {
-        let local_start = log.local_start();
-        let remote = self.manifest(partition).await?;
-        copy.log_start = copy.log_start.max(remote.log_start).min(copy.vacant_to);
-        let first = copy.segments.first();
-        let border = first.map_or(copy.vacant_to, |first| first.base);
-        if let Some(lost) = remote.lacks(&(copy.log_start..border.min(local_start))) {
-            return Err(Error::Incomplete {
-                folder: self.manifests(partition).to_string(),
-                first: lost.start,
-                last: lost.end + -1,
-            });
-        }
-        let mut segments = segments_before(&remote, border);
-        segments.append(&mut copy.segments);
-        segments.retain(|segment| segment.end > copy.log_start);
-        copy.segments = segments;
-        Ok(())
+    async fn put_copy(&self, partition: &Partition, copy: &Manifest) -> Result<Object, Error> {
+        let name = Name {
+            base: copy.log_start,
+            end: copy.vacant_to,
+            id: self.unique_id(),
+        };
+        let name = name.object(layout::BACKUP, Kind::Copy);
+        self.put_object(partition, name, copy.encode()).await
     }
 
     /// Uploads the part of `offsets` that follows `segments`. Returns the offset that it reached.
@@ -220,7 +200,7 @@ impl Shared {
         &self,
         partition: &Partition,
         source: &dyn SegmentSource,
-        segments: &mut Vec<Segment>,
+        segments: &mut Vec<Entry>,
         offsets: Range<Offset>,
     ) -> Result<Offset, Error> {
         let is_compacted = source.config().compact;
@@ -228,27 +208,34 @@ impl Shared {
         let mut from = segments.last().map_or(offsets.start, |last| last.end);
         let mut added = 0;
         while from < offsets.end && (is_compacted || added < SEGMENTS_PER_STEP) {
-            let _permit = self.uploads.acquire().await;
-            let read = self
-                .read_range(partition, source.log(), from..offsets.end)
-                .await;
-            let local_start = source.log().local_start();
-            if read.is_err() && from < local_start {
+            let log = source.log();
+            let _permit = self.upload_permit(log.size_from(from)).await;
+            let mut uploader = self.uploader(partition, log, from..offsets.end);
+            uploader.entry.is_backup = true;
+            let read = uploader.read(SEGMENT_BYTES).await;
+            uploader.entry.end = uploader.next;
+            let uploaded = match read {
+                Ok(_) if is_compacted && has_older_part && has_gaps(&uploader.entry) => {
+                    // Compaction may have removed a tombstone or a marker for the older part.
+                    segments.clear();
+                    has_older_part = false;
+                    from = offsets.start;
+                    continue;
+                }
+                Ok(content) => {
+                    self.with_retries(partition, || uploader.put(content.clone()))
+                        .await
+                }
+                Err(error) => Err(error),
+            };
+            if uploaded.is_err() && from < log.local_start() {
                 // Retention or remote storage has taken these records.
                 segments.clear();
-                from = local_start.min(offsets.end);
+                from = log.local_start().min(offsets.end);
                 continue;
             }
-            let range = read?;
-            if is_compacted && has_older_part && range.has_gaps() {
-                // Compaction may have removed a tombstone or a marker for the older part.
-                segments.clear();
-                has_older_part = false;
-                from = offsets.start;
-                continue;
-            }
-            from = range.offsets.end;
-            segments.extend(self.upload_range(partition, source, range).await?);
+            segments.extend(uploaded?);
+            from = uploader.next;
             added += 1;
         }
         Ok(from)
@@ -256,9 +243,15 @@ impl Shared {
 }
 
 /// Returns the segments of the previous copy that the copy of `offsets` keeps.
-fn reusable(before: &Manifest, log: &Log, offsets: Range<Offset>) -> Vec<Segment> {
-    let mut segments = before.segments.clone();
-    segments.retain(|segment| segment.end > offsets.start && !is_offloaded(segment));
+fn reusable(before: &Manifest, log: &Log, offsets: Range<Offset>) -> Vec<Entry> {
+    let is_foreign = |entry: &Entry| !entry.is_backup || before.is_in_hole(entry);
+    let mut segments = before
+        .entries
+        .rsplit(is_foreign)
+        .next()
+        .unwrap_or_default()
+        .to_vec();
+    segments.retain(|segment| segment.end > offsets.start);
     let (Some(first), Some(last)) = (segments.first(), segments.last()) else {
         return segments;
     };
@@ -278,39 +271,16 @@ fn reusable(before: &Manifest, log: &Log, offsets: Range<Offset>) -> Vec<Segment
     let mut merged = log.size_from(end);
     while let Some(last) = segments.last()
         && end < offsets.end
-        && last.bytes() <= SMALL_SEGMENT_BYTES.max(2 * merged)
-        && last.bytes() + merged <= SEGMENT_BYTES
-        && !has_gaps(last.records, &(last.base..last.end))
+        && last.bytes <= SMALL_SEGMENT_BYTES.max(2 * merged)
+        && last.bytes + merged <= SEGMENT_BYTES
+        && !has_gaps(last)
     {
-        merged += last.bytes();
+        merged += last.bytes;
         segments.pop();
     }
     segments
 }
 
-/// Returns the segments with the records below `end`. The object of the last one can have more.
-pub(crate) fn segments_before(manifest: &Manifest, end: Offset) -> Vec<Segment> {
-    let (whole, rest) = manifest.segments.split_at(manifest.ordinal_of(end));
-    let mut segments = whole.to_vec();
-    if let Some(next) = rest.first().filter(|next| next.base < end)
-        && whole.last().is_none_or(|last| last.end < end)
-    {
-        let mut part = next.clone();
-        part.end = end;
-        part.records = part.records.min((end - part.base).unsigned_abs());
-        part.min_timestamps.retain(|(first, _)| *first < end);
-        part.objects.remove(Kind::Snapshot.text());
-        segments.push(part);
-    }
-    segments
-}
-
-/// Returns whether remote storage has uploaded a segment.
-fn is_offloaded(segment: &Segment) -> bool {
-    let log = segment.object(Kind::Log);
-    log.is_some_and(|log| !log.name.starts_with(layout::BACKUP))
-}
-
-fn has_gaps(records: u64, offsets: &Range<Offset>) -> bool {
-    records < (offsets.end - offsets.start).unsigned_abs()
+fn has_gaps(segment: &Entry) -> bool {
+    segment.records < (segment.end - segment.base).unsigned_abs()
 }

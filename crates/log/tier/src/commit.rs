@@ -2,10 +2,9 @@
 //! decides between concurrent writers.
 
 use crate::StoreError;
-use crate::config::COMMIT_ATTEMPTS;
 use crate::error::Error;
 use crate::layout;
-use crate::manifest::{FORMAT, Manifest};
+use crate::manifest::Manifest;
 use crate::state::Partition;
 use crate::tier::Shared;
 use millstream_store::Created;
@@ -13,7 +12,6 @@ use millstream_types::LeaderEpoch;
 use object_store::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use uuid::Uuid;
 
 impl Shared {
     /// Current manifest of a partition, from memory if known.
@@ -104,45 +102,36 @@ impl Shared {
             .max())
     }
 
-    /// Writes the next manifest, which `change` derives from the current one. Returns `None` if
-    /// `change` has nothing to change. After a conflict `change` runs again, unless the other
-    /// writer leads in a newer epoch.
+    /// Writes the successor of the manifest that `next` was cloned from. After a conflict it loads
+    /// the other writer's manifest, and returns [`Error::Contended`] or [`Error::Fenced`].
     pub(crate) async fn commit(
         &self,
         partition: &Partition,
         epoch: LeaderEpoch,
-        change: impl Fn(&Manifest) -> Option<Manifest> + Send + Sync,
+        next: Manifest,
     ) -> Result<Arc<Manifest>, Error> {
-        let mut current = self.manifest(partition).await?;
-        for _ in 0..COMMIT_ATTEMPTS {
-            if current.leader_epoch > epoch {
-                let partition = partition.name.clone();
-                let theirs = current.leader_epoch;
-                return Err(Error::Fenced {
-                    partition,
-                    ours: epoch,
-                    theirs,
-                });
-            }
-            let Some(next) = change(&current) else {
-                return Ok(current);
-            };
+        let mut theirs = next.leader_epoch;
+        if theirs <= epoch {
             let next = Manifest {
-                format: FORMAT,
-                number: current.number + 1,
-                write_id: Uuid::from_u128(self.runtime.random.next_u128()),
+                number: next.number + 1,
+                write_id: self.unique_id(),
                 leader_epoch: epoch,
                 written: self.runtime.clock.now(),
                 ..next
             };
-            if let Some(written) = self.write(partition, next).await? {
+            if let Some(written) = Box::pin(self.write(partition, next)).await? {
                 return Ok(written);
             }
-            current = self.reload(partition).await?;
+            theirs = self.reload(partition).await?.leader_epoch;
         }
-        Err(Error::Contended {
-            partition: partition.name.clone(),
-            attempts: COMMIT_ATTEMPTS,
+        let partition = partition.name.clone();
+        Err(match theirs > epoch {
+            true => Error::Fenced {
+                partition,
+                ours: epoch,
+                theirs,
+            },
+            false => Error::Contended { partition },
         })
     }
 
@@ -191,6 +180,19 @@ impl Shared {
 
     pub(crate) fn manifests(&self, partition: &Partition) -> Path {
         layout::manifests(self.store.store.prefix(), &partition.topic, partition.id)
+    }
+
+    /// Lists a folder of a partition.
+    pub(crate) async fn list(
+        &self,
+        partition: &Partition,
+        folder: &str,
+    ) -> Result<Vec<Path>, Error> {
+        let listed = self
+            .store
+            .list(&self.object_path(partition, folder))
+            .await?;
+        Ok(listed.into_iter().map(|object| object.location).collect())
     }
 
     pub(crate) fn object_path(&self, partition: &Partition, name: &str) -> Path {

@@ -2,6 +2,7 @@
 
 use millstream_store::Error as StoreError;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use std::ops::Range;
 use std::path::PathBuf;
 
 #[derive(Debug, thiserror::Error)]
@@ -18,6 +19,19 @@ pub enum Error {
         first: Offset,
         last: Offset,
         store: String,
+    },
+    /// An object of a segment or page can't be read.
+    #[error(
+        "{topic}-{partition}: records {} to {} can't be read: {cause}{}",
+        offsets.start,
+        offsets.end + -1,
+        way_out(topic, cause)
+    )]
+    Unreadable {
+        topic: String,
+        partition: PartitionIndex,
+        offsets: Range<Offset>,
+        cause: Box<Self>,
     },
     /// The manifest of a partition lacks records that a checkpoint needs.
     #[error(
@@ -79,11 +93,9 @@ pub enum Error {
         ours: LeaderEpoch,
         theirs: LeaderEpoch,
     },
-    /// Other writers won every attempt to write the manifest.
-    #[error(
-        "{partition}: another writer stored its manifest first, {attempts} times; the node retries"
-    )]
-    Contended { partition: String, attempts: usize },
+    /// Another writer has used the number of a manifest.
+    #[error("{partition}: another writer stored its manifest first; the node retries")]
+    Contended { partition: String },
     /// The local log does not match the object store.
     #[error(
         "{partition}: the object store ends at offset {remote_end}, {problem}; nothing is copied, because the records in the store may be the right ones; `millstream tier restore TOPIC` on empty nodes reads them; if no other cluster uses this store, `millstream tier offload TOPIC --accept-loss` deletes them and goes on"
@@ -132,7 +144,10 @@ impl Error {
     pub const fn kind(&self) -> ErrorKind {
         match self {
             Self::Store(error) => error.kind(),
-            Self::Contended { .. }
+            Self::Unreadable { cause, .. } => cause.kind(),
+            // An upgrade or another leader ends a newer format, so clients must keep their offsets.
+            Self::NewerFormat { .. }
+            | Self::Contended { .. }
             | Self::CheckpointExists { .. }
             | Self::Disk { .. }
             | Self::Unregistered { .. } => ErrorKind::Unavailable,
@@ -140,14 +155,20 @@ impl Error {
             | Self::Incomplete { .. }
             | Self::Corrupt { .. }
             | Self::Diverged { .. } => ErrorKind::Corrupt,
-            Self::NewerFormat { .. }
-            | Self::OlderFormat { .. }
-            | Self::NotShared { .. }
-            | Self::Settings { .. } => ErrorKind::Invalid,
+            Self::OlderFormat { .. } | Self::NotShared { .. } | Self::Settings { .. } => {
+                ErrorKind::Invalid
+            }
             Self::Foreign { .. } => ErrorKind::Conflict,
             Self::Fenced { .. } => ErrorKind::Fenced,
             Self::Source { kind, .. } => *kind,
             Self::UnknownTopic { .. } => ErrorKind::NotFound,
+        }
+    }
+
+    pub(crate) fn is_failed_request(&self) -> bool {
+        match self {
+            Self::Unreadable { cause, .. } => cause.is_failed_request(),
+            _ => matches!(self, Self::Store(StoreError::Request { .. })),
         }
     }
 
@@ -164,5 +185,14 @@ impl Error {
             kind: error.kind(),
             message: error.to_string(),
         }
+    }
+}
+
+fn way_out(topic: &str, cause: &Error) -> String {
+    let command = format!("run `millstream tier offload {topic} --accept-loss`");
+    match cause {
+        Error::Store(StoreError::Missing { .. }) => format!("; to go on without it, {command}"),
+        Error::Corrupt { .. } => format!("; to go on without it, delete it and {command}"),
+        _ => String::new(),
     }
 }

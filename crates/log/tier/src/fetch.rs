@@ -1,226 +1,177 @@
-//! Reads of cold segments: from the cache, or with one ranged request for several chunks. Checksums
-//! are verified before use.
+//! Downloads of pages, `.meta` objects and chunks, through the caches in memory. Checksums are
+//! verified before use, and concurrent readers of the same bytes share one request.
 
-use crate::chunks::{Chunk, ChunkIndex};
+use crate::blocks::{Block, Priority};
+use crate::entry::Entry;
 use crate::error::Error;
 use crate::layout::Kind;
-use crate::manifest::{Object, Segment};
+use crate::manifest::Page;
+use crate::meta::{Chunk, Meta};
 use crate::state::Partition;
 use crate::tier::Shared;
 use bytes::Bytes;
-use millstream_record::{crc32c, split};
-use millstream_store::Key;
-use std::ops::Range;
+use millstream_record::crc32c;
 use std::sync::Arc;
+use tokio::sync::OnceCell;
+
+/// Cached content of an entry: the `.meta` of a segment, or the entries of a page.
+#[derive(Default)]
+pub(crate) struct Index {
+    meta: OnceCell<Arc<Meta>>,
+    page: OnceCell<Arc<[Entry]>>,
+}
 
 impl Shared {
-    /// Chunk index of a segment.
-    pub(crate) async fn index(
+    pub(crate) async fn page(
         &self,
         partition: &Partition,
-        segment: &Segment,
-    ) -> Result<Arc<ChunkIndex>, Error> {
-        // The manifest has all that is needed to read a small segment as one chunk.
-        let log = object_of(partition, segment, Kind::Log)?;
-        if let Ok(len) = u32::try_from(log.bytes)
-            && len as usize <= self.config.chunk_bytes
-        {
-            return Ok(Arc::new(ChunkIndex::new(vec![Chunk {
-                first: segment.base,
-                position: 0,
-                len,
-                max_timestamp: segment.max_timestamp,
-                crc32c: log.crc32c,
-            }])));
-        }
-        if let Some(index) = self.indexes.lock().get(&segment.id) {
-            return Ok(index);
-        }
-        let _fetch_guard = self.fetch_lock(segment.id.as_u128(), 0).lock().await;
-        if let Some(index) = self.indexes.lock().get(&segment.id) {
-            return Ok(index);
-        }
-        let (object, content) = self.read_object(partition, segment, Kind::Chunks).await?;
-        let index = Arc::new(ChunkIndex::decode(&object.name, &content)?);
-        self.indexes
-            .lock()
-            .insert(segment.id, index.clone(), index.size());
-        Ok(index)
+        page: &Entry,
+    ) -> Result<Arc<[Entry]>, Error> {
+        let read = || self.read_object(partition, page, Kind::Page, Page::decode);
+        self.index(page).page.get_or_try_init(read).await.cloned()
     }
 
-    /// Reads one of a segment's smaller objects completely and verifies it.
-    pub(crate) async fn read_object<'a>(
+    pub(crate) async fn meta(
         &self,
         partition: &Partition,
-        segment: &'a Segment,
+        segment: &Entry,
+    ) -> Result<Arc<Meta>, Error> {
+        let decode = |object: &str, content| Meta::decode(object, content).map(Arc::new);
+        let read = || self.read_object(partition, segment, Kind::Meta, decode);
+        self.index(segment)
+            .meta
+            .get_or_try_init(read)
+            .await
+            .cloned()
+    }
+
+    /// Returns false for a segment that its entry describes fully, as one chunk.
+    pub(crate) fn needs_meta(&self, segment: &Entry) -> bool {
+        segment.bytes > self.config.chunk_bytes as u64 || segment.aborts_from.is_some()
+    }
+
+    /// Returns the chunks of a segment that begin before its end.
+    pub(crate) async fn chunks(
+        &self,
+        partition: &Partition,
+        segment: &Entry,
+    ) -> Result<Vec<Chunk>, Error> {
+        if self.needs_meta(segment) {
+            let mut chunks = self.meta(partition, segment).await?.chunks.clone();
+            chunks.retain(|chunk| chunk.first < segment.end);
+            return Ok(chunks);
+        }
+        Ok(vec![Chunk {
+            first: segment.base,
+            position: 0,
+            len: u32::try_from(segment.bytes).unwrap_or(u32::MAX),
+            min_timestamp: segment.min_timestamp,
+            max_timestamp: segment.max_timestamp,
+            crc32c: segment.crc32c,
+        }])
+    }
+
+    /// Reads, verifies and decodes a whole object of an entry.
+    pub(crate) async fn read_object<T>(
+        &self,
+        partition: &Partition,
+        entry: &Entry,
         kind: Kind,
-    ) -> Result<(&'a Object, Bytes), Error> {
-        let object = object_of(partition, segment, kind)?;
-        let path = self.object_path(partition, &object.name);
-        let _permit = self.permit().await;
-        let content = self.store.get(&path).await?;
-        if content.len() as u64 == object.bytes && crc32c(&[&content]) == object.crc32c {
-            Ok((object, content))
-        } else {
-            Err(Error::corrupt(
-                path,
-                format!(
-                    "its length or CRC is not the manifest's ({} bytes)",
-                    object.bytes
-                ),
-            ))
-        }
+        decode: impl Fn(&str, Bytes) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let path = self.object_path(partition, &entry.object(kind));
+        let read = twice_if_damaged(|| async {
+            let _permit = self.reads.acquire().await;
+            let content = self.store.get(&path).await?;
+            // A `.meta` has its own CRC.
+            if kind != Kind::Meta && crc32c(&[&content]) != entry.crc32c {
+                return Err(Error::corrupt(&path, "its CRC is not the manifest's"));
+            }
+            decode(path.as_ref(), content)
+        });
+        read.await
+            .map_err(|error| partition.unreadable(entry.offsets(), error))
     }
 
-    /// Returns the chunk at `place`. A fetch from the store also loads the uncached chunks of `run`
-    /// that follow.
+    /// Returns the first of `chunks`, which are the rest of the segment. A download includes the
+    /// following ones, up to `bytes_max`.
     pub(crate) async fn chunk(
         &self,
-        (partition, segment): (&Partition, &Segment),
-        index: &ChunkIndex,
-        run: Range<usize>,
-    ) -> Result<Bytes, Error> {
-        let ordinal = run.start;
-        let Some(wanted) = index.chunks().get(ordinal) else {
-            return Err(Error::corrupt(
-                &partition.name,
-                format!("a chunk index has no chunk {ordinal}"),
-            ));
-        };
-        if let Some(bytes) = self.cached(segment, ordinal, wanted).await {
-            return Ok(bytes);
-        }
-        // Neighbouring chunks share a lock, so that concurrent readers of the same range share one
-        // request.
-        let _fetch_guard = self
-            .fetch_lock(segment.id.as_u128(), ordinal / CHUNKS_PER_LOCK + 1)
-            .lock()
-            .await;
-        if let Some(bytes) = self.cached(segment, ordinal, wanted).await {
-            return Ok(bytes);
-        }
-        let missing = |ordinal: &usize| {
-            !self.cache.contains(&Key {
-                object: segment.id,
-                ordinal: *ordinal,
-            })
-        };
-        let end = (ordinal + 1..run.end.min(index.chunks().len()))
-            .take_while(missing)
-            .last()
-            .map_or(ordinal + 1, |last| last + 1);
-        let fetched = self
-            .fetch((partition, segment), &index.chunks()[ordinal..end])
-            .await;
-        let fetched = match fetched {
-            // The damage may come from the network or a proxy: try once more.
-            Err(Error::Corrupt { object, problem }) => {
-                tracing::warn!(
-                    object,
-                    problem,
-                    "cold data arrived damaged; fetching it again"
-                );
-                self.fetch((partition, segment), &index.chunks()[ordinal..end])
-                    .await?
-            }
-            fetched => fetched?,
-        };
-        for (next, bytes) in fetched.iter().enumerate() {
-            self.cache
-                .put(
-                    Key {
-                        object: segment.id,
-                        ordinal: ordinal + next,
-                    },
-                    bytes,
-                )
-                .await;
-        }
-        self.instruments
-            .cache
-            .set(i64::try_from(self.cache.used()).unwrap_or(i64::MAX));
-        fetched
-            .into_iter()
-            .next()
-            .ok_or_else(|| Error::corrupt(&partition.name, "nothing was fetched"))
-    }
-
-    async fn cached(&self, segment: &Segment, ordinal: usize, wanted: &Chunk) -> Option<Bytes> {
-        let found = self
-            .cache
-            .get(
-                Key {
-                    object: segment.id,
-                    ordinal,
-                },
-                |content| wanted.problem(content),
-            )
-            .await;
-        if found.is_some() {
-            self.store.counters.hit();
-        }
-        found
-    }
-
-    /// Fetches adjacent chunks with one request.
-    async fn fetch(
-        &self,
-        (partition, segment): (&Partition, &Segment),
+        (partition, segment): (&Partition, &Entry),
         chunks: &[Chunk],
-    ) -> Result<Vec<Bytes>, Error> {
-        let object = object_of(partition, segment, Kind::Log)?;
-        let path = self.object_path(partition, &object.name);
-        let (Some(first), Some(last)) = (chunks.first(), chunks.last()) else {
-            return Ok(Vec::new());
-        };
-        let _permit = self.permit().await;
-        let all = self
-            .store
-            .get_range(&path, first.position..last.end())
-            .await?;
-        self.instruments.fetched(&partition.topic, all.len());
-        let mut rest = all;
-        let mut cut = Vec::with_capacity(chunks.len());
-        for chunk in chunks {
-            let bytes = rest.split_to((chunk.len as usize).min(rest.len()));
-            if let Some(problem) = chunk.problem(&bytes).or_else(|| batches_problem(&bytes)) {
-                return Err(Error::corrupt(&path, problem));
+        bytes_max: u64,
+    ) -> Result<Bytes, Error> {
+        let wanted = &chunks[0];
+        let read = twice_if_damaged(|| async {
+            let now = self.runtime.clock.elapsed();
+            let block = {
+                let mut blocks = self.blocks.lock();
+                blocks.get(segment.id, wanted, now).unwrap_or_else(|| {
+                    let block = blocks.plan(segment.id, chunks, bytes_max);
+                    blocks.insert(&block, Priority::Reader, now);
+                    block
+                })
+            };
+            if block.content.initialized() {
+                self.store.counters.hit();
+            } else {
+                let _permit = self.reads.acquire().await;
+                self.fill(partition, segment, &block).await?;
             }
-            cut.push(bytes);
+            let bytes = block.slice(wanted);
+            let Some(problem) = wanted.problem(&bytes) else {
+                return Ok(bytes);
+            };
+            self.blocks.lock().remove(&block);
+            let path = self.object_path(partition, &segment.object(Kind::Log));
+            Err(Error::corrupt(path, problem))
+        });
+        read.await.map_err(|error| {
+            let end = match (&error, chunks.get(1)) {
+                (Error::Corrupt { .. }, Some(next)) => next.first,
+                _ => segment.end,
+            };
+            partition.unreadable(wanted.first.max(segment.base)..end, error)
+        })
+    }
+
+    /// Downloads a block, or waits for the download that is in progress.
+    pub(crate) async fn fill(
+        &self,
+        partition: &Partition,
+        segment: &Entry,
+        block: &Block,
+    ) -> Result<(), Error> {
+        let download = || async {
+            let path = self.object_path(partition, &segment.object(Kind::Log));
+            let content = self.store.get_range(&path, block.range.clone()).await?;
+            self.instruments.fetched(&partition.topic, content.len());
+            Ok(content)
+        };
+        block.content.get_or_try_init(download).await.map(drop)
+    }
+
+    fn index(&self, entry: &Entry) -> Arc<Index> {
+        /// Memory of a cached index beside its content.
+        const OVERHEAD_BYTES: u64 = 512;
+        let mut indexes = self.indexes.lock();
+        indexes.get(&entry.id).unwrap_or_else(|| {
+            let index = Arc::<Index>::default();
+            indexes.insert(entry.id, index.clone(), entry.index_bytes + OVERHEAD_BYTES);
+            index
+        })
+    }
+}
+
+/// Repeats a download once, because its damage may come from the network or a proxy.
+async fn twice_if_damaged<T, F: Future<Output = Result<T, Error>>>(
+    download: impl Fn() -> F,
+) -> Result<T, Error> {
+    match download().await {
+        Err(error @ Error::Corrupt { .. }) => {
+            tracing::debug!(%error, "cold data arrived damaged; fetching it again");
         }
-        Ok(cut)
+        outcome => return outcome,
     }
-}
-
-/// Number of neighbouring chunks that share a lock.
-const CHUNKS_PER_LOCK: usize = 4;
-
-fn batches_problem(bytes: &Bytes) -> Option<String> {
-    match split(bytes.clone()) {
-        Ok(batches) => batches.iter().find_map(|batch| {
-            let at = batch.base_offset();
-            batch
-                .check_crc()
-                .err()
-                .map(|error| format!("the batch at offset {at}: {error}"))
-        }),
-        Err(error) => Some(error.to_string()),
-    }
-}
-
-fn object_of<'a>(
-    partition: &Partition,
-    segment: &'a Segment,
-    kind: Kind,
-) -> Result<&'a Object, Error> {
-    let problem = || {
-        format!(
-            "its manifest has no {} of the segment at offset {}",
-            kind.text(),
-            segment.base
-        )
-    };
-    segment
-        .object(kind)
-        .ok_or_else(|| Error::corrupt(&partition.name, problem()))
+    download().await
 }

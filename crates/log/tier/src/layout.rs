@@ -2,31 +2,66 @@
 
 use millstream_types::{Offset, TopicId, TopicPartition};
 use object_store::path::Path;
+use std::collections::BTreeSet;
 use uuid::Uuid;
 
-/// Type of a segment's object.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// Type of an object with a [`Name`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Log,
-    Index,
-    TimeIndex,
-    TxnIndex,
-    Snapshot,
-    Epochs,
-    Chunks,
+    Meta,
+    Page,
+    /// Root of a copy for a checkpoint.
+    Copy,
 }
 
 impl Kind {
-    pub const fn text(self) -> &'static str {
+    const fn extension(self) -> &'static str {
         match self {
             Self::Log => "log",
-            Self::Index => "index",
-            Self::TimeIndex => "timeindex",
-            Self::TxnIndex => "txnindex",
-            Self::Snapshot => "snapshot",
-            Self::Epochs => "epochs",
-            Self::Chunks => "chunks",
+            Self::Meta => "meta",
+            Self::Page => "page",
+            Self::Copy => "json",
         }
+    }
+}
+
+/// The name `<end>-<base>-<id>` of a segment, page or copy. The end comes first, so that a listing
+/// begins with the objects that expire first. The base leads to the entry in the tree.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Name {
+    pub base: Offset,
+    pub end: Offset,
+    pub id: Uuid,
+}
+
+impl Name {
+    pub fn of(object: &Path) -> Option<Self> {
+        let mut parts = object.filename()?.split(['-', '.']);
+        Some(Self {
+            end: Offset(parts.next()?.parse().ok()?),
+            base: Offset(parts.next()?.parse().ok()?),
+            id: parts.next()?.parse().ok()?,
+        })
+    }
+
+    pub fn all<'a>(objects: impl IntoIterator<Item = &'a Path>) -> BTreeSet<Self> {
+        objects.into_iter().filter_map(Self::of).collect()
+    }
+
+    /// Text that sorts after all names with an end up to `end`, and before all others.
+    pub fn after(end: Offset) -> String {
+        format!("{:020}", end.0.saturating_add(1))
+    }
+
+    /// Name of an object, relative to the partition.
+    pub fn object(&self, folder: &str, kind: Kind) -> String {
+        let id = self.id.simple();
+        let extension = kind.extension();
+        format!(
+            "{folder}/{:020}-{}-{id}.{extension}",
+            self.end.0, self.base.0
+        )
     }
 }
 
@@ -34,6 +69,8 @@ impl Kind {
 pub const RESERVED: &str = "millstream=";
 /// Folder of a partition's copies for checkpoints.
 pub const BACKUP: &str = "backup";
+/// Folder of a partition's segments and pages.
+pub const SEGMENTS: &str = "segments";
 
 /// Prefix of the objects that describe the whole cluster.
 pub fn cluster_prefix(prefix: &Path) -> Path {
@@ -55,9 +92,9 @@ pub fn checkpoints(prefix: &Path) -> Path {
     cluster_prefix(prefix).join("checkpoints")
 }
 
-/// Name of an object of a copy, relative to the partition.
-pub fn backup_object(offset: Offset, unique: Uuid, extension: &str) -> String {
-    format!("{BACKUP}/{:020}-{}.{extension}", offset.0, unique.simple())
+/// Returns whether an object in the backup's folder is the root of a copy.
+pub fn is_copy(object: &Path) -> bool {
+    object.extension() == Some(Kind::Copy.extension())
 }
 
 /// Prefix of all topics with that name.
@@ -85,11 +122,6 @@ pub fn manifests(prefix: &Path, name: &str, partition: TopicPartition) -> Path {
     partition_prefix(prefix, name, partition).join("manifest")
 }
 
-/// Folder of a partition's segments.
-pub fn segments(prefix: &Path, name: &str, partition: TopicPartition) -> Path {
-    partition_prefix(prefix, name, partition).join("segments")
-}
-
 /// Name of manifest `number` in `folder`.
 pub fn numbered(folder: &Path, number: u64) -> Path {
     folder.clone().join(format!("{number:020}.json"))
@@ -99,16 +131,6 @@ pub fn numbered(folder: &Path, number: u64) -> Path {
 pub fn number_of(object: &Path) -> Option<u64> {
     let digits = object.filename()?.strip_suffix(".json")?;
     (digits.len() == 20).then(|| digits.parse().ok()).flatten()
-}
-
-/// Name of a segment's object, relative to the partition.
-pub fn segment_object(base: Offset, unique: Uuid, kind: Kind) -> String {
-    format!(
-        "segments/{:020}-{}.{}",
-        base.0,
-        unique.simple(),
-        kind.text()
-    )
 }
 
 /// Full name of an object that a manifest names relative to its partition.
@@ -137,10 +159,16 @@ mod tests {
         );
         assert_eq!(number_of(&manifest), Some(42));
         assert_eq!(number_of(&Path::from("a/42.json")), None);
-        let object = segment_object(Offset(7), Uuid::from_u128(2), Kind::TimeIndex);
+        let name = Name {
+            base: Offset(5),
+            end: Offset(7),
+            id: Uuid::from_u128(2),
+        };
+        let object = name.object(SEGMENTS, Kind::Meta);
+        assert_eq!(Name::of(&Path::from(object.as_str())), Some(name));
         assert_eq!(
             object,
-            "segments/00000000000000000007-00000000000000000000000000000002.timeindex"
+            "segments/00000000000000000007-5-00000000000000000000000000000002.meta"
         );
         let partition = partition_prefix(&Path::default(), "t", id);
         assert_eq!(

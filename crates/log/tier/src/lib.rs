@@ -1,13 +1,13 @@
 //! Cold storage. Closed segments are uploaded to an object store, numbered manifests list them, and
-//! reads go through a bounded cache.
+//! reads go through a bounded cache in memory.
 //!
 //! ```text
 //! <prefix>/<topic>/<topic id>/topic/00000000000000000001.json               name, id, partitions, configs
-//! <prefix>/<topic>/<topic id>/<partition>/manifest/00000000000000000042.json   list of segments; the highest number is current
-//! <prefix>/<topic>/<topic id>/<partition>/segments/<base>-<unique>.log          the log in Kafka's format
-//!                                                  .index .timeindex .snapshot .epochs   Kafka's files for the segment
-//!                                                  .chunks                       boundaries and checksums for ranged reads
-//! <prefix>/<topic>/<topic id>/<partition>/backup/<offset>-<unique>.json .log    copies for checkpoints
+//! <prefix>/<topic>/<topic id>/<partition>/manifest/00000000000000000042.json   root of the tree; the highest number is current
+//! <prefix>/<topic>/<topic id>/<partition>/segments/<end>-<base>-<id>.log       the log in Kafka's format
+//!                                                                   .meta      its chunks, aborts and producer snapshot
+//!                                                                   .page      entries of older segments or pages
+//! <prefix>/<topic>/<topic id>/<partition>/backup/<end>-<base>-<id>.json .log .meta   copies for checkpoints
 //! <prefix>/millstream=cluster/checkpoints/00000000000000000007.json            metadata, and the copy of each partition
 //! <prefix>/millstream=cluster/deleted/<topic id>                               marks a deleted topic
 //! <prefix>/millstream=tables/                                                  written by the crate `lake`
@@ -17,19 +17,26 @@
 //! [`SegmentSource`] connects it to the leader.
 
 mod backup;
+mod blocks;
 mod checkpoint;
-mod chunks;
 mod commit;
 mod config;
 mod coverage;
+mod delete;
+mod deleted_topics;
+mod drop_local;
+mod entry;
 mod error;
 mod fetch;
 mod layout;
+mod loss;
 mod manifest;
+mod meta;
 mod offload;
 mod ownership;
 mod plan;
 mod read;
+mod read_ahead;
 mod recover;
 mod restore;
 mod retain;
@@ -40,20 +47,25 @@ mod tier;
 mod times;
 mod topic;
 mod transactions;
+mod tree;
+mod turn;
 mod upload;
+mod walk;
 
 pub use backup::{Cut, Garbage};
 pub use checkpoint::{Checkpoint, Newest, SavedPartition, UnsavedTopic};
 pub use config::Config;
+pub use entry::Entry;
 pub use error::Error;
-pub use manifest::{FORMAT, Manifest, Object, Segment, TopicDescription};
+pub use loss::Hole;
+pub use manifest::{FORMAT, Live, Manifest, Object, TopicDescription};
 pub use millstream_store::{Error as StoreError, Stats, TierStore};
 pub use offload::Offloaded;
-pub use read::TimestampMatch;
 pub use recover::RecoveredPartition;
-pub use retain::MaintenanceOutcome;
 pub use source::{LogSource, SegmentSource};
-pub use state::PartitionStatus;
+pub use state::{PartitionStatus, Work};
 pub use tables::KeptTable;
 pub use tier::Tier;
+pub use times::TimestampMatch;
 pub use transactions::OpenTransaction;
+pub use turn::MaintenanceOutcome;

@@ -1,8 +1,9 @@
-//! Stored manifests of partitions (segments with their objects and checksums) and of topics (name,
-//! partitions, options).
+//! Stored manifests of partitions and of topics. The manifest of a partition is a tree: each commit
+//! writes a new *root*, which names the newest segments and the pages with all older ones.
 
+use crate::entry::Entry;
 use crate::error::Error;
-use crate::layout::Kind;
+use crate::loss::Hole;
 use crate::transactions::OpenTransaction;
 use bytes::Bytes;
 use millstream_record::crc32c;
@@ -11,11 +12,12 @@ use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// Format of manifests and checkpoints; others are refused. It also stands for the rest of the
 /// bucket, including the metadata and internal topics in a backup.
-pub const FORMAT: u32 = 3;
+pub const FORMAT: u32 = 4;
 /// Start of a manifest whose first field is the CRC-32C of everything after the field's comma.
 const CRC_FIELD: &str = "{\"crc32c\": ";
 
@@ -28,46 +30,16 @@ pub struct Object {
     pub crc32c: u32,
 }
 
-/// A segment in the object store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Segment {
-    /// Unique id of the upload.
-    pub id: Uuid,
-    /// First offset.
-    pub base: Offset,
-    /// Offset after the last record. After a restore, the objects can have later records.
-    pub end: Offset,
-    /// Largest timestamp, -1 if no record has one.
-    pub max_timestamp: TimestampMs,
-    /// First offset and smallest timestamp of each part of the segment.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub min_timestamps: Vec<(Offset, TimestampMs)>,
-    /// Number of records.
-    pub records: u64,
-    /// Epoch of the leader that uploaded it.
-    pub leader_epoch: LeaderEpoch,
-    /// Time of the upload.
-    pub uploaded: TimestampMs,
-    /// Objects by type: `log`, `chunks`, `index`, `timeindex`, `txnindex`, `epochs`, `snapshot`.
-    /// Other types are further representations.
-    pub objects: BTreeMap<String, Object>,
+/// The segments above the log start and outside of holes. With this summary, the status and an idle
+/// turn read no page.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Live {
+    pub segments: usize,
+    pub bytes: u64,
+    pub oldest: Option<Entry>,
 }
 
-impl Segment {
-    /// Size of the log object.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.objects
-            .get(Kind::Log.text())
-            .map_or(0, |object| object.bytes)
-    }
-
-    pub(crate) fn object(&self, kind: Kind) -> Option<&Object> {
-        self.objects.get(kind.text())
-    }
-}
-
-/// Segments of a partition in the object store.
+/// Root of the tree of a partition's segments.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// Format version, see [`FORMAT`].
@@ -87,8 +59,14 @@ pub struct Manifest {
     pub log_start: Offset,
     /// Start offset of each leader epoch that the segments contain.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
-    /// Segments by base offset. They may overlap. Offsets between two segments have no records.
-    pub segments: Vec<Segment>,
+    /// Entries by offset, so higher levels come first. They never overlap, and offsets between two
+    /// of them have no records.
+    pub entries: Vec<Entry>,
+    pub live: Live,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub holes: Vec<Hole>,
+    /// No orphan has a name up to this offset.
+    pub swept_to: Offset,
     /// Offsets from the end of the last segment to this one have no records: an operator has
     /// accepted their loss.
     pub vacant_to: Offset,
@@ -110,7 +88,10 @@ impl Manifest {
             written: TimestampMs::NONE,
             log_start: Offset::ZERO,
             epochs: Vec::new(),
-            segments: Vec::new(),
+            entries: Vec::new(),
+            live: Live::default(),
+            holes: Vec::new(),
+            swept_to: Offset::ZERO,
             vacant_to: Offset::ZERO,
             open: Vec::new(),
         }
@@ -124,21 +105,21 @@ impl Manifest {
     /// Offset after the last record, or `None` without segments.
     #[must_use]
     pub fn end(&self) -> Option<Offset> {
-        self.segments.last().map(|segment| segment.end)
+        self.entries.last().map(|entry| entry.end)
     }
 
     /// First readable offset in the store, or `None` without segments.
     #[must_use]
     pub fn start(&self) -> Option<Offset> {
-        self.segments
+        self.entries
             .first()
-            .map(|segment| segment.base.max(self.log_start))
+            .map(|entry| entry.base.max(self.log_start))
     }
 
     /// Size of all log objects.
     #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.segments.iter().map(Segment::bytes).sum()
+    pub const fn bytes(&self) -> u64 {
+        self.live.bytes
     }
 
     /// Leader epoch of the record at `offset`.
@@ -164,42 +145,81 @@ impl Manifest {
     /// First part of `offsets` that is neither in the segments nor known to have no records.
     pub(crate) fn lacks(&self, offsets: &Range<Offset>) -> Option<Range<Offset>> {
         let start = offsets.start.max(self.log_start);
-        let lacking = match self.segments.first() {
+        let lacking = match self.entries.first() {
             Some(first) if start < first.base => start..first.base.min(offsets.end),
             _ => start.max(self.end().unwrap_or(start)).max(self.vacant_to)..offsets.end,
         };
         (!lacking.is_empty()).then_some(lacking)
     }
 
-    /// Index of the first segment that ends after `from`.
-    pub(crate) fn ordinal_of(&self, from: Offset) -> usize {
-        self.segments.partition_point(|segment| segment.end <= from)
+    /// Appends a segment.
+    pub fn push(&mut self, segment: Entry) {
+        // Another replica may still have had records whose loss was accepted.
+        self.end_holes_at(segment.base);
+        self.entries.push(segment);
+        self.live.segments += 1;
+        self.live.bytes += segment.bytes;
+        self.live.oldest.get_or_insert(segment);
+    }
+
+    /// Removes all segments.
+    pub fn clear(&mut self) {
+        self.entries.clear();
+        self.holes.clear();
+        self.live = Live::default();
+    }
+
+    pub(crate) fn is_in_hole(&self, entry: &Entry) -> bool {
+        let mut holes = self.holes.iter();
+        holes.any(|hole| hole.offsets.start <= entry.base && entry.end <= hole.offsets.end)
+    }
+
+    pub(crate) fn end_holes_at(&mut self, end: Offset) {
+        self.holes.retain_mut(|hole| {
+            hole.offsets.end = hole.offsets.end.min(end);
+            !hole.offsets.is_empty()
+        });
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        encode(self)
+        with_crc(serde_json::to_string(self))
     }
 
     pub(crate) fn decode(object: &str, content: &[u8]) -> Result<Self, Error> {
         let manifest: Self = decode(object, content)?;
-        let is_ordered = manifest
-            .segments
-            .windows(2)
-            .all(|pair| pair[0].base < pair[1].base && pair[0].end < pair[1].end);
-        let is_whole = manifest.segments.iter().all(|segment| {
-            segment.base < segment.end
-                && segment.object(Kind::Log).is_some()
-                && segment.object(Kind::Chunks).is_some()
-        });
-        if is_ordered && is_whole {
-            Ok(manifest)
-        } else {
-            Err(Error::corrupt(
-                object,
-                "its segments are out of order, or lack their log or chunk index",
-            ))
-        }
+        check_order(object, &manifest.entries)?;
+        Ok(manifest)
     }
+}
+
+/// Stored form of a page.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Page {
+    format: u32,
+    entries: Vec<Entry>,
+}
+
+impl Page {
+    pub fn encode(entries: &[Entry]) -> Bytes {
+        with_crc(serde_json::to_string(&Self {
+            format: FORMAT,
+            entries: entries.to_vec(),
+        }))
+    }
+
+    pub fn decode(object: &str, content: Bytes) -> Result<Arc<[Entry]>, Error> {
+        let page: Self = decode(object, &content)?;
+        check_order(object, &page.entries)?;
+        Ok(page.entries.into())
+    }
+}
+
+fn check_order(object: &str, entries: &[Entry]) -> Result<(), Error> {
+    let is_ordered = entries.is_sorted_by(|one, next| one.end <= next.base);
+    if is_ordered && entries.iter().all(|entry| entry.base < entry.end) {
+        return Ok(());
+    }
+    Err(Error::corrupt(object, "its entries are out of order"))
 }
 
 /// Description of a topic, sufficient to create it again from the bucket alone.
@@ -233,7 +253,11 @@ impl TopicManifest {
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    let json = serde_json::to_string_pretty(value).expect("manifests have text keys");
+    with_crc(serde_json::to_string_pretty(value))
+}
+
+fn with_crc(json: serde_json::Result<String>) -> Bytes {
+    let json = json.expect("manifests have text keys");
     let fields = json.strip_prefix('{').unwrap_or(&json);
     format!("{CRC_FIELD}{},{fields}", crc32c(&[fields.as_bytes()])).into()
 }
@@ -282,35 +306,20 @@ pub(crate) fn decode<T: serde::de::DeserializeOwned>(
 mod tests {
     use super::*;
 
-    fn segment(base: i64, end: i64) -> Segment {
-        let object = |kind: Kind| {
-            (
-                kind.text().to_owned(),
-                Object {
-                    name: kind.text().into(),
-                    bytes: 10,
-                    crc32c: 1,
-                },
-            )
-        };
-        Segment {
-            id: Uuid::from_u128(9),
+    fn segment(base: i64, end: i64) -> Entry {
+        Entry {
             base: Offset(base),
             end: Offset(end),
-            max_timestamp: TimestampMs(5),
-            min_timestamps: Vec::new(),
-            records: 1,
-            leader_epoch: LeaderEpoch(0),
-            uploaded: TimestampMs(6),
-            objects: [object(Kind::Log), object(Kind::Chunks)].into(),
+            aborts_from: Some(Offset(base)),
+            ..Entry::default()
         }
     }
 
-    fn manifest(segments: Vec<Segment>) -> Manifest {
+    fn manifest(entries: Vec<Entry>) -> Manifest {
         let id = TopicPartition::new(TopicId(Uuid::from_u128(1)), PartitionIndex(0));
         Manifest {
             number: 3,
-            segments,
+            entries,
             ..Manifest::empty("t", id)
         }
     }
@@ -370,15 +379,5 @@ mod tests {
             Manifest::decode("m", b"{").unwrap_err(),
             Error::Corrupt { .. }
         ));
-    }
-
-    #[test]
-    fn segments_are_found_with_and_without_overlap() {
-        let manifest = manifest(vec![segment(5, 10), segment(8, 20)]);
-        let places: Vec<usize> = [0, 5, 9, 10, 19, 20]
-            .into_iter()
-            .map(|from| manifest.ordinal_of(Offset(from)))
-            .collect();
-        assert_eq!(places, [0, 0, 0, 1, 1, 2]);
     }
 }

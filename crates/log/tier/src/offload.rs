@@ -1,14 +1,17 @@
 //! Upload of closed, stable segments, and their registration in a manifest.
 
-use crate::config::SEGMENTS_PER_COMMIT;
+use crate::config::{COMMIT_ATTEMPTS, SEGMENTS_PER_COMMIT};
+use crate::entry::Entry;
 use crate::error::Error;
-use crate::manifest::{Manifest, Segment};
+use crate::manifest::Manifest;
 use crate::plan;
 use crate::source::SegmentSource;
-use crate::state::Partition;
+use crate::state::Work;
 use crate::tier::Tier;
 use crate::transactions::TransactionChanges;
-use futures::{StreamExt, TryStreamExt};
+use crate::turn::Turn;
+use futures::StreamExt;
+use millstream_storage::ClosedSegment;
 use millstream_types::Offset;
 
 /// Result of an offload.
@@ -22,6 +25,8 @@ pub struct Offloaded {
     pub end: Option<Offset>,
 }
 
+type Uploaded = (Entry, TransactionChanges);
+
 impl Tier {
     /// Uploads every closed and stable segment that is not in the store yet, without waiting for
     /// the retry delay of earlier failures. Local copies stay. Topics with
@@ -31,99 +36,155 @@ impl Tier {
     /// Errors of the store and the disk; [`Error::Fenced`]; [`Error::Diverged`]; [`Error::Lost`].
     /// Segments that were uploaded before the error stay uploaded.
     pub async fn offload(&self, source: &dyn SegmentSource) -> Result<Offloaded, Error> {
-        let partition = self.0.register(&source.topic().name, source.partition());
-        let _writer = partition.writer.lock().await;
-        let outcome = self.upload_all(&partition, source).await;
-        self.0.record_outcome(&partition, &outcome);
-        outcome
-    }
-
-    /// The caller holds the partition's writer lock.
-    pub(crate) async fn upload_all(
-        &self,
-        partition: &Partition,
-        source: &dyn SegmentSource,
-    ) -> Result<Offloaded, Error> {
-        let shared = &self.0;
-        shared.lead(partition, source.leader_epoch()).await?;
-        let mut manifest = self.check_continues_store(partition, source).await?;
-        shared.describe(&source.topic()).await?;
-        let mut done = Offloaded::default();
-        // Later records wait for the next round, so that this one ends and retention runs.
+        let turn = self.turn(source);
+        let _writer = turn.partition.writer.lock().await;
+        // Later records wait, so that this call ends.
         let stable_end = source.stable_end();
-        while !source.config().remote_log_copy_disable {
-            let closed = source.closed_segments().await?;
-            let mut planned = plan::uploads(&closed, &manifest, (source.log_start(), stable_end));
-            shared.instruments.waiting(
-                &partition.topic,
-                planned.iter().map(|segment| segment.size).sum(),
-            );
-            planned.truncate(SEGMENTS_PER_COMMIT);
-            if planned.is_empty() {
-                break;
-            }
-            let mut copies = Vec::with_capacity(planned.len());
-            for closed in planned {
-                copies.push(shared.upload(partition, source, closed));
-            }
-            let uploaded: Vec<(Segment, TransactionChanges)> = futures::stream::iter(copies)
-                .buffered(shared.config.uploads_max.max(1))
-                .try_collect()
-                .await?;
-            done.segments += uploaded.len();
-            done.bytes += uploaded
-                .iter()
-                .map(|(segment, _)| segment.bytes())
-                .sum::<u64>();
-            // The manifest of another writer is checked before anything is added: it may have other
-            // records.
-            let checked = manifest.write_id;
-            let change = |now: &Manifest| {
-                with_segments(now, &uploaded, source).filter(|_| now.write_id == checked)
-            };
-            shared
-                .commit(partition, source.leader_epoch(), change)
-                .await?;
-            manifest = self.check_continues_store(partition, source).await?;
-        }
-        done.end = manifest.end();
-        if let Some(end) = done.end {
-            source.set_tiered_to(end);
-        }
-        Ok(done)
+        let all = async {
+            let mut done = Offloaded::default();
+            while turn.upload(stable_end, &mut done).await? {}
+            Ok(done)
+        };
+        turn.record(Work::Upload, all.await)
     }
 }
 
-/// Adds segments to the manifest. Returns `None` if it has all their records already.
-fn with_segments(
-    current: &Manifest,
-    uploaded: &[(Segment, TransactionChanges)],
-    source: &dyn SegmentSource,
-) -> Option<Manifest> {
-    let mut next = plan::started_at(current, source.log_start()).unwrap_or_else(|| current.clone());
-    for (segment, transactions) in uploaded {
-        match next.end() {
-            Some(end) if segment.end <= end => continue,
-            // Replicas roll at different offsets, so a segment of a new leader can contain whole
-            // earlier ones.
-            Some(_) => next.segments.retain(|earlier| earlier.base < segment.base),
-            // Only empty segments precede this one.
-            None => {
-                next.log_start = next.log_start.max(segment.base);
-                // Their markers may have been deleted before an upload.
-                next.open.clear();
+impl Turn<'_> {
+    /// Uploads the segments of one commit, and adds them to `done`. Returns whether more wait. The
+    /// caller holds the writer lock.
+    pub async fn upload(&self, stable_end: Offset, done: &mut Offloaded) -> Result<bool, Error> {
+        for _ in 0..COMMIT_ATTEMPTS {
+            match Box::pin(self.try_upload(stable_end, done)).await {
+                // The other writer's manifest is checked first: it may have other records.
+                Err(Error::Contended { .. }) => {}
+                outcome => return outcome,
             }
         }
-        next.segments.push(segment.clone());
-        next.open = transactions.apply(&next.open);
+        Err(Error::Contended {
+            partition: self.partition.name.clone(),
+        })
     }
-    let end = next.end()?;
-    let mut epochs = source.epochs();
-    epochs.truncate_end(end);
-    let known = epochs.iter().next().map(|(epoch, _)| epoch);
-    // The local log may have dropped epochs of segments that are no longer local.
-    next.epochs
-        .retain(|(epoch, _)| known.is_none_or(|known| *epoch < known));
-    next.epochs.extend(epochs.iter());
-    (next != *current).then_some(next)
+
+    async fn try_upload(&self, stable_end: Offset, done: &mut Offloaded) -> Result<bool, Error> {
+        let manifest = self.checked_manifest().await?;
+        self.report_end(&manifest, done);
+        self.shared.describe(&self.source.topic()).await?;
+        if self.source.config().remote_log_copy_disable {
+            return Ok(false);
+        }
+        let closed = self.source.closed_segments().await?;
+        let cold_end = manifest.end().unwrap_or(Offset::ZERO);
+        let log_start = self.source.log_start().max(manifest.log_start);
+        let planned = plan::uploads(&closed, cold_end.max(log_start)..stable_end);
+        let mut copies = Vec::new();
+        for closed in planned.iter().take(SEGMENTS_PER_COMMIT) {
+            // Replicas roll at different offsets, so the store may have the start of a segment.
+            copies.push(self.upload_segment(closed, closed.base.max(cold_end)));
+        }
+        let mut copies = futures::stream::iter(copies).buffered(self.shared.config.uploads_max);
+        let mut uploaded = Vec::new();
+        let mut outcome = Ok(planned.len() > SEGMENTS_PER_COMMIT);
+        while outcome.is_ok()
+            && let Some(copy) = copies.next().await
+        {
+            match copy {
+                Ok(segment) => uploaded.extend(segment),
+                Err(error) => outcome = Err(error),
+            }
+        }
+        drop(copies);
+        if !uploaded.is_empty() {
+            let next = self.with_segments(&manifest, &uploaded).await?;
+            self.report_end(&*self.commit(next).await?, done);
+            done.segments += uploaded.len();
+            done.bytes += uploaded.iter().map(|(one, _)| one.bytes).sum::<u64>();
+        }
+        outcome
+    }
+
+    fn report_end(&self, manifest: &Manifest, done: &mut Offloaded) {
+        done.end = manifest.end();
+        if let Some(end) = done.end {
+            self.source.set_tiered_to(end);
+        }
+    }
+
+    /// Uploads a segment from the offset `from`. After an error of the store it retries with new
+    /// object names. Returns `None` if no batch is left to upload.
+    async fn upload_segment(
+        &self,
+        closed: &ClosedSegment,
+        from: Offset,
+    ) -> Result<Option<Uploaded>, Error> {
+        let _permit = self.shared.upload_permit(closed.size).await;
+        let attempt = || self.try_upload_segment(closed, from);
+        match self.shared.with_retries(&self.partition, attempt).await {
+            // Retention does not wait for an upload.
+            Err(_) if closed.next <= self.source.log().log_start() => Ok(None),
+            outcome => outcome,
+        }
+    }
+
+    async fn try_upload_segment(
+        &self,
+        closed: &ClosedSegment,
+        from: Offset,
+    ) -> Result<Option<Uploaded>, Error> {
+        let shared = self.shared;
+        let log = self.source.log();
+        let mut uploader = shared.uploader(&self.partition, log, from..closed.next);
+        match shared.runtime.disk.read(&closed.producer_snapshot).await {
+            Ok(snapshot) => uploader.meta.snapshot = snapshot,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            Err(source) => {
+                return Err(Error::Disk {
+                    action: "read",
+                    path: closed.producer_snapshot.clone(),
+                    source,
+                });
+            }
+        }
+        let segment = uploader.upload().await?;
+        let bytes = uploader.entry.bytes;
+        // A read passes over a batch whose offset is damaged.
+        if from == closed.base && bytes != closed.size {
+            let size = usize::try_from(closed.size).unwrap_or_default();
+            let _ = log.check_near(from, size).await;
+            return Err(uploader.damaged());
+        }
+        shared.instruments.uploaded(&self.partition.topic, bytes);
+        Ok(segment.map(|segment| (segment, uploader.transactions)))
+    }
+
+    async fn with_segments(
+        &self,
+        current: &Manifest,
+        uploaded: &[Uploaded],
+    ) -> Result<Manifest, Error> {
+        let mut next = current.clone();
+        let log_start = self.source.log().log_start();
+        for (segment, transactions) in uploaded {
+            if next.end().is_none_or(|end| end <= log_start) {
+                if next.end() != Some(segment.base) {
+                    // Their markers may have been deleted before an upload.
+                    next.open.clear();
+                }
+                // Only deleted records and empty segments precede this one.
+                self.shared
+                    .start_at(&self.partition, &mut next, segment.base)
+                    .await?;
+            }
+            next.push(*segment);
+            next.open = transactions.apply(&next.open);
+        }
+        let mut epochs = self.source.epochs();
+        epochs.truncate_end(next.end().unwrap_or(log_start));
+        let known = epochs.iter().next().map(|(epoch, _)| epoch);
+        // The local log may have dropped epochs of segments that are no longer local.
+        next.epochs
+            .retain(|(epoch, _)| known.is_none_or(|known| *epoch < known));
+        next.epochs.extend(epochs.iter());
+        self.shared.fold(&self.partition, &mut next).await?;
+        Ok(next)
+    }
 }

@@ -28,6 +28,8 @@ pub(crate) struct Ownership {
     owner: OnceLock<BucketOwner>,
     /// End of the lease, by the clock's `elapsed`.
     permitted_until: Mutex<Duration>,
+    /// Held by the write that renews the lease.
+    renewal: tokio::sync::Mutex<()>,
     /// Newest checkpoint at the last check that found this cluster to be the owner.
     own: Mutex<Option<ObjectMeta>>,
 }
@@ -38,6 +40,7 @@ impl Ownership {
             clock,
             owner: OnceLock::new(),
             permitted_until: Mutex::default(),
+            renewal: tokio::sync::Mutex::default(),
             own: Mutex::default(),
         }
     }
@@ -80,11 +83,17 @@ impl Tier {
 impl Guard for Ownership {
     /// Refuses to change `object` if another cluster owns the prefix.
     async fn permit(&self, store: &CountingStore, object: &Path) -> Result<(), StoreError> {
-        let is_permitted = self.owner.get().is_none()
-            || TAKEOVER.try_with(|_| ()).is_ok()
-            || self.clock.elapsed() < *self.permitted_until.lock();
-        if is_permitted {
+        let has_lease = || self.clock.elapsed() < *self.permitted_until.lock();
+        if self.owner.get().is_none() || TAKEOVER.try_with(|_| ()).is_ok() || has_lease() {
             return Ok(());
+        }
+        let renewal = self.renewal.try_lock();
+        if renewal.is_err() {
+            // If that renewal fails, the writes check in parallel, and not one timeout after another.
+            drop(self.renewal.lock().await);
+            if has_lease() {
+                return Ok(());
+            }
         }
         let refusal = match self.is_owner(store).await {
             Ok(None | Some(true)) => return Ok(()),

@@ -1,27 +1,18 @@
-//! Pure decisions: segments to upload, local copies to drop, segments to delete from the store.
+//! Pure decisions: segments to upload, local copies to drop, records that have expired.
 
-use crate::manifest::Manifest;
+use crate::entry::Entry;
 use millstream_storage::ClosedSegment;
 use millstream_types::{Offset, TimestampMs, TopicConfig};
+use std::ops::Range;
 
 /// Value of `local.retention.*` that means "same as `retention.*`".
 const AS_RETENTION: i64 = -2;
+const NO_LIMIT: i64 = -1;
 
-/// Segments to upload now, oldest first: closed, stable, above the log start and adjacent to the
-/// data in the store.
-pub fn uploads<'a>(
-    closed: &'a [ClosedSegment],
-    manifest: &Manifest,
-    (log_start, stable_end): (Offset, Offset),
-) -> Vec<&'a ClosedSegment> {
-    // Data below the log start is about to be deleted, so new segments need not be adjacent to it.
-    let cold_end = manifest.end().unwrap_or(Offset::ZERO).max(log_start);
-    let wanted = closed
-        .iter()
-        .skip_while(|segment| segment.next <= cold_end || segment.size == 0);
-    wanted
-        .take_while(|segment| segment.next <= stable_end && segment.size > 0)
-        .collect()
+/// Segments to upload, oldest first: those with batches whose last offset is within `offsets`.
+pub fn uploads(closed: &[ClosedSegment], offsets: Range<Offset>) -> Vec<&ClosedSegment> {
+    let is_wanted = |one: &&ClosedSegment| one.size > 0 && offsets.contains(&(one.next + -1));
+    closed.iter().filter(is_wanted).collect()
 }
 
 /// End of the last segment that is in the store and past local retention. Local copies below it can
@@ -33,95 +24,105 @@ pub fn local_end(
     (config, now): (&TopicConfig, TimestampMs),
 ) -> Option<Offset> {
     let or_retention = |local: i64, all: i64| if local == AS_RETENTION { all } else { local };
-    let limits = Limits {
+    let mut expiry = Expiry {
         ms: or_retention(config.local_retention_ms, config.retention_ms),
         bytes: or_retention(config.local_retention_bytes, config.retention_bytes),
+        ..Expiry::of_log(config, now)
     };
+    expiry.set_size(local_bytes);
     let segments = closed.iter().take_while(|segment| segment.next <= cold_end);
-    limits.end_beyond_limits(
-        segments.map(|segment| (segment.next, segment.size, segment.max_timestamp)),
-        local_bytes,
-        now,
-    )
+    expiry.take_all(segments.map(Span::from));
+    (expiry.end > Offset::ZERO).then_some(expiry.end)
 }
 
-/// New log start after retention, or `None` if nothing expires. `local_only` is the number of bytes
-/// that are only on local disk.
-pub fn remote_start(
-    manifest: &Manifest,
-    local_only: u64,
-    (config, now): (&TopicConfig, TimestampMs),
-) -> Option<Offset> {
-    if !config.delete {
-        return None;
+/// Records that expire together.
+#[derive(Clone, Copy)]
+pub struct Span {
+    pub end: Offset,
+    pub bytes: u64,
+    /// Time from which their age counts, or -1.
+    pub time: TimestampMs,
+}
+
+impl From<&ClosedSegment> for Span {
+    fn from(segment: &ClosedSegment) -> Self {
+        Self {
+            end: segment.next,
+            bytes: segment.size,
+            time: segment.max_timestamp,
+        }
     }
-    let limits = Limits {
-        ms: config.retention_ms,
-        bytes: config.retention_bytes,
-    };
-    let segments = manifest.segments.iter().map(|segment| {
-        // As on the local disk, records without timestamps expire by the time of their write.
-        let is_undated = segment.max_timestamp.0 < 0 && segment.records > 0;
-        let time = if is_undated {
-            segment.uploaded
-        } else {
-            segment.max_timestamp
-        };
-        (segment.end, segment.bytes(), time)
-    });
-    limits.end_beyond_limits(segments, manifest.bytes().saturating_add(local_only), now)
 }
 
-/// Manifest without the segments below `start`. Returns `None` if nothing changes.
-pub fn started_at(manifest: &Manifest, start: Offset) -> Option<Manifest> {
-    let mut next = manifest.clone();
-    next.log_start = next.log_start.max(start);
-    next.segments.retain(|segment| segment.end > next.log_start);
-    (next.log_start != manifest.log_start || next.segments.len() != manifest.segments.len())
-        .then_some(next)
+impl From<&Entry> for Span {
+    fn from(entry: &Entry) -> Self {
+        Self {
+            end: entry.end,
+            bytes: entry.bytes,
+            time: entry.retention_time(),
+        }
+    }
 }
 
-/// Bytes of closed local segments that are not in the store.
-pub fn local_only(closed: &[ClosedSegment], cold_end: Offset, local_bytes: u64) -> u64 {
-    let cold: u64 = closed
-        .iter()
-        .filter(|segment| segment.next <= cold_end)
-        .map(|segment| segment.size)
-        .sum();
-    local_bytes.saturating_sub(cold)
-}
-
-/// Limits of age and size; -1 means no limit.
-struct Limits {
+/// Applies limits of age and size to the spans of a log, oldest first.
+#[derive(Clone)]
+pub struct Expiry {
     ms: i64,
     bytes: i64,
+    now: TimestampMs,
+    /// Bytes by which the remaining spans exceed the limit.
+    excess: u64,
+    /// End of the expired records.
+    pub end: Offset,
 }
 
-impl Limits {
-    /// End of the last segment that exceeds a limit. `segments` are (end, bytes, largest
-    /// timestamp), oldest first. One without a timestamp, such as one with only placeholders,
-    /// goes with the next one.
-    fn end_beyond_limits(
-        &self,
-        segments: impl Iterator<Item = (Offset, u64, TimestampMs)>,
-        total: u64,
-        now: TimestampMs,
-    ) -> Option<Offset> {
-        let mut excess = u64::try_from(self.bytes).map_or(0, |limit| total.saturating_sub(limit));
-        let mut end = None;
-        for (segment_end, bytes, max_timestamp) in segments {
-            let is_old = self.ms >= 0
-                && max_timestamp.0 >= 0
-                && now.0.saturating_sub(max_timestamp.0) > self.ms;
-            let is_excess = bytes > 0 && excess >= bytes;
-            if is_old || is_excess {
-                end = Some(segment_end);
-            } else if max_timestamp.0 >= 0 || self.ms < 0 {
+impl Expiry {
+    pub fn of_log(config: &TopicConfig, now: TimestampMs) -> Self {
+        let limit = |value| if config.delete { value } else { NO_LIMIT };
+        Self {
+            ms: limit(config.retention_ms),
+            bytes: limit(config.retention_bytes),
+            now,
+            excess: 0,
+            end: Offset::ZERO,
+        }
+    }
+
+    pub const fn limits_size(&self) -> bool {
+        self.bytes >= 0
+    }
+
+    /// Sets the size of the whole log.
+    pub fn set_size(&mut self, total: u64) {
+        self.excess = u64::try_from(self.bytes).map_or(0, |limit| total.saturating_sub(limit));
+    }
+
+    pub const fn is_old(&self, span: Span) -> bool {
+        self.ms >= 0 && span.time.0 >= 0 && self.now.0.saturating_sub(span.time.0) > self.ms
+    }
+
+    pub const fn is_excess(&self, span: Span) -> bool {
+        span.bytes > 0 && self.excess >= span.bytes
+    }
+
+    /// Returns false if the span stays, and with it all later ones. A span without a time, such as
+    /// one with only placeholders, goes with the next one.
+    pub const fn take(&mut self, span: Span) -> bool {
+        if self.is_old(span) || self.is_excess(span) {
+            self.end = span.end;
+        } else if span.bytes > 0 && (span.time.0 >= 0 || self.ms < 0) {
+            return false;
+        }
+        self.excess = self.excess.saturating_sub(span.bytes);
+        true
+    }
+
+    pub fn take_all(&mut self, spans: impl Iterator<Item = Span>) {
+        for span in spans {
+            if !self.take(span) {
                 break;
             }
-            excess = excess.saturating_sub(bytes);
         }
-        end
     }
 }
 

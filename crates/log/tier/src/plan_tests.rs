@@ -1,11 +1,7 @@
 //! Table tests of the decisions.
 
 use super::*;
-use crate::layout::Kind;
-use crate::manifest::{Object, Segment};
-use millstream_types::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 use std::path::PathBuf;
-use uuid::Uuid;
 
 /// A local segment of 100 bytes whose largest timestamp equals its end offset.
 fn local(base: i64, next: i64) -> ClosedSegment {
@@ -22,31 +18,25 @@ fn local(base: i64, next: i64) -> ClosedSegment {
     }
 }
 
-fn manifest(segments: &[(i64, i64)]) -> Manifest {
-    let segment = |&(base, end): &(i64, i64)| Segment {
-        id: Uuid::nil(),
-        base: Offset(base),
+/// The same three segments in the store.
+fn cold() -> [Entry; 3] {
+    [10, 20, 30].map(|end| Entry {
         end: Offset(end),
+        bytes: 100,
         max_timestamp: TimestampMs(end),
-        min_timestamps: Vec::new(),
-        records: 1,
-        leader_epoch: LeaderEpoch(0),
-        uploaded: TimestampMs(0),
-        objects: [(
-            Kind::Log.text().to_owned(),
-            Object {
-                name: String::new(),
-                bytes: 100,
-                crc32c: 0,
-            },
-        )]
-        .into(),
-    };
-    let id = TopicPartition::new(TopicId::ZERO, PartitionIndex(0));
-    Manifest {
-        segments: segments.iter().map(segment).collect(),
-        ..Manifest::empty("t", id)
-    }
+        ..Entry::default()
+    })
+}
+
+fn remote_start(
+    cold: &[Entry],
+    local_only: u64,
+    (config, now): (&TopicConfig, TimestampMs),
+) -> Option<Offset> {
+    let mut expiry = Expiry::of_log(config, now);
+    expiry.set_size(300 + local_only);
+    expiry.take_all(cold.iter().map(Span::from));
+    (expiry.end > Offset::ZERO).then_some(expiry.end)
 }
 
 fn config(options: &[(&str, &str)]) -> TopicConfig {
@@ -62,25 +52,16 @@ fn config(options: &[(&str, &str)]) -> TopicConfig {
 #[test]
 fn only_new_stable_segments_are_uploaded() {
     let closed = [local(0, 10), local(10, 20), local(20, 30)];
-    let planned = |cold: &[(i64, i64)], log_start: i64, stable_end: i64| -> Vec<i64> {
-        uploads(
-            &closed,
-            &manifest(cold),
-            (Offset(log_start), Offset(stable_end)),
-        )
-        .iter()
-        .map(|segment| segment.base.0)
-        .collect()
+    let planned = |from: i64, stable_end: i64| -> Vec<i64> {
+        let planned = uploads(&closed, Offset(from)..Offset(stable_end));
+        planned.iter().map(|segment| segment.base.0).collect()
     };
-    assert_eq!(planned(&[], 0, 30), [0, 10, 20]);
-    assert_eq!(planned(&[], 0, 29), [0, 10]);
-    assert_eq!(planned(&[(0, 10)], 0, 30), [10, 20]);
-    assert_eq!(planned(&[(0, 30)], 0, 30), [] as [i64; 0]);
-    // Another leader closed its segments at other offsets: the overlapping one is uploaded.
-    assert_eq!(planned(&[(0, 15)], 0, 30), [10, 20]);
-    // Records below the log start were deleted: their segment is not uploaded.
-    assert_eq!(planned(&[(0, 10)], 20, 30), [20]);
-    assert_eq!(planned(&[], 5, 30), [0, 10, 20]);
+    assert_eq!(planned(0, 30), [0, 10, 20]);
+    assert_eq!(planned(0, 29), [0, 10]);
+    assert_eq!(planned(10, 30), [10, 20]);
+    assert_eq!(planned(30, 30), [] as [i64; 0]);
+    // Another leader closed its segments at other offsets, or the log starts within a segment.
+    assert_eq!(planned(19, 30), [10, 20]);
 }
 
 #[test]
@@ -136,7 +117,7 @@ fn local_retention_drops_only_uploaded_segments() {
 
 #[test]
 fn remote_retention_counts_the_whole_log() {
-    let cold = manifest(&[(0, 10), (10, 20), (20, 30)]);
+    let cold = cold();
     let start = |options: &[(&str, &str)], local_only: u64, now: i64| {
         remote_start(&cold, local_only, (&config(options), TimestampMs(now))).map(|start| start.0)
     };
@@ -159,33 +140,13 @@ fn remote_retention_counts_the_whole_log() {
 }
 
 #[test]
-fn a_start_within_a_segment_keeps_it() {
-    let cold = manifest(&[(0, 10), (10, 20)]);
-    assert_eq!(started_at(&cold, Offset(0)), None);
-    let within = started_at(&cold, Offset(15)).unwrap();
-    assert_eq!(
-        (within.start(), within.segments.len()),
-        (Some(Offset(15)), 1)
-    );
-    let past = started_at(&cold, Offset(20)).unwrap();
-    assert_eq!((past.start(), past.log_start), (None, Offset(20)));
-}
-
-#[test]
-fn local_only_bytes_exclude_uploaded_segments() {
-    let closed = [local(0, 10), local(10, 20)];
-    assert_eq!(local_only(&closed, Offset(10), 250), 150);
-    assert_eq!(local_only(&closed, Offset(0), 250), 250);
-}
-
-#[test]
 fn a_segment_without_timestamps_does_not_stop_retention() {
     let config = config(&[("retention.ms", "100")]);
     let mut closed = [local(0, 10), local(10, 20), local(20, 30)];
     closed[1].max_timestamp = TimestampMs::NONE;
-    let mut cold = manifest(&[(0, 10), (10, 20), (20, 30)]);
-    cold.segments[1].max_timestamp = TimestampMs::NONE;
-    cold.segments[1].uploaded = TimestampMs(50);
+    let mut cold = cold();
+    cold[1].max_timestamp = TimestampMs::NONE;
+    cold[1].uploaded = TimestampMs(50);
     for (now, records, local_to, remote_to) in [
         (125, 0, 10, 10),
         (131, 0, 30, 30),
@@ -193,7 +154,7 @@ fn a_segment_without_timestamps_does_not_stop_retention() {
         (151, 1, 30, 30),
     ] {
         let at = (&config, TimestampMs(now));
-        cold.segments[1].records = records;
+        cold[1].is_undated = records > 0;
         assert_eq!(
             local_end(&closed, Offset(30), 300, at),
             Some(Offset(local_to))

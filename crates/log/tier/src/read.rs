@@ -1,94 +1,46 @@
-//! Reads below the local log start: batches from an offset, and the first record for a timestamp.
+//! Reads below the local log start: batches from an offset, and their aborted transactions.
 
-use crate::StoreError;
-use crate::chunks::ChunkIndex;
+use crate::entry::Entry;
 use crate::error::Error;
-use crate::layout::Kind;
-use crate::manifest::{Manifest, Segment};
-use crate::state::Partition;
-use crate::tier::Tier;
-use bytes::{Bytes, BytesMut};
-use futures::future::{join, join_all};
+use crate::manifest::Manifest;
+use crate::meta::{Chunk, chunks_from};
+use crate::state::{Partition, Work};
+use crate::tier::{Shared, Tier};
+use crate::walk::{ALL, Walk};
+use bytes::Bytes;
 use millstream_record::{Batch, split};
-use millstream_storage::{AbortedTxn, decode_txn_index};
-use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use millstream_storage::AbortedTxn;
+use millstream_types::{ErrorKind, Offset, TopicPartition};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Further small segments that one read fetches in parallel.
-const SEGMENTS_AHEAD_MAX: usize = 15;
-
-/// Result of a search by timestamp.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TimestampMatch {
-    pub offset: Offset,
-    pub timestamp: TimestampMs,
-    pub leader_epoch: LeaderEpoch,
-}
-
 impl Tier {
     /// Reads whole batches, at most `max_bytes` but at least one. The first one contains `from` or
-    /// is the next after it. Returns `None` if the store has nothing at or after `from`. One call
-    /// transfers at most `Config::read_bytes_max` bytes plus the chunk index.
+    /// is the next after it. Returns `None` if the store has nothing at or after `from`.
     ///
     /// # Errors
-    /// `Unavailable` if the store does not respond; [`Error::Corrupt`] and [`crate::StoreError::Missing`] name
-    /// the object.
+    /// `Unavailable` if the store does not respond; [`Error::Unreadable`] names the object and its
+    /// offsets.
     pub async fn read(
         &self,
         partition: TopicPartition,
         from: Offset,
         max_bytes: usize,
     ) -> Result<Option<Bytes>, Error> {
-        let partition = self
-            .0
-            .partition(partition)
-            .ok_or(Error::Unregistered { partition })?;
-        let manifest = self.0.manifest(&partition).await?;
-        let outcome = match self
-            .read_with_manifest((&partition, &manifest), from, max_bytes)
-            .await
-        {
-            Err(missing @ Error::Store(StoreError::Missing { .. })) => {
-                let newer = self
-                    .reload_after_missing((&partition, &manifest), missing)
-                    .await?;
-                self.read_with_manifest((&partition, &newer), from, max_bytes)
-                    .await
+        let read = |reader: Reader| async move {
+            let read = reader.read(from, max_bytes).await?;
+            if read.bytes == 0 {
+                reader.partition.was_read(&(from..ALL.end));
+            } else {
+                reader.partition.was_read(&(from..read.next));
+                reader.read_ahead(from..read.next, read.bytes);
             }
-            outcome => outcome,
+            Ok(read.join())
         };
-        outcome.inspect_err(|_| self.0.instruments.fetch_failed(&partition.topic))
+        self.reading(partition, read).await
     }
 
-    async fn read_with_manifest(
-        &self,
-        (partition, manifest): (&Partition, &Manifest),
-        from: Offset,
-        max_bytes: usize,
-    ) -> Result<Option<Bytes>, Error> {
-        let from = from.max(manifest.log_start);
-        let max_bytes = max_bytes.min(self.0.config.read_bytes_max);
-        for ordinal in manifest.ordinal_of(from)..manifest.segments.len() {
-            let first =
-                self.read_segment((partition, &manifest.segments[ordinal]), from, max_bytes);
-            // A quiet topic has many small segments, and each would cost a round trip.
-            let mut ahead = Vec::new();
-            for segment in self.segments_ahead(manifest, ordinal, max_bytes) {
-                ahead.push(self.read_segment((partition, segment), from, max_bytes));
-            }
-            let (first, ahead) = join(first, join_all(ahead)).await;
-            if let Some(first) = first? {
-                // The read that starts at a failed segment reports its error.
-                let ahead = ahead.into_iter().map_while(|read| read.ok().flatten());
-                return Ok(join_consecutive(first, ahead));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Returns the aborted transactions with records in `offsets` whose markers are in the store. A
-    /// transaction can appear twice, because segments may overlap.
+    /// Returns the aborted transactions with records in `offsets` whose markers are in the store.
     ///
     /// # Errors
     /// See [`Tier::read`].
@@ -97,310 +49,206 @@ impl Tier {
         partition: TopicPartition,
         offsets: Range<Offset>,
     ) -> Result<Vec<AbortedTxn>, Error> {
-        let partition = self
-            .0
-            .partition(partition)
-            .ok_or(Error::Unregistered { partition })?;
-        let manifest = self.0.manifest(&partition).await?;
-        let later = &manifest.segments[manifest.ordinal_of(offsets.start)..];
-        let mut found = Vec::new();
-        for segment in later
-            .iter()
-            .filter(|segment| segment.object(Kind::TxnIndex).is_some())
-        {
-            let (object, content) = self
-                .0
-                .read_object(&partition, segment, Kind::TxnIndex)
-                .await?;
-            let (mut entries, is_whole) = decode_txn_index(content);
-            if !is_whole {
-                return Err(Error::corrupt(&object.name, "its entries are malformed"));
-            }
-            entries.retain(|entry| entry.last_offset < segment.end);
-            let is_settled = entries.iter().any(|entry| entry.last_stable >= offsets.end);
-            found.extend(
-                entries
-                    .iter()
-                    .filter(|txn| {
-                        txn.last_offset >= offsets.start && txn.first_offset < offsets.end
-                    })
-                    .copied(),
-            );
-            if is_settled {
-                break;
-            }
-        }
-        Ok(found)
+        self.reading(partition, |reader| reader.aborted(offsets.clone()))
+            .await
     }
 
-    /// Reloads the manifest after a missing object. Returns the original error if the manifest is
-    /// unchanged.
-    async fn reload_after_missing(
-        &self,
-        (partition, known): (&Partition, &Manifest),
-        missing: Error,
-    ) -> Result<Arc<Manifest>, Error> {
-        let found = self.0.reload(partition).await?;
-        if known.number == found.number {
-            Err(missing)
-        } else {
-            Ok(found)
-        }
-    }
-
-    async fn read_segment(
-        &self,
-        (partition, segment): (&Partition, &Segment),
-        from: Offset,
-        max_bytes: usize,
-    ) -> Result<Option<Bytes>, Error> {
-        let index = self.0.index(partition, segment).await?;
-        let remaining_bytes = max_bytes.min(self.0.config.read_bytes_max);
-        let mut out = ReadBuffer {
-            parts: Vec::new(),
-            bytes: 0,
-            remaining_bytes,
-        };
-        for ordinal in index.ordinal_of(from)..index.chunks().len() {
-            // Leave a chunk that may not fit for the next read, which starts there.
-            if !out.parts.is_empty()
-                && index.chunks()[ordinal].len as usize > out.remaining_bytes - out.bytes
-            {
-                break;
-            }
-            let run = self.prefetch_range(segment, &index, ordinal, remaining_bytes);
-            let chunk = self.0.chunk((partition, segment), &index, run).await?;
-            if !out
-                .take(&chunk, from..segment.end)
-                .map_err(|problem| Error::corrupt(&partition.name, problem))?
-            {
-                break;
-            }
-        }
-        Ok(out.join())
-    }
-
-    /// Returns the segments that fit into a read after the whole one at `ordinal`. Their number
-    /// grows with those that were read before, so that a short read fetches little in vain.
-    fn segments_ahead<'a>(
-        &self,
-        manifest: &'a Manifest,
-        ordinal: usize,
-        max_bytes: usize,
-    ) -> &'a [Segment] {
-        let (before, rest) = manifest.segments.split_at(ordinal);
-        let before = before.iter().rev().take(2 * SEGMENTS_AHEAD_MAX);
-        let read_before = before
-            .take_while(|segment| self.is_cached(segment, 0))
-            .count();
-        let mut bytes = 0;
-        let fitting = rest.iter().take(1 + read_before / 2).take_while(|segment| {
-            bytes += segment.bytes();
-            bytes <= max_bytes as u64
-        });
-        &rest[1..fitting.count().max(1)]
-    }
-
-    /// Chunks to fetch together with the one at `ordinal`: as many as the caller can take, and for
-    /// a sequential reader half as many as it has read.
-    fn prefetch_range(
-        &self,
-        segment: &Segment,
-        index: &ChunkIndex,
-        ordinal: usize,
-        remaining_bytes: usize,
-    ) -> Range<usize> {
-        let config = &self.0.config;
-        let before = (0..ordinal)
-            .rev()
-            .take(2 * config.read_bytes_max / config.chunk_bytes);
-        let read_before = before
-            .take_while(|ordinal| self.is_cached(segment, *ordinal))
-            .count();
-        chunk_range(
-            index,
-            ordinal,
-            remaining_bytes.max(read_before * config.chunk_bytes / 2),
-        )
-    }
-
-    fn is_cached(&self, segment: &Segment, ordinal: usize) -> bool {
-        self.0.cache.contains(&millstream_store::Key {
-            object: segment.id,
-            ordinal,
-        })
-    }
-
-    /// Finds the first cold record at or after the log start with a timestamp of at least `time`.
+    /// Returns all segments of a manifest, which reads all its pages.
     ///
     /// # Errors
     /// See [`Tier::read`].
-    pub async fn offset_for_time(
+    pub async fn segments(&self, manifest: &Manifest) -> Result<Vec<Entry>, Error> {
+        let partition = Partition::new(&manifest.topic, manifest.id());
+        self.0.walk(&partition, manifest, ALL).segments().await
+    }
+
+    /// Runs a read, and records its failure. If an object is missing, it runs again on a newer
+    /// manifest, because retention may have deleted the object.
+    pub(crate) async fn reading<T, F: Future<Output = Result<T, Error>>>(
         &self,
-        partition: TopicPartition,
-        time: TimestampMs,
-    ) -> Result<Option<TimestampMatch>, Error> {
-        let partition = self
-            .0
-            .partition(partition)
-            .ok_or(Error::Unregistered { partition })?;
-        let manifest = self.0.manifest(&partition).await?;
-        match self.find_with_manifest((&partition, &manifest), time).await {
-            Err(missing @ Error::Store(StoreError::Missing { .. })) => {
-                let newer = self
-                    .reload_after_missing((&partition, &manifest), missing)
-                    .await?;
-                self.find_with_manifest((&partition, &newer), time).await
+        id: TopicPartition,
+        read: impl Fn(Reader) -> F,
+    ) -> Result<T, Error> {
+        let partition = self.0.registered(id)?;
+        let attempts = async {
+            let known = self.0.manifest(&partition).await?;
+            let error = match read(self.reader(&partition, &known)).await {
+                Err(error) if error.kind() == ErrorKind::Corrupt => error,
+                outcome => return outcome,
+            };
+            let newest = self.0.reload(&partition).await?;
+            if newest.number == known.number {
+                return Err(error);
             }
-            outcome => outcome,
+            read(self.reader(&partition, &newest)).await
+        };
+        let outcome = Box::pin(attempts).await;
+        outcome.inspect_err(|error| self.0.read_failed(&partition, error))
+    }
+
+    /// Repeats a failed read, so that its failure ends with the cause even if no reader returns.
+    pub(crate) async fn repeat_failed_read(&self, partition: &Partition) {
+        let now = self.0.runtime.clock.elapsed();
+        let Some(offsets) = partition.unread() else {
+            return;
+        };
+        if !partition.is_due(Work::Read, now) {
+            return;
+        }
+        if !offsets.is_empty() {
+            // The read records its own outcome.
+            let _ = self.read(partition.id, offsets.start, 1).await;
+        } else if let Err(error) = self.0.reload(partition).await {
+            self.0.read_failed(partition, &error);
         }
     }
 
-    async fn find_with_manifest(
-        &self,
-        (partition, manifest): (&Partition, &Manifest),
-        time: TimestampMs,
-    ) -> Result<Option<TimestampMatch>, Error> {
-        for segment in manifest
-            .segments
-            .iter()
-            .filter(|segment| segment.max_timestamp >= time && segment.end > manifest.log_start)
+    pub(crate) fn reader(&self, partition: &Arc<Partition>, manifest: &Arc<Manifest>) -> Reader {
+        Reader {
+            shared: self.0.clone(),
+            partition: partition.clone(),
+            manifest: manifest.clone(),
+        }
+    }
+}
+
+/// The records of one manifest.
+#[derive(Clone)]
+pub(crate) struct Reader {
+    pub shared: Arc<Shared>,
+    pub partition: Arc<Partition>,
+    pub manifest: Arc<Manifest>,
+}
+
+impl Reader {
+    pub fn walk_from(&self, from: Offset) -> Walk<'_> {
+        self.shared
+            .walk(&self.partition, &self.manifest, from..ALL.end)
+    }
+
+    pub async fn chunks(&self, segment: &Entry) -> Result<Vec<Chunk>, Error> {
+        self.shared.chunks(&self.partition, segment).await
+    }
+
+    /// Returns the batches of the first of `chunks`, which are the rest of the segment.
+    pub async fn batches(&self, segment: &Entry, chunks: &[Chunk]) -> Result<Vec<Batch>, Error> {
+        let chunk = self.shared.chunk((&self.partition, segment), chunks, 0);
+        let mut batches = self.split(chunk.await?)?;
+        batches.retain(|batch| batch.base_offset() < segment.end);
+        Ok(batches)
+    }
+
+    pub fn split(&self, bytes: Bytes) -> Result<Vec<Batch>, Error> {
+        split(bytes).map_err(|error| Error::corrupt(&self.partition.name, error.to_string()))
+    }
+
+    pub async fn read(&self, from: Offset, max_bytes: usize) -> Result<ReadBuffer, Error> {
+        let mut out = ReadBuffer {
+            parts: Vec::new(),
+            bytes: 0,
+            bytes_max: max_bytes.min(self.shared.config.read_bytes_max),
+            next: from.max(self.manifest.log_start),
+        };
+        let mut walk = self.walk_from(from);
+        while out.bytes == 0
+            && let Some(segment) = walk.next_segment().await?
         {
-            let found = self
-                .find_in((partition, segment), manifest.log_start, time)
-                .await?;
-            if let Some((offset, timestamp)) = found {
-                let leader_epoch = manifest.epoch_at(offset).unwrap_or(LeaderEpoch::NONE);
-                return Ok(Some(TimestampMatch {
-                    offset,
-                    timestamp,
-                    leader_epoch,
-                }));
+            self.read_segment(&segment, &mut out).await?;
+        }
+        // A quiet topic has many small segments, and each would cost its consumer a round trip.
+        while let Some(segment) = walk.pop()
+            && segment.base == out.next
+            && segment.bytes <= out.room()
+            && self.shared.blocks.lock().peek(segment.id, 0).is_some()
+        {
+            if self.read_segment(&segment, &mut out).await.is_err() {
+                break;
             }
         }
-        Ok(None)
+        Ok(out)
     }
 
-    async fn find_in(
-        &self,
-        (partition, segment): (&Partition, &Segment),
-        start: Offset,
-        time: TimestampMs,
-    ) -> Result<Option<(Offset, TimestampMs)>, Error> {
-        let index = self.0.index(partition, segment).await?;
-        for (ordinal, _) in index
-            .chunks()
-            .iter()
-            .enumerate()
-            .filter(|(_, chunk)| chunk.max_timestamp >= time)
+    async fn read_segment(&self, segment: &Entry, out: &mut ReadBuffer) -> Result<(), Error> {
+        let chunks = self.chunks(segment).await?;
+        let mut rest = chunks_from(&chunks, out.next);
+        // A chunk that may not fit is left for the next read, which starts there.
+        while let Some(next) = rest.first()
+            && (out.bytes == 0 || u64::from(next.len) <= out.room())
         {
             let chunk = self
-                .0
-                .chunk((partition, segment), &index, ordinal..ordinal + 1)
-                .await?;
-            let found = first_at(chunk, start, time)
-                .map_err(|error| Error::corrupt(&partition.name, error.to_string()))?;
-            if found.is_some() {
-                return Ok(found.filter(|(offset, _)| *offset < segment.end));
+                .shared
+                .chunk((&self.partition, segment), rest, out.room());
+            let chunk = match chunk.await {
+                // The read that starts at the failed chunk reports its error.
+                Err(_) if out.bytes > 0 => break,
+                chunk => chunk?,
+            };
+            if !out.take(&chunk, &self.split(chunk.clone())?, segment) {
+                break;
             }
+            rest = &rest[1..];
         }
-        Ok(None)
+        Ok(())
     }
-}
 
-/// Joins the batches of segments as long as their offsets have no gap and no overlap.
-fn join_consecutive(first: Bytes, ahead: impl Iterator<Item = Bytes>) -> Option<Bytes> {
-    let mut parts = vec![first];
-    for part in ahead {
-        let batches = |part: &Bytes| split(part.clone()).unwrap_or_default();
-        let end = batches(parts.last()?).last().map(Batch::next_offset);
-        if end != batches(&part).first().map(Batch::base_offset) {
-            break;
+    async fn aborted(self, offsets: Range<Offset>) -> Result<Vec<AbortedTxn>, Error> {
+        let has_records =
+            |txn: &AbortedTxn| txn.last_offset >= offsets.start && txn.first_offset < offsets.end;
+        let mut found = Vec::new();
+        for hole in &self.manifest.holes {
+            found.extend(hole.aborted().filter(has_records));
         }
-        parts.push(part);
+        let mut walk = self.walk_from(offsets.start);
+        let aborts = |entry: &Entry| entry.aborts_from.is_some_and(|first| first < offsets.end);
+        while let Some(segment) = walk.find(aborts).await? {
+            let meta = self.shared.meta(&self.partition, &segment).await?;
+            let all = meta.aborted.iter().copied();
+            found.extend(all.filter(|txn| txn.last_offset < segment.end && has_records(txn)));
+        }
+        Ok(found)
     }
-    let bytes = parts.iter().map(Bytes::len).sum();
-    ReadBuffer {
-        parts,
-        bytes,
-        remaining_bytes: 0,
-    }
-    .join()
-}
-
-/// Range of chunks from `ordinal` with at most `most` bytes, at least one.
-fn chunk_range(index: &ChunkIndex, ordinal: usize, most: usize) -> Range<usize> {
-    let mut bytes = 0;
-    let fits = index.chunks()[ordinal..].iter().take_while(|chunk| {
-        bytes += chunk.len as usize;
-        bytes <= most
-    });
-    ordinal..ordinal + fits.count().max(1)
-}
-
-/// First record at or after `start` and `time` in a chunk.
-fn first_at(
-    chunk: Bytes,
-    start: Offset,
-    time: TimestampMs,
-) -> Result<Option<(Offset, TimestampMs)>, millstream_record::Error> {
-    let batches = split(chunk)?;
-    let mut late = batches
-        .iter()
-        .filter(|batch| batch.max_timestamp() >= time && batch.next_offset() > start);
-    Ok(late.find_map(|batch| batch.find_by_timestamp(start, time)))
 }
 
 /// Collected batches of a read.
-struct ReadBuffer {
+pub(crate) struct ReadBuffer {
     parts: Vec<Bytes>,
     bytes: usize,
-    remaining_bytes: usize,
+    bytes_max: usize,
+    /// Offset at which the read continues.
+    pub next: Offset,
 }
 
 impl ReadBuffer {
-    /// Adds the batches of a chunk that have records in `offsets`. Returns false when
-    /// the limit is reached.
-    fn take(&mut self, chunk: &Bytes, offsets: Range<Offset>) -> Result<bool, String> {
-        let from = offsets.start;
-        let batches = split(chunk.clone()).map_err(|error| error.to_string())?;
-        let skipped: usize = batches
-            .iter()
-            .take_while(|batch| batch.next_offset() <= from)
-            .map(Batch::size)
-            .sum();
-        let mut end = skipped;
-        for batch in batches.iter().filter(|batch| batch.next_offset() > from) {
-            let has_one = self.bytes > 0;
-            let is_full = has_one && self.bytes + batch.size() > self.remaining_bytes;
-            if is_full || batch.base_offset() >= offsets.end {
-                self.push(chunk.slice(skipped..end));
-                return Ok(false);
+    pub fn join(mut self) -> Option<Bytes> {
+        match self.parts.len() {
+            0 | 1 => self.parts.pop(),
+            _ => Some(self.parts.concat().into()),
+        }
+    }
+
+    const fn room(&self) -> u64 {
+        self.bytes_max.saturating_sub(self.bytes) as u64
+    }
+
+    /// Adds the next batches from a chunk. Returns false if it has left some.
+    fn take(&mut self, chunk: &Bytes, batches: &[Batch], segment: &Entry) -> bool {
+        let skipped = batches.partition_point(|batch| batch.next_offset() <= self.next);
+        let start: usize = batches[..skipped].iter().map(Batch::size).sum();
+        let mut end = start;
+        for batch in &batches[skipped..] {
+            // The caller checks only the gap before the first batch for lost records.
+            let is_joinable = self.next > segment.base || batch.base_offset() == self.next;
+            let fits = self.bytes == 0 || (is_joinable && batch.size() as u64 <= self.room());
+            if !fits || batch.base_offset() >= segment.end {
+                break;
             }
             self.bytes += batch.size();
+            self.next = batch.next_offset();
             end += batch.size();
         }
-        self.push(chunk.slice(skipped..end));
-        Ok(self.bytes < self.remaining_bytes)
-    }
-
-    fn push(&mut self, part: Bytes) {
-        if !part.is_empty() {
-            self.parts.push(part);
+        if end > start {
+            self.parts.push(chunk.slice(start..end));
         }
-    }
-
-    fn join(mut self) -> Option<Bytes> {
-        match self.parts.as_mut_slice() {
-            [] => None,
-            [only] => Some(std::mem::take(only)),
-            several => {
-                let mut whole = BytesMut::with_capacity(self.bytes);
-                several
-                    .iter()
-                    .for_each(|part| whole.extend_from_slice(part));
-                Some(whole.freeze())
-            }
-        }
+        end == chunk.len()
     }
 }

@@ -1,10 +1,10 @@
 //! Recovery of topics from the object store alone.
 
 use crate::error::Error;
-use crate::layout::{self, Kind};
+use crate::layout;
 use crate::manifest::{Manifest, TopicDescription, TopicManifest};
 use crate::state::Partition;
-use crate::tier::Tier;
+use crate::tier::{Shared, Tier};
 use bytes::Bytes;
 use millstream_storage::Epochs;
 use millstream_types::{Offset, TopicId, TopicPartition};
@@ -22,11 +22,22 @@ pub struct RecoveredPartition {
     pub epochs: Epochs,
     /// Producer state at `end` for `Log::write_producer_snapshot(end, ..)`, if the store has it.
     pub producer_snapshot: Option<Bytes>,
-    /// Aborted transactions: the `.txnindex` files by base offset, for
-    /// `Log::restore_aborted(base, ..)`.
-    pub aborted: Vec<(Offset, Bytes)>,
     /// Manifest that the other fields come from.
     pub manifest: Arc<Manifest>,
+}
+
+impl RecoveredPartition {
+    fn new(manifest: Arc<Manifest>, end: Offset, producer_snapshot: Option<Bytes>) -> Self {
+        let mut epochs = manifest.leader_epochs();
+        epochs.truncate_end(end);
+        Self {
+            log_start: manifest.start().unwrap_or(end),
+            end,
+            epochs,
+            producer_snapshot,
+            manifest,
+        }
+    }
 }
 
 impl Tier {
@@ -90,7 +101,16 @@ impl Tier {
     ) -> Result<RecoveredPartition, Error> {
         let partition = self.0.register(topic, partition);
         let manifest = self.0.reload(&partition).await?;
-        self.recover_partition(&partition, manifest).await
+        let end = manifest.end().unwrap_or(manifest.log_start);
+        let snapshot = self
+            .0
+            .last_snapshot(&partition, &manifest, end + -1..end)
+            .await?;
+        Ok(RecoveredPartition::new(
+            manifest,
+            end,
+            snapshot.map(|(_, content)| content),
+        ))
     }
 
     /// Reads the state after the last segment that ends within `offsets` and has a producer
@@ -105,53 +125,12 @@ impl Tier {
         offsets: Range<Offset>,
     ) -> Result<Option<RecoveredPartition>, Error> {
         let partition = self.0.register(topic, partition);
-        let mut manifest = Arc::unwrap_or_clone(self.0.reload(&partition).await?);
-        let last = manifest.segments.iter().rposition(|segment| {
-            offsets.contains(&(segment.end + -1)) && segment.object(Kind::Snapshot).is_some()
-        });
-        let Some(last) = last.filter(|_| manifest.lacks(&offsets).is_none()) else {
+        let manifest = self.0.reload(&partition).await?;
+        if manifest.lacks(&offsets).is_some() {
             return Ok(None);
-        };
-        manifest.segments.truncate(last + 1);
-        self.recover_partition(&partition, Arc::new(manifest))
-            .await
-            .map(Some)
-    }
-
-    async fn recover_partition(
-        &self,
-        partition: &Partition,
-        manifest: Arc<Manifest>,
-    ) -> Result<RecoveredPartition, Error> {
-        let end = manifest
-            .end()
-            .unwrap_or(manifest.log_start)
-            .max(manifest.log_start);
-        let producer_snapshot = self.0.last_snapshot(partition, &manifest).await?;
-        let mut aborted = Vec::new();
-        for segment in manifest
-            .segments
-            .iter()
-            .filter(|segment| segment.object(Kind::TxnIndex).is_some())
-        {
-            aborted.push((
-                segment.base,
-                self.0
-                    .read_object(partition, segment, Kind::TxnIndex)
-                    .await?
-                    .1,
-            ));
         }
-        let epochs = manifest.leader_epochs();
-        let log_start = manifest.start().unwrap_or(end);
-        Ok(RecoveredPartition {
-            log_start,
-            end,
-            epochs,
-            producer_snapshot,
-            aborted,
-            manifest,
-        })
+        let snapshot = self.0.last_snapshot(&partition, &manifest, offsets).await?;
+        Ok(snapshot.map(|(end, content)| RecoveredPartition::new(manifest, end, Some(content))))
     }
 
     /// Names of all topics in the store.
@@ -170,5 +149,28 @@ impl Tier {
             })
             .filter(|name| !name.starts_with(layout::RESERVED))
             .collect())
+    }
+}
+
+impl Shared {
+    /// Returns the last producer snapshot that follows one of `offsets`, with its offset.
+    pub(crate) async fn last_snapshot(
+        &self,
+        partition: &Partition,
+        manifest: &Manifest,
+        offsets: Range<Offset>,
+    ) -> Result<Option<(Offset, Bytes)>, Error> {
+        let mut walk = self.walk(partition, manifest, offsets.clone());
+        while let Some(entry) = walk.pop_max(|entry| entry.has_snapshot)
+            && entry.has_snapshot
+        {
+            if entry.is_page() {
+                walk.open(&entry).await?;
+            } else if entry.end <= offsets.end {
+                let meta = self.meta(partition, &entry).await?;
+                return Ok(Some((entry.end, meta.snapshot.clone())));
+            }
+        }
+        Ok(None)
     }
 }

@@ -1,16 +1,16 @@
 //! Manifests for the partitions of a restore. In such a manifest, `vacant_to` is the end of the
 //! restored log.
 
-use crate::StoreError;
 use crate::checkpoint::Checkpoint;
+use crate::config::COMMIT_ATTEMPTS;
+use crate::entry::Entry;
 use crate::error::Error;
-use crate::layout::{self, Kind};
-use crate::manifest::{Manifest, Segment};
+use crate::layout::Kind;
+use crate::manifest::Manifest;
 use crate::ownership::taking_over;
 use crate::state::Partition;
 use crate::tier::{Shared, Tier};
 use crate::transactions::OpenTransaction;
-use bytes::Bytes;
 use millstream_record::{Batch, split};
 use millstream_runtime::Backoff;
 use millstream_types::{LeaderEpoch, Offset, TopicPartition};
@@ -70,7 +70,10 @@ impl Tier {
             Some(saved) => Manifest {
                 leader_epoch: saved.cut.leader_epoch,
                 open: saved.cut.open.clone(),
-                ..self.0.copy(&partition, &saved.manifest).await?
+                ..self
+                    .0
+                    .copy(&self.0.object_path(&partition, &saved.manifest.name))
+                    .await?
             },
             None => Manifest::empty(topic, id),
         };
@@ -86,14 +89,9 @@ impl Tier {
     /// # Errors
     /// Errors of the store; [`crate::StoreError::Missing`] and [`Error::Corrupt`] for the first bad object.
     pub async fn check_objects(&self, manifest: &Manifest) -> Result<(), Error> {
-        if manifest.segments.is_empty() {
-            return Ok(());
-        }
-        let prefix = self.0.store.store.prefix();
-        let folder = layout::partition_prefix(prefix, &manifest.topic, manifest.id());
-        let listed = self.0.store.list(&folder).await?;
         let partition = Partition::new(&manifest.topic, manifest.id());
-        self.0.check_objects(&partition, manifest, &listed)
+        let mut absent = self.0.absent(&partition, manifest).await?.into_iter();
+        absent.next().map_or(Ok(()), |(_, error)| Err(error))
     }
 
     /// Makes `manifest` the current one of its partition, which fences the leaders of the old
@@ -107,10 +105,29 @@ impl Tier {
         epoch: LeaderEpoch,
     ) -> Result<(), Error> {
         let partition = Partition::new(&manifest.topic, manifest.id());
-        // A repeated restore must not undo the uploads of this cluster.
-        let change = |now: &Manifest| (now.leader_epoch < epoch).then(|| manifest.clone());
-        let commit = self.0.commit(&partition, epoch, change);
-        taking_over(commit).await.map(drop)
+        let mut next = manifest.clone();
+        // The old cluster's later uploads become orphans.
+        next.swept_to = Offset::ZERO;
+        let replace = async {
+            for _ in 0..COMMIT_ATTEMPTS {
+                let current = self.0.manifest(&partition).await?;
+                // A repeated restore must not undo the uploads of this cluster.
+                if current.leader_epoch == epoch {
+                    return Ok(());
+                }
+                while self.0.fold(&partition, &mut next).await? {}
+                next.number = current.number;
+                next.leader_epoch = current.leader_epoch;
+                match self.0.commit(&partition, epoch, next.clone()).await {
+                    Err(Error::Contended { .. }) => {}
+                    committed => return committed.map(drop),
+                }
+            }
+            Err(Error::Contended {
+                partition: partition.name.clone(),
+            })
+        };
+        taking_over(replace).await
     }
 
     /// Lets this node read a restored partition. A rehearsal keeps the manifest on the local disk.
@@ -145,11 +162,18 @@ impl Tier {
     pub async fn download(
         &self,
         manifest: &Manifest,
-        segment: &Segment,
+        segment: &Entry,
     ) -> Result<Vec<Batch>, Error> {
         let partition = Partition::new(&manifest.topic, manifest.id());
-        let (object, content) = self.0.read_object(&partition, segment, Kind::Log).await?;
-        split(content).map_err(|error| Error::corrupt(&object.name, error.to_string()))
+        let decode = |object: &str, content| {
+            split(content).map_err(|error| Error::corrupt(object, error.to_string()))
+        };
+        let read = self.0.read_object(&partition, segment, Kind::Log, decode);
+        read.await.map_err(|error| match error {
+            // Its advice is for topics with remote storage.
+            Error::Unreadable { cause, .. } => *cause,
+            error => error,
+        })
     }
 
     /// Refuses all writes to the store from now on.
@@ -183,21 +207,6 @@ impl Shared {
         }
     }
 
-    /// Returns the producer snapshot of the last segment, if it has one.
-    pub(crate) async fn last_snapshot(
-        &self,
-        partition: &Partition,
-        manifest: &Manifest,
-    ) -> Result<Option<Bytes>, Error> {
-        match manifest.segments.last() {
-            Some(last) if last.object(Kind::Snapshot).is_some() => {
-                let (_, content) = self.read_object(partition, last, Kind::Snapshot).await?;
-                Ok(Some(content))
-            }
-            _ => Ok(None),
-        }
-    }
-
     async fn retry_for<T, F: Future<Output = Result<T, Error>>>(
         &self,
         limit: Duration,
@@ -208,7 +217,7 @@ impl Shared {
         let mut first_failure = None;
         loop {
             let error = match attempt().await {
-                Err(error @ Error::Store(StoreError::Request { .. })) => error,
+                Err(error) if error.is_failed_request() => error,
                 outcome => return outcome,
             };
             let now = clock.elapsed();
@@ -229,11 +238,14 @@ impl Shared {
         partition: &Partition,
         mut remote: Manifest,
     ) -> Result<Manifest, Error> {
+        let end = remote.end().unwrap_or(Offset::ZERO);
         // The producer snapshot also has the transactions that began before the first upload.
-        if let Some(snapshot) = self.last_snapshot(partition, &remote).await? {
+        if let Some((_, snapshot)) = self
+            .last_snapshot(partition, &remote, end + -1..end)
+            .await?
+        {
             remote.open = OpenTransaction::in_snapshot(&partition.name, &snapshot)?;
         }
-        let end = remote.end().unwrap_or(Offset::ZERO);
         remote.vacant_to = end.max(remote.log_start).max(remote.vacant_to);
         Ok(remote)
     }

@@ -1,377 +1,154 @@
-//! Periodic maintenance of one partition: upload, retention in the store, local retention,
-//! unreferenced objects.
+//! Retention of a tiered log. It only moves the log start, also over records that were never
+//! uploaded, so it frees the disk while the store is down. A later turn deletes the objects.
 
-use crate::backup::is_copy;
 use crate::error::Error;
-use crate::layout;
-use crate::manifest::{Manifest, Segment};
-use crate::offload::Offloaded;
-use crate::plan;
+use crate::manifest::Manifest;
+use crate::plan::{Expiry, Span};
 use crate::source::SegmentSource;
-use crate::state::Partition;
-use crate::tier::{Shared, Tier};
-use millstream_storage::{Cleanup, Removal};
-use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition};
-use object_store::path::Path;
-use std::collections::BTreeSet;
+use crate::tier::Tier;
+use crate::turn::Turn;
+use crate::walk::ALL;
+use millstream_storage::{Cleanup, ClosedSegment, Hold, Removal};
+use millstream_types::{Offset, TimestampMs};
 use std::time::Duration;
-use tokio::sync::OnceCell;
-use uuid::Uuid;
 
-/// Result of one maintenance round.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct MaintenanceOutcome {
-    pub offloaded: Offloaded,
-    /// Number of dropped local segments.
-    pub dropped_local: usize,
-    /// Number of segments deleted from the store.
-    pub deleted_remote: usize,
-}
+/// Longest wait for pages of the manifest.
+const PAGES_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl Tier {
-    /// Reads the manifest of a partition that this node has begun to lead, so that readers need not
-    /// wait for the next maintenance round. Does nothing later in the same leader epoch.
+    /// Applies `retention.ms` and `retention.bytes` to a led partition. It does not wait for a turn
+    /// in progress.
     ///
     /// # Errors
-    /// See [`Tier::load`].
-    pub async fn lead(
-        &self,
-        topic: &str,
-        id: TopicPartition,
-        epoch: LeaderEpoch,
-    ) -> Result<(), Error> {
-        let partition = self.0.register(topic, id);
-        if partition.is_loaded_in(epoch) {
+    /// Errors of the disk.
+    pub async fn retain(&self, source: &dyn SegmentSource) -> Result<(), Error> {
+        let turn = self.turn(source);
+        let Ok(_retention) = turn.partition.retention.try_lock() else {
             return Ok(());
-        }
-        let _writer = partition.writer.lock().await;
-        self.0.lead(&partition, epoch).await
-    }
-
-    /// Runs one maintenance round: uploads segments, applies `retention.*` and `local.retention.*`,
-    /// and occasionally deletes unreferenced objects. After a failure it does nothing until the
-    /// retry delay is over. Call it every few seconds for each led partition whose topic has
-    /// `remote.storage.enable`.
-    ///
-    /// # Errors
-    /// See [`Tier::offload`].
-    pub async fn maintain(&self, source: &dyn SegmentSource) -> Result<MaintenanceOutcome, Error> {
-        let partition = self.0.register(&source.topic().name, source.partition());
-        if !partition.is_due(self.0.runtime.clock.elapsed()) {
-            return Ok(MaintenanceOutcome::default());
-        }
-        let _writer = partition.writer.lock().await;
-        let summary = async {
-            let offloaded = self.upload_all(&partition, source).await?;
-            self.0.round(&partition, source, offloaded).await
         };
-        let outcome = summary.await;
-        self.0.record_outcome(&partition, &outcome);
-        outcome
-    }
-
-    /// Drops every local segment that is in the store, regardless of local retention. Returns the
-    /// number of freed bytes.
-    ///
-    /// # Errors
-    /// Errors of the disk and the store; [`crate::StoreError::Missing`] if a copy is not in the store any more.
-    pub async fn drop_local(&self, source: &dyn SegmentSource) -> Result<u64, Error> {
-        let partition = self.0.register(&source.topic().name, source.partition());
-        let _writer = partition.writer.lock().await;
-        self.0.lead(&partition, source.leader_epoch()).await?;
-        let Some(end) = self.0.manifest(&partition).await?.end() else {
-            return Ok(0);
-        };
-        let before = source.local_bytes();
-        let gone: u64 = source
-            .closed_segments()
-            .await?
-            .iter()
-            .filter(|segment| segment.next <= end)
-            .map(|segment| segment.size)
-            .sum();
-        if gone == 0 || !source.still_leads().await {
-            return Ok(0);
-        }
-        self.check_continues_store(&partition, source).await?;
-        self.0.drop_verified(&partition, source, end).await?;
-        Ok(before.saturating_sub(source.local_bytes()))
-    }
-
-    /// Deletes objects of a partition that no manifest references and that are older than `age`. A
-    /// crash between upload and manifest leaves such objects. Returns their number.
-    ///
-    /// # Errors
-    /// Errors of the store.
-    pub async fn sweep(&self, source: &dyn SegmentSource, age: Duration) -> Result<usize, Error> {
-        let partition = self.0.register(&source.topic().name, source.partition());
-        let _writer = partition.writer.lock().await;
-        self.0.sweep(&partition, source, age).await
-    }
-
-    /// Deletes all objects of a deleted topic but those of a [`crate::KeptTable`]. Its own manifests
-    /// go first, so that an interrupted deletion leaves nothing that looks like a topic. Returns the
-    /// number of objects. Call it again after an error.
-    ///
-    /// # Errors
-    /// Errors of the store.
-    pub async fn delete_topic(&self, name: &str, id: TopicId) -> Result<usize, Error> {
-        self.forget_topic(id);
-        let prefix = self.0.store.store.prefix();
-        let purged = match self.keeps_table(name, id).await? {
-            true => 0,
-            false => self.purge_table(name, id).await?,
-        };
-        let topic = layout::topic_prefix(prefix, name, id);
-        let mut folders = self.0.store.folders(&topic).await?;
-        folders.retain(|folder| *folder != layout::topic_manifests(prefix, name, id));
-        Ok(purged + self.delete_folders(&folders, &BTreeSet::new()).await?)
-    }
-
-    /// Like [`Tier::delete_topic`], but keeps all objects if a checkpoint may have the topic.
-    ///
-    /// # Errors
-    /// Errors of the store.
-    pub async fn delete_unless_saved(&self, name: &str, id: TopicId) -> Result<usize, Error> {
-        self.forget_topic(id);
-        let folder = layout::topic_prefix(self.0.store.store.prefix(), name, id);
-        let listed = self.0.store.list(&folder).await?;
-        if listed.iter().any(|object| is_copy(&object.location)) {
-            return self.keeps_table(name, id).await.map(|_| 0);
-        }
-        self.delete_topic(name, id).await
-    }
-
-    /// Like [`Tier::delete_topic`], for the leader of one partition. The topic's own manifests go
-    /// with its first partition. With `keeps_copies`, the copies for checkpoints stay, and so do
-    /// the segments that they name.
-    ///
-    /// # Errors
-    /// Errors of the store.
-    pub async fn delete_partition(
-        &self,
-        name: &str,
-        id: TopicPartition,
-        keeps_copies: bool,
-    ) -> Result<usize, Error> {
-        let partition = self.0.register(name, id);
-        let _pins = partition.pins.lock().await;
-        let pinned = match keeps_copies {
-            true => self.0.pinned(&partition).await?,
-            false => BTreeSet::new(),
-        };
-        // A copy that waits for the lock must not take over the deleted segments.
-        partition.begin_epoch(LeaderEpoch::NONE, Manifest::empty(name, id));
-        self.0.topics.lock().remove(&id.topic);
-        self.forget(id);
-        let prefix = self.0.store.store.prefix();
-        let mut folders = Vec::new();
-        if id.partition.0 == 0 && !self.has_table(name, id.topic).await? {
-            folders.push(layout::topic_manifests(prefix, name, id.topic));
-        }
-        folders.push(layout::manifests(prefix, name, id));
-        folders.push(match keeps_copies {
-            true => layout::segments(prefix, name, id),
-            false => layout::partition_prefix(prefix, name, id),
-        });
-        self.delete_folders(&folders, &pinned).await
-    }
-
-    fn forget_topic(&self, id: TopicId) {
-        self.0.topics.lock().remove(&id);
-        let mut partitions = self.0.partitions.lock();
-        partitions.retain(|partition, _| partition.topic != id);
-    }
-
-    pub(crate) async fn delete_folders(
-        &self,
-        folders: &[Path],
-        except: &BTreeSet<Path>,
-    ) -> Result<usize, Error> {
-        let mut deleted = 0;
-        for folder in folders {
-            for object in self.0.store.list(folder).await? {
-                if except.contains(&object.location) {
-                    continue;
-                }
-                self.0.store.abort_noted(&object.location).await?;
-                self.0.store.delete(&object.location).await?;
-                deleted += 1;
-            }
-        }
-        Ok(deleted)
-    }
-}
-
-/// Answer of [`SegmentSource::still_leads`] in one round. It costs a call to a majority, so only a
-/// deletion asks for it.
-#[derive(Default)]
-struct Leadership(OnceCell<bool>);
-
-impl Leadership {
-    async fn confirm(&self, source: &dyn SegmentSource) -> bool {
-        *self.0.get_or_init(|| source.still_leads()).await
-    }
-}
-
-impl Shared {
-    async fn round(
-        &self,
-        partition: &Partition,
-        source: &dyn SegmentSource,
-        offloaded: Offloaded,
-    ) -> Result<MaintenanceOutcome, Error> {
-        let mut summary = MaintenanceOutcome {
-            offloaded,
-            ..MaintenanceOutcome::default()
-        };
-        let leadership = Leadership::default();
-        summary.deleted_remote = self.retain_remote(partition, source, &leadership).await?;
-        summary.dropped_local = self.retain_local(partition, source, &leadership).await?;
-        if partition.take_sweep(self.runtime.clock.elapsed(), self.config.sweep_interval) {
-            self.sweep(partition, source, self.config.garbage_age)
-                .await?;
-        }
-        Ok(summary)
-    }
-
-    async fn retain_local(
-        &self,
-        partition: &Partition,
-        source: &dyn SegmentSource,
-        leadership: &Leadership,
-    ) -> Result<usize, Error> {
-        let Some(cold_end) = self.manifest(partition).await?.end() else {
-            return Ok(0);
-        };
-        let closed = source.closed_segments().await?;
-        let now = self.retention_time();
-        match plan::local_end(
-            &closed,
-            cold_end,
-            source.local_bytes(),
-            (&source.config(), now),
-        ) {
-            Some(end) if leadership.confirm(source).await => {
-                self.drop_verified(partition, source, end).await
-            }
-            _ => Ok(0),
-        }
-    }
-
-    /// Updates the log start offset, then the manifest, and then deletes objects, so a reader can
-    /// hit a missing object only briefly.
-    async fn retain_remote(
-        &self,
-        partition: &Partition,
-        source: &dyn SegmentSource,
-        leadership: &Leadership,
-    ) -> Result<usize, Error> {
-        let manifest = self.manifest(partition).await?;
-        let closed = source.closed_segments().await?;
-        let local_only = plan::local_only(
-            &closed,
-            manifest.end().unwrap_or(Offset::ZERO),
-            source.local_bytes(),
-        );
-        let start_at = |now| {
-            let start = plan::remote_start(&manifest, local_only, (&source.config(), now));
-            start.unwrap_or_default().max(source.log_start())
-        };
+        let stable_end = source.stable_end();
+        let mut closed = source.closed_segments().await?;
+        closed.retain(|segment| segment.next <= stable_end);
+        let now = self.0.runtime.clock.trusted_now();
         // No record is old at the time zero, so only the size counts.
-        let forced = start_at(TimestampMs(0));
-        let now = self.runtime.clock.trusted_now();
+        let (forced, _) = turn.expired_to(&closed, TimestampMs(0)).await;
+        let (due, is_exact) = turn
+            .expired_to(&closed, now.unwrap_or(TimestampMs(0)))
+            .await;
+        // A hold would begin again if its records did not look due for a while after a restart.
+        let is_above = |hold: &Hold| stable_end < hold.end && hold.end <= source.log_end();
+        let is_starting = source.log().holds(Cleanup::Retention).iter().any(is_above);
         let removal = Removal {
             cleanup: Cleanup::Retention,
-            due: now.map_or(forced, start_at),
-            now,
+            due: due.max(forced),
+            now: now.filter(|_| is_exact && !is_starting),
             forced,
         };
-        let expired = Some(source.release(removal).await).filter(|at| *at > source.log_start());
-        let is_due = expired.is_some() || plan::started_at(&manifest, source.log_start()).is_some();
-        if manifest.segments.is_empty() || !is_due || !leadership.confirm(source).await {
-            return Ok(0);
-        }
-        if let Some(start) = expired {
+        let start = source.release(removal).await;
+        if start > source.log_start() && turn.still_leads().await {
             source.start_at(start).await?;
         }
-        let start = source.log_start();
-        let next = self
-            .commit(partition, source.leader_epoch(), |current| {
-                plan::started_at(current, start)
-            })
-            .await?;
-        let gone: Vec<&Segment> = manifest
-            .segments
-            .iter()
-            .filter(|old| next.segments.iter().all(|kept| kept.id != old.id))
-            .collect();
-        if !gone.is_empty() {
-            let _pins = partition.pins.lock().await;
-            let mut needed = self.pinned(partition).await?;
-            needed.extend(self.paths(partition, &next));
-            let before = self.paths(partition, &manifest);
-            for object in before.difference(&needed) {
-                self.store.delete(object).await?;
+        Ok(())
+    }
+}
+
+impl Turn<'_> {
+    /// Returns the end of the records that have expired at `now`, and false if the manifest might
+    /// show more of them.
+    async fn expired_to(&self, closed: &[ClosedSegment], now: TimestampMs) -> (Offset, bool) {
+        let log = self.source.log();
+        let config = self.source.config();
+        let local_start = log.local_start();
+        let start = log.log_start();
+        let is_local = start >= local_start;
+        // Cold records only add to the size, but they can be younger than the local ones.
+        let local_now = if is_local { now } else { TimestampMs(0) };
+        let mut local = Expiry::of_log(&config, local_now);
+        local.set_size(log.size());
+        local.take_all(waiting(closed, local_start));
+        let verified = self.verified_manifest();
+        // A manifest that may be that of another log says nothing about local records.
+        let cold_end = verified.as_ref().and_then(|manifest| manifest.end());
+        let border = cold_end.unwrap_or(local_start).max(local_start);
+        let manifest = verified.or_else(|| self.partition.manifest());
+        let Some(manifest) = manifest.filter(|one| one.lacks(&(start..border)).is_none()) else {
+            return (start.max(local.end), is_local);
+        };
+        let mut all = Expiry::of_log(&config, now);
+        let takes_all = tokio::select! {
+            biased;
+            taken = self.take_cold(&manifest, border, &mut all) => {
+                taken.inspect_err(|error| self.shared.read_failed(&self.partition, error)).ok()
             }
+            () = self.shared.runtime.clock.sleep(PAGES_WAIT_MAX) => None,
+        };
+        if takes_all == Some(true) {
+            all.take_all(waiting(closed, border));
         }
-        let ids: Vec<Uuid> = gone.iter().map(|segment| segment.id).collect();
-        self.forget(&ids).await;
-        Ok(gone.len())
+        (start.max(local.end).max(all.end), takes_all.is_some())
     }
 
-    /// Returns the present, or a time at which nothing is old if the clock is not trusted.
-    fn retention_time(&self) -> TimestampMs {
-        self.runtime.clock.trusted_now().unwrap_or(TimestampMs(0))
-    }
-
-    async fn forget(&self, segments: &[Uuid]) {
-        if !segments.is_empty() {
-            self.indexes.lock().remove_where(|id| segments.contains(id));
-            self.cache.forget(segments).await;
-        }
-    }
-
-    async fn sweep(
+    /// Offers the segments below `border` to `expiry`. Returns whether it has taken all.
+    async fn take_cold(
         &self,
-        partition: &Partition,
-        source: &dyn SegmentSource,
-        age: Duration,
-    ) -> Result<usize, Error> {
-        // Reload first: only the newest manifest names the objects of another leader.
-        let manifest = self.reload(partition).await?;
-        if manifest.leader_epoch > source.leader_epoch() || !source.still_leads().await {
-            return Ok(0);
+        manifest: &Manifest,
+        border: Offset,
+        expiry: &mut Expiry,
+    ) -> Result<bool, Error> {
+        let start = self.source.log().log_start();
+        if expiry.limits_size() {
+            let mut cold = 0;
+            if start < border {
+                let later = self.bytes_from(manifest, border).await?;
+                cold = self
+                    .bytes_from(manifest, start)
+                    .await?
+                    .saturating_sub(later);
+            }
+            expiry.set_size(cold + self.source.log().size_from(border));
         }
-        let mut named = self.paths(partition, &manifest);
-        let before = self
-            .retention_time()
-            .0
-            .saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
-        let segments = layout::segments(self.store.store.prefix(), &partition.topic, partition.id);
-        let mut removed = 0;
-        let listed = self.store.list(&segments).await?;
-        if listed.iter().any(|one| !named.contains(&one.location)) {
-            let _pins = partition.pins.lock().await;
-            named.extend(self.pinned(partition).await?);
+        let oldest = manifest
+            .live
+            .oldest
+            .filter(|one| start < one.end.min(border));
+        if oldest.is_some_and(|oldest| !expiry.clone().take(Span::from(&oldest))) {
+            return Ok(false);
         }
-        for object in listed {
-            let is_garbage = object.last_modified.timestamp_millis() <= before
-                && !named.contains(&object.location);
-            // This node leads and holds the writer lock, so no upload is in progress.
-            if self.store.abort_noted(&object.location).await? || is_garbage {
-                self.store.delete(&object.location).await?;
-                removed += 1;
+        let mut walk = self.shared.walk(&self.partition, manifest, start..border);
+        while let Some(entry) = walk.pop() {
+            let span = Span {
+                end: entry.end.min(border),
+                ..Span::from(&entry)
+            };
+            // The size of a page includes its deleted segments.
+            let is_excess = walk.has_all_of(&entry) && expiry.is_excess(span);
+            if entry.is_page() && !expiry.is_old(span) && !is_excess {
+                walk.open(&entry).await?;
+            } else if !expiry.take(span) {
+                return Ok(false);
             }
         }
-        for object in self.store.list(&self.manifests(partition)).await? {
-            let is_old = layout::number_of(&object.location)
-                .is_some_and(|number| number + self.config.manifests_kept <= manifest.number);
-            if is_old {
-                self.store.delete(&object.location).await?;
-                removed += 1;
-            }
-        }
-        Ok(removed)
+        Ok(true)
     }
+
+    /// Size of the cold segments that end after `from`.
+    async fn bytes_from(&self, manifest: &Manifest, from: Offset) -> Result<u64, Error> {
+        if manifest.live.oldest.is_none_or(|oldest| from < oldest.end) {
+            return Ok(manifest.bytes());
+        }
+        let walk = self.shared.walk(&self.partition, manifest, from..ALL.end);
+        Ok(walk.total().await?.bytes)
+    }
+}
+
+/// The local segments that end after `from`. One without timestamps gets an age only by its upload.
+fn waiting(closed: &[ClosedSegment], from: Offset) -> impl Iterator<Item = Span> {
+    let later = closed.iter().filter(move |segment| segment.next > from);
+    later.map(|segment| {
+        let mut span = Span::from(segment);
+        if span.time.0 < 0 && span.bytes > 0 {
+            span.time = TimestampMs(i64::MAX);
+        }
+        span
+    })
 }

@@ -1,14 +1,18 @@
 //! In-memory state of one partition's cold data.
 
+use crate::delete::Schedule;
+use crate::entry::overlap;
 use crate::error::Error;
 use crate::manifest::Manifest;
 use millstream_runtime::Backoff;
 use millstream_storage::folder_name;
-use millstream_types::{LeaderEpoch, Offset, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
 use serde::Serialize;
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// One partition. Its short lock is never held over an await.
@@ -21,11 +25,15 @@ pub struct Partition {
     pub writer: tokio::sync::Mutex<()>,
     /// Held while the manifest is read, over I/O. Others wait for the result.
     pub loader: tokio::sync::Mutex<()>,
-    /// Held while a copy for a checkpoint takes over the segments of the manifest, and while
-    /// segments that no copy has are deleted.
+    /// Held by work that relies on the manifest's segments without the writer lock: a copy for a
+    /// checkpoint, and the drop of local segments on a short disk. The writer takes it before it
+    /// lists the copies or truncates the manifest.
     pub pins: tokio::sync::Mutex<()>,
+    /// Held while retention decides about the log start and the holds.
+    pub retention: tokio::sync::Mutex<()>,
+    pub schedule: Mutex<Schedule>,
     /// Set once the last batch in the store is known to be the one of the local log. A manifest of
-    /// another writer clears it.
+    /// another writer and a new leader epoch clear it.
     pub matches_local_log: AtomicBool,
     state: Mutex<State>,
 }
@@ -36,10 +44,51 @@ struct State {
     manifest: Option<Arc<Manifest>>,
     /// Newest leader epoch of this node in which it has read the manifest.
     led_in: Option<LeaderEpoch>,
-    error: Option<String>,
-    failures: u32,
+    failures: BTreeMap<Work, Failure>,
+}
+
+/// A kind of work. Each has its own failure, which no success of other work hides.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Work {
+    /// Uploads, and the leader's drop of its local copies.
+    Upload,
+    Read,
+    /// Deletions in the store.
+    Delete,
+    /// A follower's drop of its local copies.
+    Follow,
+}
+
+impl Work {
+    #[must_use]
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::Upload => "upload",
+            Self::Read => "read",
+            Self::Delete => "delete",
+            Self::Follow => "follow",
+        }
+    }
+}
+
+#[derive(Default)]
+struct Failure {
+    message: String,
+    /// Offsets that can't be read. They are empty if the manifest can't be read.
+    offsets: Range<Offset>,
+    is_corrupt: bool,
+    attempts: u32,
     next_attempt: Duration,
-    next_sweep: Duration,
+}
+
+impl State {
+    fn set_manifest(&mut self, manifest: Manifest) -> Arc<Manifest> {
+        self.failures.retain(|work, failure| {
+            *work != Work::Read || failure.offsets.end > manifest.log_start
+        });
+        self.manifest.insert(Arc::new(manifest)).clone()
+    }
 }
 
 /// Status of a partition's cold data, for users.
@@ -60,8 +109,8 @@ pub struct PartitionStatus {
     pub segments: usize,
     /// Number of the current manifest.
     pub manifest: u64,
-    /// Last error, until the operation succeeds.
-    pub error: Option<String>,
+    /// Last error of each kind of work, until that work succeeds.
+    pub failures: BTreeMap<Work, String>,
 }
 
 impl Partition {
@@ -73,6 +122,8 @@ impl Partition {
             writer: tokio::sync::Mutex::new(()),
             loader: tokio::sync::Mutex::new(()),
             pins: tokio::sync::Mutex::new(()),
+            retention: tokio::sync::Mutex::new(()),
+            schedule: Mutex::default(),
             matches_local_log: AtomicBool::new(false),
             state: Mutex::default(),
         }
@@ -87,7 +138,7 @@ impl Partition {
         let mut state = self.state.lock();
         match &state.manifest {
             Some(known) if known.number > manifest.number => known.clone(),
-            _ => state.manifest.insert(Arc::new(manifest)).clone(),
+            _ => state.set_manifest(manifest),
         }
     }
 
@@ -99,38 +150,66 @@ impl Partition {
     /// cold data and begun again.
     pub fn begin_epoch(&self, epoch: LeaderEpoch, manifest: Manifest) {
         let mut state = self.state.lock();
-        state.manifest = Some(Arc::new(manifest));
+        state.set_manifest(manifest);
+        self.matches_local_log.store(false, Ordering::Release);
         state.led_in = Some(epoch);
     }
 
-    pub fn is_due(&self, now: Duration) -> bool {
-        self.state.lock().next_attempt <= now
+    /// Returns whether no retry delay holds up this work.
+    pub fn is_due(&self, work: Work, now: Duration) -> bool {
+        let state = self.state.lock();
+        state
+            .failures
+            .get(&work)
+            .is_none_or(|failure| failure.next_attempt <= now)
     }
 
-    /// Returns whether the search for unreferenced objects is due, and schedules the next one after
-    /// `interval`.
-    pub fn take_sweep(&self, now: Duration, interval: Duration) -> bool {
+    pub fn succeeded(&self, work: Work) {
+        self.state.lock().failures.remove(&work);
+    }
+
+    /// Records a failure and doubles the delay before the next attempt. Returns whether the work
+    /// had not failed in this way before.
+    pub fn failed(&self, work: Work, error: &Error, now: Duration, backoff: &Backoff) -> bool {
         let mut state = self.state.lock();
-        let is_due = state.next_sweep <= now;
-        if is_due {
-            state.next_sweep = now + interval;
+        let failure = state.failures.entry(work).or_default();
+        let is_corrupt = error.kind() == ErrorKind::Corrupt;
+        let is_new = failure.attempts == 0 || (is_corrupt && !failure.is_corrupt);
+        failure.next_attempt = now + backoff.delay(failure.attempts);
+        failure.attempts = failure.attempts.saturating_add(1);
+        // The end of an outage must not clear the failure of a missing object.
+        if work != Work::Read || is_corrupt || !failure.is_corrupt {
+            failure.message = error.to_string();
+            failure.is_corrupt = is_corrupt;
+            failure.offsets = match error {
+                Error::Unreadable { offsets, .. } => offsets.clone(),
+                _ => Range::default(),
+            };
         }
-        is_due
+        is_new
     }
 
-    pub fn succeeded(&self) {
-        let mut state = self.state.lock();
-        state.error = None;
-        state.failures = 0;
-        state.next_attempt = Duration::ZERO;
+    /// Returns the offsets of the failed read. They are empty if it has failed at the manifest.
+    pub fn unread(&self) -> Option<Range<Offset>> {
+        let state = self.state.lock();
+        Some(state.failures.get(&Work::Read)?.offsets.clone())
     }
 
-    /// Records a failure and doubles the delay before the next attempt.
-    pub fn failed(&self, error: &Error, now: Duration, backoff: &Backoff) {
-        let mut state = self.state.lock();
-        state.error = Some(error.to_string());
-        state.next_attempt = now + backoff.delay(state.failures);
-        state.failures = state.failures.saturating_add(1);
+    /// Clears the failure of a read of these offsets.
+    pub fn was_read(&self, offsets: &Range<Offset>) {
+        let stays = |work: &Work, failure: &mut Failure| {
+            *work != Work::Read || !overlap(&failure.offsets, offsets)
+        };
+        self.state.lock().failures.retain(stays);
+    }
+
+    pub fn unreadable(&self, offsets: Range<Offset>, cause: Error) -> Error {
+        Error::Unreadable {
+            topic: self.topic.clone(),
+            partition: self.id.partition,
+            offsets,
+            cause: Box::new(cause),
+        }
     }
 
     pub fn status(&self) -> PartitionStatus {
@@ -143,9 +222,13 @@ impl Partition {
             start: manifest.and_then(|manifest| manifest.start()),
             end: manifest.and_then(|manifest| manifest.end()),
             bytes: manifest.map_or(0, |manifest| manifest.bytes()),
-            segments: manifest.map_or(0, |manifest| manifest.segments.len()),
+            segments: manifest.map_or(0, |manifest| manifest.live.segments),
             manifest: manifest.map_or(0, |manifest| manifest.number),
-            error: state.error.clone(),
+            failures: state
+                .failures
+                .iter()
+                .map(|(work, failure)| (*work, failure.message.clone()))
+                .collect(),
         }
     }
 }

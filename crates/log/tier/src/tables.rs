@@ -81,7 +81,7 @@ impl Tier {
             layout::topic_manifests(prefix, name, id),
             layout::table(prefix, name, id),
         ];
-        let count = self.delete_folders(&folders, &[].into()).await?;
+        let count = self.delete_folders(&folders).await?;
         self.0.kept_tables.lock().remove(&id);
         Ok(count)
     }

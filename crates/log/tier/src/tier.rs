@@ -1,29 +1,28 @@
 //! Handle of cold storage and its shared state.
 
-use crate::chunks::ChunkIndex;
-use crate::config::Config;
+use crate::blocks::Blocks;
+use crate::config::{Config, TOTAL_UPLOAD_BYTES_MAX};
+use crate::entry::Entry;
 use crate::error::Error;
+use crate::fetch::Index;
 use crate::layout::Kind;
-use crate::manifest::{Manifest, Segment, TopicDescription};
+use crate::manifest::{Manifest, TopicDescription};
 use crate::ownership::Ownership;
-use crate::state::{Partition, PartitionStatus};
+use crate::read_ahead::Replays;
+use crate::state::{Partition, PartitionStatus, Work};
 use crate::tables::KeptTable;
 use millstream_runtime::Runtime;
 use millstream_store::{Cache, Counters, CountingStore, Guard, Lru, Stats, TierStore};
+use millstream_telemetry::Metrics;
 use millstream_telemetry::catalogue::{
-    TIER_CACHE, TIER_FETCH_ERRORS, TIER_FETCHED, TIER_LAG, TIER_UPLOAD_ERRORS, TIER_UPLOADED,
+    TIER_FETCH_ERRORS, TIER_FETCHED, TIER_UPLOAD_ERRORS, TIER_UPLOADED,
 };
-use millstream_telemetry::{Gauge, Metrics};
-use millstream_types::{Offset, TopicId, TopicPartition};
+use millstream_types::{Offset, TimestampMs, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 use uuid::Uuid;
-
-/// Number of locks for readers of the same range. Different ranges can share a lock, which only
-/// delays them.
-const FETCH_LOCKS: usize = 1024;
 
 /// Cold storage. Clones share their state.
 #[derive(Clone)]
@@ -35,14 +34,17 @@ pub(crate) struct Shared {
     pub store: Arc<CountingStore>,
     pub ownership: Arc<Ownership>,
     pub cache: Arc<Cache>,
-    pub indexes: Mutex<Lru<Uuid, Arc<ChunkIndex>>>,
+    pub indexes: Mutex<Lru<Uuid, Arc<Index>>>,
+    pub blocks: Mutex<Blocks>,
+    pub replays: Mutex<Replays>,
     pub partitions: Mutex<BTreeMap<TopicPartition, Arc<Partition>>>,
     /// Topics as in their last written manifest.
     pub topics: Mutex<BTreeMap<TopicId, TopicDescription>>,
     pub kept_tables: Mutex<BTreeMap<TopicId, KeptTable>>,
+    /// One permit for each byte.
     pub uploads: Semaphore,
-    reads: Semaphore,
-    fetch_locks: Vec<tokio::sync::Mutex<()>>,
+    pub reads: Semaphore,
+    pub reads_ahead: Semaphore,
     pub instruments: Instruments,
 }
 
@@ -63,14 +65,13 @@ impl Tier {
             partitions: Mutex::default(),
             topics: Mutex::default(),
             kept_tables: Mutex::default(),
-            uploads: Semaphore::new(config.total_uploads_max.max(1)),
+            uploads: Semaphore::new(TOTAL_UPLOAD_BYTES_MAX),
             reads: Semaphore::new(config.reads_max.max(1)),
-            fetch_locks: (0..FETCH_LOCKS)
-                .map(|_| tokio::sync::Mutex::new(()))
-                .collect(),
+            reads_ahead: Semaphore::new(config.reads_max.max(1)),
+            blocks: Mutex::new(Blocks::new(config.chunk_cache_bytes_max)),
+            replays: Mutex::default(),
             instruments: Instruments {
                 metrics: metrics.clone(),
-                cache: metrics.gauge(&TIER_CACHE, &[]),
             },
             store: Arc::new(CountingStore::new(
                 store,
@@ -102,14 +103,7 @@ impl Tier {
     ) -> Result<Arc<Manifest>, Error> {
         let partition = self.0.register(topic, partition);
         let outcome = self.0.manifest(&partition).await;
-        if let Err(error) = &outcome {
-            partition.failed(
-                error,
-                self.0.runtime.clock.elapsed(),
-                &self.0.config.backoff,
-            );
-        }
-        outcome
+        outcome.inspect_err(|error| self.0.read_failed(&partition, error))
     }
 
     /// Removes a partition from memory. Its objects stay.
@@ -136,13 +130,15 @@ impl Tier {
         self.0.partition(partition)?.manifest()
     }
 
-    /// Full object name of a segment's log. Returns `None` if the partition is not registered or
-    /// the segment belongs to another one.
+    /// Full object name of a segment's log, or `None` if the partition is not registered.
     #[must_use]
-    pub fn log_object(&self, partition: TopicPartition, segment: &Segment) -> Option<String> {
+    pub fn log_object(&self, partition: TopicPartition, segment: &Entry) -> Option<String> {
         let partition = self.0.partition(partition)?;
-        let log = segment.object(Kind::Log)?;
-        Some(self.0.object_path(&partition, &log.name).to_string())
+        Some(
+            self.0
+                .object_path(&partition, &segment.object(Kind::Log))
+                .to_string(),
+        )
     }
 
     /// Status of every registered partition, by topic id and partition.
@@ -201,35 +197,32 @@ impl Shared {
         self.partitions.lock().get(&id).cloned()
     }
 
-    /// Records the result of a maintenance round for the status and the retry delay.
-    pub fn record_outcome<T>(&self, partition: &Partition, outcome: &Result<T, Error>) {
-        match outcome {
-            Ok(_) => partition.succeeded(),
-            Err(error) => {
-                partition.failed(error, self.runtime.clock.elapsed(), &self.config.backoff);
-            }
+    pub fn registered(&self, partition: TopicPartition) -> Result<Arc<Partition>, Error> {
+        self.partition(partition)
+            .ok_or(Error::Unregistered { partition })
+    }
+
+    /// Records a failed read for the status. A consumer only retries, so this logs it too.
+    pub fn read_failed(&self, partition: &Partition, error: &Error) {
+        self.instruments.fetch_failed(&partition.topic);
+        let now = self.runtime.clock.elapsed();
+        if partition.failed(Work::Read, error, now, &self.config.backoff) {
+            tracing::warn!(partition = partition.name, %error, "could not read from the object store");
         }
     }
 
-    /// Lock that readers of the same range share.
-    pub fn fetch_lock(&self, segment: u128, group: usize) -> &tokio::sync::Mutex<()> {
-        let mixed = segment
-            .wrapping_add(group as u128 + 1)
-            .wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835);
-        let fetch_lock = usize::try_from(mixed >> 100).unwrap_or(0) % FETCH_LOCKS;
-        &self.fetch_locks[fetch_lock]
+    pub fn unique_id(&self) -> Uuid {
+        Uuid::from_u128(self.runtime.random.next_u128())
     }
 
-    /// Waits for permission to read from the store.
-    pub async fn permit(&self) -> Option<SemaphorePermit<'_>> {
-        // The semaphore is never closed.
-        self.reads.acquire().await.ok()
+    /// Returns the present, or a time at which nothing is old if the clock is not trusted.
+    pub fn retention_time(&self) -> TimestampMs {
+        self.runtime.clock.trusted_now().unwrap_or(TimestampMs(0))
     }
 }
 
 pub(crate) struct Instruments {
     metrics: Metrics,
-    pub cache: Gauge,
 }
 
 impl Instruments {
@@ -250,19 +243,12 @@ impl Instruments {
     pub fn fetch_failed(&self, topic: &str) {
         self.metrics.counter(&TIER_FETCH_ERRORS, &[topic]).inc();
     }
-
-    pub fn waiting(&self, topic: &str, bytes: u64) {
-        self.metrics
-            .gauge(&TIER_LAG, &[topic])
-            .set(i64::try_from(bytes).unwrap_or(i64::MAX));
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::SegmentSource;
-    use millstream_types::TimestampMs;
 
     /// Compile-time check: callers move these futures into tasks, so they must be `Send`.
     fn assert_send<T: Send>(_: T) {}
@@ -270,7 +256,7 @@ mod tests {
     #[expect(dead_code, reason = "it is checked by being compiled")]
     fn futures_can_be_sent(tier: &Tier, id: TopicPartition, source: &dyn SegmentSource) {
         assert_send(tier.read(id, Offset(0), 1));
-        assert_send(tier.offset_for_time(id, TimestampMs(0)));
+        assert_send(tier.offset_for_time(id, Offset(0), TimestampMs(0)));
         assert_send(tier.load("t", id));
         assert_send(tier.maintain(source));
         assert_send(tier.offload(source));

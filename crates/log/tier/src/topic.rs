@@ -61,7 +61,8 @@ impl Shared {
                     .checked_sub(self.config.manifests_kept)
                     .filter(|old| *old > 0)
                 {
-                    self.store.delete(&layout::numbered(&folder, old)).await?;
+                    // A store that refuses deletions must not hold up uploads.
+                    let _ = self.store.delete(&layout::numbered(&folder, old)).await;
                 }
             }
             self.topics.lock().insert(topic.id, topic.clone());
@@ -69,7 +70,6 @@ impl Shared {
         }
         Err(Error::Contended {
             partition: topic.name.clone(),
-            attempts: COMMIT_ATTEMPTS,
         })
     }
 

@@ -1,54 +1,71 @@
-//! Upload of one closed segment. Every batch is verified on the way, and object names are unique.
+//! Upload of a range of a log as one segment, for tiered storage and for the backup. Every batch is
+//! verified on the way, and object names are unique.
 
 use crate::StoreError;
-use crate::chunks::{Chunk, ChunkIndex};
-use crate::config::UPLOAD_ATTEMPTS;
+use crate::config::{UPLOAD_ATTEMPTS, UPLOAD_BYTES_MAX};
+use crate::entry::Entry;
 use crate::error::Error;
-use crate::layout::{Kind, segment_object};
-use crate::manifest::{Object, Segment};
-use crate::source::SegmentSource;
+use crate::layout::Kind;
+use crate::manifest::Object;
+use crate::meta::{Chunk, Meta};
 use crate::state::Partition;
 use crate::tier::Shared;
 use crate::times;
 use crate::transactions::TransactionChanges;
-use bytes::{Bytes, BytesMut};
-use millstream_record::{BATCH_HEADER_BYTES, Batch, Crc32c, crc32c, split};
-use millstream_runtime::{Backoff, DiskFile, OpenMode};
-use millstream_storage::ClosedSegment;
+use bytes::Bytes;
+use millstream_record::{Batch, Crc32c, check_stored, crc32c};
+use millstream_runtime::Backoff;
+use millstream_storage::Log;
 use millstream_store::{PART_BYTES, Upload};
-use millstream_types::{Offset, TimestampMs};
-use std::collections::BTreeMap;
-use std::path::Path;
-use std::sync::Arc;
-use uuid::Uuid;
+use millstream_types::{ErrorKind, Offset, TimestampMs};
+use std::ops::Range;
+use tokio::sync::SemaphorePermit;
 
-/// Destination of a log: one small object or a multipart upload.
-enum Target<'a> {
-    Small(BytesMut),
-    Large(Upload<'a>),
-}
-
-/// Results of reading a log: chunks, checksum, record count.
-struct VerifiedLog {
-    chunks: Vec<Chunk>,
-    /// First offset and smallest timestamp of each chunk.
-    min_timestamps: Vec<(Offset, TimestampMs)>,
-    crc32c: u32,
-    records: u64,
-    transactions: TransactionChanges,
+/// A range of a log on its way into the store.
+pub(crate) struct Uploader<'a> {
+    shared: &'a Shared,
+    partition: &'a Partition,
+    log: &'a Log,
+    /// Description of the batches that were read.
+    pub entry: Entry,
+    pub meta: Meta,
+    pub transactions: TransactionChanges,
+    /// Offset of the next read.
+    pub next: Offset,
 }
 
 impl Shared {
-    /// Uploads a segment. After an error of the store it retries with new object names.
-    pub(crate) async fn upload(
-        &self,
-        partition: &Partition,
-        source: &dyn SegmentSource,
-        closed: &ClosedSegment,
-    ) -> Result<(Segment, TransactionChanges), Error> {
-        let _permit = self.uploads.acquire().await;
-        self.with_retries(partition, || self.try_upload(partition, source, closed))
-            .await
+    pub(crate) fn uploader<'a>(
+        &'a self,
+        partition: &'a Partition,
+        log: &'a Log,
+        offsets: Range<Offset>,
+    ) -> Uploader<'a> {
+        Uploader {
+            shared: self,
+            partition,
+            log,
+            entry: Entry {
+                id: self.unique_id(),
+                base: offsets.start,
+                end: offsets.end,
+                segments: 1,
+                min_timestamp: TimestampMs(i64::MAX),
+                max_timestamp: TimestampMs::NONE,
+                ..Entry::default()
+            },
+            meta: Meta::default(),
+            transactions: TransactionChanges::default(),
+            next: offsets.start,
+        }
+    }
+
+    /// Waits until the node's uploads have memory for one of this size.
+    pub(crate) async fn upload_permit(&self, bytes: u64) -> Option<SemaphorePermit<'_>> {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let permit = self.uploads.acquire_many(bytes.min(UPLOAD_BYTES_MAX));
+        // The semaphore is never closed.
+        permit.await.ok()
     }
 
     /// Repeats an upload after errors of the store.
@@ -76,212 +93,187 @@ impl Shared {
         }
     }
 
-    async fn try_upload(
+    pub(crate) async fn put_object(
         &self,
         partition: &Partition,
-        source: &dyn SegmentSource,
-        closed: &ClosedSegment,
-    ) -> Result<(Segment, TransactionChanges), Error> {
-        let id = Uuid::from_u128(self.runtime.random.next_u128());
-        let sidecars = self.sidecars(source, closed).await?;
-        let log_name = segment_object(closed.base, id, Kind::Log);
-        let verified = self.upload_log(partition, &log_name, closed).await;
-        if let Err(Error::Corrupt { .. }) = &verified {
-            // Only damage that the log knows is repaired. The error of the upload matters more.
-            let bytes = usize::try_from(closed.size).unwrap_or_default();
-            let _ = source.log().check_near(closed.base, bytes).await;
-        }
-        let verified = verified?;
-        let log = Object {
-            name: log_name,
-            bytes: closed.size,
-            crc32c: verified.crc32c,
-        };
-        let mut objects = BTreeMap::from([(Kind::Log.text().to_owned(), log)]);
-        let index = (Kind::Chunks, ChunkIndex::new(verified.chunks).encode());
-        for (kind, content) in sidecars.into_iter().chain([index]) {
-            let name = segment_object(closed.base, id, kind);
-            let object = Object {
-                name,
-                bytes: content.len() as u64,
-                crc32c: crc32c(&[&content]),
-            };
-            self.store
-                .put(&self.object_path(partition, &object.name), content)
-                .await?;
-            objects.insert(kind.text().to_owned(), object);
-        }
-        self.instruments.uploaded(&partition.topic, closed.size);
-        let segment = Segment {
-            id,
-            base: closed.base,
-            end: closed.next,
-            max_timestamp: closed.max_timestamp,
-            min_timestamps: times::merge(&verified.min_timestamps),
-            records: verified.records,
-            leader_epoch: source.leader_epoch(),
-            uploaded: self.runtime.clock.now(),
-            objects,
-        };
-        Ok((segment, verified.transactions))
-    }
-
-    /// Uploads Kafka's files for the segment.
-    async fn sidecars(
-        &self,
-        source: &dyn SegmentSource,
-        closed: &ClosedSegment,
-    ) -> Result<Vec<(Kind, Bytes)>, Error> {
-        let mut epochs = source.epochs();
-        epochs.truncate_end(closed.next);
-        let mut sidecars = vec![(Kind::Epochs, Bytes::from(epochs.text()))];
-        let files = [
-            (Kind::Index, &closed.index),
-            (Kind::TimeIndex, &closed.time_index),
-            (Kind::TxnIndex, &closed.txn_index),
-            (Kind::Snapshot, &closed.producer_snapshot),
-        ];
-        for (kind, path) in files {
-            match self.runtime.disk.read(path).await {
-                Ok(content) => sidecars.push((kind, content)),
-                // These files are optional: an index can be rebuilt, and not every segment has a
-                // snapshot or aborted transactions.
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                Err(error) => return Err(disk("read", path)(error)),
-            }
-        }
-        Ok(sidecars)
-    }
-
-    async fn upload_log(
-        &self,
-        partition: &Partition,
-        name: &str,
-        closed: &ClosedSegment,
-    ) -> Result<VerifiedLog, Error> {
-        let object = self.object_path(partition, name);
-        let size = usize::try_from(closed.size).unwrap_or(usize::MAX);
-        let mut target = if size <= PART_BYTES {
-            Target::Small(BytesMut::with_capacity(size))
-        } else {
-            Target::Large(self.store.begin(&object).await?)
-        };
-        match (self.copy_verified(closed, &mut target).await, target) {
-            (Ok(verified), Target::Small(content)) => {
-                self.store.put(&object, content.freeze()).await?;
-                Ok(verified)
-            }
-            (Ok(verified), Target::Large(upload)) => {
-                upload.finish().await?;
-                Ok(verified)
-            }
-            (Err(error), Target::Small(_)) => Err(error),
-            (Err(error), Target::Large(upload)) => {
-                upload.abort().await;
-                Err(error)
-            }
-        }
-    }
-
-    /// Reads a log chunk by chunk, verifies every batch and writes the bytes to `target`.
-    async fn copy_verified(
-        &self,
-        closed: &ClosedSegment,
-        target: &mut Target<'_>,
-    ) -> Result<VerifiedLog, Error> {
-        let path = &closed.log;
-        let file = self
-            .runtime
-            .disk
-            .open(path, OpenMode::Read)
-            .await
-            .map_err(disk("open", path))?;
-        let mut verified = VerifiedLog {
-            chunks: Vec::new(),
-            min_timestamps: Vec::new(),
-            crc32c: 0,
-            records: 0,
-            transactions: TransactionChanges::default(),
-        };
-        let mut crc = Crc32c::new();
-        let mut position = 0;
-        while position < closed.size {
-            let corrupt = |problem: String| {
-                Error::corrupt(path.display(), format!("at byte {position}: {problem}"))
-            };
-            let (batches, bytes) = self
-                .next_chunk(&file, path, (position, closed.size))
-                .await?;
-            for batch in &batches {
-                batch
-                    .check_crc()
-                    .map_err(|error| corrupt(error.to_string()))?;
-                verified.transactions.observe(batch);
-                verified.records += u64::try_from(batch.record_count()).unwrap_or(0);
-            }
-            let is_within = batches.iter().all(|batch| {
-                batch.base_offset() >= closed.base && batch.next_offset() <= closed.next
-            });
-            let chunk = Chunk::of(&batches, &bytes, position).filter(|_| is_within);
-            let chunk =
-                chunk.ok_or_else(|| corrupt("it has batches of another segment".to_owned()))?;
-            verified.chunks.push(chunk);
-            let oldest = self
-                .runtime
-                .compute
-                .run(async move { times::min_timestamp(&batches) });
-            let oldest = oldest.await.unwrap_or(TimestampMs(i64::MIN));
-            verified.min_timestamps.push((chunk.first, oldest));
-            crc.update(&bytes);
-            position += bytes.len() as u64;
-            match target {
-                Target::Small(content) => content.extend_from_slice(&bytes),
-                Target::Large(upload) => upload.write(bytes).await?,
-            }
-        }
-        verified.crc32c = crc.finish();
-        Ok(verified)
-    }
-
-    /// Reads the whole batches of the next chunk, at least one, from `position`.
-    async fn next_chunk(
-        &self,
-        file: &Arc<dyn DiskFile>,
-        path: &Path,
-        (position, end): (u64, u64),
-    ) -> Result<(Vec<Batch>, Bytes), Error> {
-        let corrupt = |problem: String| {
-            Error::corrupt(path.display(), format!("at byte {position}: {problem}"))
-        };
-        let left = usize::try_from(end - position).unwrap_or(usize::MAX);
-        let mut wanted = self.config.chunk_bytes.max(BATCH_HEADER_BYTES).min(left);
-        loop {
-            let bytes = file
-                .read_at(position, wanted)
-                .await
-                .map_err(disk("read", path))?;
-            let batches = split(bytes.clone()).map_err(|error| corrupt(error.to_string()))?;
-            let len: usize = batches.iter().map(Batch::size).sum();
-            if len > 0 {
-                return Ok((batches, bytes.slice(..len)));
-            }
-            let size = Batch::header(&bytes)
-                .map_err(|error| corrupt(error.to_string()))?
-                .size();
-            if size > left || size <= wanted {
-                return Err(corrupt(format!(
-                    "a batch of {size} bytes does not fit in the {left} bytes that are left"
-                )));
-            }
-            wanted = size;
-        }
+        name: String,
+        content: Bytes,
+    ) -> Result<Object, Error> {
+        let path = self.object_path(partition, &name);
+        let put = || async { Ok(self.store.put(&path, content.clone()).await?) };
+        self.with_retries(partition, put).await?;
+        Ok(Object {
+            name,
+            bytes: content.len() as u64,
+            crc32c: crc32c(&[&content]),
+        })
     }
 }
 
-fn disk<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(std::io::Error) -> Error + 'a {
-    move |source| Error::Disk {
-        action,
-        path: path.to_owned(),
-        source,
+impl Uploader<'_> {
+    /// Reads the next chunks, until they have `bytes` or the range ends.
+    pub async fn read(&mut self, bytes: u64) -> Result<Bytes, Error> {
+        let mut content = Vec::new();
+        while (content.len() as u64) < bytes
+            && let Some(chunk) = self.read_chunk().await?
+        {
+            content.extend_from_slice(&chunk);
+        }
+        Ok(content.into())
+    }
+
+    /// Uploads the whole range, in parts if it is large. Returns `None` if it has no batches.
+    pub async fn upload(&mut self) -> Result<Option<Entry>, Error> {
+        let first = self.read(PART_BYTES as u64).await?;
+        if self.next == self.entry.end {
+            return self.put(first).await;
+        }
+        let name = self.entry.object(Kind::Log);
+        let object = self.shared.object_path(self.partition, &name);
+        let mut upload = self.shared.store.begin(&object).await?;
+        let crc32c = match self.write_parts(first, &mut upload).await {
+            Ok(crc32c) => crc32c,
+            Err(error) => {
+                upload.abort().await;
+                return Err(error);
+            }
+        };
+        upload.finish().await?;
+        self.put_meta(crc32c).await.map(Some)
+    }
+
+    /// Uploads `content`, which is all that was read. Returns `None` if it is empty.
+    pub async fn put(&self, content: Bytes) -> Result<Option<Entry>, Error> {
+        if content.is_empty() {
+            return Ok(None);
+        }
+        self.put_as(Kind::Log, content.clone()).await?;
+        self.put_meta(crc32c(&[&content])).await.map(Some)
+    }
+
+    /// Writes `first` and the rest of the range, and returns their CRC.
+    async fn write_parts(&mut self, first: Bytes, upload: &mut Upload<'_>) -> Result<u32, Error> {
+        let mut crc = Crc32c::new();
+        let mut next = Some(first);
+        while let Some(bytes) = next {
+            crc.update(&bytes);
+            upload.write(bytes).await?;
+            next = self.read_chunk().await?;
+        }
+        Ok(crc.finish())
+    }
+
+    async fn put_meta(&self, crc32c: u32) -> Result<Entry, Error> {
+        let Entry { base, end, .. } = self.entry;
+        let mut meta = self.meta.clone();
+        let aborted = self.log.aborted(base, end).await;
+        meta.aborted = aborted.map_err(|error| Error::storage(&self.partition.name, &error))?;
+        meta.aborted.retain(|txn| txn.last_offset < end);
+        // The transaction index of a dropped segment reads as empty.
+        if self.log.local_start() > base.max(self.log.log_start()) || self.log.log_end() < end {
+            return Err(self.failed(
+                ErrorKind::Unavailable,
+                "have left the disk during their upload",
+            ));
+        }
+        let content = meta.encode();
+        let entry = Entry {
+            index_bytes: content.len() as u64,
+            crc32c,
+            uploaded: self.shared.runtime.clock.now(),
+            is_undated: self.entry.max_timestamp.0 < 0 && self.entry.records > 0,
+            aborts_from: meta.aborted.iter().map(|txn| txn.first_offset).min(),
+            has_snapshot: !meta.snapshot.is_empty(),
+            ..self.entry
+        };
+        self.put_as(Kind::Meta, content).await?;
+        Ok(entry)
+    }
+
+    async fn put_as(&self, kind: Kind, content: Bytes) -> Result<(), Error> {
+        let name = self.entry.object(kind);
+        let object = self.shared.object_path(self.partition, &name);
+        Ok(self.shared.store.put(&object, content).await?)
+    }
+
+    async fn read_chunk(&mut self) -> Result<Option<Bytes>, Error> {
+        if self.next == self.entry.end {
+            return Ok(None);
+        }
+        let read = self.read_batches().await;
+        if read
+            .as_ref()
+            .is_err_and(|error| error.kind() == ErrorKind::Corrupt)
+        {
+            // Only damage that the log knows is repaired. The error of the upload matters more.
+            let _ = self
+                .log
+                .check_near(self.next, self.shared.config.chunk_bytes)
+                .await;
+        }
+        let (batches, bytes) = read?;
+        let Some(mut chunk) = Chunk::of(&batches, &bytes, self.entry.bytes) else {
+            self.next = self.entry.end;
+            return Ok(None);
+        };
+        for batch in &batches {
+            self.transactions.observe(batch);
+            self.entry.records += u64::try_from(batch.record_count()).unwrap_or(0);
+            self.next = batch.next_offset();
+        }
+        let oldest = async move { times::min_timestamp(&batches) };
+        let oldest = self.shared.runtime.compute.run(oldest).await;
+        chunk.min_timestamp = oldest.unwrap_or(chunk.min_timestamp);
+        self.entry.bytes = chunk.end();
+        self.entry.min_timestamp = self.entry.min_timestamp.min(chunk.min_timestamp);
+        self.entry.max_timestamp = self.entry.max_timestamp.max(chunk.max_timestamp);
+        self.meta.chunks.push(chunk);
+        Ok(Some(bytes))
+    }
+
+    async fn read_batches(&self) -> Result<(Vec<Batch>, Bytes), Error> {
+        let end = self.entry.end;
+        let size = self.shared.config.chunk_bytes;
+        // Tiered storage continues after records that the log has lost; the backup reports them.
+        let slice = match self.entry.is_backup {
+            true => self.log.read(self.next, end, size, true).await,
+            false => self.log.read_with_deleted(self.next, end, size).await,
+        };
+        let slice = slice.map_err(|error| Error::storage(&self.partition.name, &error))?;
+        let Some(file) = slice.records else {
+            return Ok(Default::default());
+        };
+        let bytes = file.read().await.map_err(|source| Error::Disk {
+            action: "read",
+            path: self.log.folder().to_owned(),
+            source,
+        })?;
+        let (batches, damage) = check_stored(bytes.clone());
+        // No CRC covers the offset of a batch.
+        let is_within =
+            |batch: &Batch| self.next < batch.next_offset() && batch.next_offset() <= end;
+        if damage.is_some() || !batches.iter().all(is_within) {
+            return Err(self.damaged());
+        }
+        Ok((batches, bytes))
+    }
+
+    pub fn damaged(&self) -> Error {
+        let bases = self.log.segment_bases(Offset::ZERO);
+        let at = self.next.min(self.entry.end + -1);
+        let base = bases.into_iter().rfind(|base| *base <= at);
+        let problem = format!(
+            "are damaged on this node's disk, in {:020}.log; see `millstream cluster status`",
+            base.unwrap_or(at).0
+        );
+        self.failed(ErrorKind::Corrupt, &problem)
+    }
+
+    fn failed(&self, kind: ErrorKind, problem: &str) -> Error {
+        Error::Source {
+            partition: self.partition.name.clone(),
+            kind,
+            message: format!("records after offset {} {problem}", self.entry.base),
+        }
     }
 }

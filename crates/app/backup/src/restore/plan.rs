@@ -445,7 +445,7 @@ impl Backup {
             let deleted = tier.patiently(|| tier.deleted_topics()).await;
             if deleted.map_err(tier_error)?.contains_key(&topic.id) {
                 // The nodes may be deleting these segments now.
-                manifests.iter_mut().for_each(|one| one.segments.clear());
+                manifests.iter_mut().for_each(Manifest::clear);
             }
             warnings.extend(table.adopt(&topic.name, &mut manifests)?);
         }

@@ -185,7 +185,9 @@ impl NodeProblems {
             let topic = image.topic(status.id.topic)?;
             let is_led = topic.partition(status.id.partition)?.leader == log.quorum.node_id();
             let error = status
-                .error
+                .failures
+                .into_values()
+                .next()
                 .filter(|_| is_led && topic.config.remote_storage_enable)?;
             Some(format!("{}: {error}", log.name_of(status.id)))
         });

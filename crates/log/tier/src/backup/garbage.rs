@@ -1,21 +1,21 @@
-//! Compares the objects of a partition with the manifests that refer to them.
+//! Compares the objects of a partition with the copies that refer to them.
 
-use crate::StoreError;
 use crate::error::Error;
-use crate::layout;
-use crate::manifest::{Manifest, Object};
+use crate::layout::{self, Name};
+use crate::manifest::Object;
 use crate::state::Partition;
 use crate::tier::{Shared, Tier};
+use crate::walk::ALL;
 use millstream_types::TopicPartition;
-use object_store::ObjectMeta;
 use object_store::path::Path;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Objects of a partition's copies that nothing refers to.
 pub struct Garbage(Vec<Path>);
 
 impl Tier {
-    /// Finds the objects that the copies in `kept`, oldest first, do not need.
+    /// Finds the objects in the backup's folder that the copies in `kept`, oldest first, do not
+    /// need. The partition's leader deletes those of tiered storage.
     ///
     /// # Errors
     /// Errors of the store; [`crate::StoreError::Missing`] and [`Error::Corrupt`] if the last copy is damaged.
@@ -27,36 +27,37 @@ impl Tier {
     ) -> Result<Garbage, Error> {
         let shared = &self.0;
         let partition = Partition::new(topic, id);
-        let folder = layout::partition_prefix(shared.store.store.prefix(), topic, id);
-        let listed = shared.store.list(&folder).await?;
+        let path = |name: &str| shared.object_path(&partition, name);
+        let sizes = shared.sizes(&path(layout::BACKUP)).await?;
+        let mut unnamed = Name::all(sizes.keys().filter(|object| !layout::is_copy(object)));
         // The remote storage of a restored topic has taken over the segments of its copy.
         let remote = shared.reload(&partition).await?;
-        let mut needed = shared.paths(&partition, &remote);
-        for object in kept {
-            needed.insert(shared.object_path(&partition, &object.name));
-            if kept.last() == Some(object) {
-                let mut copy = shared.copy(&partition, object).await?;
-                needed.extend(shared.paths(&partition, &copy));
-                // A new copy would not replace the segments of remote storage.
-                copy.segments
-                    .retain(|one| remote.segments.iter().all(|other| other.id != one.id));
-                shared.check_objects(&partition, &copy, &listed)?;
-            } else if let Some(copy) = shared.copy_if_intact(&partition, object).await? {
-                needed.extend(shared.paths(&partition, &copy));
+        shared
+            .walk(&partition, &remote, ALL)
+            .remove_from(&mut unnamed)
+            .await?;
+        let copies = Vec::from_iter(kept.iter().map(|copy| path(&copy.name)));
+        if let Some((newest, older)) = copies.split_last() {
+            let copy = shared.copy(newest).await?;
+            // A new copy would not replace the segments of remote storage.
+            for segment in &copy.entries {
+                if segment.is_backup && Some(segment.end) > remote.end() {
+                    shared.check_listed(&partition, segment, &sizes)?;
+                }
             }
+            shared
+                .walk(&partition, &copy, ALL)
+                .remove_from(&mut unnamed)
+                .await?;
+            shared
+                .remove_pinned(&partition, older, &mut unnamed)
+                .await?;
         }
-        let copies = shared.object_path(&partition, layout::BACKUP);
-        let (mut garbage, others): (Vec<Path>, Vec<Path>) = listed
-            .into_iter()
-            .map(|object| object.location)
-            .filter(|path| !needed.contains(path))
-            .partition(|path| path.prefix_matches(&copies));
-        // Retention has left the segments that the expired copies name. Others may be new uploads.
-        if others.iter().any(|path| path.extension() != Some("json")) {
-            let released = shared.named_by(&partition, &garbage).await?;
-            garbage.extend(others.into_iter().filter(|path| released.contains(path)));
-        }
-        Ok(Garbage(garbage))
+        let is_garbage = |object: &Path| match layout::is_copy(object) {
+            true => !copies.contains(object),
+            false => Name::of(object).is_none_or(|name| unnamed.contains(&name)),
+        };
+        Ok(Garbage(sizes.into_keys().filter(is_garbage).collect()))
     }
 
     /// Deletes the objects.
@@ -64,80 +65,26 @@ impl Tier {
     /// # Errors
     /// Errors of the store.
     pub async fn delete_garbage(&self, garbage: Garbage) -> Result<(), Error> {
-        for object in &garbage.0 {
-            self.0.store.delete(object).await?;
-        }
-        Ok(())
+        Ok(self.0.store.delete_all(&garbage.0).await?)
     }
 }
 
 impl Shared {
-    /// Returns the objects that the copies of a partition name.
-    pub(crate) async fn pinned(&self, partition: &Partition) -> Result<BTreeSet<Path>, Error> {
-        let folder = self.object_path(partition, layout::BACKUP);
-        let listed = self.store.list(&folder).await?;
-        let objects: Vec<Path> = listed.into_iter().map(|one| one.location).collect();
-        self.named_by(partition, &objects).await
-    }
-
-    /// Returns the objects that the copies among `objects` name.
-    async fn named_by(
+    /// Removes the names that the copies among `objects` need from `names`.
+    pub(crate) async fn remove_pinned(
         &self,
         partition: &Partition,
         objects: &[Path],
-    ) -> Result<BTreeSet<Path>, Error> {
-        let mut named = BTreeSet::new();
-        for object in objects {
-            if !is_copy(object) {
-                continue;
-            }
-            let content = self.store.get(object).await.map_err(Error::from);
-            match content.and_then(|content| Manifest::decode(object.as_ref(), &content)) {
-                Err(Error::Store(StoreError::Missing { .. }) | Error::Corrupt { .. }) => {}
-                copy => named.extend(self.paths(partition, &copy?)),
-            }
-        }
-        Ok(named)
-    }
-
-    /// Returns the objects of a manifest's segments.
-    pub(crate) fn paths(&self, partition: &Partition, manifest: &Manifest) -> BTreeSet<Path> {
-        let segments = manifest.segments.iter();
-        let objects = segments.flat_map(|one| one.objects.values());
-        let paths = objects.map(|object| self.object_path(partition, &object.name));
-        paths.collect()
-    }
-
-    /// Checks that `listed` has all objects of the manifest, with their sizes.
-    pub(crate) fn check_objects(
-        &self,
-        partition: &Partition,
-        manifest: &Manifest,
-        listed: &[ObjectMeta],
+        names: &mut BTreeSet<Name>,
     ) -> Result<(), Error> {
-        let sizes: BTreeMap<&Path, u64> =
-            listed.iter().map(|one| (&one.location, one.size)).collect();
-        for object in manifest
-            .segments
-            .iter()
-            .flat_map(|one| one.objects.values())
-        {
-            let path = self.object_path(partition, &object.name);
-            let found = *sizes.get(&path).ok_or_else(|| StoreError::Missing {
-                object: path.to_string(),
-                store: self.store.store.name().to_owned(),
-            })?;
-            if found != object.bytes {
-                let problem = format!("it has {found} bytes; expected {}", object.bytes);
-                return Err(Error::corrupt(&path, problem));
+        for object in objects {
+            if layout::is_copy(object)
+                && !names.is_empty()
+                && let Some(copy) = self.copy_if_intact(object).await?
+            {
+                self.walk(partition, &copy, ALL).remove_from(names).await?;
             }
         }
         Ok(())
     }
-}
-
-/// Returns whether an object is the manifest of a copy.
-pub(crate) fn is_copy(object: &Path) -> bool {
-    let folder = object.as_ref().rsplit('/').nth(1);
-    folder == Some(layout::BACKUP) && object.extension() == Some("json")
 }
