@@ -36,7 +36,7 @@ export interface Record {
 
 /**
  * State of one key: a JSON value, a timer and an expiry. The changes of a record that fails are undone. A duration counts from the
- * record's timestamp with event time, and otherwise from the wall clock.
+ * record's timestamp with event time, and otherwise from the wall clock. It throws once its record is complete.
  */
 export interface State {
   readonly key: string;
@@ -91,7 +91,7 @@ export interface Row {
   timestamp?: number | bigint | Date;
 }
 
-/** Output of a function for one record. Each call writes one record, in the order of the calls. Without output, the record is dropped. */
+/** Output of a function for one record. Each call writes one record, in the order of the calls. Without output, the record is dropped. It throws once its record is complete. */
 export interface Output {
   /** Forwards the record unchanged to the output topic with this name or index (the first by default). */
   keep(topic?: string | number): void;
@@ -123,6 +123,3 @@ export function stringify(value: unknown): string;
 
 /** Writes a line to the function's log. */
 export function log(level: "debug" | "info" | "warn" | "error", message: unknown): void;
-
-/** Creates the exports of the component for the function whose module `load` returns. The build calls it. */
-export function component(load: () => FunctionModule): { configure(settings: string, context: string): void; process(batch: Uint8Array): void };

@@ -33,6 +33,7 @@ impl<'a> Column<'a> {
 
 /// Records of one call, in offset order.
 pub struct Batch<'a> {
+    packed: &'a [u8],
     len: usize,
     offsets: &'a [u8],
     timestamps: &'a [u8],
@@ -92,6 +93,7 @@ impl<'a> Batch<'a> {
         };
         let text = |index: usize| std::str::from_utf8(section(index)).unwrap_or_default();
         Ok(Self {
+            packed,
             len: u32_at(packed, 2) as usize,
             offsets: section(input::OFFSETS),
             timestamps: section(input::TIMESTAMPS),
@@ -121,6 +123,12 @@ impl<'a> Batch<'a> {
             },
             responses: RefCell::default(),
         })
+    }
+
+    /// Returns the argument of [`Self::unpack`].
+    #[must_use]
+    pub fn packed(&self) -> &'a [u8] {
+        self.packed
     }
 
     /// Returns the number of records.
@@ -160,9 +168,7 @@ impl<'a> Batch<'a> {
             match request(&record) {
                 Ok(None) => {}
                 Ok(Some(request)) => {
-                    let state = record.state_index();
-                    let key = state.map_or(record.key(), |at| self.states.keys.get(at));
-                    let round = key.map_or(0, |key| {
+                    let round = record.order_key().map_or(0, |key| {
                         *counts.entry(key).and_modify(|n| *n += 1).or_insert(0)
                     });
                     if round == rounds.len() {
@@ -182,6 +188,10 @@ impl<'a> Batch<'a> {
         self.responses.replace(responses);
     }
 }
+
+/// The state that a record found when it began.
+#[doc(hidden)]
+pub struct Undo(Option<(usize, Change)>);
 
 /// One record of a batch.
 #[derive(Clone, Copy)]
@@ -346,21 +356,46 @@ impl<'a> Record<'a> {
         out: &mut Output,
         process: impl FnOnce(&mut Output) -> Result<(), String>,
     ) {
-        let states = &self.batch.states;
-        let index = self.state_index();
-        let must_wait = |index| states.must_wait(index, i64_at(self.batch.times, self.index));
-        if !self.is_timer() && index.is_some_and(must_wait) {
+        let Some(undo) = self.begin() else {
             return;
-        }
-        let changes = &states.changes;
-        let before = index.map(|index| (index, changes.borrow()[index].clone()));
+        };
         out.begin(self.index);
         if let Err(message) = process(out) {
             out.fail(&message);
         }
-        if let Some((index, change)) = before.filter(|_| out.has_failed()) {
-            changes.borrow_mut()[index] = change;
+        if out.has_failed() {
+            self.undo(undo);
         }
+    }
+
+    /// The start of [`Self::attempt`], for the engine of scripts, whose records overlap. Returns
+    /// `None` if the record must not run.
+    #[doc(hidden)]
+    #[inline]
+    pub fn begin(&self) -> Option<Undo> {
+        let states = &self.batch.states;
+        let index = self.state_index();
+        let must_wait = |index| states.must_wait(index, i64_at(self.batch.times, self.index));
+        if !self.is_timer() && index.is_some_and(must_wait) {
+            return None;
+        }
+        let before = index.map(|index| (index, states.changes.borrow()[index].clone()));
+        Some(Undo(before))
+    }
+
+    #[doc(hidden)]
+    pub fn undo(&self, undo: Undo) {
+        if let Some((index, change)) = undo.0 {
+            self.batch.states.changes.borrow_mut()[index] = change;
+        }
+    }
+
+    /// Returns the key whose records run one after the other: that of the state, or else the
+    /// record's own.
+    #[doc(hidden)]
+    pub fn order_key(&self) -> Option<&'a [u8]> {
+        let state = self.state_index();
+        state.map_or(self.key(), |at| self.batch.states.keys.get(at))
     }
 
     #[inline]

@@ -22,6 +22,9 @@ pub struct Context {
     pub tables: Vec<String>,
     /// Set if records have keyed state.
     pub state: bool,
+    /// Source text, for the engine of scripts.
+    #[doc(hidden)]
+    pub script: String,
 }
 
 /// Returns the description of the place where the function runs.
@@ -38,7 +41,12 @@ pub fn settings<T: DeserializeOwned>(settings: &str) -> Result<T, String> {
 }
 
 pub(crate) fn initialize(json: &[u8]) {
-    let json: Value = serde_json::from_slice(json).unwrap_or_default();
+    let mut json: Value = serde_json::from_slice(json).unwrap_or_default();
+    // A script can have megabytes, so it is not copied.
+    let script = match json.get_mut("script") {
+        Some(Value::String(script)) => std::mem::take(script),
+        _ => String::new(),
+    };
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let names = |list: &str| {
         json[list]
@@ -55,5 +63,6 @@ pub(crate) fn initialize(json: &[u8]) {
         outputs: names("outputs"),
         tables: names("tables"),
         state: json["state"] == true,
+        script,
     });
 }

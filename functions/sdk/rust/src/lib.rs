@@ -42,10 +42,10 @@ mod state;
 mod storable;
 mod table;
 
-pub use batch::{Batch, Headers, Record};
-pub use context::{context, settings, Context};
+pub use batch::{Batch, Headers, Record, Undo};
+pub use context::{Context, context, settings};
 pub use json::from_json;
-pub use log::{log, Level};
+pub use log::{Level, log};
 pub use output::{Output, Row};
 pub use state::State;
 pub use table::Table;
@@ -170,5 +170,5 @@ macro_rules! export {
 /// Implementation of [`export!`]. Not for direct use.
 #[doc(hidden)]
 pub mod guest {
-    pub use crate::abi::{free_answer, Slot};
+    pub use crate::abi::{Slot, free_answer};
 }

@@ -1,6 +1,5 @@
 /** The JavaScript guest of the conformance suite. It behaves like `tests/guests/conformance`, and adds `rows` and `filter-row`. */
 import { table } from "millstream";
-import { get as hostLookup } from "millstream:transform/tables@2.0.0";
 
 let settings, context, mode, rows;
 
@@ -173,8 +172,8 @@ async function withFaults(record, out) {
     await mode(record, out);
   } finally {
     if (value.includes("!reject")) throw new Error("rejected on request");
-    // JavaScript itself has no way to trap.
-    if (value.includes("!trap")) hostLookup(9999, new Uint8Array(0));
+    // This recursion fills the stack of the host before QuickJS notices it.
+    if (value.includes("!trap")) JSON.parse("[".repeat(1e5));
     while (value.includes("!loop"));
     for (const blocks = []; value.includes("!oom"); ) blocks.push(new Uint8Array(1 << 20));
     if (value.includes("!big")) record.state.set("x".repeat(2 << 20));

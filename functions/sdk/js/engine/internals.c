@@ -1,0 +1,100 @@
+// Shortcuts that need the private types of QuickJS. `cc.sh` appends this file to quickjs.c.
+
+_Static_assert(sizeof(JSProperty) == sizeof(JSValue), "values are passed as properties");
+
+// Returns an object with the members of `model`, and takes `values`. Returns undefined, and takes
+// nothing, if the shape can't be shared. `model` must have only data properties.
+JSValue ms_object_like(JSContext *ctx, JSValueConst model, JSValue *values, int count) {
+    JSShape *shape = JS_VALUE_GET_OBJ(model)->shape;
+    if (!shape->is_hashed || shape->prop_count != count)
+        return JS_UNDEFINED;
+    return JS_NewObjectFromShape(ctx, js_dup_shape(shape), JS_CLASS_OBJECT, (JSProperty *)values);
+}
+
+// Writes the names that `Object.keys` returns, and returns their number. Returns -1 unless they are
+// all the properties of the shape, in its order, and fit `capacity`.
+int ms_names(JSContext *ctx, JSValueConst value, JSAtom *names, int capacity) {
+    JSObject *object = JS_VALUE_GET_OBJ(value);
+    JSShapeProperty *members = get_shape_prop(object->shape);
+    int count = object->shape->prop_count;
+    if (object->class_id != JS_CLASS_OBJECT || count > capacity)
+        return -1;
+    for (int at = 0; at < count; at++) {
+        JSAtom name = members[at].atom;
+        if (name == JS_ATOM_NULL || __JS_AtomIsTaggedInt(name) || !(members[at].flags & JS_PROP_ENUMERABLE))
+            return -1;
+        JSString *text = ctx->rt->atom_array[name];
+        // An index from 2^31 on is not tagged, but is sorted too.
+        if (text->atom_type != JS_ATOM_TYPE_STRING || (text->len == 10 && is_digit(string_get(text, 0))))
+            return -1;
+    }
+    for (int at = 0; at < count; at++)
+        names[at] = JS_DupAtom(ctx, members[at].atom);
+    return count;
+}
+
+// Like `JS_GetProperty`, but without a search if the member is at position `at` of the shape.
+JSValue ms_member(JSContext *ctx, JSValueConst value, JSAtom name, uint32_t at) {
+    JSObject *object = JS_VALUE_GET_OBJ(value);
+    JSShapeProperty *members = get_shape_prop(object->shape);
+    if (at < (uint32_t)object->shape->prop_count && members[at].atom == name && !(members[at].flags & JS_PROP_TMASK))
+        return js_dup(object->prop[at].u.value);
+    return JS_GetProperty(ctx, value, name);
+}
+
+// The same list as `Class` in src/quickjs/object.rs.
+enum { MS_PLAIN, MS_DENSE_ARRAY, MS_BYTES, MS_COLLECTION, MS_BOXED, MS_RAW_JSON, MS_FUNCTION, MS_INSTANCE, MS_OTHER };
+
+int ms_class(JSContext *ctx, JSValueConst value) {
+    JSObject *object = JS_VALUE_GET_OBJ(value);
+    JSShape *shape = object->shape;
+    bool has_usual_prototype = shape->proto == JS_VALUE_GET_OBJ(ctx->class_proto[object->class_id]);
+    switch (object->class_id) {
+    case JS_CLASS_OBJECT:
+        return has_usual_prototype || !shape->proto ? MS_PLAIN : MS_INSTANCE;
+    case JS_CLASS_ARRAY:
+        return has_usual_prototype && object->fast_array && shape->prop_count == 1 ? MS_DENSE_ARRAY : MS_OTHER;
+    case JS_CLASS_UINT8_ARRAY:
+        return MS_BYTES;
+    case JS_CLASS_MAP: case JS_CLASS_SET: case JS_CLASS_ARRAY_BUFFER:
+        return MS_COLLECTION;
+    case JS_CLASS_STRING: case JS_CLASS_NUMBER: case JS_CLASS_BOOLEAN: case JS_CLASS_BIG_INT:
+        return MS_BOXED;
+    case JS_CLASS_RAWJSON:
+        return MS_RAW_JSON;
+    default:
+        return JS_IsFunction(ctx, value) ? MS_FUNCTION : MS_OTHER;
+    }
+}
+
+JSValue ms_latin1(JSContext *ctx, const char *bytes, int length) {
+    return js_new_string8_len(ctx, bytes, length);
+}
+
+// Returns the characters of a string that is not a rope. `size` gets twice their number, plus 1 if
+// they have 16 bits.
+const void *ms_characters(JSValueConst value, uint32_t *size) {
+    JSString *text = JS_VALUE_GET_STRING(value);
+    *size = (uint32_t)text->len << 1 | text->is_wide_char;
+    return strv(text);
+}
+
+// Takes a string of digits.
+JSValue ms_bigint(JSContext *ctx, JSValue digits) {
+    return JS_StringToBigIntErr(ctx, digits);
+}
+
+// The error of an invalid literal must have no stack yet, or the parser does not add its line.
+static JSValue ms_compile_regexp(JSContext *ctx, JSValueConst pattern, JSValueConst flags) {
+    bool was_building = ctx->rt->in_build_stack_trace;
+    ctx->rt->in_build_stack_trace = true;
+    JSValue code = js_compile_regexp(ctx, pattern, flags);
+    ctx->rt->in_build_stack_trace = was_building;
+    return code;
+}
+
+JSContext *ms_new_context(JSRuntime *runtime) {
+    JSContext *ctx = JS_NewContext(runtime);
+    ctx->compile_regexp = ms_compile_regexp;
+    return ctx;
+}

@@ -1,0 +1,86 @@
+/** The only unit that every instance runs. It lists the globals and modules that other units supply. */
+import { random, unit } from "host";
+
+/** The globals that each unit exports. The first use of one loads its unit. */
+const GLOBALS = {
+  "./blob.js": ["Blob", "File", "FormData"],
+  "./clone.js": ["structuredClone"],
+  "./console.js": ["console", "reportError"],
+  "./crypto.js": ["Crypto", "crypto"],
+  "./events.js": ["AbortController", "AbortSignal", "CustomEvent", "ErrorEvent", "Event", "EventTarget", "MessageChannel", "MessageEvent", "MessagePort", "PromiseRejectionEvent"],
+  "./fetch.js": ["Headers", "Request", "Response", "fetch"],
+  "./pattern.js": ["URLPattern"],
+  "./text.js": ["TextDecoder", "TextEncoder"],
+  "./timeouts.js": ["Performance", "clearInterval", "clearTimeout", "performance", "setInterval", "setTimeout"],
+  "./url.js": ["URL", "URLSearchParams"],
+};
+
+/** The unit of each module that a script can import. */
+const MODULES = { millstream: "./millstream.js" };
+
+export function exportsOf(name) {
+  if (!Object.hasOwn(MODULES, name)) {
+    throw unit("./errors.js").unknownImport(name, Object.keys(MODULES));
+  }
+  return unit(MODULES[name]);
+}
+
+function define(object, name, value) {
+  Reflect.defineProperty(object, name, { value, writable: true, configurable: true });
+  return value;
+}
+
+const loading = new Set();
+
+/** A package may look for the global that it supplies, and must not find it. */
+function loadGlobal(file, name) {
+  if (loading.has(file)) {
+    return undefined;
+  }
+  loading.add(file);
+  try {
+    return define(globalThis, name, unit(file)[name]);
+  } finally {
+    loading.delete(file);
+  }
+}
+
+for (const [file, names] of Object.entries(GLOBALS)) {
+  for (const name of names) {
+    Object.defineProperty(globalThis, name, {
+      get: () => loadGlobal(file, name),
+      set(value) {
+        define(this ?? globalThis, name, value);
+      },
+      configurable: true,
+    });
+  }
+}
+
+globalThis.self = globalThis;
+globalThis.navigator = { userAgent: "Millstream" };
+// QuickJS would seed its generator with the clock.
+Math.random = random;
+// The script's own frame may be far below those of a package.
+Error.stackTraceLimit = 50;
+
+define(Promise.prototype, "toJSON", () => {
+  throw new TypeError("a Promise has no JSON form: await it first");
+});
+
+// Without Intl, these functions would silently ignore their arguments.
+for (const [type, names] of [
+  [Number, ["toLocaleString"]],
+  [BigInt, ["toLocaleString"]],
+  [Date, ["toLocaleString", "toLocaleDateString", "toLocaleTimeString"]],
+]) {
+  for (const name of names) {
+    const plain = type.prototype[name];
+    type.prototype[name] = function (locales, options) {
+      if (locales !== undefined || options !== undefined) {
+        throw new RangeError(`${name} can't follow a locale or options: ${unit("./errors.js").ABSENT.Intl}`);
+      }
+      return plain.call(this);
+    };
+  }
+}

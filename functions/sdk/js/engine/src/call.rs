@@ -1,0 +1,259 @@
+//! Runs the records of one batch. A record that waits for a response does not hold up the next one,
+//! so that their requests go to the host together. Records with the same key run one after the
+//! other.
+
+use crate::quickjs::{self, Atom, Error, Kind, Result, Value};
+use crate::task::{Hold, OwnedBatch, Shared, Task};
+use crate::units::{message_of, refusal};
+use crate::{output, record, timeouts, wasi};
+use millstream::http::{self, Request, Response};
+use millstream::{Batch, Output};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+pub const NEVER_SETTLED: &str = "it waits for something that never comes: a function can wait only for fetch and setTimeout, and only in process or timer";
+/// No record starts while this many requests wait, which bounds the memory of their responses.
+const REQUESTS_MAX: usize = 256;
+/// Maximum time for which one record waits for timeouts.
+const SLEEP_MAX: Duration = Duration::from_secs(10);
+
+thread_local! {
+    static REQUESTS: RefCell<Vec<(Request, Receiver)>> = const { RefCell::new(Vec::new()) };
+}
+
+/// The end of a `fetch`.
+pub struct Receiver {
+    pub hold: Hold,
+    /// Gets status, body and headers, or 0 and the message of an error.
+    pub callback: Value,
+}
+
+pub fn queue_request(request: Request, receiver: Receiver) {
+    REQUESTS.with_borrow_mut(|requests| requests.push((request, receiver)));
+}
+
+pub struct Call {
+    process: Value,
+    timer: Value,
+    shared: Rc<Shared>,
+    /// Due timeouts of the background, which run with the first record.
+    background: Vec<u64>,
+    waiting: Vec<Waiting>,
+    /// For the key of each waiting record, the later records with that key.
+    queues: BTreeMap<Vec<u8>, VecDeque<usize>>,
+}
+
+struct Waiting {
+    task: Rc<Task>,
+    /// The result of `process`, until it has settled.
+    promise: Option<Value>,
+    slept: Duration,
+}
+
+impl Call {
+    pub fn new(exports: &Value, batch: &Batch) -> Result<Self, String> {
+        let export = |name| exports.get(&Atom::new(name)).map_err(message_of);
+        let batch = OwnedBatch::try_new(batch.packed().to_vec(), |packed| Batch::unpack(packed))?;
+        Ok(Self {
+            process: export("process")?,
+            timer: export("timer")?,
+            shared: Rc::new(Shared {
+                batch,
+                rows: RefCell::default(),
+            }),
+            background: timeouts::due(),
+            waiting: Vec::new(),
+            queues: BTreeMap::new(),
+        })
+    }
+
+    pub fn run(mut self, out: &mut Output) {
+        let shared = self.shared.clone();
+        let batch = shared.batch.borrow_dependent();
+        for record in batch.iter() {
+            while REQUESTS.with_borrow(Vec::len) >= REQUESTS_MAX {
+                self.advance();
+            }
+            if self.waiting.is_empty() {
+                shared.rows.borrow_mut().flush(out);
+            } else if let Some(queue) = record.order_key().and_then(|key| self.queues.get_mut(key))
+            {
+                queue.push_back(record.index());
+                continue;
+            }
+            self.start(record.index());
+        }
+        while !self.waiting.is_empty() {
+            self.advance();
+        }
+        Task::set_running(None);
+        shared.rows.take().flush(out);
+        out.add_states(batch);
+    }
+
+    /// Runs a record until it is complete or waits. Returns whether it waits.
+    fn start(&mut self, index: usize) -> bool {
+        let Some(task) = Task::begin(&self.shared, index) else {
+            return false;
+        };
+        let promise = resume(&task, || self.invoke(&task)).flatten();
+        for id in self.background.drain(..) {
+            resume(&task, || timeouts::run(id));
+        }
+        let mut waiting = Waiting {
+            task,
+            promise,
+            slept: Duration::ZERO,
+        };
+        if waiting.poll() {
+            waiting.task.complete();
+            return false;
+        }
+        if let Some(key) = waiting.task.record().order_key() {
+            self.queues.entry(key.to_vec()).or_default();
+        }
+        self.waiting.push(waiting);
+        true
+    }
+
+    /// Calls `process` or `timer`, and returns its result, if any, as a promise.
+    fn invoke(&self, task: &Rc<Task>) -> Result<Option<Value>> {
+        let (function, signature) = if task.record().is_timer() {
+            (&self.timer, "timer(timer, out)")
+        } else {
+            (&self.process, "process(record, out)")
+        };
+        if function.is_undefined() {
+            return Err(Error::Type(format!(
+                "the function's module does not export {signature}"
+            )));
+        }
+        let returned = function.call(&[record::object(task), output::object(task)])?;
+        is_something(&returned)
+            .then(|| returned.to_promise())
+            .transpose()
+    }
+
+    /// Sends the requests or waits for a timeout, and completes the records that are done.
+    fn advance(&mut self) {
+        if REQUESTS.with_borrow(Vec::len) > 0 {
+            exchange();
+        } else if !self.waiting.iter_mut().any(Waiting::poll) {
+            self.sleep();
+        }
+        let done = Vec::from_iter(self.waiting.extract_if(.., Waiting::poll));
+        for waiting in &done {
+            waiting.task.complete();
+        }
+        for key in done
+            .iter()
+            .filter_map(|done| done.task.record().order_key())
+        {
+            self.start_queued(key);
+        }
+    }
+
+    /// Runs the next timeouts, or fails the records that can't wait for them.
+    fn sleep(&mut self) {
+        let delay = timeouts::until_next();
+        let is_late = |waiting: &&mut Waiting| waiting.slept.saturating_add(delay) > SLEEP_MAX;
+        let mut late = self.waiting.iter_mut().filter(is_late).peekable();
+        if late.peek().is_some() {
+            return late.for_each(Waiting::give_up);
+        }
+        let began = wasi::now();
+        wasi::sleep(delay);
+        let slept = wasi::now() - began;
+        for waiting in &mut self.waiting {
+            waiting.slept += slept;
+        }
+        for id in timeouts::due() {
+            let owner = timeouts::owner(id);
+            resume(owner.as_ref().unwrap_or(&self.waiting[0].task), || {
+                timeouts::run(id)
+            });
+        }
+    }
+
+    fn start_queued(&mut self, key: &[u8]) {
+        while let Some(index) = self.queues.get_mut(key).and_then(VecDeque::pop_front) {
+            if self.start(index) {
+                return;
+            }
+        }
+        self.queues.remove(key);
+    }
+}
+
+impl Waiting {
+    /// Takes the promise's result if it has one. Returns whether the record is done.
+    fn poll(&mut self) -> bool {
+        if let Some(outcome) = self.promise.as_ref().and_then(Value::outcome) {
+            self.promise = None;
+            // The message of an error can run the script's getters.
+            resume(&self.task, || match outcome? {
+                returned if is_something(&returned) => Err(refusal("returned", &[returned])),
+                nothing => Ok(nothing),
+            });
+        }
+        self.promise.is_none() && !self.task.is_held()
+    }
+
+    fn give_up(&mut self) {
+        let limit = SLEEP_MAX.as_millis();
+        self.task.fail(if self.task.is_held() {
+            format!("a timeout or an interval would keep the record waiting for more than {limit} ms; clear it, or set a timer with record.state.setTimerIn(..)")
+        } else {
+            NEVER_SETTLED.into()
+        });
+        timeouts::clear_all(&self.task);
+        self.promise = None;
+    }
+}
+
+/// Returns whether a result of `process` would be lost. A filter may end with
+/// `condition && out.keep()`.
+fn is_something(returned: &Value) -> bool {
+    !matches!(
+        returned.kind(),
+        Kind::Undefined | Kind::Null | Kind::Bool(false)
+    )
+}
+
+/// Runs code and then the callbacks of promises. Their requests, timeouts and errors belong to
+/// `task`.
+fn resume<T>(task: &Rc<Task>, code: impl FnOnce() -> Result<T>) -> Option<T> {
+    Task::set_running(Some(task));
+    let result = task.fail_on(code());
+    task.fail_on(quickjs::run_jobs());
+    task.fail_on(quickjs::take_unhandled());
+    result
+}
+
+/// Sends the queued requests together, and continues their tasks.
+fn exchange() {
+    let (requests, receivers): (Vec<_>, Vec<_>) = REQUESTS.take().into_iter().unzip();
+    for (response, receiver) in http::send_all(&requests).into_iter().zip(receivers) {
+        let arguments = match response {
+            Ok(Response {
+                status,
+                headers,
+                body,
+                ..
+            }) => {
+                let lines = headers
+                    .iter()
+                    .flat_map(|(name, value)| [name, ":", value, "\n"]);
+                [
+                    f64::from(status).into(),
+                    body[..].into(),
+                    String::from_iter(lines)[..].into(),
+                ]
+            }
+            Err(message) => [0.0.into(), message[..].into(), Value::UNDEFINED],
+        };
+        resume(receiver.hold.task(), || receiver.callback.call(&arguments));
+    }
+}

@@ -1,0 +1,44 @@
+//! The component that runs scripts. README.md has the map of its files.
+
+mod call;
+mod host;
+mod json;
+mod output;
+#[expect(unsafe_code, reason = "the safe wrapper of QuickJS")]
+mod quickjs;
+mod record;
+mod script;
+mod source_map;
+mod state;
+mod task;
+mod timeouts;
+mod units;
+#[expect(unsafe_code, reason = "the safe wrapper of WASI and libc")]
+mod wasi;
+
+use call::Call;
+use millstream::{Batch, Output, Record, Transform};
+use quickjs::{Result, Value};
+
+/// A started script.
+struct Engine {
+    exports: Value,
+}
+
+impl Transform for Engine {
+    fn configure(settings: &str) -> Result<Self, String> {
+        let exports = script::start(settings).map_err(units::message_of)?;
+        Ok(Self { exports })
+    }
+
+    fn process(&mut self, _: &Record, _: &mut Output) -> Result<(), String> {
+        Err("the engine processes only whole batches".into())
+    }
+
+    fn process_batch(&mut self, batch: &Batch, out: &mut Output) -> Result<(), String> {
+        Call::new(&self.exports, batch)?.run(out);
+        Ok(())
+    }
+}
+
+millstream::export!(Engine);

@@ -1,0 +1,237 @@
+//! A safe wrapper of QuickJS. This file has the context, errors, modules and promises.
+//!
+//! All unsafe blocks here and below rely on the same facts, and have a comment only if they need
+//! more. An instance has one thread and one context, which is never freed. A [`Value`] or an
+//! [`Atom`] owns one reference, and is never the marker of an exception. Arguments are borrowed,
+//! except for those that pass through `into_raw`.
+
+mod native;
+mod object;
+mod value;
+
+pub use native::{Arguments, Native, NativeClass};
+pub use object::{Atom, Class, Model};
+pub use value::{Characters, Kind, Value};
+
+use rquickjs_sys::*;
+use std::cell::RefCell;
+use std::ffi::{CStr, CString};
+use std::ptr::null_mut;
+
+unsafe extern "C" {
+    fn ms_new_context(runtime: *mut JSRuntime) -> *mut JSContext;
+}
+
+/// Part of the stack in linear memory (1 MiB) at which recursion throws a `RangeError`. The host's
+/// stack for the guest traps when it is full, and grows about three times as fast.
+const STACK_BYTES: size_t = 384 << 10;
+
+thread_local! {
+    static CONTEXT: *mut JSContext = new_context();
+    /// Rejected promises without a handler.
+    static UNHANDLED: RefCell<Vec<Value>> = const { RefCell::new(Vec::new()) };
+}
+
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// An exception. Our own ones become objects late, because that can run the script's code.
+pub enum Error {
+    Thrown(Value),
+    Plain(String),
+    Type(String),
+}
+
+impl From<String> for Error {
+    fn from(message: String) -> Self {
+        Self::Plain(message)
+    }
+}
+
+impl Error {
+    pub fn into_value(self) -> Value {
+        type Create = unsafe extern "C" fn(*mut JSContext, *const c_char, ...) -> JSValue;
+        let (create, message): (Create, _) = match self {
+            Self::Thrown(value) => return value,
+            Self::Plain(message) => (JS_NewPlainError, message),
+            Self::Type(message) => (JS_NewTypeError, message),
+        };
+        // These functions would cut a long message.
+        let error = Value::allocated(unsafe { create(context(), c"".as_ptr()) });
+        let defined = error.define_hidden("message", message.as_str().into());
+        defined.map_or_else(Self::into_value, |()| error)
+    }
+
+    #[cold]
+    fn pending() -> Self {
+        Self::Thrown(Value(unsafe { JS_GetException(context()) }))
+    }
+
+    fn throw(self) -> JSValue {
+        unsafe { JS_Throw(context(), self.into_value().into_raw()) }
+    }
+}
+
+/// Evaluates code that is not a module, and returns its last value.
+pub fn evaluate(name: &str, source: &str) -> Result<Value> {
+    eval(name, source, JS_EVAL_TYPE_GLOBAL)
+}
+
+/// Returns the exports of the module with a name.
+pub type Importer = fn(&str) -> Result<Value>;
+
+/// Runs a module and returns its exports. `settle` must wait for the promise of its top level.
+pub fn run_module(
+    name: &str,
+    source: &str,
+    importer: Importer,
+    settle: fn(Value) -> Result<()>,
+) -> Result<Value> {
+    unsafe { JS_SetModuleLoaderFunc(runtime(), Some(same_name), Some(load), importer as _) };
+    let module = compile(name, source)?;
+    let function = JS_MKPTR(JS_TAG_MODULE, module.cast());
+    settle(Value::checked(unsafe {
+        JS_EvalFunction(context(), function)
+    })?)?;
+    Value::checked(unsafe { JS_GetModuleNamespace(context(), module) })
+}
+
+/// Runs all callbacks of promises, including new ones. Returns the first exception.
+pub fn run_jobs() -> Result<()> {
+    let mut result = Ok(());
+    loop {
+        match unsafe { JS_ExecutePendingJob(runtime(), &mut null_mut()) } {
+            0 => return result,
+            status => result = result.and(check(status)),
+        }
+    }
+}
+
+/// Forgets the rejected promises that have no handler, and returns the first one's error.
+pub fn take_unhandled() -> Result<()> {
+    let first = UNHANDLED.take().first().and_then(Value::outcome);
+    first.transpose().map(drop)
+}
+
+impl Value {
+    /// Like `Promise.resolve`. The caller handles a rejection.
+    pub fn to_promise(&self) -> Result<Self> {
+        let promise = Self::checked(unsafe { JS_NewSettledPromise(context(), false, self.0) })?;
+        unsafe { JS_PromiseMarkAsHandled(context(), promise.0) };
+        Ok(promise)
+    }
+
+    /// Returns the result of a promise that has settled.
+    pub fn outcome(&self) -> Option<Result<Self>> {
+        let result = || Self(unsafe { JS_PromiseResult(context(), self.0) });
+        match unsafe { JS_PromiseState(context(), self.0) } {
+            rquickjs_sys::JSPromiseStateEnum_JS_PROMISE_FULFILLED => Some(Ok(result())),
+            rquickjs_sys::JSPromiseStateEnum_JS_PROMISE_REJECTED => {
+                Some(Err(Error::Thrown(result())))
+            }
+            _ => None,
+        }
+    }
+}
+
+#[inline]
+fn context() -> *mut JSContext {
+    CONTEXT.with(|context| *context)
+}
+
+fn runtime() -> *mut JSRuntime {
+    unsafe { JS_GetRuntime(context()) }
+}
+
+fn new_context() -> *mut JSContext {
+    unsafe {
+        let runtime = JS_NewRuntime();
+        JS_SetMaxStackSize(runtime, STACK_BYTES);
+        JS_SetHostPromiseRejectionTracker(runtime, Some(track_rejection), null_mut());
+        ms_new_context(runtime)
+    }
+}
+
+fn check(status: c_int) -> Result<()> {
+    if status < 0 {
+        Err(Error::pending())
+    } else {
+        Ok(())
+    }
+}
+
+fn c_string(text: &str) -> CString {
+    CString::new(text).unwrap_or_default()
+}
+
+fn eval(name: &str, source: &str, flags: u32) -> Result<Value> {
+    let name = c_string(name);
+    let ended = [source, "\0"].concat();
+    let length = source.len() as _;
+    Value::checked(unsafe {
+        JS_Eval(
+            context(),
+            ended.as_ptr().cast(),
+            length,
+            name.as_ptr(),
+            flags as _,
+        )
+    })
+}
+
+fn compile(name: &str, source: &str) -> Result<*mut JSModuleDef> {
+    let module = eval(
+        name,
+        source,
+        JS_EVAL_TYPE_MODULE | JS_EVAL_FLAG_COMPILE_ONLY,
+    )?;
+    Ok(unsafe { JS_VALUE_GET_PTR(module.into_raw()) }.cast())
+}
+
+/// Returns a module that exports the members of an object.
+fn module_of(name: &str, exports: Value) -> Result<*mut JSModuleDef> {
+    let mut names = Vec::new();
+    exports.push_names(&mut names)?;
+    let export =
+        |name| format!("const _{name} = import.meta.all.{name}; export {{ _{name} as {name} }};");
+    let module = compile(name, &String::from_iter(names.iter().map(export)))?;
+    let meta = Value::checked(unsafe { JS_GetImportMeta(context(), module) })?;
+    meta.define_hidden("all", exports)?;
+    Ok(module)
+}
+
+unsafe extern "C" fn same_name(
+    context: *mut JSContext,
+    _: *const c_char,
+    name: *const c_char,
+    _: *mut c_void,
+) -> *mut c_char {
+    unsafe { js_strdup(context, name) }
+}
+
+unsafe extern "C" fn load(
+    _: *mut JSContext,
+    name: *const c_char,
+    importer: *mut c_void,
+) -> *mut JSModuleDef {
+    // SAFETY: `run_module` has passed an `Importer`.
+    let importer: Importer = unsafe { std::mem::transmute(importer) };
+    let name = unsafe { CStr::from_ptr(name) }.to_string_lossy();
+    let module = importer(&name).and_then(|exports| module_of(&name, exports));
+    module.map_err(Error::throw).unwrap_or(null_mut())
+}
+
+unsafe extern "C" fn track_rejection(
+    context: *mut JSContext,
+    promise: JSValue,
+    _: JSValue,
+    is_handled: bool,
+    _: *mut c_void,
+) {
+    UNHANDLED.with_borrow_mut(|unhandled| {
+        if is_handled {
+            unhandled.retain(|other| other.0 != promise);
+        } else {
+            unhandled.push(Value(unsafe { JS_DupValue(context, promise) }));
+        }
+    });
+}

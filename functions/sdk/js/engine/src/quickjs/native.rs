@@ -1,0 +1,146 @@
+//! Functions and classes that are written in Rust.
+
+use super::{Atom, Error, Result, Value, c_string, context, runtime};
+use rquickjs_sys::*;
+use std::marker::PhantomData;
+use std::rc::Rc;
+
+pub type Native = fn(&Arguments) -> Result<Value>;
+
+/// The arguments of a call. A missing one is undefined.
+pub struct Arguments<'a> {
+    pub this: &'a Value,
+    values: &'a [Value],
+}
+
+impl std::ops::Index<usize> for Arguments<'_> {
+    type Output = Value;
+
+    fn index(&self, index: usize) -> &Value {
+        static MISSING: Value = Value::UNDEFINED;
+        self.values.get(index).unwrap_or(&MISSING)
+    }
+}
+
+impl Value {
+    pub fn function(name: &str, native: Native) -> Self {
+        let name = c_string(name);
+        Self::allocated(unsafe {
+            JS_NewCClosure(
+                context(),
+                Some(enter),
+                name.as_ptr(),
+                None,
+                0,
+                0,
+                native as _,
+            )
+        })
+    }
+
+    /// Returns an object with these methods. A name such as `get size` defines a getter.
+    pub fn with_methods(methods: &[(&str, Native)]) -> Self {
+        let object = Self::object();
+        let flags = JS_PROP_C_W_E as _;
+        for &(name, native) in methods {
+            let function = Self::function(name, native).into_raw();
+            let getter = name.strip_prefix("get ");
+            let name = Atom::new(getter.unwrap_or(name));
+            unsafe {
+                match getter {
+                    Some(_) => JS_DefinePropertyGetSet(
+                        context(),
+                        object.0,
+                        name.0,
+                        function,
+                        JS_UNDEFINED,
+                        flags,
+                    ),
+                    None => JS_DefinePropertyValue(context(), object.0, name.0, function, flags),
+                }
+            };
+        }
+        object
+    }
+}
+
+/// A class whose objects each hold an `Rc<T>`. The collector does not see the values in a `T`, so
+/// a cycle through them is never freed.
+pub struct NativeClass<T> {
+    id: JSClassID,
+    name: &'static str,
+    /// Keeps the shape alive, which QuickJS would otherwise create again for each record.
+    _first: Value,
+    content: PhantomData<Rc<T>>,
+}
+
+impl<T> NativeClass<T> {
+    pub fn new(name: &'static str, methods: &[(&str, Native)]) -> Self {
+        let class_name = c_string(name);
+        let definition = JSClassDef {
+            class_name: class_name.as_ptr(),
+            finalizer: Some(Self::finalize),
+            gc_mark: None,
+            call: None,
+            exotic: std::ptr::null_mut(),
+        };
+        unsafe {
+            let id = JS_NewClassID(runtime(), &mut 0);
+            JS_NewClass(runtime(), id, &definition);
+            JS_SetClassProto(context(), id, Value::with_methods(methods).into_raw());
+            Self {
+                id,
+                name,
+                _first: Value::allocated(JS_NewObjectClass(context(), id)),
+                content: PhantomData,
+            }
+        }
+    }
+
+    pub fn wrap(&self, content: &Rc<T>) -> Value {
+        let object = Value::allocated(unsafe { JS_NewObjectClass(context(), self.id) });
+        unsafe { JS_SetOpaque(object.0, Rc::into_raw(content.clone()) as _) };
+        object
+    }
+
+    /// Returns the content of an object of this class.
+    pub fn content(&self, object: &Value) -> Result<Rc<T>> {
+        let content = unsafe { JS_GetOpaque(object.0, self.id) }.cast::<T>();
+        if content.is_null() {
+            let name = self.name;
+            return Err(Error::Type(format!(
+                "a method of {name} was called without it; write {name}.method(..)"
+            )));
+        }
+        // SAFETY: only `wrap` sets the pointer in objects of this class.
+        unsafe {
+            Rc::increment_strong_count(content);
+            Ok(Rc::from_raw(content))
+        }
+    }
+
+    unsafe extern "C" fn finalize(_: *mut JSRuntime, object: JSValue) {
+        let content = unsafe { JS_GetAnyOpaque(object, &mut 0) }.cast::<T>();
+        if !content.is_null() {
+            drop(unsafe { Rc::from_raw(content) });
+        }
+    }
+}
+
+unsafe extern "C" fn enter(
+    _: *mut JSContext,
+    this: JSValue,
+    count: c_int,
+    values: *mut JSValue,
+    _: c_int,
+    native: *mut c_void,
+) -> JSValue {
+    // SAFETY: `Value::function` has passed a `Native`.
+    let native: Native = unsafe { std::mem::transmute(native) };
+    let this = &std::mem::ManuallyDrop::new(Value(this));
+    let values = match count {
+        0 => &[],
+        _ => unsafe { std::slice::from_raw_parts(values.cast(), count as _) },
+    };
+    native(&Arguments { this, values }).map_or_else(Error::throw, Value::into_raw)
+}

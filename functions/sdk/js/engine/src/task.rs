@@ -1,0 +1,133 @@
+//! A *task* is the run of one record, from the call of `process` until its promise has settled and
+//! nothing *holds* it: no request and no timeout. The script's `record`, `out` and state all refer
+//! to their task, so they can never reach another record.
+
+use crate::json::Digits;
+use crate::output::Rows;
+use crate::quickjs::Result;
+use crate::units::message_of;
+use millstream::{Batch, Record, Undo};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::rc::Rc;
+
+self_cell::self_cell! {
+    /// A copy of a batch, which lives as long as the script keeps one of its records.
+    pub struct OwnedBatch {
+        owner: Vec<u8>,
+        #[covariant]
+        dependent: Batch,
+    }
+}
+
+/// The input and the results of one call.
+pub struct Shared {
+    pub batch: OwnedBatch,
+    pub rows: RefCell<Rows>,
+}
+
+thread_local! {
+    static RUNNING: RefCell<Option<Rc<Task>>> = const { RefCell::new(None) };
+    /// The emptied lists of the last task, for the next one.
+    static SPARE_DIGITS: RefCell<Digits> = RefCell::default();
+}
+
+pub struct Task {
+    pub shared: Rc<Shared>,
+    pub index: usize,
+    pub digits: RefCell<Digits>,
+    holds: Cell<usize>,
+    failure: OnceCell<String>,
+    /// `None` once the task is complete.
+    undo: RefCell<Option<Undo>>,
+}
+
+impl Task {
+    /// Returns `None` if the host must first apply a timer or an expiry of the record's key.
+    pub fn begin(shared: &Rc<Shared>, index: usize) -> Option<Rc<Self>> {
+        let undo = shared.batch.borrow_dependent().record(index).begin()?;
+        Some(Rc::new(Self {
+            shared: shared.clone(),
+            index,
+            digits: SPARE_DIGITS.take().into(),
+            holds: Cell::new(0),
+            failure: OnceCell::new(),
+            undo: Some(undo).into(),
+        }))
+    }
+
+    /// Returns the task that owns new requests and timeouts. There is none while the script starts.
+    pub fn running() -> Option<Rc<Self>> {
+        RUNNING.with_borrow(Clone::clone)
+    }
+
+    pub fn set_running(task: Option<&Rc<Self>>) {
+        RUNNING.set(task.cloned());
+    }
+
+    /// Lets `use_digits` see the numbers of the running task.
+    pub fn with_digits<T>(use_digits: impl FnOnce(&RefCell<Digits>) -> T) -> T {
+        match Self::running() {
+            Some(task) => use_digits(&task.digits),
+            None => use_digits(&RefCell::default()),
+        }
+    }
+
+    pub fn record(&self) -> Record<'_> {
+        self.shared.batch.borrow_dependent().record(self.index)
+    }
+
+    pub fn is_held(&self) -> bool {
+        self.holds.get() > 0
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.undo.borrow().is_none()
+    }
+
+    /// Refuses the use of an object, which `subject` names, after its record.
+    pub fn check_open(&self, subject: &str) -> Result<()> {
+        if self.is_complete() {
+            return Err(format!("{subject} belongs to a record that is complete; use that of the current record, and await what uses it").into());
+        }
+        Ok(())
+    }
+
+    /// Fails the record. The first message counts.
+    pub fn fail(&self, message: String) {
+        self.failure.get_or_init(|| message);
+    }
+
+    #[inline]
+    pub fn fail_on<T>(&self, result: Result<T>) -> Option<T> {
+        result.map_err(|error| self.fail(message_of(error))).ok()
+    }
+
+    pub fn complete(&self) {
+        self.digits.borrow_mut().clear();
+        SPARE_DIGITS.with(|spare| spare.swap(&self.digits));
+        if let (Some(undo), Some(message)) = (self.undo.take(), self.failure.get()) {
+            self.record().undo(undo);
+            self.shared.rows.borrow_mut().fail(self.index, message);
+        }
+    }
+}
+
+/// Keeps a task open until it is dropped.
+pub struct Hold(Rc<Task>);
+
+impl Hold {
+    pub fn new(task: Rc<Task>) -> Self {
+        task.holds.update(|holds| holds + 1);
+        Self(task)
+    }
+
+    pub fn task(&self) -> &Rc<Task> {
+        &self.0
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.0.holds.update(|holds| holds - 1);
+    }
+}

@@ -1,4 +1,0 @@
-/** `URLPattern`. */
-import { URLPattern } from "urlpattern-polyfill/urlpattern";
-
-globalThis.URLPattern = URLPattern;
