@@ -40,7 +40,7 @@ async function failure(response: Response): Promise<ApiError> {
   }
 }
 
-/** Sends `body` as JSON, or a `Blob` as a Wasm component. */
+/** Sends `body` as JSON, or a `Blob` as the code of a function. */
 export async function request(method: string, path: string, body?: unknown, signal?: AbortSignal, headers?: Record<string, string>): Promise<Response> {
   let response: Response
   try {
@@ -48,7 +48,7 @@ export async function request(method: string, path: string, body?: unknown, sign
       method,
       signal,
       // The prefix limits the session's cookie to this console.
-      headers: method === 'GET' ? {} : { 'content-type': body instanceof Blob ? 'application/wasm' : 'application/json', 'x-forwarded-prefix': PREFIX, ...headers },
+      headers: method === 'GET' ? {} : { 'content-type': body instanceof Blob ? 'application/octet-stream' : 'application/json', 'x-forwarded-prefix': PREFIX, ...headers },
       body: body === undefined || body instanceof Blob ? body : JSON.stringify(body),
     })
   } catch (error) {
@@ -261,7 +261,7 @@ export interface DeploymentDetail extends Deployment {
   /** The node of each shard, if there are several. */
   shards?: number[]
   uses?: FunctionUse[]
-  status: { lookups_missed?: number; repeats_skipped?: number; state_bytes?: number; disk_bytes?: number | null; restore_percent?: number | null; recomputing?: boolean; query?: { watermark: string | null; late_rows: number | null; failed_rows: number; row_error: string | null }; progress?: Progress | null; tasks: TaskStatus[]; dead_letter_topic: string | null; dead_letters: number; lag: { amount: number; unit: string } | null }
+  status: { lookups_missed?: number; repeats_skipped?: number; state_bytes?: number; disk_bytes?: number | null; restore_percent?: number | null; recomputing?: boolean; held?: { writer: string | null; reason: string; seconds: number } | null; query?: { watermark: string | null; late_rows: number | null; late_percent?: number | null; late_minutes?: number; failed_rows: number; row_error: string | null }; progress?: Progress | null; tasks: TaskStatus[]; dead_letter_topic: string | null; dead_letters: number; lag: { amount: number; unit: string } | null }
 }
 
 export interface Broker {

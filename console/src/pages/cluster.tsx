@@ -7,11 +7,17 @@ import { bytes, count, many } from '../format'
 import { link } from '../route'
 import { useSession } from '../session'
 
+const FAILURES = { upload: 'Uploads fail', read: 'Reads fail', delete: 'Deletions fail', follow: 'A follower fails' }
+
 interface Tier {
   topic: string
+  /** -1 for a deleted topic whose objects remain. */
+  partition: number
   bytes_hot: number
+  bytes_waiting: number
   bytes_cold: number
   segments_cold: number
+  failures: { kind: keyof typeof FAILURES; node: number; message: string }[]
   error: string | null
 }
 
@@ -76,21 +82,34 @@ function Backup() {
   )
 }
 
+/** Shows the first failure of each kind, because a failed store gives each partition the same one. */
+function TierFailures({ partitions }: { partitions: Tier[] }) {
+  const all = partitions.flatMap(({ partition, failures, error }) => failures.length === 0 && error
+    ? [{ title: 'No status', place: `partition ${partition}`, message: error }]
+    : failures.map(({ kind, node, message }) => ({ title: FAILURES[kind], place: partition < 0 ? `node ${node}` : `partition ${partition} on node ${node}`, message })))
+  return [...new Set(all.map((one) => one.title))].map((title) => {
+    const [first, ...others] = all.filter((one) => one.title === title)
+    return <Text key={title} size="xs" c="red" maw={560} className="stack"><b>{title}</b> ({first!.place}{others.length > 0 && `, and ${others.length} more`}): {first!.message}</Text>
+  })
+}
+
 function TieredStorage() {
   const partitions = useApi<Tier[]>('/v1/tier', 10_000).data ?? []
-  const topics = new Map<string, Tier>()
-  for (const one of partitions) {
-    const { bytes_hot = 0, bytes_cold = 0, segments_cold = 0, error = null } = topics.get(one.topic) ?? {}
-    topics.set(one.topic, { topic: one.topic, bytes_hot: bytes_hot + one.bytes_hot, bytes_cold: bytes_cold + one.bytes_cold, segments_cold: segments_cold + one.segments_cold, error: error ?? one.error })
-  }
+  const topics = new Map<string, Tier[]>()
+  for (const one of partitions) topics.set(one.topic, [...(topics.get(one.topic) ?? []), one])
   if (topics.size === 0) return null
+  const total = (title: string, of: (one: Tier) => number, show: (sum: number) => string) => {
+    const by = ([, all]: [string, Tier[]]) => all.reduce((sum, one) => sum + of(one), 0)
+    return { title, by, cell: (row: [string, Tier[]]) => show(by(row)), right: true }
+  }
   return (
     <Card title="Tiered storage" p={0}>
-      <DataTable height={320} rows={[...topics.values()]} id={(one) => one.topic} empty={null} columns={[
-        { title: 'Topic', cell: (one) => <><a className="name-link" href={link(['topics', one.topic])}>{one.topic}</a><Text size="xs" c="red">{one.error}</Text></>, by: (one) => one.topic },
-        { title: 'On disk', cell: (one) => bytes(one.bytes_hot), by: (one) => one.bytes_hot, right: true },
-        { title: 'In the object store', cell: (one) => bytes(one.bytes_cold), by: (one) => one.bytes_cold, right: true },
-        { title: 'Segments there', cell: (one) => count(one.segments_cold), by: (one) => one.segments_cold, right: true, optional: true },
+      <DataTable height={320} rows={[...topics]} id={([topic]) => topic} empty={null} columns={[
+        { title: 'Topic', cell: ([topic, all]) => <>{all.some((one) => one.partition >= 0) ? <a className="name-link" href={link(['topics', topic])}>{topic}</a> : `${topic} (deleted)`}<TierFailures partitions={all} /></>, by: ([topic]) => topic },
+        total('On all disks', (one) => one.bytes_hot, bytes),
+        total('Waits for upload', (one) => one.bytes_waiting, bytes),
+        total('In the object store', (one) => one.bytes_cold, bytes),
+        { ...total('Segments there', (one) => one.segments_cold, count), optional: true },
       ]} />
     </Card>
   )

@@ -9,15 +9,17 @@ import { ApiError, errorText, identifier, send, sql, useApi, type Answer, type D
 import { Block } from '../code'
 import { Card, DataTable, Empty, Figure, Heading, Problem, State, attempt, confirm, succeeded } from '../components'
 import { bytes, count, many } from '../format'
+import { approximate } from '../json'
 import { ProjectBadge, ProjectWarning } from '../objects'
 import { go, link } from '../route'
 import { useSession } from '../session'
-import { moment } from '../time'
+import { duration, moment } from '../time'
 import { PositionInput, positionText } from '../time-input'
 import ConnectorForm from './connector-form'
 import { SourceProgress } from './database'
 import { Failure } from './failure'
 import { KeyedState, Uses } from './function-cards'
+import { Source } from './function-code'
 import FunctionForm from './function-form'
 import { LastHour } from './last-hour'
 import { LinkStatus } from './link'
@@ -26,7 +28,7 @@ import { Deliveries, TraceCard } from './rule-deliveries'
 import RuleForm from './rule-form'
 
 const WORDS = {
-  functions: { title: 'Functions', one: 'function', about: 'WebAssembly that transforms records inside the broker.', empty: <>Make one with <code>millstream function new</code>, build it, and try it here on real records before you deploy it.</> },
+  functions: { title: 'Functions', one: 'function', about: 'Scripts and WebAssembly that transform records inside the broker.', empty: 'Write one in JavaScript or TypeScript, and try it on real records before you deploy it.' },
   streams: { title: 'Streams', one: 'stream', about: 'Streams and materialized views: SQL queries that stay up to date.', empty: <>Write a query on the <Anchor href="#/sql" size="sm">SQL page</Anchor> and choose “Keep this up to date”.</> },
   connectors: { title: 'Connectors', one: 'connector', about: 'Data from and to other systems.', empty: 'Create one to follow or fill a database, read files, receive HTTP requests or write to an object store.' },
   rules: { title: 'Event rules', one: 'rule', about: 'Patterns that send matching events on.', empty: 'Create one to send matching records to a topic or a URL.' },
@@ -37,8 +39,12 @@ type Kind = keyof typeof WORDS
 export const isKind = (page: string): page is Kind => Object.hasOwn(WORDS, page)
 
 const FORMS = { functions: FunctionForm, streams: undefined, connectors: ConnectorForm, rules: RuleForm }
+/** Escape closes the completions of a function's editor, and must not discard the script. */
+const formDialog = (kind: Kind) => ({ closeOnClickOutside: false, closeOnEscape: kind !== 'functions', size: kind === 'functions' ? 1200 : 'lg' })
 /** Failed tasks whose errors are shown above the table of all tasks. */
 const ERRORS_MAX = 3
+/** Minutes of late rows after which the node reports a problem. */
+const LATE_MINUTES = 3
 const VIEW_ROWS_MAX = 100
 /** Topics that are named in a list. */
 const NAMES_MAX = 4
@@ -111,6 +117,23 @@ function ViewRows({ name, keys }: { name: string; keys: string[] }) {
   )
 }
 
+function LateRows({ query }: { query: DeploymentDetail['status']['query'] }) {
+  if (query?.late_rows == null) return null
+  const { late_rows, late_percent, late_minutes = 0, watermark } = query
+  const percent = approximate(late_percent)
+  const share = late_rows > 0 && percent !== null ? ` (${percent < 0.1 ? '< 0.1' : Number(percent.toFixed(1))} %)` : ''
+  const lasting = late_minutes >= LATE_MINUTES ? `rising for ${late_minutes} minutes; ` : ''
+  return <Figure label="Late rows" value={count(late_rows) + share} colour={lasting ? 'orange' : undefined} note={lasting + (watermark ? `the watermark is ${watermark}` : 'no watermark yet')} />
+}
+
+function Held({ held }: { held: DeploymentDetail['status']['held'] }) {
+  if (!held) return null
+  const [kind, name] = held.writer?.split('/') ?? []
+  const page = kind === 'view' ? 'streams' : `${kind}s`
+  const writer = name ? <>the {kind} {isKind(page) ? <Anchor inherit href={link([page, name])}>{name}</Anchor> : name}</> : 'a writer upstream'
+  return <Alert color="orange" title={`Its event time has been held for ${duration(held.seconds * 1000)}`}>It waits for {writer}, which {held.reason}.</Alert>
+}
+
 function Errors({ data, skip }: { data: DeploymentDetail; skip?: (partition: string, offset: string) => void }) {
   if (data.pause_reason) return <Failure title="The rights of its author have ended" message={`It is ${data.pause_reason}.`} />
   const failed = data.status.tasks.filter((task) => task.state === 'failed')
@@ -143,7 +166,7 @@ function Log({ path }: { path: string }) {
       <div className="scroll" style={{ maxHeight: 340, paddingBottom: 10 }}>
         {lines.length === 0 && <Text size="sm" c="dimmed" px="md">Nothing was logged.</Text>}
         {lines.toReversed().map((line, at) => (
-          <Text key={at} size="xs" className="mono" px="md" py={3} c={line.level === 'error' ? 'red' : undefined} style={{ overflowWrap: 'anywhere' }}>{moment(Date.parse(line.time)).slice(11, 19)} {line.message}</Text>
+          <Text key={at} size="xs" className="mono stack" px="md" py={3} c={line.level === 'error' ? 'red' : undefined}>{moment(Date.parse(line.time)).slice(11, 19)} {line.message}</Text>
         ))}
       </div>
     </Card>
@@ -218,6 +241,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
       <Errors data={data} skip={mayMove ? skip : undefined} />
       <Stack>
         {data.status.restore_percent != null && <Alert color="blue" title={`The state is being restored: ${data.status.restore_percent} %`}><Progress value={data.status.restore_percent} aria-label="Restore" /></Alert>}
+        <Held held={data.status.held} />
         {data.status.recomputing && <Alert color="blue">The view is being computed again. Readers get its old rows until it has caught up.</Alert>}
         {data.status.query?.row_error && <Alert color="red" title={`Failed rows: ${count(data.status.query.failed_rows)}`}>{data.status.query.row_error}</Alert>}
         {view && (
@@ -236,9 +260,10 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
           {data.status.state_bytes != null && <Figure label="State in memory" value={bytes(data.status.state_bytes)} note={data.status.disk_bytes == null ? 'none on disk' : `${bytes(data.status.disk_bytes)} on disk`} />}
           {Boolean(data.status.repeats_skipped) && <Figure label="Skipped repeats" value={count(data.status.repeats_skipped ?? 0)} note="rows of snapshots, since the last start" />}
           {Boolean(data.status.lookups_missed) && <Figure label="Missed lookups" value={count(data.status.lookups_missed ?? 0)} note="found no row, since the last start" />}
-          {data.status.query?.late_rows != null && <Figure label="Late rows" value={count(data.status.query.late_rows)} note={data.status.query.watermark ? `the watermark is ${data.status.query.watermark}` : 'no watermark yet'} />}
+          <LateRows query={data.status.query} />
         </SimpleGrid>
         {kind === 'rules' && <Deliveries name={name} spec={data.spec} mayChange={data.may_change} />}
+        {kind === 'functions' && <Source name={name} spec={data.spec} />}
         <LastHour path={path} labels={{ records_in: 'In', records_out: 'Out', lag: 'Behind' }} />
         <SimpleGrid cols={{ base: 1, lg: 2 }} style={{ alignItems: 'start' }}>
           <Stack miw={0}>
@@ -257,7 +282,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
         {resetting && <Reset path={path} name={name} only={resetting.only} close={() => setResetting(undefined)} />}
       </Modal>
       <Modal opened={removing} onClose={() => setRemoving(false)} size="lg" title={`Delete ${name}?`}><ProjectWarning path={path} />{stateWarning}<Removal kind={kind} name={name} close={() => setRemoving(false)} /></Modal>
-      <Modal opened={editing} onClose={() => setEditing(false)} closeOnClickOutside={false} size={kind === 'functions' ? 860 : 'lg'} title={`Edit ${name}`}>
+      <Modal opened={editing} onClose={() => setEditing(false)} {...formDialog(kind)} title={`Edit ${name}`}>
         <ProjectWarning path={path} />
         {editing && Form && <Form name={name} spec={data.spec} close={() => setEditing(false)} />}
       </Modal>
@@ -293,7 +318,7 @@ export default function Deployments({ kind, name }: { kind: Kind; name?: string 
         ]} />
       </Card>
       {kind === 'rules' && <Box mt="md"><TraceCard /></Box>}
-      <Modal opened={open} onClose={close} closeOnClickOutside={false} size={kind === 'functions' ? 860 : 'lg'} title={`New ${words.one}`}>
+      <Modal opened={open} onClose={close} {...formDialog(kind)} title={`New ${words.one}`}>
         {open && Form && <Form close={close} />}
       </Modal>
     </>

@@ -34,7 +34,7 @@ export function Failure({ title, message, past, skip }: { title: string; message
   const [, offset, topic, partition] = PLACE.exec(message) ?? []
   return (
     <Alert color="red" variant={past ? 'default' : 'light'} icon={<IconAlertTriangle size={18} />} title={title} mb="md" styles={{ body: { minWidth: 0 } }} style={{ overflowWrap: 'anywhere' }}>
-      {message}
+      <span className="stack">{message}</span>
       {offset && topic && partition && <Cause key={`${topic} ${partition} ${offset}`} {...{ topic, partition, offset }} />}
       {offset && skip && <Button size="xs" variant="default" mt="xs" display="block" onClick={() => skip(`${topic}:${partition}`, offset)}>Skip this record</Button>}
     </Alert>

@@ -1,7 +1,7 @@
-// Form for a function: upload a component, try it on the newest records of its input, and deploy it.
+// Form for a function: write a script or upload a component, try it on the newest records of its input, and deploy it.
 
-import { Alert, Autocomplete, Badge, Button, FileInput, Group, JsonInput, NativeSelect, SimpleGrid, Stack, TagsInput, Text, TextInput } from '@mantine/core'
-import { IconFlask, IconUpload } from '@tabler/icons-react'
+import { Alert, Autocomplete, Badge, Button, Grid, Group, JsonInput, NativeSelect, Skeleton, Stack, TagsInput, Text, TextInput } from '@mantine/core'
+import { IconFlask } from '@tabler/icons-react'
 import { useRef, useState } from 'react'
 import { ApiError, send, useApi, type Topic } from '../api'
 import { Coloured } from '../code'
@@ -9,6 +9,7 @@ import { Problem, succeeded } from '../components'
 import { many, text } from '../format'
 import { parseObject } from '../json'
 import { go, link } from '../route'
+import { CodeField, TEMPLATE, content, useDeployedCode, type Code } from './function-code'
 
 interface Trial {
   records: { partition: number; offset: number; value: unknown; outputs: { topic: string; value: unknown }[]; error: string | null }[]
@@ -59,14 +60,14 @@ function Results({ trial: { records, untried, log }, outputs }: { trial: Trial; 
       </Text>
       <div className="scroll card" style={{ maxHeight: 300 }}>
         <table className="table" style={{ tableLayout: 'fixed' }}>
-          <thead><tr><th style={{ width: 90 }} className="optional">Offset</th><th>Input</th><th>Result</th></tr></thead>
+          <thead><tr><th style={{ width: 76 }} className="optional">Offset</th><th>Input</th><th>Result</th></tr></thead>
           <tbody style={{ verticalAlign: 'top' }}>
             {[...failed, ...records.filter((one) => one.error === null)].map((one) => (
               <tr key={`${one.partition}:${one.offset}`}>
                 <td className="mono cut optional">{one.partition}:{one.offset}</td>
                 <td><Value value={one.value} /></td>
                 <td>
-                  {one.error !== null && <Text size="sm" c="red" lineClamp={5} style={{ overflowWrap: 'anywhere' }}>{one.error}</Text>}
+                  {one.error !== null && <Text fz={12.5} c="red" lineClamp={14} className="mono stack">{one.error}</Text>}
                   {one.error === null && one.outputs.length === 0 && <Badge variant="light" size="sm" color="gray">dropped</Badge>}
                   {one.outputs.slice(0, OUTPUTS_MAX).map((output, at) => <div key={at}><Badge variant="light" size="sm" tt="none">to {output.topic}</Badge><Value value={output.value} /></div>)}
                   {one.outputs.length > OUTPUTS_MAX && <Text size="xs" c="dimmed">and {one.outputs.length - OUTPUTS_MAX} more</Text>}
@@ -76,14 +77,17 @@ function Results({ trial: { records, untried, log }, outputs }: { trial: Trial; 
           </tbody>
         </table>
       </div>
-      {log.length > 0 && <pre className="pre card" style={{ maxHeight: 120 }}>{log.map((line) => `${line.level} ${line.message}`).join('\n')}</pre>}
+      {log.length > 0 && <pre className="pre card" aria-label="Log of the trial" style={{ maxHeight: 120 }}>{log.map((line) => `${line.level} ${line.message}`).join('\n')}</pre>}
     </Stack>
   )
 }
 
 export default function FunctionForm({ name: edited, spec = {}, close }: { name?: string; spec?: Record<string, unknown>; close: () => void }) {
   const topics = (useApi<Topic[]>('/v1/topics', 0).data ?? []).filter((one) => !one.internal).map((one) => one.name)
-  const [file, setFile] = useState<File | null>(null)
+  const deployed = useDeployedCode(spec)
+  const [changed, setChanged] = useState(edited ? undefined : TEMPLATE)
+  // Code that cannot be read can still be kept or replaced, like a component.
+  const code: Code | undefined = changed ?? deployed.data ?? (deployed.error && { ...TEMPLATE, language: 'wasm' })
   const stored = spec.state as { time?: string; key_by?: string | null } | null | undefined
   const [form, setForm] = useState({
     name: edited ?? '',
@@ -100,24 +104,24 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     currentTables: Boolean(spec.current_tables),
     http: (spec.http ?? []) as string[],
   })
-  const [trial, setTrial] = useState<Trial>()
+  const [trial, setTrial] = useState<Trial & { code?: Code }>()
   const [error, setError] = useState<{ title: string; error: unknown }>()
   const [busy, setBusy] = useState<'try' | 'deploy'>()
-  const uploads = useRef(new WeakMap<File, string>())
+  const uploads = useRef(new WeakMap<Blob, string>())
   const frame = useRef<HTMLFormElement>(null)
   const change = (part: Partial<typeof form>) => {
     setForm((now) => ({ ...now, ...part }))
     setTrial(undefined)
   }
-  const choose = (chosen: File | null) => {
-    setFile(chosen)
-    change({ name: form.name || (chosen?.name.replace(/\.wasm$/, '') ?? '') })
+  const changeCode = (next: Code) => {
+    setChanged(next)
+    if (!form.name && next.stem) change({ name: next.stem })
   }
   const canShard = form.inputs.length > 0
   const draft = async () => {
     const settings = parseObject(form.settings || '{}')
     if (!settings) throw new ApiError('invalid', 'The settings are not a JSON object.', 400)
-    if (!file && !edited) throw new ApiError('invalid', 'Choose the .wasm file of the function.', 400)
+    const file = changed && content(changed, form.name)
     if (file && !uploads.current.has(file)) uploads.current.set(file, (await send<{ hash: string }>('PUT', '/v1/components', file)).hash)
     const { name, inputs, outputs, policy, deadLetters, from, time, keyBy, tables, http } = form
     const state = time ? merged(stored, { time, key_by: keyBy || null }) : undefined
@@ -127,15 +131,20 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     return { name, spec: merged(edited ? spec : null, { component: file ? uploads.current.get(file) : spec.component, inputs, outputs, settings, on_error: policy, dead_letter_topic, from, state, tables, current_tables: form.currentTables, http, shards }) }
   }
   const run = (verb: 'try' | 'deploy', action: () => Promise<void>) => {
-    if (!frame.current?.reportValidity()) return
+    if (busy || !frame.current?.reportValidity()) return
     setBusy(verb)
     setError(undefined)
-    action().catch((error) => setError({ title: `Could not ${verb} the function`, error })).finally(() => setBusy(undefined))
+    const fail = (error: unknown) => {
+      setTrial(undefined)
+      setError({ title: `Could not ${verb} the function`, error })
+    }
+    action().catch(fail).finally(() => setBusy(undefined))
   }
   const test = async () => {
+    if (form.inputs.length === 0) throw new ApiError('invalid', 'Choose a topic under “Reads”. A trial runs on its newest records.', 400)
     const body = await draft()
     const all = await Promise.all(form.inputs.map((topic) => send<Trial>('POST', '/v1/components/test', { ...body, topic })))
-    setTrial({ records: all.flatMap((one) => one.records), untried: all.reduce((sum, one) => sum + one.untried, 0), log: all.flatMap((one) => one.log) })
+    setTrial({ code, records: all.flatMap((one) => one.records), untried: all.reduce((sum, one) => sum + one.untried, 0), log: all.flatMap((one) => one.log) })
   }
   const deploy = async () => {
     await send('POST', '/v1/functions', { ...(await draft()), replace: Boolean(edited) })
@@ -145,31 +154,38 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
   }
   return (
     <form ref={frame} onSubmit={(event) => { event.preventDefault(); run('deploy', deploy) }}>
-      <Stack gap="sm">
-        <SimpleGrid cols={{ base: 1, sm: 2 }} verticalSpacing="sm">
-          <FileInput data-autofocus label="Component" withAsterisk={!edited} description="The .wasm file that millstream function build writes." placeholder={edited ? 'Keep the deployed one' : 'Choose a file'} accept=".wasm" leftSection={<IconUpload size={15} />} value={file} onChange={choose} />
-          <TextInput label="Name" required disabled={Boolean(edited)} description="The name of the deployment." value={form.name} onChange={(event) => change({ name: event.currentTarget.value })} />
-          <TagsInput label="Reads" description="None for a source, or for use in SQL and elsewhere." data={topics} limit={50} value={form.inputs} onChange={(inputs) => change({ inputs })} />
-          <TagsInput label="Writes" description="The output topics in order. Missing ones are created." data={topics} limit={50} value={form.outputs} onChange={(outputs) => change({ outputs })} />
-          <TagsInput label="Looks up keys in" placeholder="Topics or views" data={topics} limit={50} value={form.tables} onChange={(tables) => change({ tables })} />
-          {form.tables.length > 0 && <NativeSelect label="Rows of the tables" data={[{ value: '', label: "As of each record's timestamp" }, { value: 'current', label: 'The newest' }]} value={form.currentTables ? 'current' : ''} onChange={(event) => change({ currentTables: Boolean(event.currentTarget.value) })} />}
-          <TagsInput label="Sends requests to" placeholder="https://api.example.com" value={form.http} onChange={(http) => change({ http })} />
-          <NativeSelect label="State" data={STATES} value={form.time} onChange={(event) => change({ time: event.currentTarget.value })} />
-          {form.time && <TextInput label="Field with the key" placeholder="The key of the record" value={form.keyBy} onChange={(event) => change({ keyBy: event.currentTarget.value })} />}
-          {canShard && <TextInput label="Shards" type="number" min={1} max={64} placeholder="1; more use more cores and nodes" value={form.shards} onChange={(event) => change({ shards: event.currentTarget.value })} />}
-          <NativeSelect label="If a record fails" data={POLICIES} value={form.policy} onChange={(event) => change({ policy: event.currentTarget.value })} />
-          {form.policy === 'dead-letter' && <Autocomplete label="Dead-letter topic" placeholder={`${form.name}-dead-letters`} data={topics} limit={50} value={form.deadLetters} onChange={(deadLetters) => change({ deadLetters })} />}
-          {!edited && <NativeSelect label="Start at" data={[{ value: 'earliest', label: 'The first record' }, { value: 'latest', label: 'The next new record' }, { value: 'history', label: 'The first row of the Iceberg table' }]} value={form.from} onChange={(event) => change({ from: event.currentTarget.value })} />}
-        </SimpleGrid>
-        <JsonInput label="Settings" autosize minRows={1} maxRows={8} validationError="This is not JSON." value={form.settings} onChange={(settings) => change({ settings })} />
-        <Group justify="flex-end">
-          <Button variant="default" leftSection={<IconFlask size={16} />} disabled={form.inputs.length === 0} loading={busy === 'try'} onClick={() => run('try', test)}>Try on the newest records</Button>
-          <Button type="submit" loading={busy === 'deploy'}>Deploy</Button>
-        </Group>
-        {error && <Problem {...error} />}
-        {trial && (form.time || form.tables.length + form.http.length > 0) && <Text size="sm" c="dimmed">A trial starts with empty state and tables, fires no timers and sends no requests.</Text>}
-        {trial && <Results trial={trial} outputs={form.outputs.length} />}
-      </Stack>
+      <Grid gutter="lg">
+        <Grid.Col span={{ base: 12, sm: 4, lg: 3.5 }}>
+          <Stack gap="xs">
+            <TextInput data-autofocus={!edited || undefined} label="Name" required disabled={Boolean(edited)} value={form.name} onChange={(event) => change({ name: event.currentTarget.value })} />
+            <TagsInput label="Reads" description="None for a source, or for use in SQL and elsewhere." data={topics} limit={50} value={form.inputs} onChange={(inputs) => change({ inputs })} />
+            <TagsInput label="Writes" description="The output topics in order. Missing ones are created." data={topics} limit={50} value={form.outputs} onChange={(outputs) => change({ outputs })} />
+            <TagsInput label="Looks up keys in" placeholder="Topics or views" data={topics} limit={50} value={form.tables} onChange={(tables) => change({ tables })} />
+            {form.tables.length > 0 && <NativeSelect label="Rows of the tables" data={[{ value: '', label: "As of each record's timestamp" }, { value: 'current', label: 'The newest' }]} value={form.currentTables ? 'current' : ''} onChange={(event) => change({ currentTables: Boolean(event.currentTarget.value) })} />}
+            <TagsInput label="Sends requests to" placeholder="https://api.example.com" value={form.http} onChange={(http) => change({ http })} />
+            <NativeSelect label="State" data={STATES} value={form.time} onChange={(event) => change({ time: event.currentTarget.value })} />
+            {form.time && <TextInput label="Field with the key" placeholder="The key of the record" value={form.keyBy} onChange={(event) => change({ keyBy: event.currentTarget.value })} />}
+            {canShard && <TextInput label="Shards" type="number" min={1} max={64} placeholder="1; more use more cores and nodes" value={form.shards} onChange={(event) => change({ shards: event.currentTarget.value })} />}
+            <NativeSelect label="If a record fails" data={POLICIES} value={form.policy} onChange={(event) => change({ policy: event.currentTarget.value })} />
+            {form.policy === 'dead-letter' && <Autocomplete label="Dead-letter topic" placeholder={`${form.name}-dead-letters`} data={topics} limit={50} value={form.deadLetters} onChange={(deadLetters) => change({ deadLetters })} />}
+            {!edited && <NativeSelect label="Start at" data={[{ value: 'earliest', label: 'The first record' }, { value: 'latest', label: 'The next new record' }, { value: 'history', label: 'The first row of the Iceberg table' }]} value={form.from} onChange={(event) => change({ from: event.currentTarget.value })} />}
+            <JsonInput label="Settings" autosize minRows={1} maxRows={8} validationError="This is not JSON." value={form.settings} onChange={(settings) => change({ settings })} />
+          </Stack>
+        </Grid.Col>
+        <Grid.Col span={{ base: 12, sm: 8, lg: 8.5 }}>
+          <Stack gap="sm">
+            {code ? <CodeField code={code} change={changeCode} run={() => run('try', test)} /> : <Skeleton height={280} />}
+            <Group justify="flex-end">
+              {trial && trial.code !== code && <Text size="sm" c="dimmed" mr="auto">The code has changed since this trial.</Text>}
+              <Button variant="default" title="Ctrl+Enter in the editor" leftSection={<IconFlask size={16} />} loading={busy === 'try'} onClick={() => run('try', test)}>Try on the newest records</Button>
+              <Button type="submit" loading={busy === 'deploy'}>Deploy</Button>
+            </Group>
+            {error && <Problem {...error} />}
+            {trial && (form.time || form.tables.length + form.http.length > 0) && <Text size="sm" c="dimmed">A trial starts with empty state and tables, fires no timers and sends no requests.</Text>}
+            {trial && <Results trial={trial} outputs={form.outputs.length} />}
+          </Stack>
+        </Grid.Col>
+      </Grid>
     </form>
   )
 }

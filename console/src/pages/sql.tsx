@@ -1,16 +1,12 @@
 // SQL editor: completion from the topics, results as a table or chart, history, and streams made from queries.
 
-import { ActionIcon, Alert, Button, Group, Menu, Modal, SegmentedControl, Select, Stack, Text, TextInput, Tooltip, useComputedColorScheme } from '@mantine/core'
+import { ActionIcon, Alert, Button, Group, Menu, Modal, SegmentedControl, Select, Stack, Text, TextInput, Tooltip } from '@mantine/core'
 import { useLocalStorage } from '@mantine/hooks'
-import { PostgreSQL, sql as language } from '@codemirror/lang-sql'
-import { Compartment, EditorState, Prec } from '@codemirror/state'
-import { oneDark } from '@codemirror/theme-one-dark'
-import { EditorView, keymap } from '@codemirror/view'
 import { IconDownload, IconHistory, IconPlayerPlay, IconPlayerStop, IconWaveSine } from '@tabler/icons-react'
-import { basicSetup } from 'codemirror'
 import { Suspense, lazy, useCallback, useEffect, useMemo, useRef, useState } from 'react'
 import { identifier, request, sql, type Answer } from '../api'
 import { Card, Heading, Problem, attempt, succeeded } from '../components'
+import Editor from '../editor'
 import { count, many, measure, text } from '../format'
 import { approximate } from '../json'
 import { go, link, useQuery } from '../route'
@@ -22,43 +18,6 @@ const Chart = lazy(() => import('../chart').then(({ Chart }) => ({ default: Char
 
 const ROWS_MAX = 5000
 const COLOURS = ['#12a594', '#3b82f6', '#e8833a', '#8e4ec6', '#d6409f']
-
-const completion = new Compartment()
-const dialect = (tables: Table[] = []) => language({ dialect: PostgreSQL, schema: Object.fromEntries(tables.map(({ name, columns }) => [name, columns.map((column) => column.name)])), upperCaseKeywords: true })
-
-function Editor({ value, change, run, tables }: { tables?: Table[]; value: string; change: (value: string) => void; run: () => void }) {
-  const frame = useRef<HTMLDivElement>(null)
-  const view = useRef<EditorView>(null)
-  const dark = useComputedColorScheme('light') === 'dark'
-  const latest = useRef({ change, run })
-  latest.current = { change, run }
-  const start = useRef(value)
-  useEffect(() => {
-    const made = new EditorView({
-      parent: frame.current!,
-      state: EditorState.create({
-        doc: view.current?.state.doc ?? start.current,
-        extensions: [
-          Prec.highest(keymap.of([{ key: 'Mod-Enter', run: () => (latest.current.run(), true) }])),
-          basicSetup,
-          completion.of(dialect()),
-          EditorView.lineWrapping,
-          EditorView.updateListener.of((update) => update.docChanged && latest.current.change(update.state.doc.toString())),
-          EditorView.contentAttributes.of({ 'aria-label': 'SQL' }),
-          dark ? oneDark : [],
-        ],
-      }),
-    })
-    view.current = made
-    return () => made.destroy()
-  }, [dark])
-  useEffect(() => view.current?.dispatch({ effects: completion.reconfigure(dialect(tables)) }), [tables, dark])
-  useEffect(() => {
-    const shown = view.current
-    if (shown && shown.state.doc.toString() !== value) shown.dispatch({ changes: { from: 0, to: shown.state.doc.length, insert: value } })
-  }, [value])
-  return <div ref={frame} className="editor" />
-}
 
 const isTime = (value: unknown) => typeof value === 'string' && /^\d{4}-\d\d-\d\d([T ]\d\d:\d\d)?/.test(value) && !Number.isNaN(Date.parse(value))
 
@@ -189,7 +148,7 @@ export default function Sql() {
       <Heading title="SQL" about="Topics are tables. Queries read their whole history, also from tiered storage." />
       <div className="with-side">
         <Stack gap="sm" miw={0}>
-          <Card p={0}><Editor tables={tables} value={query} change={setQuery} run={() => void run(query)} /></Card>
+          <Card p={0}><Editor label="SQL" language="sql" tables={tables} value={query} change={setQuery} run={() => void run(query)} /></Card>
           <Group gap="xs">
             {running ? (
               <Button color="red" variant="light" leftSection={<IconPlayerStop size={16} />} onClick={() => { running.abort(); setRunning(undefined) }}>Stop</Button>

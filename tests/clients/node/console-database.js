@@ -4,7 +4,7 @@
 
 const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')
-const { chromium } = require('playwright-core')
+const { picture, runJobs } = require('./console-jobs')
 
 const [, , address, url, pictures, executablePath, psql, ...psqlArguments] = process.argv
 const base = `http://${address}`
@@ -13,7 +13,6 @@ let page
 const execute = (input) => execFileSync(psql, psqlArguments, { input }).toString().trim()
 const see = (text) => page.getByText(text).first().waitFor()
 const click = (name) => page.getByRole('button', { name, exact: true }).click()
-const picture = (name) => pictures && page.screenshot({ path: `${pictures}/${name.replace(/\W+/g, '-')}.png`, animations: 'disabled' })
 
 async function startConnector(type, name) {
   await page.goto(`${base}/#/connectors`)
@@ -62,27 +61,11 @@ const JOBS = {
     await page.getByRole('menuitem', { name: 'Delete' }).click()
     await click('Delete the connector')
     await see('pg_drop_replication_slot')
-    await picture('refused delete')
+    await picture(page, pictures, 'refused delete')
     await click('Delete anyway')
     await see('Deleted shop')
     assert.equal(execute('SELECT count(*) FROM pg_replication_slots'), '1')
   },
 }
 
-async function main() {
-  const browser = await chromium.launch({ executablePath, args: ['--disable-background-networking', '--no-first-run'] })
-  page = await browser.newPage({ viewport: { width: 1280, height: 900 }, reducedMotion: 'reduce' })
-  page.setDefaultTimeout(40_000)
-  const problems = []
-  page.on('pageerror', (error) => problems.push(`${page.url()}: ${error.message}`))
-  for (const [name, job] of Object.entries(JOBS)) {
-    await job().catch(async (error) => {
-      throw new Error(`${name}: ${error.message}\n${problems.join('\n')}\n--- the page ---\n${(await page.locator('body').innerText()).slice(0, 3000)}`)
-    }).finally(() => picture(name))
-    console.log(JSON.stringify(name))
-  }
-  await browser.close()
-  assert.deepEqual(problems, [])
-}
-
-main().then(() => 0, (error) => (console.error(error.message), 1)).then(process.exit)
+runJobs(JOBS, { executablePath, pictures, opened: (one) => (page = one) })

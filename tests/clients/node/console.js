@@ -396,6 +396,35 @@ async function main() {
     await see('<i>topic-9876')
     await page.unroute('**/v1/topics')
   })
+  await job('see late rows and the writer that holds a view', async () => {
+    const sql = async (query) => {
+      const response = await fetch(`${base}v1/sql`, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify({ query }) })
+      assert(response.ok, await response.text())
+    }
+    const tick = (...times) => sql(`INSERT INTO ticks VALUES ${times.map((time) => `(TIMESTAMP '2024-01-01 ${time}:00')`)}`)
+    await sql(`CREATE TABLE ticks (at timestamp) WITH (partitions = 1); CREATE STREAM parsed AS SELECT at FROM ticks;
+      CREATE MATERIALIZED VIEW by_minute WITH (lateness = '1 second') AS SELECT date_bin(INTERVAL '1 minute', at) AS minute, count(*) FROM parsed GROUP BY 1`)
+    await tick('10:00', '10:05', '10:10')
+    await open('streams/by_minute')
+    await see(/the watermark is .*10:09:59/)
+    await tick('09:00')
+    await see('1 (25 %)')
+    await api('POST', 'streams/parsed/pause', {})
+    await tick('10:15')
+    await see('It waits for the stream parsed, which is paused.')
+  })
+  await job('see each failure of tiered storage', async () => {
+    const failure = (kind) => ({ kind, node: 2, message: `the store refused the ${kind}` })
+    const one = { topic: 'orders', bytes_hot: 300, bytes_waiting: 100, bytes_cold: 400, segments_cold: 1, error: 'the leader does not answer' }
+    const json = [
+      { ...one, partition: 0, failures: ['upload', 'read'].map(failure) }, { ...one, partition: 1, failures: ['upload', 'follow'].map(failure) },
+      { ...one, topic: 'gone', partition: -1, failures: [failure('delete')] }, { ...one, topic: 'sales', partition: 0, failures: [] },
+    ]
+    await page.route('**/v1/tier', (route) => route.fulfill({ json }))
+    await open('cluster')
+    for (const text of ['Uploads fail (partition 0 on node 2, and 1 more)', 'refused the read', 'refused the follow', 'refused the delete', 'gone (deleted)', one.error]) await see(text)
+    assert.match(await row('orders').innerText(), /600 B\s+200 B\s+800 B/)
+  })
   await job('read it on a phone', async () => {
     await page.setViewportSize({ width: 400, height: 800 })
     for (const path of ['', 'topics', 'topics/orders', 'topics/sales', 'groups/billing', 'functions', 'streams/who', 'schemas/sales-value', 'cluster']) {

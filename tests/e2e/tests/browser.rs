@@ -45,7 +45,17 @@ fn everyday_jobs_in_the_console() {
         ],
         &[],
     );
-    assert_eq!(jobs.len(), 38, "{jobs:?}");
+    assert_eq!(jobs.len(), 40, "{jobs:?}");
+}
+
+#[test]
+fn a_script_is_written_tried_and_deployed() {
+    let node = Node::start(&[]);
+    let pictures = std::env::var("MILLSTREAM_PICTURES").unwrap_or_default();
+    let chromium = chromium();
+    let arguments = [&*node.http, &pictures, chromium.to_str().unwrap()];
+    let jobs = run_script("console-script.js", &arguments, &[]);
+    assert_eq!(jobs.len(), 8, "{jobs:?}");
 }
 
 /// Runs the demo in `folder` on the first rows of its data.

@@ -33,6 +33,7 @@ files! {
     "index.css" "text/css; charset=utf-8",
     "chart.js" "text/javascript; charset=utf-8",
     "chart.css" "text/css; charset=utf-8",
+    "editor.js" "text/javascript; charset=utf-8",
     "flow.js" "text/javascript; charset=utf-8",
     "flow.css" "text/css; charset=utf-8",
     "sql.js" "text/javascript; charset=utf-8",

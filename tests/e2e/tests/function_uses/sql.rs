@@ -4,10 +4,6 @@ use super::{GUEST, deploy, run};
 use crate::views::shop::{Shop, TIMEOUT};
 use millstream_e2e::{Node, eventually};
 
-const STATEMENTS: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/tests/function_uses/statements.txt"
-);
 /// Queries in which a second call for the retraction of a row would leave a row behind.
 const IMPURE: [&str; 5] = [
     "SELECT dice(_value) AS d FROM latest(t)",
@@ -24,8 +20,17 @@ fn scalar_and_table_functions_work_in_queries_streams_and_views() {
     for mode in ["upper", "keep", "split"] {
         deploy(&node, mode, &[]);
     }
-    let statements = std::fs::read_to_string(STATEMENTS).unwrap();
+    run_statements(&shop, "statements.txt");
+    streams_keep_their_component(&node);
+    cancellation_interrupts_the_guest(&node);
+}
+
+/// Runs a file of this folder, whose first line explains its format.
+pub fn run_statements(shop: &Shop<'_>, file: &str) {
+    let path = format!("{}/tests/function_uses/{file}", env!("CARGO_MANIFEST_DIR"));
+    let statements = std::fs::read_to_string(path).unwrap();
     for line in statements.lines().skip(1).filter(|line| !line.is_empty()) {
+        let line = &line.replace("\\n", "\n");
         if let Some((sql, rows)) = line.split_once(" => ") {
             shop.expect(sql, &Vec::from_iter(rows.split(" | ")));
         } else if let Some((sql, words)) = line.split_once(" !! ") {
@@ -34,8 +39,6 @@ fn scalar_and_table_functions_work_in_queries_streams_and_views() {
             shop.sql(line);
         }
     }
-    streams_keep_their_component(&node);
-    cancellation_interrupts_the_guest(&node);
 }
 
 fn streams_keep_their_component(node: &Node) {

@@ -28,7 +28,7 @@ pub fn routes() -> Api {
     let hash = "fe7f4635791dfd8fe2ad31b26c5fd1f2d76fc9e54b3204b8ca5fa1c121da4bc3";
     let spec = json!({"component": hash, "inputs": ["orders"], "outputs": ["discounted"], "settings": {"min": 100}});
     let upload_doc = RouteDoc::new(
-        "Upload a Wasm component, or a script in UTF-8. A script is one ES module, which a last line such as `//# sourceURL=large.ts` names; the ending `.ts` marks TypeScript. The returned hash identifies it in a function's spec.",
+        "Upload a Wasm component, or a script in UTF-8. A script is one ES module, which a last line such as `//# sourceURL=large.ts` names; the ending `.ts` marks TypeScript. Send it as `text/javascript`. The returned hash identifies it in a function's spec.",
     )
     .needs(Permission::Login);
     Api::default()

@@ -62,9 +62,18 @@ function __sqlFunction(body, parameters, returns) {
     }
   }
 
+  // A thrown error would name a line of this adapter.
+  function finish(result, out) {
+    try {
+      write(result, out);
+    } catch (error) {
+      out.fail(error.message);
+    }
+  }
+
   return (record, out) => {
     const row = record.json();
     const result = body(...parameters.map(([name, type]) => convert(row[name], type, readers)));
-    return result instanceof Promise ? result.then((value) => write(value, out)) : write(result, out);
+    return result instanceof Promise ? result.then((value) => finish(value, out)) : finish(result, out);
   };
 }
