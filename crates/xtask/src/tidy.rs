@@ -1,5 +1,6 @@
 //! Checks the rules that the compiler does not: dependencies between crates, patches, sizes, names,
-//! links in Markdown, the list of pages, and the budget of the tests.
+//! links in Markdown, the list of pages, the budget of the tests, and that the engine of scripts
+//! was built from its current sources.
 
 pub mod contents;
 mod dependencies;
@@ -7,10 +8,12 @@ pub mod links;
 mod patches;
 mod sources;
 
+use crate::command::output;
 use crate::files;
 use crate::programs::first_set::FirstSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Folders with build output or downloaded files.
 const SKIPPED_FOLDERS: [&str; 5] = [
@@ -32,6 +35,8 @@ pub fn run(root: &Path) -> Result<(), String> {
     violations.extend(patches::check(&manifest, &lock));
     violations.extend(sources::check(&read_files(root, "rs")?));
     violations.extend(FirstSet::read(root)?.violations());
+    let mut engine = Command::new(root.join("functions/sdk/js/engine/build.sh"));
+    violations.extend(output(engine.arg("--check")).err());
     let pages = read_files(root, "md")?;
     violations.extend(links::check(root, &pages));
     violations.extend(contents::check(&pages));

@@ -9,6 +9,7 @@ pub mod checkpoints;
 pub mod codecs;
 pub mod folder;
 mod input;
+pub mod json;
 pub mod logins;
 pub mod patterns;
 pub mod requests;
@@ -82,4 +83,5 @@ pub const TARGETS: &[Target] = &[
     ),
     target!(logins, ["/sasl/src/"]),
     target!(patterns, ["/re2/src/"]),
+    target!(json, ["/engine/src/json/parser.rs"]),
 ];

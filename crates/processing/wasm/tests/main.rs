@@ -6,3 +6,4 @@ mod functions;
 mod guests;
 mod hostile;
 mod packed;
+mod scripts;

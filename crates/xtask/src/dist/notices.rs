@@ -50,7 +50,10 @@ pub fn write(root: &Path, work: &Path) -> Result<PathBuf, String> {
     // The binary contains the demo's function.
     let function = root.join("examples/flights/flights-enrich");
     packages.extend(crates(&function, "wasm32-unknown-unknown")?);
-    packages.extend(console_packages(root, work)?);
+    packages.extend(npm_packages(&root.join("console"), work)?);
+    let engine = root.join("functions/sdk/js/engine");
+    packages.extend(crates(&engine, "wasm32-unknown-unknown")?);
+    packages.extend(npm_packages(&engine, work)?);
 
     let folder = work.join("licenses");
     let notices = files::read(&root.join("packaging/notices.txt"))? + &render(&packages)?;
@@ -97,11 +100,11 @@ fn crates(folder: &Path, target: &str) -> Result<Vec<Package>, String> {
     Ok(packages)
 }
 
-/// Installs the packages that the console is bundled from, and returns them.
-fn console_packages(root: &Path, work: &Path) -> Result<Vec<Package>, String> {
-    let folder = work.join("console");
+/// Installs the packages that a project is bundled from, and returns them.
+fn npm_packages(project: &Path, work: &Path) -> Result<Vec<Package>, String> {
+    let folder = work.join(project.file_name().unwrap_or_default());
     for name in ["package.json", "package-lock.json"] {
-        install(&root.join("console").join(name), &folder.join(name), TEXT)?;
+        install(&project.join(name), &folder.join(name), TEXT)?;
     }
     let npm = |args: &str| {
         let mut command = Command::new("npm");

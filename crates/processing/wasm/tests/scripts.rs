@@ -1,0 +1,154 @@
+//! The engine of scripts, `functions/sdk/js/engine.wasm`.
+
+mod fuel;
+mod json;
+
+use crate::guests::{RecordedLogs, engine, instance_with, records, texts};
+use async_trait::async_trait;
+use millstream_record::Columns;
+use millstream_wasm::{Call, Http, HttpRequest, HttpResponse, Instance, Limits};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+async fn start(script: &str) -> Instance {
+    // The first test compiles the engine, and the others find it in the cache.
+    static COMPILING: LazyLock<tokio::sync::Mutex<()>> = LazyLock::new(Default::default);
+    let _alone = COMPILING.lock().await;
+    let compiled = engine().compile(script.to_owned().into()).await.unwrap();
+    let limits = Limits {
+        cpu: Duration::from_secs(60),
+        wall: Duration::from_secs(600),
+        ..Limits::default()
+    };
+    instance_with(&compiled, "{}", limits, Arc::new(RecordedLogs::default()))
+}
+
+/// Answers each request with its body.
+struct Echo;
+
+#[async_trait]
+impl Http for Echo {
+    async fn send(&self, requests: Vec<HttpRequest>) -> Result<Vec<HttpResponse>, String> {
+        let answer = |request: HttpRequest| HttpResponse {
+            status: 200,
+            headers: Vec::new(),
+            body: request.body,
+        };
+        Ok(requests.into_iter().map(answer).collect())
+    }
+}
+
+/// Returns for each record its values one after the other, or `failed: MESSAGE`.
+async fn results(instance: &mut Instance, input: &Columns) -> Vec<String> {
+    let call = Call {
+        http: Some(Arc::new(Echo)),
+        ..Call::default()
+    };
+    let outcome = instance.call(input, &call).await.unwrap().outcome;
+    let mut results = vec![String::new(); input.len()];
+    for output in &outcome.outputs {
+        for (input, text) in output.inputs.iter().zip(texts(&output.records)) {
+            results[*input as usize] += &text;
+        }
+    }
+    for failure in outcome.failures {
+        results[failure.input as usize] += &format!("failed: {}", failure.message);
+    }
+    results
+}
+
+async fn run(script: &str, values: &[&str]) -> Vec<String> {
+    results(&mut start(script).await, &records(values)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_share_a_promise_keep_their_digits_errors_and_timeouts() {
+    let script = "import { stringify } from 'millstream';
+        let token;
+        export async function process(record, out) {
+          const value = record.json();
+          await (token ??= fetch('http://localhost/'));
+          if (value === 'reject') return void Promise.reject('rejected');
+          if (value === 'throw') return queueMicrotask(() => { throw 'thrown'; });
+          if (value === 'late') return void setTimeout(() => out.json(value), 1);
+          const body = stringify(value).replace('7', '8');
+          out.json(await (await fetch('http://localhost/', { method: 'POST', body })).json());
+        }";
+    let input = [
+        "7.50",
+        "7.500000000000000001",
+        "\"reject\"",
+        "\"throw\"",
+        "\"late\"",
+        "7.5",
+    ];
+    let expected = [
+        "8.50",
+        "8.500000000000000001",
+        "failed: rejected",
+        "failed: thrown",
+        "\"late\"",
+        "8.5",
+    ];
+    assert_eq!(run(script, &input).await, expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stack_has_the_lines_and_names_of_typescript() {
+    let script = "enum Kind { Paid }
+        interface Order {
+          kind: Kind;
+        }
+        function kindOf(order: Order): Kind {
+          return order.kind;
+        }
+        export async function process(record: any) {
+          (await Array.fromAsync([record.json()])).map(kindOf);
+        }\n//# sourceURL=my (1).ts";
+    let expected = "failed: cannot read property 'kind' of null (my (1).ts:6)
+    at kindOf (my (1).ts:6)
+    at process (my (1).ts:9)";
+    assert_eq!(run(script, &["null"]).await, [expected]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn errors_for_which_quickjs_has_no_line_get_one() {
+    for line in [
+        "/(/;",
+        "export { absent };",
+        "import { absent } from 'millstream';",
+        "import 'host';",
+        "import './start.js';",
+    ] {
+        let mut instance = start(&format!("export function process() {{}}\n{line}\n")).await;
+        let error = instance.prepare().await.unwrap_err().to_string();
+        assert!(error.contains("(script.js:2)"), "{line}: {error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recursion_ends_with_an_error_after_a_thousand_calls() {
+    let script = "const count = (depth) => depth && count(depth - 1) + 1;
+        export const process = (record, out) => out.json(count(record.json()));";
+    let found = run(script, &["-1", "1000"]).await;
+    assert!(found[0].contains("at count (script.js:1)"), "{found:?}");
+    assert_eq!(found[1], "1000");
+}
+
+/// Each record has new names, and the first of a batch leaves a cycle that refers to the batch.
+#[tokio::test(flavor = "multi_thread")]
+async fn names_and_batches_are_freed() {
+    let script = "export function process(record, out) {
+          out.json(record.json());
+          if (record.index === 0) record.cycle = record;
+        }";
+    let mut instance = start(script).await;
+    for batch in 0..100 {
+        let value = |index| format!(r#"{{"{batch}-{index:0>250}":[1.0,{{"{index}-{batch}":1}}]}}"#);
+        let values = Vec::from_iter((0..1000).map(value));
+        let input = records(&Vec::from_iter(values.iter().map(String::as_str)));
+        assert_eq!(results(&mut instance, &input).await, values);
+        let bytes = instance.memory_bytes();
+        assert!(bytes < 16 << 20, "{bytes} bytes after batch {batch}");
+    }
+}
