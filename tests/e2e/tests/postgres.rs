@@ -281,6 +281,16 @@ fn tables_keep_their_rows_and_change_their_shape() {
 }
 
 #[test]
+fn foreign_spellings_work_or_name_our_form() {
+    script(&Node::start(&[]), "foreign.py");
+}
+
+#[test]
+fn a_stream_sets_the_time_of_its_records() {
+    script(&Node::start(&[]), "record_time.py");
+}
+
+#[test]
 fn dialect_has_typed_errors_and_stable_names() {
     script(&Node::start(&[]), "dialect.py");
 }

@@ -26,6 +26,9 @@ class Client:
         self.notices = []
         self.connection.add_notice_handler(lambda notice: self.notices.append(notice.message_primary))
 
+    def rows(self, sql):
+        return self.run(sql).fetchall()
+
     def gives(self, sql, rows, *parameters, **options):
         same(self.run(sql, parameters or None, **options).fetchall(), rows, sql)
 

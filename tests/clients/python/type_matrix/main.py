@@ -31,6 +31,7 @@ PATTERNS = [(pattern.split("/") + ["*"] * 3)[:4] for pattern in os.environ.get("
 HAS_ALL_PATHS = "MILLSTREAM_CELLS" in os.environ or int(os.environ.get("MILLSTREAM_SCALE", 1)) > 1
 BLESSES = "MILLSTREAM_BLESS" in os.environ
 WIDEST = {"smallint": "bigint", "integer": "bigint", "zip": "text", "enum": "text"}
+SCALES = {"price": "2", "unsigned": "0"}
 expected_types = {} if BLESSES else page.read()
 
 
@@ -47,7 +48,7 @@ def paths():
 
 
 def columns_of(source):
-    patterns = [*WIDEST.values(), *(pattern[3] for pattern in PATTERNS)]
+    patterns = [*WIDEST.values(), "decimal38", *(pattern[3] for pattern in PATTERNS)]
     return [column for column in COLUMNS if source in column.declared and any(fnmatch.fnmatch(column.label, one) for one in patterns)]
 
 
@@ -133,8 +134,10 @@ def type_after_sql(target, column):
     """Returns the other type that a column may have after a stream or view. The page gives the reasons."""
     if column.label in WIDEST:
         return target.types[f"c_{WIDEST[column.label]}"]
+    if target.source in ("postgres", "mysql") and column.label in SCALES:
+        return target.types["c_decimal38"].replace("10", SCALES[column.label])
     if (target.source, target.label) == ("mysql", "mysql"):
-        return {"bytes": "longblob", "text": "longtext", "timestamptz": "datetime(6)", "unsigned": "decimal(20,0)"}.get(column.label)
+        return {"bytes": "longblob", "text": "longtext", "timestamptz": "datetime(6)"}.get(column.label)
     if (target.source, column.label) == ("avro", "time") and target.label in ("sql", "iceberg", "parquet", "append-table"):
         return target.types["c_text"]
     return None

@@ -29,10 +29,10 @@ target's own queries.
 
 After a stream or view, these checks give the same answers, but some columns have another type:
 
-- An integer has up to 64 bits and a `varchar` has no length limit, because the source database can widen
-  them while the query runs.
+- An integer has up to 64 bits, a captured decimal has at least 38 digits, and a `varchar` has no length
+  limit, because the source database can widen them while the query runs.
 - From MySQL to MySQL, `text`, `blob`, `timestamp` and `bigint unsigned` become `longtext`, `longblob`,
-  `datetime` and `decimal(20,0)`.
+  `datetime` and `decimal(38,0)`.
 - Avro's time of day is mapped like PostgreSQL's `time`, unless the view writes Avro.
 
 | target | its cells show |

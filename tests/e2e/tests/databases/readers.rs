@@ -60,6 +60,63 @@ fn a_step_does_not_copy_values_in_debeziums_encoding() {
     shop.until("SELECT max(n) FROM s", "2");
 }
 
+#[test]
+fn a_wider_numeric_needs_no_repair() {
+    let shop = Shop::start(Engine::Postgres);
+    shop.change(
+        "CREATE TABLE fees (id numeric(4) PRIMARY KEY, fee numeric(8, 2), parts numeric(8, 2)[]);
+        INSERT INTO fees VALUES (1, 1.25, '{1}')",
+    );
+    shop.connector("shop", "-cdc", "--replace --set tables=items,fees");
+    shop.node.ok(&["wait"]);
+    let rows = "SELECT id, fee * 2 AS twice, parts[1] AS part FROM fees";
+    let sums = "SELECT id % 2 AS odd, sum(fee) AS total, max(fee) AS most FROM fees GROUP BY 1";
+    let readers = [
+        ("STREAM", "changes", rows, r#""shop.public.fees""#),
+        (
+            "MATERIALIZED VIEW",
+            "copies",
+            rows,
+            r#"latest("shop.public.fees")"#,
+        ),
+        (
+            "MATERIALIZED VIEW",
+            "sums",
+            sums,
+            r#"latest("shop.public.fees")"#,
+        ),
+    ];
+    for (noun, name, query, input) in readers {
+        shop.sql(&format!(
+            "CREATE {noun} {name} AS {}",
+            query.replace("fees", input)
+        ));
+    }
+    shop.connector("reports", "", "--topic changes --topic copies --topic sums");
+    shop.change("ALTER TABLE fees ALTER id TYPE numeric(9), ALTER fee TYPE numeric(12, 2), ALTER parts TYPE numeric(12, 2)[]");
+    shop.change("INSERT INTO fees VALUES (999999999, 9999999999.99, '{9999999999.99}')");
+    shop.node.ok(&["wait"]);
+    // A stream is planned again with the newest schema.
+    shop.node.ok(&["stream", "restart", "changes"]);
+    shop.change("INSERT INTO fees VALUES (2, -9999999999.99, '{}')");
+    shop.node.ok(&["wait"]);
+    for (_, name, query, _) in readers {
+        let columns = if query == rows {
+            "id, twice, part"
+        } else {
+            "odd, total, most"
+        };
+        assert_eq!(
+            shop.database.sql(
+                "reports",
+                &format!("SELECT {columns} FROM {name} ORDER BY 1")
+            ),
+            shop.database.sql("shop", &format!("{query} ORDER BY 1")),
+            "{name}"
+        );
+    }
+}
+
 struct Shop {
     database: Database,
     engine: Engine,

@@ -5,6 +5,7 @@ use millstream_e2e::{Node, binary, clients_folder};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 #[test]
 fn a_view_follows_both_sides_of_its_join() {
@@ -174,6 +175,28 @@ fn final_windows_close_and_late_rows_can_be_queried() {
     );
     assert_eq!(described["status"]["query"]["late_rows"], 2);
     assert_eq!(shop.rows("SELECT amount FROM closed"), ["3.0"]);
+}
+
+#[test]
+fn late_rows_show_their_share_and_are_a_problem_while_they_last() {
+    let node = Node::start_with_clock(&[]);
+    let shop = Shop(&node);
+    shop.sql("CREATE TABLE t (at timestamptz); INSERT INTO t VALUES ('2020-01-02');
+        CREATE MATERIALIZED VIEW v WITH (lateness = '1 second') AS SELECT date_trunc('hour', at), count(*) FROM t GROUP BY 1");
+    let problems = "SELECT count(*) FROM system.problems WHERE kind = 'late_rows'";
+    for minute in 1..=3 {
+        shop.sql("INSERT INTO t VALUES ('2020-01-01')");
+        node.ok(&["wait"]);
+        if minute == 1 {
+            assert_eq!(shop.rows(problems), ["0"]);
+        }
+        node.set_clock_ahead(Duration::from_secs(61 * minute));
+    }
+    shop.expect(problems, &["1"]);
+    let described: Value = serde_json::from_str(&node.ok(&["stream", "describe", "v"])).unwrap();
+    assert_eq!(described["status"]["query"]["late_percent"], 75.0);
+    node.set_clock_ahead(Duration::from_secs(1000));
+    shop.expect(problems, &["0"]);
 }
 
 #[test]

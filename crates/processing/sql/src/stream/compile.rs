@@ -227,7 +227,7 @@ pub(crate) async fn logical(
         }
         // The columns of `*` depend on those of natural joins.
         resolve_names(state, &mut statement).await?;
-        wildcard::narrow(&mut statement, context);
+        wildcard::narrow(&mut statement, context, target == Target::Stream);
         let purpose = if is_view {
             Purpose::Read
         } else {
@@ -344,7 +344,7 @@ fn unsupported_node(node: &LogicalPlan) -> Option<(&'static str, &'static str)> 
         LogicalPlan::Limit(_) => Some(("LIMIT or OFFSET", "a stream has no end; filter by WHERE")),
         LogicalPlan::Window(_) => Some(("a window function", ADD_LATENESS)),
         LogicalPlan::Union(_) => Some((
-            "UNION",
+            "this UNION",
             "make a stream of each part, both WITH (topic = 'the same')",
         )),
         LogicalPlan::Subquery(_) => Some(("a subquery", USE_A_QUERY)),

@@ -336,6 +336,8 @@ fn can_read(reader: &Shape, writer: &Shape) -> bool {
     match (reader, writer) {
         // The schema of a stream has no widths. A query reports the records that are out of range.
         (Shape::Int32, Shape::Int64) => true,
+        // The same holds for captured decimals, which all have the highest precision.
+        (Shape::Decimal(38, scale), Shape::Decimal(38, fraction)) => scale >= fraction,
         (Shape::Json, _)
         | (Shape::Float64, Shape::Int64 | Shape::Int32 | Shape::Float32 | Shape::Decimal(..))
         | (Shape::Int64, Shape::Int32)

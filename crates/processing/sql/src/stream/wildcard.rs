@@ -20,8 +20,9 @@ struct Relation {
     has_typed_key: bool,
 }
 
-/// Adds `EXCEPT (_partition, ...)` to the plain wildcards of the outermost SELECT.
-pub(crate) fn narrow(statement: &mut Statement, context: &Context) {
+/// Adds `EXCEPT (_partition, ...)` to the plain wildcards of the outermost SELECT, and with
+/// `in_unions` of each part of a union.
+pub(crate) fn narrow(statement: &mut Statement, context: &Context, in_unions: bool) {
     let Statement::Statement(sql) = statement else {
         return;
     };
@@ -29,9 +30,20 @@ pub(crate) fn narrow(statement: &mut Statement, context: &Context) {
         return;
     };
     let is_merged = merge_using(query, context);
-    let SetExpr::Select(select) = query.body.as_mut() else {
-        return;
-    };
+    let mut parts = vec![query.body.as_mut()];
+    while let Some(part) = parts.pop() {
+        match part {
+            SetExpr::Select(select) => narrow_select(select, context, is_merged),
+            SetExpr::SetOperation { left, right, .. } if in_unions => {
+                parts.extend([&mut **left, &mut **right])
+            }
+            SetExpr::Query(inner) if in_unions => parts.push(&mut inner.body),
+            _ => {}
+        }
+    }
+}
+
+fn narrow_select(select: &mut Select, context: &Context, is_merged: bool) {
     let joined = select
         .from
         .iter()

@@ -5,7 +5,7 @@ use super::layout::Layout;
 use super::layout::source::{is_envelope, properties, source_schema};
 use crate::Error;
 use arrow::datatypes::{DataType, Schema};
-use millstream_schema::{SchemaLookup, type_arguments, value_subject};
+use millstream_schema::{SchemaLookup, value_subject};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -121,12 +121,6 @@ fn kind(column: &Value, native: &str) -> String {
         "float64" => "double precision".to_owned(),
         "array" => format!("{}[]", kind(&column["items"], native)),
         "text" if !is_plain => native_name.to_owned(),
-        other => match type_arguments(other) {
-            // The plan has the highest precision for a decimal of a database.
-            (Some(..=38), Some(scale)) if !native.is_empty() => {
-                format!("numeric with the scale {scale}")
-            }
-            _ => other.to_owned(),
-        },
+        other => other.to_owned(),
     }
 }

@@ -67,7 +67,7 @@ pub(crate) fn plan_views<'a>(
             name_columns(state, &mut inner).await?;
             if context.materialized.spec(name).is_some() {
                 resolve_names(state, &mut inner).await?;
-                wildcard::narrow(&mut inner, context);
+                wildcard::narrow(&mut inner, context, false);
             }
             let plan = context.plan(state, inner, Purpose::Read).await?;
             let view = Arc::new(ViewTable::new(plan, Some(query)));

@@ -29,6 +29,8 @@ use std::time::Duration;
 #[derive(Default)]
 pub(crate) struct PlanCounts {
     joins: usize,
+    unions: usize,
+    subqueries: usize,
     /// Groupings, DISTINCT and window functions.
     groupings: usize,
     /// Scans of `latest(...)` and of views with a key.
@@ -46,6 +48,8 @@ impl PlanCounts {
         let mut counts = Self::default();
         let visited = plan.apply_with_subqueries(|node| {
             counts.joins += usize::from(matches!(node, LogicalPlan::Join(_)));
+            counts.unions += usize::from(matches!(node, LogicalPlan::Union(_)));
+            counts.subqueries += usize::from(matches!(node, LogicalPlan::Subquery(_)));
             counts.groupings += usize::from(matches!(
                 node,
                 LogicalPlan::Aggregate(_) | LogicalPlan::Distinct(_) | LogicalPlan::Window(_)
@@ -77,6 +81,12 @@ impl PlanCounts {
         self.joins > 0
             || (has_lateness && self.groupings > 0)
             || (self.tables > 0 && self.topics > 0)
+            || self.only_merges()
+    }
+
+    /// Returns whether the plan has `UNION ALL` of topics, and each row comes from one record.
+    const fn only_merges(&self) -> bool {
+        self.unions > 0 && self.joins + self.subqueries + self.groupings + self.tables == 0
     }
 }
 
@@ -217,7 +227,7 @@ fn program(
             "ASOF JOIN in a stream without lateness",
             "say how long a record waits for its version, as in WITH (lateness = '1 minute'), or use CREATE MATERIALIZED VIEW",
         ));
-    } else if !is_view && counts.topics == 1 {
+    } else if !is_view && (counts.topics == 1 || counts.only_merges()) {
         options.emit = Emit::Stream;
     }
     let program =

@@ -259,8 +259,8 @@ async fn unsupported_operations_are_named() {
         ("SELECT carrier FROM flights ORDER BY 1", "ORDER BY"),
         ("SELECT carrier FROM flights LIMIT 1", "LIMIT"),
         (
-            "SELECT carrier FROM flights UNION ALL SELECT carrier FROM airlines",
-            "UNION",
+            "SELECT carrier FROM flights UNION SELECT carrier FROM airlines",
+            "DISTINCT",
         ),
         ("SELECT row_number() OVER () AS n FROM flights", "window"),
         (

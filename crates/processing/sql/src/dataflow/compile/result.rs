@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 const NO_TOPIC: &str =
     "the query reads no topic, or its condition is never true; name a topic after FROM";
-const ONE_TOPIC: &str = "a stream reads the records of exactly one topic, and can join them with latest(...) of others; \
+const NO_RECORDS: &str = "a stream reads the records of a topic, and can join them with latest(...) of others; \
     use CREATE MATERIALIZED VIEW for anything else";
 const NO_LATENESS: &str = "emit = 'final' and retention need to know when a window closes; add the option lateness, such as lateness = '1 minute'";
 const NO_EVENT_TIME: &str = "the option lateness needs an event time: a timestamp of a topic, not of latest(...), in date_bin, hop, \
@@ -195,14 +195,8 @@ impl Compiler<'_> {
         let problems = [
             (self.sources.is_empty(), NO_TOPIC),
             (
-                emit == Emit::Stream
-                    && self
-                        .sources
-                        .iter()
-                        .filter(|source| !source.is_latest)
-                        .count()
-                        != 1,
-                ONE_TOPIC,
+                emit == Emit::Stream && self.sources.iter().all(|source| source.is_latest),
+                NO_RECORDS,
             ),
             (
                 !has_lateness && (emit == Emit::Final || retention.is_some()),
