@@ -118,6 +118,9 @@ pub(super) fn admit(
         return Ok((input.rows.clone(), Vec::new()));
     };
     let from = get(store).unwrap_or(i64::MIN);
+    let Some(event_time) = &source.event_time else {
+        return leave_out(rewritten_rows(source, input.rows, from), store, input);
+    };
     let to = input.now_ms.saturating_add(program.options.future_ms_max);
     let partition = InputPartition {
         input: input.source,
@@ -125,28 +128,13 @@ pub(super) fn admit(
     };
     let mut highest = BTreeMap::new();
     let mut late = Vec::new();
-    let times = source
-        .event_time
-        .as_ref()
-        .map(|time| event_times(time, input.rows));
+    let times = event_times(event_time, input.rows);
     // A row at the watermark or after it meets every deadline.
-    let is_recent = times.as_ref().is_some_and(|times| min(times) >= Some(from));
-    let missed = if is_recent {
-        BTreeSet::new()
-    } else {
-        missed_deadlines(source, input.rows, from)
+    let missed = match min(&times) >= Some(from) {
+        true => BTreeSet::new(),
+        false => missed_deadlines(source, input.rows, from),
     };
-    if times.is_none() {
-        let reason = format!(
-            "its writer changed the row after the watermark {} had passed it; reset this reader",
-            text(from)
-        );
-        late.extend(missed.iter().map(|&row| LateRow {
-            row,
-            reason: reason.clone(),
-        }));
-    }
-    for (row, time) in (0..).zip(times.iter().flatten()) {
+    for (row, time) in (0..).zip(&times) {
         let reason = match time {
             None => "the record has no valid event time".to_owned(),
             Some(time) if missed.contains(&row) => {
@@ -203,6 +191,21 @@ fn leave_out(
         filter_record_batch(input.rows, &BooleanArray::from(on_time))?,
         late,
     ))
+}
+
+/// Returns the late rows of a source that has its writer's watermark, as after a reset of the writer.
+fn rewritten_rows(source: &Source, rows: &RecordBatch, watermark_ms: i64) -> Vec<LateRow> {
+    let late = |row| LateRow {
+        row,
+        reason: format!(
+            "the row was written after its writer's watermark {} had passed it; reset this reader",
+            text(watermark_ms)
+        ),
+    };
+    missed_deadlines(source, rows, watermark_ms)
+        .into_iter()
+        .map(late)
+        .collect()
 }
 
 /// Returns the rows with a deadline at or before the watermark.

@@ -6,7 +6,7 @@ use super::operator::DataflowOperator;
 use super::options::RecordFormat;
 use super::spec::{PinnedSchemas, StateSpec, ViewSpec};
 use super::table::ViewTable;
-use crate::dataflow::{self, Changes, Emit, Key, Options, Program};
+use crate::dataflow::{self, Changes, ColumnTimes, Emit, Key, Options, Program};
 use crate::query::Context;
 use crate::stream::compile::{Target, logical};
 use crate::stream::header::Header;
@@ -84,6 +84,17 @@ impl PlanCounts {
             || self.only_merges()
     }
 
+    /// Returns the event times that the writers of the inputs publish, if the query can use them.
+    fn input_times(&self, header: &Header, context: &Context) -> BTreeMap<String, ColumnTimes> {
+        let names = self
+            .names
+            .iter()
+            .filter(|_| header.state.lateness_ms.is_some());
+        let times_of =
+            |name: &String| Some((name.clone(), context.materialized.column_times(name)?));
+        names.filter_map(times_of).collect()
+    }
+
     /// Returns whether the plan has `UNION ALL` of topics, and each row comes from one record.
     const fn only_merges(&self) -> bool {
         self.unions > 0 && self.joins + self.subqueries + self.groupings + self.tables == 0
@@ -98,12 +109,7 @@ pub(crate) fn spec(
     context: &Context,
 ) -> Result<StreamSpec, Error> {
     let counts = PlanCounts::of(plan)?;
-    let timed = counts
-        .names
-        .iter()
-        .filter(|_| header.state.lateness_ms.is_some());
-    let times_of = |name: &String| Some((name.clone(), context.materialized.column_times(name)?));
-    let input_times = BTreeMap::from_iter(timed.filter_map(times_of));
+    let input_times = counts.input_times(header, context);
     let options = header.state.dataflow_options(&header.name, &input_times);
     let program = program(state, plan, options, header.is_view, context)?;
     let inputs: BTreeSet<String> = program
