@@ -358,6 +358,25 @@ fn install_java_program(
     )
 }
 
+/// Installs the emulator of Azure Blob Storage, and returns its folder.
+pub fn install_azurite() -> Result<PathBuf, String> {
+    const PACKAGE: &str = "azurite@3.37.0";
+    let cache = folder()?;
+    let prefix = cache.join("azurite");
+    step(&cache, "azurite", PACKAGE, || {
+        let mut npm = Command::new("npm");
+        npm.args([
+            "install",
+            "--no-audit",
+            "--ignore-scripts",
+            "--loglevel=error",
+            "--prefix",
+        ]);
+        passes(npm.arg(&prefix).arg(PACKAGE))
+    })?;
+    Ok(prefix)
+}
+
 /// Installs packages of conda-forge into a folder of this name, and returns it.
 pub fn install_conda(name: &str, packages: &[&str]) -> Result<PathBuf, String> {
     // Root runs PostgreSQL as another user, who cannot read root's home.

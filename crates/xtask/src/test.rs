@@ -146,6 +146,15 @@ const LONG: &[Check] = &[
          cargo test --workspace --test e2e backup:: -- --include-ignored --nocapture",
     ),
     Check(
+        "all-azure-tier",
+        "python3 tests/clients/python/with_azurite.py {azurite} cargo test --workspace --test cold",
+    ),
+    Check(
+        "all-azure-node",
+        "python3 tests/clients/python/with_azurite.py {azurite} \
+         cargo test --workspace --test e2e azurite -- --ignored",
+    ),
+    Check(
         "all-link-kills",
         "MILLSTREAM_SCALE=30 cargo test --workspace --test e2e link::from_kafka -- --ignored",
     ),
@@ -411,7 +420,7 @@ const LONG: &[Check] = &[
     Check(
         "all-second-forms",
         "cargo test --workspace --test e2e -- --ignored clients:: consumer_groups:: transactions:: cold:: demo:: \
-         --skip link_clients:: --skip databases::",
+         --skip link_clients:: --skip databases:: --skip azurite",
     ),
     Check(
         "all-sdks",
@@ -499,6 +508,9 @@ impl Check {
         for word in words.iter_mut().filter(|word| word.contains("{connect}")) {
             let folder = clients::install_connect_plugins(root)?;
             *word = word.replace("{connect}", &folder.to_string_lossy());
+        }
+        for word in words.iter_mut().filter(|word| *word == "{azurite}") {
+            *word = clients::install_azurite()?.to_string_lossy().into_owned();
         }
         for word in words.iter_mut().filter(|word| *word == "{binary}") {
             let binary = target_folder(root).join("debug/millstream");

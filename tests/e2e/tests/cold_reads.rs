@@ -122,7 +122,7 @@ fn cold_partitions_are_read_in_parallel_and_do_not_hold_up_local_ones() {
 #[test]
 fn a_query_for_one_day_of_twenty_fetches_under_a_tenth() {
     const RECORDS: usize = 80_000;
-    let setup = Setup::start("faithful", &["tier.cache.bytes=0"]);
+    let mut setup = Setup::start("faithful", &[]);
     setup.fill("days", 1, RECORDS);
     // A late record of the first day, at the end of the log.
     setup.script(&["fill", "days", "1", "1"]);
@@ -141,6 +141,8 @@ fn a_query_for_one_day_of_twenty_fetches_under_a_tenth() {
     ];
     setup.ok("tier offload days --drop-local");
     for condition in first_day {
+        // A restart empties the cache.
+        setup.node.kill_and_restart();
         let before = setup.node.metric(FETCHED);
         let query = format!("SELECT count(*) AS n FROM days WHERE {condition}");
         let answer = setup.node.ok(&["sql", "-o", "csv", "-c", &query]);

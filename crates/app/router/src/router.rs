@@ -8,6 +8,7 @@ use crate::waits::Waits;
 use futures::future::BoxFuture;
 use millstream_coordinator::Handle as Coordinator;
 use millstream_metadata::owners::Ownership;
+use millstream_offload::FailedDeletions;
 use millstream_partition::{PartitionHandle, Partitions};
 use millstream_peer::{Call, Links, Service};
 use millstream_quorum::Handle as Quorum;
@@ -37,6 +38,7 @@ pub struct Deps {
     pub partitions: Partitions,
     pub coordinator: Coordinator,
     pub tier: Tier,
+    pub failed_deletions: FailedDeletions,
 }
 
 /// The partitions and groups of the whole cluster. Clones share their connections.

@@ -55,7 +55,7 @@ impl Router {
         handlers.add::<Batched<CatchUp>>(node);
         handlers.add::<Batched<Followers>>(node);
         handlers.add::<Batched<ListSegments>>(node);
-        handlers.add::<Batched<TierStatus>>(node);
+        handlers.add::<TierStatus>(node);
         handlers.add::<ReportDisks>(node);
         handlers.add::<Traffic>(node);
         handlers.add::<Offload>(node);

@@ -1,14 +1,16 @@
-//! Cold storage of topics: each leader offloads and describes its own partitions.
+//! Cold storage of topics: each leader offloads its partitions, and each node describes its replicas.
 
-use crate::report::{Probe, partitions_of};
+use crate::report::{REPORT_TIMEOUT, partitions_of};
 use crate::{Failure, Router};
-use millstream_offload::PartitionSource;
-use millstream_operations::TierRow;
+use millstream_offload::{PartitionSource, waiting_bytes};
+use millstream_operations::{TierFailure, TierRow};
+use millstream_partition::PartitionHandle;
 use millstream_peer::{Api, Call};
 use millstream_task::Error;
-use millstream_tier::Error as TierError;
+use millstream_tier::{Error as TierError, Work};
 use millstream_types::{ErrorKind, TopicPartition};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Longest wait for another node's work on one partition in the object store.
@@ -37,26 +39,86 @@ impl Router {
         Ok(partitions_of(known).collect())
     }
 
-    /// Returns the status of every partition whose topic has remote storage.
+    /// Returns the status of every partition whose topic has remote storage, or whose objects could
+    /// not be deleted.
     pub async fn tier_status(&self) -> Vec<TierRow> {
-        let mut cold = Vec::new();
-        for topic in self.quorum.image().topics() {
-            if topic.config.remote_storage_enable {
-                cold.extend(partitions_of(topic).map(|id| (topic.name.to_string(), id)));
+        let reports = self.report(&TierStatus).await;
+        let mut rows = BTreeMap::new();
+        let image = self.quorum.image();
+        for topic in image
+            .topics()
+            .filter(|one| one.config.remote_storage_enable)
+        {
+            for (index, state) in topic.partitions() {
+                let error = match reports.get(&state.leader) {
+                    Some(Err(error)) => error.message.clone(),
+                    _ => self.offline(TopicPartition::new(topic.id, index)).message,
+                };
+                row_of(&mut rows, &topic.name, index.0).error = Some(error);
             }
         }
-        cold.sort();
-        let probes = cold.iter().map(|(_, id)| TierStatus(*id)).collect();
-        let answers = self.probe(probes).await;
-        let rows = cold.into_iter().zip(answers).map(|((topic, id), answer)| {
-            answer.unwrap_or_else(|error| TierRow {
-                topic,
-                partition: id.partition.0,
-                error: Some(error.message),
+        for (replica, is_leader) in reports.into_values().flatten().flatten() {
+            let row = row_of(&mut rows, &replica.topic, replica.partition);
+            let other = match is_leader {
+                true => std::mem::replace(row, replica),
+                false => replica,
+            };
+            row.bytes_hot += other.bytes_hot;
+            row.failures.extend(other.failures);
+        }
+        rows.into_values().map(with_failures_as_text).collect()
+    }
+
+    /// Returns the status on this node alone, each row with whether the node leads the partition.
+    #[must_use]
+    pub fn local_tier_status(&self) -> Vec<(TierRow, bool)> {
+        let mut tiered = self.partitions.all();
+        tiered.retain(|handle| handle.config().remote_storage_enable);
+        let mut rows = Vec::from_iter(tiered.iter().map(|handle| self.replica_row(handle)));
+        for failed in self.failed_deletions.all() {
+            let row = TierRow {
+                topic: failed.topic,
+                partition: failed.partition.map_or(-1, |index| index.0),
+                failures: vec![self.tier_failure(Work::Delete, failed.message)],
                 ..TierRow::default()
-            })
-        });
-        rows.collect()
+            };
+            rows.push((row, false));
+        }
+        rows
+    }
+
+    fn replica_row(&self, handle: &PartitionHandle) -> (TierRow, bool) {
+        let bounds = handle.bounds();
+        let mut row = TierRow {
+            topic: handle.topic().to_owned(),
+            partition: handle.id().partition.0,
+            log_start: bounds.log_start.0,
+            local_start: bounds.local_start.0,
+            high_watermark: bounds.high_watermark.0,
+            bytes_hot: handle.size(),
+            bytes_waiting: waiting_bytes(&self.tier, handle),
+            ..TierRow::default()
+        };
+        if let Some(mut status) = self.tier.status_of(handle.id()) {
+            row.bytes_cold = status.bytes;
+            row.segments_cold = status.segments;
+            // No success can clear the failures of an earlier role.
+            status
+                .failures
+                .retain(|work, _| (*work == Work::Follow) != bounds.is_leader);
+            for (work, message) in status.failures {
+                row.failures.push(self.tier_failure(work, message));
+            }
+        }
+        (row, bounds.is_leader)
+    }
+
+    fn tier_failure(&self, work: Work, message: String) -> TierFailure {
+        TierFailure {
+            kind: work.text().to_owned(),
+            node: self.quorum.node_id().0,
+            message,
+        }
     }
 
     /// Copies all records of a topic to the object store. Returns the numbers of segments and bytes
@@ -91,33 +153,40 @@ impl Router {
     }
 }
 
+fn row_of<'a>(
+    rows: &'a mut BTreeMap<(String, i32), TierRow>,
+    topic: &str,
+    partition: i32,
+) -> &'a mut TierRow {
+    let empty = || TierRow {
+        topic: topic.to_owned(),
+        partition,
+        ..TierRow::default()
+    };
+    rows.entry((topic.to_owned(), partition))
+        .or_insert_with(empty)
+}
+
+fn with_failures_as_text(mut row: TierRow) -> TierRow {
+    let text = |one: &TierFailure| format!("{} on node {}: {}", one.kind, one.node, one.message);
+    let mut texts = Vec::from_iter(row.error.take());
+    texts.extend(row.failures.iter().map(text));
+    row.error = (!texts.is_empty()).then(|| texts.join("; "));
+    row
+}
+
 #[derive(Serialize, Deserialize)]
-pub(crate) struct TierStatus(TopicPartition);
+pub(crate) struct TierStatus;
 
-impl Probe for TierStatus {
+impl Call for TierStatus {
     const API: Api = Api::TierStatus;
-    type Answer = TierRow;
+    const IS_REPEATABLE: bool = true;
+    const TIMEOUT: Duration = REPORT_TIMEOUT;
+    type Service = Router;
+    type Answer = Vec<(TierRow, bool)>;
 
-    fn partition(&self) -> TopicPartition {
-        self.0
-    }
-
-    async fn run(&self, node: &Router, _: Duration) -> Result<TierRow, Failure> {
-        let handle = node.partitions.get(self.0)?;
-        let bounds = handle.bounds();
-        let status = node.tier.status_of(self.0);
-        Ok(TierRow {
-            topic: handle.topic().to_owned(),
-            partition: self.0.partition.0,
-            log_start: bounds.log_start.0,
-            local_start: bounds.local_start.0,
-            high_watermark: bounds.high_watermark.0,
-            bytes_hot: handle.size(),
-            bytes_cold: status.as_ref().map_or(0, |status| status.bytes),
-            segments_cold: status.as_ref().map_or(0, |status| status.segments),
-            error: status.and_then(|status| status.failures.into_values().next()),
-            ..TierRow::default()
-        })
+    async fn run(&self, node: &Router) -> Result<Self::Answer, Failure> {
+        Ok(node.local_tier_status())
     }
 }
 

@@ -18,3 +18,4 @@ pub mod readers;
 pub mod readiness;
 pub mod record_check;
 pub mod schemas;
+pub mod topic_owners;

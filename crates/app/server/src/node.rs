@@ -17,10 +17,10 @@ mod processing;
 mod router_tests;
 mod testing;
 
+pub(crate) use self::core::Core;
 pub use self::core::check_bucket;
 pub use self::testing::Testing;
 
-use self::core::Core;
 use self::dynamic_options::{DynamicListener, Reconfigurer};
 use self::http::HttpServing;
 use self::http_listeners::HttpListeners;

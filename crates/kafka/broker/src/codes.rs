@@ -223,16 +223,18 @@ const fn storage_code(error: &millstream_storage::Error) -> ResponseError {
 }
 
 /// An unavailable object store must look retriable to a consumer that reads tiered data. Kafka's
-/// code for that is OFFSET_NOT_AVAILABLE.
+/// code for that is OFFSET_NOT_AVAILABLE. No error may become OFFSET_OUT_OF_RANGE, with which
+/// consumers skip to the end.
 const fn cold_storage_code(kind: ErrorKind) -> ResponseError {
     match kind {
         ErrorKind::Unavailable
         | ErrorKind::Timeout
         | ErrorKind::Throttled
         | ErrorKind::Exhausted => ResponseError::OffsetNotAvailable,
-        ErrorKind::NotFound | ErrorKind::Invalid => ResponseError::OffsetOutOfRange,
         ErrorKind::NotLeader => ResponseError::NotLeaderOrFollower,
-        ErrorKind::Unauthorized
+        ErrorKind::NotFound
+        | ErrorKind::Invalid
+        | ErrorKind::Unauthorized
         | ErrorKind::Conflict
         | ErrorKind::Fenced
         | ErrorKind::Corrupt

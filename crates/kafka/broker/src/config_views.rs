@@ -6,7 +6,7 @@ pub use effective::{OptionInEffect, node_options, topic_options};
 
 use crate::config::{NodeOption, REPLICATION_FACTOR};
 use millstream_metadata::client_metrics::OPTIONS;
-use millstream_metadata::configs::MIN_IN_SYNC;
+use millstream_metadata::configs::{MIN_IN_SYNC, tiered_default};
 use millstream_metadata::{Image, automatic_factor, default_min_isr};
 use millstream_types::{
     BROKER_CONFIGS, BROKER_THROTTLES, BrokerId, ConfigDef, ConfigType, GROUP_CONFIGS,
@@ -146,7 +146,13 @@ pub(crate) fn of_topic(
             ..unset
         }
     };
-    with_automatic_defaults(TOPIC_CONFIGS.iter().map(describe).collect(), replicas)
+    let mut views: Vec<View> = TOPIC_CONFIGS.iter().map(describe).collect();
+    if let Some((name, default)) = tiered_default(overrides)
+        && let Some(view) = views.iter_mut().find(|view| view.definition_name == name)
+    {
+        set_default(view, default.to_owned());
+    }
+    with_automatic_defaults(views, replicas)
 }
 
 /// Replaces the defaults that depend on the number of replicas.
@@ -157,12 +163,16 @@ fn with_automatic_defaults(mut views: Vec<View>, replicas: usize) -> Vec<View> {
             REPLICATION_FACTOR => replicas,
             _ => continue,
         };
-        if let Some((_, value, Source::Default)) = view.synonyms.last_mut() {
-            *value = default.to_string();
-        }
-        *view = view.clone().with_effective_value();
+        set_default(view, default.to_string());
     }
     views
+}
+
+fn set_default(view: &mut View, default: String) {
+    if let Some((_, value, Source::Default)) = view.synonyms.last_mut() {
+        *value = default;
+    }
+    *view = view.clone().with_effective_value();
 }
 
 /// Returns the broker options that determine a topic option's default: first the values set in each

@@ -18,6 +18,7 @@ use crate::quotas::{Client, Mutations, QuotaType, Quotas};
 use crate::shares::{
     Registry, RegistryPorts, ShareFetchResponseBuilder, ShareSessions, watch_locks,
 };
+use crate::topics::TopicOwners;
 use async_trait::async_trait;
 use millstream_coordinator::Handle as Coordinator;
 use millstream_metadata::access::Authorizer;
@@ -49,6 +50,8 @@ pub struct Deps {
     pub authorizer: Authorizer,
     /// Validates the tokens of OAUTHBEARER.
     pub tokens: Option<Arc<dyn Verifier>>,
+    /// `None` if no object can own a topic.
+    pub owners: Option<Arc<dyn TopicOwners>>,
 }
 
 /// Handles Kafka requests. Clones share their state; each listener has one.
@@ -72,6 +75,7 @@ pub(crate) struct Broker {
     pub(crate) quotas: Quotas,
     pub(crate) authentication: Authentication,
     pub(crate) authorizer: Authorizer,
+    pub(crate) owners: Option<Arc<dyn TopicOwners>>,
     pub(crate) client_instances: Mutex<Instances>,
     /// Client software by connection, for clients that sent it.
     pub(crate) software: Mutex<HashMap<u64, Software>>,
@@ -160,6 +164,7 @@ impl Service {
             partitions,
             coordinator,
             authorizer,
+            owners,
             tokens,
         } = deps;
         let authentication = Authentication::new(config.sasl, tokens)?;
@@ -195,6 +200,7 @@ impl Service {
             quotas,
             authentication,
             authorizer,
+            owners,
             client_instances: Mutex::default(),
             software: Mutex::default(),
             meters,

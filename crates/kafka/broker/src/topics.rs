@@ -4,13 +4,13 @@ use crate::codes::Failure;
 use crate::service::{Broker, Call};
 use millstream_metadata::access::Resource;
 use millstream_metadata::topics::{Create, Created, Layout};
-use millstream_metadata::{Command, DeploymentKey, Image, Topic, links};
+use millstream_metadata::{Command, Decision, DeploymentKey, Image, Topic, links};
 use millstream_partition::PartitionHandle;
 use millstream_protocol::ResponseError;
 use millstream_types::internal_topics::{
     OFFSETS_TOPIC, TRANSACTIONS_TOPIC, is_coordinator_topic, is_reserved,
 };
-use millstream_types::{PartitionIndex, TopicId, TopicPartition};
+use millstream_types::{PartitionIndex, TopicConfig, TopicId, TopicPartition};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -80,6 +80,20 @@ pub fn option_refusal(image: &Image, topic: &str, option: &str) -> Option<String
     LINKED_OPTIONS
         .contains(&option)
         .then(|| format!("{option} follows the source: {reason}"))
+}
+
+/// Port to the objects that own topics, such as views and queues.
+pub trait TopicOwners: Send + Sync + 'static {
+    /// Returns the reason why the owner of a topic can't work with the options `changed`.
+    fn refusal(&self, topic: &Topic, changed: &TopicConfig) -> Option<String>;
+
+    /// Like [`Self::refusal`], for the options after a decision on `image`.
+    fn refusal_of(&self, image: &Image, name: &str, change: &Decision<()>) -> Option<String> {
+        let topic = image.topic_named(name)?;
+        let mut next = image.clone();
+        next.replay_all(&change.records).ok()?;
+        self.refusal(topic, &next.topic(topic.id)?.config)
+    }
 }
 
 /// Refuses to change the records of a topic that only the node writes.

@@ -1,8 +1,8 @@
 //! Tiered storage of this node: periodically copies closed segments of topics with remote storage
 //! to the object store, and reads them from there.
 
-use crate::cleanup::Cleanup;
-use crate::{Deletions, Error, PartitionSource};
+use crate::turns::Turns;
+use crate::{Deletions, Error};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::Image;
@@ -12,7 +12,7 @@ use millstream_partition::{
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
 use millstream_tier::{Error as TierError, OpenTransaction, RecoveredPartition, Tier};
-use millstream_types::{Offset, TimestampMs, TopicPartition};
+use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,17 +21,13 @@ use tokio::sync::watch;
 /// Longest time that a start waits for the manifests in the object store. If the store is
 /// unavailable, loading is retried later.
 const LOAD_LIMIT: Duration = Duration::from_secs(5);
-/// Rounds between two checks of the tables of deleted topics.
-const ROUNDS_PER_EXPIRY: u32 = 12;
-/// A cached object goes after one to two of these intervals without a read.
-const CACHE_IDLE_MS: u64 = 3_600_000;
 
 /// Tiered storage of the node.
 #[derive(Clone)]
 pub struct ColdStorage {
-    tier: Tier,
-    runtime: Runtime,
-    interval: Duration,
+    pub(crate) tier: Tier,
+    pub(crate) runtime: Runtime,
+    pub(crate) interval: Duration,
 }
 
 impl ColdStorage {
@@ -112,43 +108,19 @@ impl ColdStorage {
     /// stops. Followers drop the local segments that their leader has dropped.
     pub fn spawn(&self, quorum: &Quorum, partitions: &Partitions, deletions: &Deletions) {
         let tasks = &self.runtime.tasks;
-        let rounds = self
-            .clone()
-            .run_rounds(quorum.clone(), partitions.clone(), deletions.clone());
+        let turns = Turns::new(self, quorum, &deletions.failed);
+        tasks.spawn_until_stopped("cold storage", turns.clone().run_rounds(partitions.clone()));
         tasks.spawn_until_stopped("deleted topics", deletions.clone().follow_image());
-        tasks.spawn_until_stopped("cold storage", rounds);
+        let rounds = deletions
+            .clone()
+            .run_rounds(partitions.clone(), turns, self.interval);
+        tasks.spawn_until_stopped("objects of deleted topics", rounds);
+        let disks = self.clone().watch_disks(quorum.clone(), partitions.clone());
+        tasks.spawn_until_stopped("short disks", disks);
         let reloads = self
             .clone()
             .reload_for_new_leaders(partitions.clone(), partitions.changes());
         tasks.spawn_until_stopped("manifests of new leaders", reloads);
-    }
-
-    async fn run_rounds(self, quorum: Quorum, partitions: Partitions, deletions: Deletions) {
-        let mut cleanup = Cleanup::new(&self.tier, &quorum, &partitions);
-        let mut round = 0;
-        let mut swept = self.runtime.clock.now();
-        while !quorum.image().is_rehearsal() {
-            if let Err(error) = deletions.run(&partitions).await {
-                tracing::warn!(%error, "could not delete the objects of a deleted topic; retrying");
-            }
-            self.upload_round(&quorum, &partitions).await;
-            cleanup.run().await;
-            self.follow_leaders(&quorum, &partitions).await;
-            let mut tables = deletions.describe_tables().await;
-            if round == 0 {
-                tables = tables.and(deletions.expire_tables().await);
-            }
-            if let Err(error) = tables {
-                tracing::warn!(%error, "could not store the options of a table, or check those of deleted topics; retrying");
-            }
-            round = (round + 1) % ROUNDS_PER_EXPIRY;
-            let now = self.runtime.clock.now();
-            if now.0.abs_diff(swept.0) >= CACHE_IDLE_MS {
-                self.tier.cache().forget_idle().await;
-                swept = now;
-            }
-            self.runtime.clock.sleep(self.interval).await;
-        }
     }
 
     async fn restore(
@@ -186,41 +158,6 @@ impl ColdStorage {
                 biased;
                 _ = futures::future::join_all(led.map(reload)) => {}
                 () = self.runtime.clock.sleep(LOAD_LIMIT) => {}
-            }
-        }
-    }
-
-    async fn upload_round(&self, quorum: &Quorum, partitions: &Partitions) {
-        for handle in partitions
-            .all()
-            .into_iter()
-            .filter(is_led_with_remote_storage)
-        {
-            // The tier records the error in its status and delays the next attempt.
-            if let Err(error) = self
-                .tier
-                .maintain(&PartitionSource::new(quorum, &handle))
-                .await
-            {
-                tracing::warn!(partition = %handle.folder().display(), %error, "could not update cold storage; retrying");
-            }
-        }
-    }
-
-    async fn follow_leaders(&self, quorum: &Quorum, partitions: &Partitions) {
-        let follows = |handle: &PartitionHandle| {
-            handle.config().remote_storage_enable && !handle.bounds().is_leader
-        };
-        for handle in partitions.all().into_iter().filter(follows) {
-            if let Err(error) = self
-                .tier
-                .follow(
-                    &PartitionSource::new(quorum, &handle),
-                    handle.leader_local_start(),
-                )
-                .await
-            {
-                tracing::warn!(partition = %handle.folder().display(), %error, "could not drop local copies of cold segments");
             }
         }
     }
@@ -279,8 +216,13 @@ fn remote_partitions(image: &Image) -> Vec<(TopicPartition, Arc<str>)> {
 }
 
 fn cold_error(error: &TierError) -> ColdError {
+    // Readers take these kinds for deleted records or a deleted topic, and would go on without them.
+    let kind = match error.kind() {
+        ErrorKind::Invalid | ErrorKind::NotFound => ErrorKind::Corrupt,
+        kind => kind,
+    };
     ColdError {
-        kind: error.kind(),
+        kind,
         message: error.to_string(),
     }
 }
@@ -342,13 +284,14 @@ impl ColdReader for ColdStorage {
     async fn offset_for_time(
         &self,
         partition: TopicPartition,
-        time: TimestampMs,
+        start: Offset,
+        time: Option<TimestampMs>,
     ) -> Result<Option<OffsetAt>, ColdError> {
-        let found = self
-            .tier
-            .offset_for_time(partition, Offset::ZERO, time)
-            .await
-            .map_err(|error| cold_error(&error))?;
+        let found = match time {
+            Some(time) => self.tier.offset_for_time(partition, start, time).await,
+            None => self.tier.max_timestamp(partition, start).await,
+        };
+        let found = found.map_err(|error| cold_error(&error))?;
         Ok(found.map(|found| OffsetAt {
             offset: found.offset,
             timestamp: found.timestamp,

@@ -6,7 +6,8 @@
 //! Its Iceberg table stays for a delay. The marks in the store lead every node to such tables, also
 //! a node that is newer than the deletion.
 
-use crate::{Error, description};
+use crate::turns::Turns;
+use crate::{Error, FailedDeletions, description};
 use millstream_partition::Partitions;
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
@@ -22,10 +23,13 @@ use tokio::sync::Mutex;
 const FILE: &str = "millstream.cold-topics";
 /// Longest wait for the store outside of the periodic rounds.
 const MARK_TIMEOUT: Duration = Duration::from_secs(3);
+/// Rounds between two checks of the tables of deleted topics.
+const ROUNDS_PER_EXPIRY: u32 = 12;
 
 /// Pending deletions of this node. Clones share them.
 #[derive(Clone)]
 pub struct Deletions {
+    pub failed: FailedDeletions,
     tier: Tier,
     quorum: Quorum,
     runtime: Runtime,
@@ -60,6 +64,7 @@ impl Deletions {
             }
         }
         Self {
+            failed: FailedDeletions::default(),
             tier: tier.clone(),
             quorum: quorum.clone(),
             runtime: runtime.clone(),
@@ -88,25 +93,49 @@ impl Deletions {
         }
     }
 
-    /// Deletes the objects. Must not run concurrently with the periodic uploads.
-    pub(crate) async fn run(&self, partitions: &Partitions) -> Result<(), Error> {
-        self.mark(self.update().await).await?;
-        let marked = self.state.lock().await.marked.clone();
-        for id in marked {
-            if partitions.all().iter().any(|log| log.id().topic == id) {
-                continue;
+    pub(crate) async fn run_rounds(
+        self,
+        partitions: Partitions,
+        turns: Arc<Turns>,
+        interval: Duration,
+    ) {
+        let mut round = 0;
+        while !self.quorum.image().is_rehearsal() {
+            self.delete_all(&partitions, &turns).await;
+            let mut tables = self.describe_tables().await;
+            if round == 0 {
+                tables = tables.and(self.expire_tables().await);
             }
-            let name = self.state.lock().await.topics.get(&id).cloned();
-            if let Some(name) = name.filter(|_| self.quorum.image().topic(id).is_none()) {
-                self.delete(&name, id).await?;
+            if let Err(error) = tables {
+                tracing::warn!(%error, "could not store the options of a table, or check those of deleted topics; retrying");
             }
-            self.forget(id).await;
+            round = (round + 1) % ROUNDS_PER_EXPIRY;
+            self.runtime.clock.sleep(interval).await;
         }
-        Ok(())
+    }
+
+    /// Deletes the objects of the deleted topics whose uploads have ended.
+    async fn delete_all(&self, partitions: &Partitions, turns: &Turns) {
+        let marking = self.mark(self.update().await).await;
+        let topics = self.state.lock().await.topics.clone();
+        for (id, name) in topics {
+            let is_marked = self.state.lock().await.marked.contains(&id);
+            let is_open = || partitions.all().iter().any(|log| log.id().topic == id);
+            if self.quorum.image().topic(id).is_some() {
+                self.failed.clear((id, None));
+            } else if is_marked && !is_open() && !turns.has_topic(id) {
+                match self.delete(&name, id).await {
+                    Ok(_) => self.forget(id).await,
+                    Err(error) => self.failed.record((id, None), &name, &error),
+                }
+            } else if !is_marked && let Err(error) = &marking {
+                self.failed.record((id, None), &name, error);
+            }
+        }
     }
 
     /// Stores the options of the topics with an append table, which a restore can adopt.
-    pub(crate) async fn describe_tables(&self) -> Result<(), Error> {
+    async fn describe_tables(&self) -> Result<(), Error> {
         let image = self.quorum.image();
         if self.quorum.controller() == Some(self.quorum.node_id()) && self.owns_bucket() {
             let topics = Vec::from_iter(image.topics());
@@ -121,7 +150,7 @@ impl Deletions {
 
     /// Deletes the tables whose delay has ended. Without such tables only the first call sends
     /// requests.
-    pub(crate) async fn expire_tables(&self) -> Result<(), Error> {
+    async fn expire_tables(&self) -> Result<(), Error> {
         let known = self.state.lock().await.without_table.clone();
         let is_deleted = |id| self.quorum.image().topic(id).is_none();
         let waits = self.tier.kept_tables().iter().any(|one| is_deleted(one.id));
@@ -222,6 +251,7 @@ impl Deletions {
     }
 
     async fn forget(&self, id: TopicId) {
+        self.failed.clear((id, None));
         let mut state = self.state.lock().await;
         state.topics.remove(&id);
         state.marked.remove(&id);

@@ -66,10 +66,12 @@ pub trait ColdReader: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Returns the first cold record with a timestamp at or after `time`.
+    /// Returns the first cold record from `start` on with a timestamp at or after `time`, or with
+    /// the largest timestamp for `None`.
     async fn offset_for_time(
         &self,
         partition: TopicPartition,
-        time: TimestampMs,
+        start: Offset,
+        time: Option<TimestampMs>,
     ) -> Result<Option<OffsetAt>, ColdError>;
 }

@@ -137,11 +137,13 @@ fn position(partition: &Partition, leader: BrokerId) -> Option<FetchPosition> {
             .then(|| replica.leader_epoch())?
     };
     let log = &partition.log;
+    let next_skip = *partition.next_skip.lock();
     (!partition.closed.load(Ordering::Acquire)).then(|| FetchPosition {
         partition: partition.id,
         offset: log.log_end(),
         log_start: log.log_start(),
         leader_epoch,
         last_fetched_epoch: log.latest_epoch().unwrap_or(LeaderEpoch::NONE),
+        copies_tiered: next_skip.is_some_and(|at| partition.runtime.clock.elapsed() < at),
     })
 }

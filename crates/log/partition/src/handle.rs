@@ -332,22 +332,19 @@ impl PartitionHandle {
     /// # Errors
     /// `Storage`.
     pub async fn delete_local_before(&self, offset: Offset) -> Result<usize, Error> {
-        self.0
-            .log
-            .delete_local_before(offset)
-            .await
-            .map_err(|error| self.0.failed(error))
+        let deleted = self.0.log.delete_local_before(offset).await;
+        // The followers of a quiet partition must learn the new local start too.
+        self.0.observers.note(false);
+        deleted.map_err(|error| self.0.failed(error))
     }
 
-    /// Moves the log start offset after older segments were deleted from the object store. Returns
+    /// Moves the log start offset for the retention of a tiered topic, also on a full disk. Returns
     /// the new log start offset.
     ///
     /// # Errors
     /// `Storage`.
     pub async fn start_at(&self, start: Offset) -> Result<Offset, Error> {
-        self.0
-            .log
-            .delete_before(start)
+        maintenance::delete_before(&self.0, start)
             .await
             .map_err(|error| self.0.failed(error))?;
         Ok(self.0.update_log_start())
@@ -356,6 +353,13 @@ impl PartitionHandle {
     /// Records that the object store has everything below `offset`.
     pub fn set_tiered_to(&self, offset: Offset) {
         self.0.tiered_to.fetch_max(offset.0, Ordering::AcqRel);
+    }
+
+    /// Records whether uploads fail. Holds then give way to a nearly full disk.
+    pub fn set_upload_failing(&self, is_failing: bool) {
+        self.0
+            .is_upload_failing
+            .store(is_failing, Ordering::Release);
     }
 
     /// Sets the log start offset to the local start after everything was removed from the object

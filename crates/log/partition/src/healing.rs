@@ -390,8 +390,6 @@ impl Healer {
         if let Some(handle) = &current.open {
             handle.0.is_moving.store(true, Ordering::Release);
             reopen::retire(shared, &handle.0).await;
-            let counted = handle.0.counted_damage.swap(0, Ordering::Relaxed);
-            handle.0.meter.damaged_batches.add(-counted);
         }
         let closed = ClosedPartition::open(&shared.runtime, &target.path);
         let changed = async {

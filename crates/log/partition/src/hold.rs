@@ -8,6 +8,7 @@ use millstream_runtime::Publish;
 use millstream_storage::{Cleanup, Positions, Removal};
 use millstream_types::{Offset, TopicPartition};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -47,7 +48,11 @@ impl PartitionHandle {
             self.0.failed_checks.lock().remove(&removal.cleanup);
             return removal.due;
         }
-        if (removal.cleanup == Cleanup::Compaction || !log.is_tiered())
+        // While uploads work, they free the disk without a loss.
+        let is_stuck = removal.due > log.local_start()
+            && (log.config().remote_log_copy_disable
+                || self.0.is_upload_failing.load(Ordering::Acquire));
+        if (removal.cleanup == Cleanup::Compaction || !log.is_tiered() || is_stuck)
             && let Ok((free, total)) = runtime.disk.space(&self.0.folder.path).await
             && free < total / 100 * FREE_PERCENT_MIN
         {

@@ -13,7 +13,12 @@ use crate::read::empty_read;
 use crate::{EpochEnd, Error, Isolation, PartitionHandle, Read, ReadRequest};
 use millstream_replica::{Change, Fetched, Replica};
 use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+/// Size above which a follower skips uploaded records that the leader still has on its disk. A skip
+/// deletes all records of the follower, so a short absence must not cause one.
+const SKIPPED_BYTES_MIN: u64 = 64 << 20;
 
 /// Fetch of a follower from one partition.
 #[derive(Debug, Clone, Copy)]
@@ -35,6 +40,11 @@ pub enum FollowerRead {
     Records(Read),
     /// The follower's log differs from this one. It has to be truncated (KIP-595).
     Diverged(EpochEnd),
+    /// The follower should skip the records that it finds in the object store (KIP-405).
+    Tiered {
+        log_start: Offset,
+        tiered_to: Offset,
+    },
 }
 
 impl PartitionHandle {
@@ -45,6 +55,13 @@ impl PartitionHandle {
     pub async fn fetch_as_replica(&self, fetch: &FollowerFetch) -> Result<FollowerRead, Error> {
         if let Some(end) = self.update_follower_position(fetch)? {
             return Ok(FollowerRead::Diverged(end));
+        }
+        if let Some(tiered_to) = self.0.skippable_end(fetch.position) {
+            let log_start = self.0.log.log_start();
+            return Ok(FollowerRead::Tiered {
+                log_start,
+                tiered_to,
+            });
         }
         if !self.0.admits(fetch.broker, fetch.position.offset) {
             // The session must read this partition again, although nothing has changed.
@@ -181,6 +198,24 @@ impl PartitionHandle {
 }
 
 impl Partition {
+    /// Returns the end of the uploaded records, if a follower should not copy them. They are
+    /// committed, so a follower that lacks one is not in sync.
+    fn skippable_end(&self, position: FetchPosition) -> Option<Offset> {
+        let config = self.log.config();
+        if position.copies_tiered || !config.remote_storage_enable || self.cold.is_none() {
+            return None;
+        }
+        let bounds = self.bounds();
+        let mut end = bounds.local_start;
+        if !config.remote_log_copy_disable {
+            let tiered_to = Offset(self.tiered_to.load(Ordering::Acquire));
+            end = end.max(tiered_to.min(bounds.high_watermark));
+        }
+        let from = position.offset;
+        let is_large = || self.log.size_from(from) > self.log.size_from(end) + SKIPPED_BYTES_MIN;
+        (from < bounds.local_start || (from < end && is_large())).then_some(end)
+    }
+
     /// Records a follower's position, which can complete waiting appends and change the in-sync
     /// replicas.
     fn record_follower_fetch(&self, fetch: &FollowerFetch) -> Result<(), Error> {

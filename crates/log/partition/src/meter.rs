@@ -4,11 +4,11 @@
 use crate::Bounds;
 use crate::service::Shared;
 use millstream_telemetry::catalogue::{
-    BYTES_IN, BYTES_OUT, EXPORTER_PARTITION_END, EXPORTER_PARTITION_START, FAILED_FETCH_REQUESTS,
-    FAILED_PRODUCE_REQUESTS, FETCH_REQUESTS, LOG_DAMAGED_BATCHES, LOG_END, LOG_SEGMENTS, LOG_SIZE,
-    LOG_START, MESSAGES_IN, PRODUCE_REQUESTS,
+    BYTES_IN, BYTES_OUT, CLEANER_UNCLEANABLE, EXPORTER_PARTITION_END, EXPORTER_PARTITION_START,
+    FAILED_FETCH_REQUESTS, FAILED_PRODUCE_REQUESTS, FETCH_REQUESTS, LOG_DAMAGED_BATCHES, LOG_END,
+    LOG_SEGMENTS, LOG_SIZE, LOG_START, MESSAGES_IN, PRODUCE_REQUESTS,
 };
-use millstream_telemetry::{Counter, Gauge, Metrics, Readings};
+use millstream_telemetry::{Counter, Metrics, Readings};
 
 /// Counters of a topic, shared by its partitions.
 #[derive(Debug, Clone)]
@@ -20,8 +20,6 @@ pub struct Meter {
     pub failed_produce_requests: Counter,
     pub fetch_requests: Counter,
     pub failed_fetch_requests: Counter,
-    /// Gauge of the whole node.
-    pub damaged_batches: Gauge,
 }
 
 impl Meter {
@@ -35,7 +33,6 @@ impl Meter {
             failed_produce_requests: counter(&FAILED_PRODUCE_REQUESTS),
             fetch_requests: counter(&FETCH_REQUESTS),
             failed_fetch_requests: counter(&FAILED_FETCH_REQUESTS),
-            damaged_batches: metrics.gauge(&LOG_DAMAGED_BATCHES, &[]),
         }
     }
 
@@ -59,8 +56,12 @@ impl Meter {
 /// Reports the gauges of every open partition.
 pub(crate) fn read(shared: &Shared, readings: &mut Readings) {
     let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+    let mut damaged = 0;
+    let mut uncleanable = 0;
     for handle in shared.open() {
         let partition = &handle.0;
+        damaged += number(partition.log.damage_count() as u64);
+        uncleanable += i64::from(shared.cleaners.has_failed(partition.id));
         let index = partition.id.partition.to_string();
         let Bounds {
             log_start,
@@ -79,4 +80,6 @@ pub(crate) fn read(shared: &Shared, readings: &mut Readings) {
             readings.gauge(gauge, &[&partition.topic, &index], value);
         }
     }
+    readings.gauge(&LOG_DAMAGED_BATCHES, &[], damaged);
+    readings.gauge(&CLEANER_UNCLEANABLE, &[], uncleanable);
 }

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
 use crate::offline_replicas::LastWrite;
@@ -80,12 +81,17 @@ pub(crate) struct Partition {
     pub(crate) is_moving: AtomicBool,
     /// Offset below which the object store has everything.
     pub(crate) tiered_to: AtomicI64,
+    /// Set while the uploads of this leader fail.
+    pub(crate) is_upload_failing: AtomicBool,
+    /// Time by the clock's `elapsed` until which this follower copies even uploaded records, because
+    /// it could not skip them.
+    pub(crate) next_skip: Mutex<Option<Duration>>,
     /// First local offset of the leader, as this follower last heard it.
     pub(crate) leader_local_start: AtomicI64,
     /// Set while the log has records from before it was opened. Its disk may have been restored
     /// from an old copy.
     pub(crate) has_earlier_records: AtomicBool,
-    /// Number of damaged ranges of the log that the gauge of the node includes.
+    /// Number of damaged ranges of the log that were reported.
     pub(crate) counted_damage: AtomicI64,
     /// The next read of a consumer below this offset is verified. It is set once a second in a
     /// cluster, so that the retry of a client that has met damage leads to its repair.
@@ -182,6 +188,8 @@ impl Partition {
             last_write: LastWrite::default(),
             is_restored: tokio::sync::Mutex::new(false),
             tiered_to: AtomicI64::new(Offset::ZERO.0),
+            is_upload_failing: AtomicBool::new(false),
+            next_skip: Mutex::default(),
             leader_local_start: AtomicI64::new(Offset::ZERO.0),
         }))
     }

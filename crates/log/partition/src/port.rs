@@ -100,6 +100,8 @@ pub struct FetchPosition {
     pub leader_epoch: LeaderEpoch,
     /// Epoch of the last record in the follower's log, or `NONE` if the log is empty.
     pub last_fetched_epoch: LeaderEpoch,
+    /// Set if the follower could not act on [`ReplicaRefused::Tiered`], and wants these records.
+    pub copies_tiered: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -134,6 +136,12 @@ pub enum ReplicaRefused {
     /// The leader's log does not contain the position. It begins at `log_start`.
     #[error("the position is outside of the leader's log, which begins at {log_start}")]
     OutOfRange { log_start: Offset },
+    /// The follower should skip the records that it finds in the object store (KIP-405).
+    #[error("the records from {log_start} to {tiered_to} are in the object store")]
+    Tiered {
+        log_start: Offset,
+        tiered_to: Offset,
+    },
     #[error("the broker does not lead the partition")]
     NotLeader,
     /// The follower's leader epoch is older than the current one.

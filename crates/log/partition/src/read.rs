@@ -2,10 +2,13 @@
 
 use crate::handle::PartitionHandle;
 use crate::partition::Partition;
-use crate::{Bounds, Chunk, ColdError, Error, Isolation, OffsetAt, Read, ReadRequest, TimeQuery};
+use crate::{
+    Bounds, Chunk, ColdError, ColdReader, Error, Isolation, OffsetAt, Read, ReadRequest, TimeQuery,
+};
 use millstream_record::{Batch, split};
 use millstream_storage::{AbortedTxn, Slice};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs};
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 /// Limit of the verified part of a sampled read.
@@ -142,40 +145,44 @@ impl PartitionHandle {
                     .offset_of_max_timestamp()
                     .await
                     .map_err(|error| partition.failed(error))?;
-                found.map(|(offset, timestamp)| OffsetAt {
+                let local = found.map(|(offset, timestamp)| OffsetAt {
                     timestamp,
                     ..at(offset)
-                })
+                });
+                // Of equal timestamps, the last of these wins, which is the earlier record.
+                let cold = self.first_cold(None, partition.bounds()).await?;
+                local
+                    .into_iter()
+                    .chain(cold)
+                    .max_by_key(|one| one.timestamp)
             }
             TimeQuery::At(time) => self.first_at(time, bounds).await?,
         })
     }
 
+    /// See [`ColdReader::offset_for_time`]. It leaves records that are also local to the local log.
+    async fn first_cold(
+        &self,
+        time: Option<TimestampMs>,
+        bounds: Bounds,
+    ) -> Result<Option<OffsetAt>, Error> {
+        let partition = &*self.0;
+        let offsets = bounds.log_start..bounds.local_start;
+        let Some(cold) = partition.cold.as_ref().filter(|_| !offsets.is_empty()) else {
+            return Ok(None);
+        };
+        let failed = |error| failed_cold(partition, error);
+        let covered = cold.check_coverage(partition.id, offsets.clone(), offsets.end);
+        covered.await.map_err(failed)?;
+        let found = cold.offset_for_time(partition.id, offsets.start, time);
+        let found = found.await.map_err(failed)?;
+        Ok(found.filter(|found| offsets.contains(&found.offset)))
+    }
+
     async fn first_at(&self, time: TimestampMs, bounds: Bounds) -> Result<Option<OffsetAt>, Error> {
         let partition = &*self.0;
-        if let Some(cold) = partition
-            .cold
-            .as_ref()
-            .filter(|_| bounds.log_start < bounds.local_start)
-        {
-            let held = cold
-                .check_coverage(
-                    partition.id,
-                    bounds.log_start..bounds.local_start,
-                    bounds.local_start,
-                )
-                .await;
-            held.map_err(|error| failed_cold(partition, error))?;
-            let found = cold
-                .offset_for_time(partition.id, time)
-                .await
-                .map_err(|error| failed_cold(partition, error))?;
-            // For records that are both cold and local, the local lookup is used.
-            if let Some(found) =
-                found.filter(|found| (bounds.log_start..bounds.local_start).contains(&found.offset))
-            {
-                return Ok(Some(found));
-            }
+        if let Some(found) = self.first_cold(Some(time), bounds).await? {
+            return Ok(Some(found));
         }
         let found = partition
             .log
@@ -276,22 +283,9 @@ async fn read_cold(
         return Ok(None);
     };
     let mut aborted = Vec::new();
-    if request.isolation == Isolation::ReadCommitted {
-        // The store has the markers of its segments even if their local indexes were lost. Later
-        // markers are only local.
-        aborted = cold
-            .aborted(partition.id, from..next)
-            .await
-            .map_err(failed)?;
-        aborted.extend(
-            partition
-                .log
-                .aborted(from, next)
-                .await
-                .map_err(|error| partition.failed(error))?,
-        );
-        aborted.sort_by_key(|txn| txn.last_offset);
-        aborted.dedup();
+    if request.isolation == Isolation::ReadCommitted && batches.iter().any(Batch::is_transactional)
+    {
+        aborted = aborted_in(partition, cold.as_ref(), from..next).await?;
     }
     Ok(Some(Read {
         len: bytes.len(),
@@ -299,6 +293,28 @@ async fn read_cold(
         aborted,
         ..empty_read(bounds)
     }))
+}
+
+/// Returns the aborted transactions with cold records in `offsets`. A marker can leave the disk at
+/// any time, so the local log answers first, and then a manifest that reaches the local start.
+/// Otherwise both could miss it, and a consumer would get aborted records.
+async fn aborted_in(
+    partition: &Partition,
+    cold: &dyn ColdReader,
+    offsets: Range<Offset>,
+) -> Result<Vec<AbortedTxn>, Error> {
+    let failed = |error| failed_cold(partition, error);
+    let local = partition.log.aborted(offsets.start, offsets.end).await;
+    let mut aborted = local.map_err(|error| partition.failed(error))?;
+    let local_start = partition.log.local_start();
+    if offsets.end < local_start {
+        let covered = cold.check_coverage(partition.id, offsets.end..local_start, local_start);
+        covered.await.map_err(failed)?;
+    }
+    aborted.extend(cold.aborted(partition.id, offsets).await.map_err(failed)?);
+    aborted.sort_by_key(|txn| txn.last_offset);
+    aborted.dedup_by_key(|txn| txn.last_offset);
+    Ok(aborted)
 }
 
 fn damaged(error: &millstream_record::Error) -> ColdError {

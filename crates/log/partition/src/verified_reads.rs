@@ -102,12 +102,10 @@ impl PartitionHandle {
 }
 
 impl Partition {
-    /// Updates the gauge of damaged batches. Returns whether the log has found new damage.
+    /// Returns whether the log has found damage since the last call.
     pub(crate) fn count_damage(&self) -> bool {
         let known = i64::try_from(self.log.damage_count()).unwrap_or(i64::MAX);
-        let new = known - self.counted_damage.swap(known, Ordering::Relaxed);
-        self.meter.damaged_batches.add(new);
-        new > 0
+        known > self.counted_damage.swap(known, Ordering::Relaxed)
     }
 
     /// Checks the batches starting at offset `from` after a reader found a damaged one. New damage

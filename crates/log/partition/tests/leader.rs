@@ -207,6 +207,7 @@ impl Leader {
             log_start: Offset(0),
             leader_epoch: LeaderEpoch(0),
             last_fetched_epoch: if offset == 0 {
+copies_tiered: false,
                 LeaderEpoch::NONE
             } else {
                 LeaderEpoch(0)
@@ -222,7 +223,7 @@ impl Leader {
         };
         match self.on(index).fetch_as_replica(&fetch).await? {
             FollowerRead::Records(read) => Ok(read.len),
-            FollowerRead::Diverged(end) => panic!("diverged: {end:?}"),
+            other => panic!("no records: {other:?}"),
         }
     }
 

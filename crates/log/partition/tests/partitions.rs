@@ -266,7 +266,7 @@ async fn internal_readers_get_all_but_damaged_batches() {
                 vec![damaged]
             )
         );
-        let told = node.t0().meter().damaged_batches.value();
+        let told = node.t0().log().damage_count();
         assert_eq!(told, 1);
     }
 }

@@ -113,6 +113,7 @@ async fn a_late_fetch_makes_the_current_session_name_its_position_again() {
         log_start: Offset(0),
         leader_epoch,
         last_fetched_epoch,
+        copies_tiered: false,
     };
     let late = FollowerFetch {
         broker: B,

@@ -82,6 +82,7 @@ pub async fn run(command: Tier) -> Result<(), Error> {
                 "local_start",
                 "high_watermark",
                 "bytes_hot",
+                "bytes_waiting",
                 "bytes_cold",
                 "segments_cold",
                 "error",

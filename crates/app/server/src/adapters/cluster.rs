@@ -2,10 +2,15 @@
 
 use super::nodes;
 use super::readiness::Startup;
+use crate::node::Core;
 use crate::{Settings, SettingsError};
 use async_trait::async_trait;
-use millstream_broker::{NodeOption, OptionInEffect, node_options, option_refusal, topic_options};
-use millstream_metadata::configs::{Alter, IncrementalAlter, Operation, Resource};
+use millstream_broker::{
+    NodeOption, OptionInEffect, TopicOwners, node_options, option_refusal, topic_options,
+};
+use millstream_metadata::configs::{
+    Alter, IncrementalAlter, Operation, Resource, incremental_alter,
+};
 use millstream_metadata::partitions::Grow;
 use millstream_metadata::reassignment::SetReplicas;
 use millstream_metadata::removal::RemoveNode;
@@ -32,6 +37,7 @@ const PROBLEMS_MAX: usize = 20;
 /// The cluster, from the metadata that this node has applied.
 pub struct QuorumCluster {
     pub log: Router,
+    owners: Arc<dyn TopicOwners>,
     /// `num.partitions`.
     default_partitions: i32,
     /// `default.replication.factor`, or [`AUTOMATIC`] if it is not set.
@@ -69,15 +75,17 @@ impl QuorumCluster {
     /// `host` runs the deployments of this node, and `peers` has the credentials for the other
     /// nodes.
     pub fn new(
-        log: Router,
+        core: &Core,
         host: Host,
         settings: &Settings,
         peers: Identity,
     ) -> Result<Self, SettingsError> {
+        let log = core.router.clone();
         let startup = Startup::new(host, &log);
         let default_partitions = settings.broker_number("num.partitions")?;
         Ok(Self {
             log,
+            owners: core.topic_owners(),
             default_partitions,
             default_replicas: match settings.broker.contains_key(REPLICATION_FACTOR) {
                 true => settings.broker_number(REPLICATION_FACTOR)?,
@@ -298,6 +306,11 @@ impl Cluster for QuorumCluster {
         if !change.configs.is_empty() {
             let changes: Vec<Alter> = alterations(change.configs);
             let resource = Resource::Topic(topic_ref.clone());
+            if let Ok(decision) = incremental_alter(&image, &resource, &changes, false)
+                && let Some(reason) = self.owners.refusal_of(&image, name, &decision)
+            {
+                return Err(Error::new(ErrorKind::Invalid, reason));
+            }
             let alter = IncrementalAlter {
                 resource,
                 changes,

@@ -12,13 +12,13 @@ use millstream_types::BrokerId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 
 /// Longest wait for the lags of groups. Prometheus gives up a scrape after 10 s.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// One exported series: the metric's name and its label values.
-type Series = (&'static str, Vec<String>);
+/// A gauge with its label values and its value.
+type Series = (&'static GaugeDef, Vec<String>, i64);
 
 /// Refreshes the computed gauges of a node.
 pub struct NodeGauges {
@@ -27,9 +27,11 @@ pub struct NodeGauges {
     problems: Arc<NodeProblems>,
     /// Problems of this node at the last refresh, and the survey if it is the active controller.
     found: watch::Sender<(Vec<Problem>, Survey)>,
-    /// The series that the last refresh exported. Series that a refresh no longer produces are
-    /// removed. The lock is held for a whole refresh, so that two concurrent ones do not mix.
-    exported: Mutex<BTreeMap<Series, &'static GaugeDef>>,
+    /// Series of groups and topics at the last refresh. They are not stored in `metrics`, where all
+    /// beyond the limit of series would overwrite one value.
+    exported: watch::Sender<Vec<Series>>,
+    /// Bytes of each topic that waited for their upload at the last refresh.
+    waiting: watch::Sender<BTreeMap<String, u64>>,
 }
 
 impl NodeGauges {
@@ -38,7 +40,16 @@ impl NodeGauges {
         let log = problems.cluster.log.clone();
         let quorum = log.quorum.clone();
         let (found, latest) = watch::channel((Vec::<Problem>::new(), Survey::default()));
+        let (exported, series) = watch::channel(Vec::<Series>::new());
+        let (waiting, by_topic) = watch::channel(BTreeMap::<String, u64>::new());
         metrics.read_at_export(move |readings| {
+            for (gauge, labels, value) in series.borrow().iter() {
+                let labels = Vec::from_iter(labels.iter().map(String::as_str));
+                readings.gauge(gauge, &labels, *value);
+            }
+            for (topic, bytes) in by_topic.borrow().iter() {
+                readings.gauge(&catalogue::TIER_LAG, &[topic], bytes.cast_signed());
+            }
             read_metadata(&quorum, readings);
             let (local, survey) = &*latest.borrow();
             read_backlogs(survey, readings);
@@ -58,7 +69,8 @@ impl NodeGauges {
             metrics,
             problems,
             found,
-            exported: Mutex::default(),
+            exported,
+            waiting,
         }
     }
 
@@ -80,10 +92,8 @@ impl NodeGauges {
         }
     }
 
-    /// Exports what each group and topic has now, and removes the series of groups and topics that
-    /// are gone.
+    /// Exports what each group and topic has now.
     async fn refresh_groups_and_topics(&self) {
-        let mut exported = self.exported.lock().await;
         // While a partition of the offsets topic is loading, the last exported values stay.
         // Without a majority the lags are unknown, and calls to the leaders would fail the scrape.
         let is_current = self.log.quorum.reaches_majority();
@@ -94,16 +104,13 @@ impl NodeGauges {
         let Ok(Ok(groups)) = groups else {
             return;
         };
-        let mut now = BTreeMap::new();
+        let mut series: Vec<Series> = Vec::new();
         let mut export = |gauge: &'static GaugeDef, labels: &[&str], value: i64| {
-            self.metrics.gauge(gauge, labels).set(value);
-            now.insert(
-                (
-                    gauge.definition().name,
-                    labels.iter().map(ToString::to_string).collect(),
-                ),
+            series.push((
                 gauge,
-            );
+                labels.iter().map(ToString::to_string).collect(),
+                value,
+            ));
         };
         for group in &groups {
             export_group(group, &mut export);
@@ -115,15 +122,19 @@ impl NodeGauges {
                 count(topic.partitions.len()),
             );
         }
-        for ((name, labels), gauge) in exported.iter() {
-            if !now.contains_key(&(*name, labels.clone())) {
-                self.metrics.forget(
-                    gauge.definition(),
-                    &labels.iter().map(String::as_str).collect::<Vec<_>>(),
-                );
+        self.exported.publish(series);
+    }
+
+    fn refresh_cold_storage(&self) {
+        let mut waiting: BTreeMap<String, u64> = BTreeMap::new();
+        for (row, is_leader) in self.log.local_tier_status() {
+            if is_leader {
+                *waiting.entry(row.topic).or_default() += row.bytes_waiting;
             }
         }
-        *exported = now;
+        self.waiting.publish(waiting);
+        let cache = self.metrics.gauge(&catalogue::TIER_CACHE, &[]);
+        cache.set(self.log.tier.cache().used().cast_signed());
     }
 }
 
@@ -216,6 +227,7 @@ fn export_group(detail: &GroupDetail, export: &mut impl FnMut(&'static GaugeDef,
 impl ComputedGauges for NodeGauges {
     async fn refresh(&self) {
         self.log.coordinator.refresh_metrics();
+        self.refresh_cold_storage();
         self.refresh_free_bytes().await;
         let quorum = &self.log.quorum;
         let survey = async {

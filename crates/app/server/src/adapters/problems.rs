@@ -89,7 +89,7 @@ impl NodeProblems {
             let mut tables = self.cluster.log.tier.kept_tables();
             tables.retain(|table| image.topic(table.id).is_none());
             problems.extend(tables.iter().map(of_kept_table));
-            problems.extend(self.of_cold_storage(&image));
+            problems.extend(self.of_cold_storage());
             if quorum.controller() == Some(quorum.node_id())
                 && image.bucket_standing().problem().is_none()
             {
@@ -179,25 +179,23 @@ impl NodeProblems {
         problems.take(REPLICAS_MAX).collect()
     }
 
-    fn of_cold_storage(&self, image: &Image) -> Option<Problem> {
-        let log = &self.cluster.log;
-        let mut failing = log.tier.status().into_iter().filter_map(|status| {
-            let topic = image.topic(status.id.topic)?;
-            let is_led = topic.partition(status.id.partition)?.leader == log.quorum.node_id();
-            let error = status
-                .failures
-                .into_values()
-                .next()
-                .filter(|_| is_led && topic.config.remote_storage_enable)?;
-            Some(format!("{}: {error}", log.name_of(status.id)))
-        });
-        let first = failing.next()?;
-        let count = failing.count() + 1;
-        let message = format!(
-            "{} can't offload {count} partitions, such as {first}",
-            self.node()
-        );
-        Some(Problem::new(Kind::BucketFailing, self.node(), message))
+    /// Names the first failure of each kind of work.
+    fn of_cold_storage(&self) -> Option<Problem> {
+        let mut by_kind: BTreeMap<String, (usize, String)> = BTreeMap::new();
+        for (row, _) in self.cluster.log.local_tier_status() {
+            for failure in row.failures {
+                let first = match row.partition {
+                    ..0 => format!("the deleted topic {}: {}", row.topic, failure.message),
+                    index => format!("{}-{index}: {}", row.topic, failure.message),
+                };
+                by_kind.entry(failure.kind).or_insert((0, first)).0 += 1;
+            }
+        }
+        let parts = Vec::from_iter(by_kind.iter().map(|(kind, (count, first))| {
+            format!("can't {kind} cold data of {count} partitions, such as {first}")
+        }));
+        let message = format!("{} {}", self.node(), parts.join("; it "));
+        (!parts.is_empty()).then(|| Problem::new(Kind::BucketFailing, self.node(), message))
     }
 }
 

@@ -6,6 +6,7 @@ use crate::adapters::cluster_view::ClusterView;
 use crate::adapters::controller::{QuorumController, track_leadership};
 use crate::adapters::quotas::BrokerQuotas;
 use crate::adapters::schemas::QuorumSchemas;
+use crate::adapters::topic_owners::GraphOwners;
 use crate::audit::{Audit, AuditTopic};
 use crate::cluster::{CoordinatorNodes, Leadership, Links, cluster_ports};
 use crate::kinds::registry;
@@ -15,7 +16,7 @@ use crate::settings::{SettingsError, absolute};
 use crate::{Error, Settings};
 use millstream_access::{Access, AccessConfig, Objects};
 use millstream_backup::{Backup, open_bucket};
-use millstream_broker::Service as Broker;
+use millstream_broker::{Service as Broker, TopicOwners};
 use millstream_connect::ConnectorTypes;
 use millstream_coordinator::group::{ConsumerConfig, ShareConfig};
 use millstream_coordinator::{
@@ -141,6 +142,7 @@ impl Core {
             partitions,
             coordinator,
             tier,
+            failed_deletions: deletions.failed.clone(),
         };
         let router = Router::new(deps, nodes.links.clone());
         let handlers = &links.services.handlers;
@@ -205,6 +207,10 @@ impl Core {
         }
     }
 
+    pub fn topic_owners(&self) -> Arc<dyn TopicOwners> {
+        Arc::new(GraphOwners(self.objects.clone()))
+    }
+
     /// Creates the Kafka APIs.
     pub(super) fn broker(
         &self,
@@ -239,6 +245,7 @@ impl Core {
         let deps = millstream_broker::Deps {
             authorizer: self.authorizer.clone(),
             tokens: self.tokens.clone(),
+            owners: Some(self.topic_owners()),
             runtime: runtime.clone(),
             metrics: metrics.clone(),
             quorum: self.quorum.clone(),

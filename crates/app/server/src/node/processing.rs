@@ -262,9 +262,8 @@ impl Parts {
         host: &Host,
         links: &Links,
     ) -> Result<Arc<NodeProblems>, Error> {
-        let router = self.core.router.clone();
         let identity = links.client.identity().clone();
-        let cluster = QuorumCluster::new(router, host.clone(), &self.settings, identity)?;
+        let cluster = QuorumCluster::new(&self.core, host.clone(), &self.settings, identity)?;
         let cluster = Arc::new(cluster);
         let problems = Arc::new(NodeProblems {
             traffic: self.traffic(runtime, cluster.clone(), host),

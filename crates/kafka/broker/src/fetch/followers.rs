@@ -19,6 +19,8 @@ const SESSION: i32 = 1;
 // Epochs of requests without an existing session, as in `session`.
 const NO_SESSION: i32 = -1;
 const INITIAL_EPOCH: i32 = 0;
+/// Tagged field without content for [`FetchPosition::copies_tiered`], far above Kafka's own tags.
+pub(crate) const COPIES_TIERED_TAG: i32 = 10_000;
 
 /// Position of a follower in one partition, with the size limit of its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +45,7 @@ pub(crate) struct FollowerRequest {
 pub(crate) struct Reported {
     pub(crate) high_watermark: Offset,
     pub(crate) log_start: Offset,
+    pub(crate) local_start: Offset,
     pub(crate) error_code: i16,
 }
 
@@ -222,6 +225,7 @@ mod tests {
             log_start: Offset(0),
             leader_epoch: LeaderEpoch(0),
             last_fetched_epoch: LeaderEpoch(0),
+            copies_tiered: false,
         };
         FollowerPosition {
             position,
@@ -250,6 +254,7 @@ mod tests {
     const REPORTED: Reported = Reported {
         high_watermark: Offset(5),
         log_start: Offset(0),
+        local_start: Offset(0),
         error_code: 0,
     };
 

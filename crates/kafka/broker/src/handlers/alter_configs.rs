@@ -21,8 +21,10 @@ use millstream_metadata::access::Operation::{AlterConfigs, Write};
 use millstream_metadata::client_metrics::{self, AlterSubscription, MATCH};
 use millstream_metadata::configs::{
     Alter, IncrementalAlter, Operation, Replace, Resource, check_cluster_wide, check_lists,
+    incremental_alter, replace,
 };
 use millstream_metadata::topics::{TopicRef, check_name};
+use millstream_metadata::{Decision, Image};
 use millstream_protocol::{ResponseError, StrBytes};
 use millstream_types::ADMIN_OPTIONS;
 use std::collections::{BTreeMap, BTreeSet};
@@ -289,6 +291,11 @@ impl Broker {
             self.check_dynamic_values(name, &set.collect::<Vec<_>>())
                 .await?;
         }
+        if kind == TOPIC {
+            self.check_owner(name, |image| {
+                incremental_alter(image, &resource, &changes, false).ok()
+            })?;
+        }
         Ok(self
             .quorum
             .ask(IncrementalAlter {
@@ -348,6 +355,9 @@ impl Broker {
             self.check_dynamic_values(name, &set.collect::<Vec<_>>())
                 .await?;
         }
+        if kind == TOPIC {
+            self.check_owner(name, |image| replace(image, &resource, &values, false).ok())?;
+        }
         Ok(self
             .quorum
             .ask(Replace {
@@ -393,6 +403,20 @@ impl Broker {
             )),
             GROUP => Ok(Resource::Group(name.to_owned())),
             other => Err(unknown_resource_type(other)),
+        }
+    }
+
+    /// Refuses options that break the owner of a topic. The controller refuses invalid ones.
+    fn check_owner(
+        &self,
+        name: &str,
+        decide: impl FnOnce(&Image) -> Option<Decision<()>>,
+    ) -> Result<(), Failure> {
+        let image = self.image();
+        let owners = self.owners.as_ref();
+        match owners.and_then(|owners| owners.refusal_of(&image, name, &decide(&image)?)) {
+            Some(reason) => Err(Failure::new(ResponseError::PolicyViolation, reason)),
+            None => Ok(()),
         }
     }
 

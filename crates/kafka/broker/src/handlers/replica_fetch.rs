@@ -1,7 +1,10 @@
 //! Fetch of a follower: other brokers copy the partitions that this one leads. Only the listener
 //! `CLUSTER` accepts it.
 
-use crate::fetch::followers::{FollowerPosition, FollowerRequest, FollowerSession, Reported};
+use crate::codes::Failure;
+use crate::fetch::followers::{
+    COPIES_TIERED_TAG, FollowerPosition, FollowerRequest, FollowerSession, Reported,
+};
 use crate::fetch::pass::PartitionRead;
 use crate::fetch::response::FetchResponseBuilder;
 use crate::fetch::session::TopicKey;
@@ -41,6 +44,9 @@ impl Outcome {
         Reported {
             high_watermark: offsets.0,
             log_start: offsets.1,
+            local_start: self
+                .bounds
+                .map_or(Offset::NONE, |bounds| bounds.local_start),
             error_code,
         }
     }
@@ -211,6 +217,20 @@ impl Broker {
                     bounds: Some(bounds),
                 }
             }
+            Ok(FollowerRead::Tiered {
+                log_start,
+                tiered_to,
+            }) => Outcome {
+                found: PartitionRead::Failed(Failure::new(
+                    ResponseError::OffsetMovedToTieredStorage,
+                    format!("the object store has the records before {tiered_to}"),
+                )),
+                bounds: Some(Bounds {
+                    log_start,
+                    local_start: tiered_to,
+                    ..replica.bounds()
+                }),
+            },
             Err(error) => Outcome {
                 found: PartitionRead::Failed(error.into()),
                 bounds: Some(replica.bounds()),
@@ -221,7 +241,8 @@ impl Broker {
     /// Adds a partition to the response. An error includes the log start offset, where a follower
     /// restarts if the leader has deleted the records that it needs. Followers need no last stable
     /// offset, so that field carries the first offset on the leader's disk: followers delete the
-    /// records that the leader keeps only in the object store.
+    /// records that the leader keeps only in the object store. With OFFSET_MOVED_TO_TIERED_STORAGE,
+    /// it carries the end of the uploaded records.
     fn add_outcome(builder: &mut FetchResponseBuilder, id: TopicPartition, outcome: Outcome) {
         let bounds = outcome.bounds;
         builder.add(&(TopicKey::Id(id.topic), id.partition.0), outcome.found);
@@ -270,6 +291,9 @@ fn follower_request(request: FetchRequest) -> FollowerRequest {
                     log_start: Offset(partition.log_start_offset),
                     leader_epoch: LeaderEpoch(partition.current_leader_epoch),
                     last_fetched_epoch: LeaderEpoch(partition.last_fetched_epoch),
+                    copies_tiered: partition
+                        .unknown_tagged_fields
+                        .contains_key(&COPIES_TIERED_TAG),
                 },
                 max_bytes: partition.partition_max_bytes,
             });

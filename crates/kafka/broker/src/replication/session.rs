@@ -4,6 +4,7 @@
 //! Cost of a fetch: the response is read into one buffer, which is used again as soon as its
 //! records are in the logs. The records are slices of it.
 
+use crate::fetch::followers::COPIES_TIERED_TAG;
 use async_trait::async_trait;
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::messages::fetch_request::{
@@ -219,6 +220,9 @@ fn topics(positions: &[FetchPosition]) -> Vec<FetchTopic> {
 }
 
 fn partition(position: &FetchPosition) -> FetchPartition {
+    let tag = position
+        .copies_tiered
+        .then_some((COPIES_TIERED_TAG, Bytes::new()));
     FetchPartition::default()
         .with_partition(position.partition.partition.0)
         .with_current_leader_epoch(position.leader_epoch.0)
@@ -226,6 +230,7 @@ fn partition(position: &FetchPosition) -> FetchPartition {
         .with_last_fetched_epoch(position.last_fetched_epoch.0)
         .with_log_start_offset(position.log_start.0)
         .with_partition_max_bytes(PARTITION_BYTES)
+        .with_unknown_tagged_fields(tag.into_iter().collect())
 }
 
 fn forgotten_topics(partitions: &[TopicPartition]) -> Vec<ForgottenTopic> {
@@ -265,6 +270,10 @@ fn fetched(topic: TopicId, data: PartitionData) -> ReplicaFetched {
         Some(ResponseError::OffsetOutOfRange) if log_start >= Offset::ZERO => {
             Err(ReplicaRefused::OutOfRange { log_start })
         }
+        Some(ResponseError::OffsetMovedToTieredStorage) => Err(ReplicaRefused::Tiered {
+            log_start,
+            tiered_to: Offset(data.last_stable_offset),
+        }),
         // The leader may not have the newest metadata yet.
         Some(
             ResponseError::NotLeaderOrFollower

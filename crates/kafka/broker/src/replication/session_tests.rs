@@ -19,6 +19,7 @@ fn position(partition: i32, offset: i64) -> FetchPosition {
         log_start: Offset(0),
         leader_epoch: LeaderEpoch(3),
         last_fetched_epoch: LeaderEpoch(2),
+        copies_tiered: false,
     }
 }
 

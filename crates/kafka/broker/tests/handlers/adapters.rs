@@ -22,6 +22,7 @@ pub fn router(node: &Node) -> Router {
     let deps = Deps {
         tier: Tier::new(node.runtime.clone(), &metrics, store, config),
         metrics,
+        failed_deletions: Default::default(),
         quorum: node.quorum.clone(),
         partitions: node.partitions.clone(),
         coordinator: node.coordinator.clone(),

@@ -122,6 +122,7 @@ impl Node {
         let deps = Deps {
             authorizer: millstream_metadata::access::Authorizer::default(),
             tokens: None,
+            owners: None,
             runtime: runtime.clone(),
             metrics: metrics.clone(),
             quorum: quorum.clone(),

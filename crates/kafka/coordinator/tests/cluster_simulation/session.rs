@@ -117,6 +117,7 @@ impl Session {
                 epoch: end.epoch,
                 end_offset: end.end_offset,
             }),
+            FollowerRead::Tiered { .. } => unreachable!("the nodes have no object store"),
             FollowerRead::Records(read) => Ok(ReplicaRecords {
                 records: match read.records.first() {
                     Some(chunk) => chunk

@@ -409,6 +409,6 @@ const fn is_leadership_change(refused: &ReplicaRefused) -> bool {
         | ReplicaRefused::UnknownEpoch
         // The leader has not begun its epoch yet.
         | ReplicaRefused::Diverged { .. } => true,
-        ReplicaRefused::OutOfRange { .. } | ReplicaRefused::Other(_) => false,
+        ReplicaRefused::OutOfRange { .. } | ReplicaRefused::Tiered { .. } | ReplicaRefused::Other(_) => false,
     }
 }

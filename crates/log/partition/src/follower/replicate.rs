@@ -10,8 +10,15 @@ use millstream_record::{Batch, check_stored};
 use millstream_runtime::{release_for_deletion, restore_reserve};
 use millstream_storage::{EpochEnd, Error as LogError};
 use millstream_types::{LeaderEpoch, Offset};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Longest wait for the object store before a follower copies uploaded records from its leader.
+const SKIP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for which it then copies them, before it asks the store again.
+const SKIP_PAUSE: Duration = Duration::from_secs(30);
 
 /// Reason why an answer was not applied.
 #[derive(Debug, thiserror::Error)]
@@ -39,12 +46,11 @@ pub(super) async fn apply(
     answer: Result<ReplicaRecords, ReplicaRefused>,
 ) -> Result<(), Failure> {
     match answer {
-        Ok(fetched) => match cold_prefix(partition, position, &fetched).await? {
-            Some(prefix) => {
-                Box::pin(start_after(partition, position, fetched.log_start, prefix)).await
-            }
-            None => write(partition, position, fetched).await,
-        },
+        Ok(fetched) => write(partition, position, fetched).await,
+        Err(ReplicaRefused::Tiered {
+            log_start,
+            tiered_to,
+        }) => Box::pin(skip_tiered(partition, position, log_start..tiered_to)).await,
         Err(ReplicaRefused::Diverged { epoch, end_offset }) if end_offset != Offset::NONE => {
             truncate(partition, position, EpochEnd { epoch, end_offset }).await
         }
@@ -57,46 +63,45 @@ pub(super) async fn apply(
             )
             .await
         }
-        Err(refused) => Err(Failure::Refused(refused)),
+        Err(refused) => {
+            // If the store fails for the leader too, the skip comes first when it is back.
+            *partition.next_skip.lock() = None;
+            Err(Failure::Refused(refused))
+        }
     }
 }
 
-/// Returns the part of the leader's log that an empty replica need not copy, because this node finds
-/// it in the object store (KIP-405).
-async fn cold_prefix(
-    partition: &Partition,
+/// Skips the `offsets` that this node finds in the object store (KIP-405). If it finds none, the
+/// next fetches copy them.
+async fn skip_tiered(
+    partition: &Arc<Partition>,
     position: FetchPosition,
-    fetched: &ReplicaRecords,
-) -> Result<Option<ColdPrefix>, Failure> {
-    let log = &partition.log;
-    let offsets = fetched.log_start..fetched.local_start;
-    let is_new = || {
-        let replica = partition.replica.lock();
-        !replica.assignment().isr.contains(&replica.local())
+    offsets: Range<Offset>,
+) -> Result<(), Failure> {
+    let clock = &partition.runtime.clock;
+    let log_start = offsets.start;
+    let found = match &partition.cold {
+        Some(cold) if partition.log.config().remote_storage_enable => tokio::select! {
+            biased;
+            found = cold.prefix(&partition.topic, partition.id, offsets) => found.map_err(|error| error.message),
+            () = clock.sleep(SKIP_TIMEOUT) => Err(format!("no answer within {SKIP_TIMEOUT:?}")),
+        },
+        _ => Ok(None),
     };
-    let may_skip = !offsets.is_empty()
-        && position.offset <= offsets.end
-        && log.size() == 0
-        && log.config().remote_storage_enable
-        && is_new();
-    let Some(cold) = partition.cold.as_ref().filter(|_| may_skip) else {
-        return Ok(None);
-    };
-    // The snapshot is written last, so a start that was interrupted is repeated.
-    let snapshot = log.producer_snapshot(position.offset).await;
-    let snapshot = snapshot.map_err(|error| failed(partition, error, 0))?;
-    if snapshot.is_some_and(|(at, _)| at > offsets.start) {
-        return Ok(None);
+    match found {
+        Ok(Some(prefix)) if prefix.end > position.offset => {
+            return start_after(partition, position, log_start, prefix).await;
+        }
+        Ok(_) => {}
+        Err(error) => {
+            tracing::warn!(partition = %partition.name, error, "the object store fails, so this replica copies uploaded records from its leader");
+        }
     }
-    let found = cold.prefix(&partition.topic, partition.id, offsets).await;
-    let found = found.map_err(|source| Error::Cold {
-        name: partition.name.clone(),
-        source,
-    })?;
-    Ok(found.filter(|prefix| prefix.end >= position.offset))
+    *partition.next_skip.lock() = Some(clock.elapsed() + SKIP_PAUSE);
+    Ok(())
 }
 
-/// Starts an empty log after the records that stay in the object store.
+/// Deletes the local records, and continues after the records that stay in the object store.
 async fn start_after(
     partition: &Arc<Partition>,
     position: FetchPosition,
@@ -106,12 +111,12 @@ async fn start_after(
     let turn = writer::pause(partition).await;
     let started = async {
         check_position(partition, position)?;
-        tracing::info!(partition = %partition.name, from = %prefix.end, "a new replica copies only the leader's local records");
+        tracing::info!(partition = %partition.name, from = %prefix.end, "a replica skips the records that are in the object store");
         let _files = partition.producer_files.write().await;
         let log = &partition.log;
         let started = async {
-            log.restore(log_start, prefix.end, &prefix.epochs).await?;
-            log.write_producer_snapshot(prefix.end, prefix.producer_snapshot)
+            reset(partition, log_start).await?;
+            log.skip_to(prefix.end, &prefix.epochs, prefix.producer_snapshot)
                 .await?;
             reload(partition).await
         };

@@ -14,7 +14,6 @@ use millstream_telemetry::Metrics;
 use millstream_telemetry::catalogue::{
     CLEANER_BUFFER_PERCENT, CLEANER_BYTES_READ, CLEANER_BYTES_WRITTEN, CLEANER_DELAY,
     CLEANER_DIRTY_PERCENT, CLEANER_KEYLESS, CLEANER_RECOPY_PERCENT, CLEANER_TIME,
-    CLEANER_UNCLEANABLE,
 };
 use millstream_types::{ErrorKind, ProducerId, TopicPartition};
 use parking_lot::Mutex;
@@ -148,6 +147,11 @@ impl Cleaners {
     fn take(&self, partition: TopicPartition) -> bool {
         let mut busy = self.busy.lock();
         !self.paused.lock().contains(&partition) && busy.insert(partition)
+    }
+
+    /// Returns whether the last compaction of a log has failed.
+    pub(crate) fn has_failed(&self, partition: TopicPartition) -> bool {
+        self.backoffs.lock().contains_key(&partition)
     }
 
     fn is_backing_off(&self, partition: TopicPartition, now: Duration) -> bool {
@@ -374,15 +378,7 @@ async fn back_off(shared: &Shared, partition: &Partition, error: &LogError) {
         "no retry before a restart"
     };
     tracing::error!(partition = %partition.name, %error, "could not compact the log; {next}");
-    let backoffs = {
-        let mut backoffs = shared.cleaners.backoffs.lock();
-        backoffs.insert(partition.id, until);
-        backoffs.len()
-    };
-    shared
-        .metrics
-        .gauge(&CLEANER_UNCLEANABLE, &[])
-        .set(i64::try_from(backoffs).unwrap_or(i64::MAX));
+    shared.cleaners.backoffs.lock().insert(partition.id, until);
 }
 
 fn record_metrics(metrics: &Metrics, partition: &Partition, dirty: &Dirty, cleaned: &Cleaned) {

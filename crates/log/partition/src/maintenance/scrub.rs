@@ -7,7 +7,7 @@ use crate::config::ScrubConfig;
 use crate::service::Shared;
 use millstream_runtime::{Runtime, Tasks};
 use millstream_storage::{Pace, Scrubbed};
-use millstream_telemetry::catalogue::{LOG_DAMAGED_BATCHES, LOG_SCRUBBED_BYTES};
+use millstream_telemetry::catalogue::LOG_SCRUBBED_BYTES;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,16 +63,8 @@ enum Part {
 pub(crate) async fn scrub_all(shared: &Arc<Shared>) -> usize {
     scrub_logs(shared, Part::Closed).await;
     scrub_logs(shared, Part::Unchecked).await;
-    let damaged = shared
-        .open()
-        .iter()
-        .map(|handle| handle.0.log.damage_count())
-        .sum();
-    shared
-        .metrics
-        .gauge(&LOG_DAMAGED_BATCHES, &[])
-        .set(i64::try_from(damaged).unwrap_or(i64::MAX));
-    damaged
+    let open = shared.open();
+    open.iter().map(|handle| handle.0.log.damage_count()).sum()
 }
 
 async fn scrub_logs(shared: &Arc<Shared>, part: Part) {

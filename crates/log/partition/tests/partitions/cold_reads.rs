@@ -44,7 +44,8 @@ impl ColdReader for MemoryColdReader {
     async fn offset_for_time(
         &self,
         _: TopicPartition,
-        _: TimestampMs,
+        _: Offset,
+        _: Option<TimestampMs>,
     ) -> Result<Option<OffsetAt>, ColdError> {
         Ok(Some(OffsetAt {
             offset: Offset(0),

@@ -614,6 +614,7 @@ impl Session {
                     epoch: end.epoch,
                     end_offset: end.end_offset,
                 }),
+                Ok(FollowerRead::Tiered { .. }) => unreachable!("the nodes have no object store"),
                 Err(error) => Err(refusal(&error)),
             };
             fetched.push(ReplicaFetched {

@@ -149,7 +149,7 @@ async fn records_that_changed_while_the_node_was_down_are_counted_and_not_served
                 "{damaged} {is_killed}"
             );
         }
-        assert_eq!(replica.meter().damaged_batches.value(), 1);
+        assert_eq!(replica.log().damage_count(), 1);
     }
 }
 
