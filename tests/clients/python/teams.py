@@ -346,6 +346,23 @@ def sharing():
     api("bob", "DELETE functions/b.guest")
 
 
+def held_time():
+    """A view of the team a waits for a paused stream of the team b."""
+    sql("bob", "CREATE TABLE b.raw (word text)")
+    sql("bob", "CREATE STREAM b.hidden WITH (topic = 'b.shared') AS SELECT word FROM b.raw")
+    cli("bob", "wait b.hidden")
+    cli("bob", "stream pause b.hidden")
+    acl("acls", "read", "b.shared")
+    sql("ann", "CREATE MATERIALIZED VIEW a.hours WITH (lateness = '1 second') AS "
+               "SELECT date_bin(INTERVAL '1 hour', _timestamp) AS hour, count(*) AS n FROM b.shared GROUP BY 1")
+    for path in ["streams/a.hours", "streams", "cluster/problems", "objects?health=true"]:
+        until(path, lambda: "stream/b.hidden, which is paused" in api("root", f"GET {path}").text)
+        text = api("ann", f"GET {path}").text
+        assert "of another user, which is paused" in text and "b.hidden" not in text, text
+        write("next-clock", "61000")
+        pathlib.Path(FOLDER, "next-clock").replace(pathlib.Path(FOLDER, "clock"))
+
+
 def share_groups():
     def first_answer():
         errors = []

@@ -4,6 +4,7 @@ mod bad_input;
 mod chains;
 mod changes;
 mod event_time;
+mod horizons;
 mod hostile;
 mod kills;
 mod large_reads;

@@ -8,7 +8,9 @@ use millstream_e2e::{Node, binary, run_script};
 fn run(part: &str) {
     let folder = tempfile::tempdir().unwrap();
     let files = folder.path().to_str().unwrap();
-    let variables = ["env", "MILLSTREAM_SECRET_B=secret-of-b"];
+    std::fs::write(folder.path().join("clock"), "0").unwrap();
+    let clock = format!("MILLSTREAM_CLOCK_OFFSET_FILE={files}/clock");
+    let variables = ["env", "MILLSTREAM_SECRET_B=secret-of-b", &clock];
     let settings = [
         USERS,
         "listeners=SASL_PLAINTEXT://127.0.0.1:0",
@@ -56,6 +58,11 @@ fn later_work_ends_with_each_right_of_its_author() {
 #[test]
 fn sharing_reveals_no_names_and_its_end_is_a_problem() {
     run("sharing");
+}
+
+#[test]
+fn a_held_view_does_not_name_the_writer_of_another_team() {
+    run("held_time");
 }
 
 #[test]

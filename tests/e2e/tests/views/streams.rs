@@ -9,8 +9,6 @@ fn stream_joins_the_table_state_at_each_record() {
     let mut node = Node::start(&[]);
     let shop = Shop::create(&node);
     shop.produce("orders", &order(1, 0, 1.0));
-    shop.produce("customers", &customer(1, "NO"));
-    shop.produce("orders", &(order(1, 0, 2.0) + &order(9, 0, 3.0)));
     let query =
         "SELECT * FROM orders o LEFT JOIN latest(customers) c ON c._key = o.customer_id::text";
     node.ok(&[
@@ -18,16 +16,22 @@ fn stream_joins_the_table_state_at_each_record() {
         "create",
         &format!("CREATE STREAM joined AS {query} PARTITION BY country"),
     ]);
+    node.ok(&["stream", "pause", "joined"]);
+    shop.produce("orders", &order(1, 0, 1.5));
+    shop.produce("customers", &customer(1, "NO"));
+    shop.produce("orders", &(order(1, 0, 2.0) + &order(9, 0, 3.0)));
+    node.ok(&["stream", "resume", "joined"]);
+    node.ok(&["wait", "joined"]);
     assert_eq!(
         shop.rows("SELECT amount, _key FROM joined"),
-        ["1.0,DE", "2.0,NO", "3.0,"]
+        ["1.0,DE", "1.5,DE", "2.0,NO", "3.0,"]
     );
     node.kill_and_restart();
     let shop = Shop(&node);
     shop.produce("orders", &order(2, 0, 4.0));
     shop.expect(
         "SELECT amount, country FROM joined",
-        &["1.0,DE", "2.0,NO", "3.0,", "4.0,FR"],
+        &["1.0,DE", "1.5,DE", "2.0,NO", "3.0,", "4.0,FR"],
     );
     shop.sql(&format!(
         "CREATE OR REPLACE STREAM joined AS {query} WHERE amount > 0"
@@ -35,7 +39,7 @@ fn stream_joins_the_table_state_at_each_record() {
     shop.produce("orders", &order(1, 0, 5.0));
     shop.expect(
         "SELECT amount, country FROM joined",
-        &["1.0,DE", "2.0,NO", "3.0,", "4.0,FR", "5.0,NO"],
+        &["1.0,DE", "1.5,DE", "2.0,NO", "3.0,", "4.0,FR", "5.0,NO"],
     );
 }
 
