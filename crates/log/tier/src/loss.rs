@@ -35,7 +35,7 @@ impl Hole {
         self.undecided.iter().map(|open| AbortedTxn {
             producer: open.producer,
             first_offset: open.first,
-            last_offset: self.offsets.start + -1,
+            last_offset: self.offsets.start,
             last_stable: open.first,
         })
     }

@@ -191,7 +191,13 @@ impl Reader {
         Ok(())
     }
 
-    async fn aborted(self, offsets: Range<Offset>) -> Result<Vec<AbortedTxn>, Error> {
+    async fn aborted(self, mut offsets: Range<Offset>) -> Result<Vec<AbortedTxn>, Error> {
+        // Without the marker, a consumer would also skip the producer's records after a hole.
+        for hole in &self.manifest.holes {
+            if hole.offsets.contains(&offsets.start) {
+                offsets.start = hole.offsets.end;
+            }
+        }
         let has_records =
             |txn: &AbortedTxn| txn.last_offset >= offsets.start && txn.first_offset < offsets.end;
         let mut found = Vec::new();

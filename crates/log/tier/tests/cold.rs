@@ -13,7 +13,13 @@ mod failing;
 mod faulty;
 #[path = "cold/harness.rs"]
 mod harness;
+#[path = "cold/losses.rs"]
+mod losses;
 #[path = "cold/reading.rs"]
 mod reading;
+#[path = "cold/simulation.rs"]
+mod simulation;
+#[path = "cold/ten_years.rs"]
+mod ten_years;
 #[path = "cold/writers.rs"]
 mod writers;

@@ -2,11 +2,11 @@
 
 use crate::faulty::Fault;
 use crate::harness::{Harness, TOPIC, id, read_all};
-use millstream_tier::{Checkpoint, Cut, Error, FORMAT, SavedPartition, StoreError};
+use millstream_tier::{Checkpoint, Cut, Error, FORMAT, Manifest, SavedPartition, StoreError, Tier};
 use millstream_types::{BucketOwner, LeaderEpoch, Offset, TimestampMs};
 use std::time::Duration;
 
-fn cut(harness: &Harness) -> Cut {
+pub fn cut(harness: &Harness) -> Cut {
     Cut {
         partition: id(),
         leader_epoch: LeaderEpoch(0),
@@ -19,7 +19,11 @@ fn cut(harness: &Harness) -> Cut {
     }
 }
 
-async fn back_up(harness: &Harness, cut: Cut, previous: Option<&SavedPartition>) -> SavedPartition {
+pub async fn back_up(
+    harness: &Harness,
+    cut: Cut,
+    previous: Option<&SavedPartition>,
+) -> SavedPartition {
     let previous = previous.map(|saved| &saved.manifest);
     harness
         .tier
@@ -28,8 +32,7 @@ async fn back_up(harness: &Harness, cut: Cut, previous: Option<&SavedPartition>)
         .unwrap()
 }
 
-/// Returns all records of the partition after a restore.
-async fn restored(harness: &Harness, saved: SavedPartition) -> Vec<u8> {
+pub async fn restorable(tier: &Tier, saved: SavedPartition) -> Manifest {
     let checkpoint = Checkpoint {
         format: FORMAT,
         number: 1,
@@ -40,11 +43,15 @@ async fn restored(harness: &Harness, saved: SavedPartition) -> Vec<u8> {
         partitions: vec![saved],
         old: Vec::new(),
     };
-    let tier = harness.new_tier("restored");
-    let manifest = tier
-        .restorable(TOPIC, id(), Some(&checkpoint))
+    tier.restorable(TOPIC, id(), Some(&checkpoint))
         .await
-        .unwrap();
+        .unwrap()
+}
+
+/// Returns all records of the partition after a restore.
+async fn restored(harness: &Harness, saved: SavedPartition) -> Vec<u8> {
+    let tier = harness.new_tier("restored");
+    let manifest = restorable(&tier, saved).await;
     tier.replace_manifest(&manifest, LeaderEpoch(9))
         .await
         .unwrap();
@@ -138,10 +145,12 @@ async fn offloaded_segments_outlast_their_deletion_until_the_copy_expires() {
 
         // Without the manifest of the restore, only the older copy needs the segments.
         let deleted = harness.tier.delete_partition(TOPIC, id(), true);
-        deleted.await.unwrap();
+        assert!(deleted.await.unwrap());
         assert!(!harness.objects("/segments/").await.is_empty());
         let garbage = harness.tier.garbage(TOPIC, id(), &kept[1..]).await.unwrap();
         harness.tier.delete_garbage(garbage).await.unwrap();
+        let is_held = harness.tier.delete_partition(TOPIC, id(), true);
+        assert!(!is_held.await.unwrap());
         assert!(harness.objects("/segments/").await.is_empty());
     }
 }

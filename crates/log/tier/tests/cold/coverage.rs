@@ -3,7 +3,7 @@
 
 use crate::harness::{Harness, TOPIC, first_offset, id, open, read_all};
 use millstream_storage::Recovery;
-use millstream_tier::{Error, StoreError};
+use millstream_tier::Error;
 use millstream_types::{Offset, TimestampMs};
 use object_store::ObjectStoreExt;
 
@@ -86,7 +86,7 @@ async fn a_local_segment_stays_if_its_copy_has_gone() {
     harness.delete(".log").await;
     assert!(matches!(
         harness.tier.drop_local(&harness.source).await,
-        Err(Error::Store(StoreError::Missing { .. }))
+        Err(Error::Unreadable { .. })
     ));
     assert_eq!(harness.source.log.local_start(), Offset(0));
 }
@@ -114,7 +114,7 @@ async fn a_follower_drops_only_segments_in_its_own_store() {
 }
 
 #[tokio::test]
-async fn a_larger_segment_of_a_new_leader_replaces_the_ones_that_it_contains() {
+async fn a_new_leader_uploads_only_the_rest_of_a_larger_segment() {
     let old = Harness::new(&[]).await;
     let new = Harness::new(&[]).await;
     old.offloaded().await;
@@ -122,7 +122,10 @@ async fn a_larger_segment_of_a_new_leader_replaces_the_ones_that_it_contains() {
     new.segments(1, 30).await;
     old.new_tier("new").offload(&new.source).await.unwrap();
     let reader = old.new_tier("reader");
-    assert_eq!(reader.load(TOPIC, id()).await.unwrap().segments.len(), 1);
+    assert_eq!(
+        reader.load(TOPIC, id()).await.unwrap().bytes(),
+        new.source.log.size()
+    );
     assert_eq!(
         read_all(&reader, Offset(0), 1 << 20).await,
         new.local().await
@@ -230,4 +233,41 @@ async fn cold_records_outlive_the_end_of_uploads_and_a_deleted_checkpoint() {
             Offset(0)
         );
     }
+}
+
+#[tokio::test]
+async fn a_log_below_the_start_of_an_emptied_store_keeps_its_records() {
+    let newer = Harness::new(&[]).await;
+    newer.offloaded().await;
+    newer.source.log.delete_before(Offset(30)).await.unwrap();
+    newer.tier.maintain(&newer.source).await.unwrap();
+    let older = Harness::new(&[]).await;
+    older.segments(4, 5).await;
+    let tier = newer.new_tier("older");
+    tier.offload(&older.source).await.unwrap();
+    assert!(read_all(&tier, Offset(0), 1 << 20).await == older.local().await);
+}
+
+#[tokio::test]
+async fn a_short_disk_drops_the_oldest_uploaded_segments_of_any_replica() {
+    let leader = Harness::new(&[]).await;
+    leader.segments(3, 10).await;
+    leader.offload().await;
+    let tier = leader.new_tier("follower");
+    let follower = Harness::new(&[]).await;
+    follower.segments(5, 7).await;
+    for (bytes, local_start) in [(1, 21), (3_000, 63), (u64::MAX, 84), (1, 84)] {
+        let before = follower.source.log.size();
+        let freed = tier.drop_uploaded(&follower.source, bytes).await.unwrap();
+        assert_eq!(follower.source.log.local_start(), Offset(local_start));
+        assert_eq!(freed, before - follower.source.log.size());
+    }
+    let diverged = Harness::new(&[]).await;
+    diverged.append(10, 3).await;
+    diverged.source.log.roll().await.unwrap();
+    let refused = tier.drop_uploaded(&diverged.source, 1).await;
+    assert!(
+        matches!(refused, Err(Error::Diverged { .. })),
+        "{refused:?}"
+    );
 }

@@ -1,9 +1,11 @@
 //! Retention in the store and on local disk.
 
+use crate::faulty::Fault;
 use crate::harness::{Harness, TOPIC, id, read_all};
-use millstream_tier::{Error, SegmentSource, TopicDescription};
+use millstream_tier::{Error, SegmentSource, Tier, TierStore, TopicDescription, Work};
 use millstream_types::{LeaderEpoch, Offset, TopicConfig, TopicPartition};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 #[tokio::test]
 async fn reads_continue_after_local_retention() {
@@ -43,6 +45,7 @@ async fn retention_covers_the_store_and_moves_the_log_start() {
     let harness =
         Harness::new(&[("retention.bytes", "6000"), ("local.retention.bytes", "0")]).await;
     harness.segments(4, 10).await;
+    harness.offload().await;
     let tended = harness.tier.maintain(&harness.source).await.unwrap();
     let one = harness.tier.status_of(id()).unwrap().bytes / 2;
     assert_eq!(
@@ -123,7 +126,7 @@ async fn deleting_a_topic_removes_only_its_objects() {
 }
 
 /// A node that has lost leadership and does not know it yet.
-struct Deposed(millstream_tier::LogSource);
+pub struct Deposed(pub millstream_tier::LogSource, pub LeaderEpoch);
 
 #[async_trait::async_trait]
 impl SegmentSource for Deposed {
@@ -137,7 +140,7 @@ impl SegmentSource for Deposed {
         self.0.log()
     }
     fn leader_epoch(&self) -> LeaderEpoch {
-        self.0.leader_epoch()
+        self.1
     }
     async fn still_leads(&self) -> bool {
         false
@@ -178,7 +181,7 @@ impl SegmentSource for Deposed {
 async fn nothing_is_deleted_before_the_leadership_is_confirmed() {
     let harness = Harness::new(&[("retention.ms", "1000"), ("local.retention.ms", "0")]).await;
     harness.segments(2, 10).await;
-    let deposed = Deposed(harness.source.clone());
+    let deposed = Deposed(harness.source.clone(), LeaderEpoch(0));
     let tended = harness.tier.maintain(&deposed).await.unwrap();
     assert_eq!((tended.dropped_local, tended.deleted_remote), (0, 0));
     assert_eq!(harness.tier.drop_local(&deposed).await.unwrap(), 0);
@@ -197,4 +200,100 @@ async fn nothing_is_deleted_before_the_leadership_is_confirmed() {
         ),
         (Offset(0), 2)
     );
+}
+
+/// Options under which the first `expired` segments of the local log are too old, or too large.
+async fn limits(harness: &Harness, expired: usize) -> [Arc<TopicConfig>; 2] {
+    let log = &harness.source.log;
+    let first = log.closed_segments().await.unwrap()[expired].base;
+    let age = harness.runtime.clock.now().0 - first.0 * 1_000;
+    let size = log.size_from(first) as i64;
+    [("retention.ms", age), ("retention.bytes", size)].map(|(name, value)| {
+        let mut options = harness.options.clone();
+        options.insert(name.to_owned(), value.to_string());
+        Arc::new(TopicConfig::parse(&options).unwrap())
+    })
+}
+
+/// Batches of a segment that spans ten minutes.
+const LONG: usize = 200;
+
+#[tokio::test]
+async fn retention_finds_its_segment_at_any_depth_and_needs_no_store_for_local_ones() {
+    for kind in 0..2 {
+        let mut harness = Harness::paged(&[]).await;
+        harness.segments(13, LONG).await;
+        harness.offload().await;
+        harness.segments(3, LONG).await;
+        let mut configs = Vec::new();
+        for expired in [0, 1, 2, 7, 8, 14, 15] {
+            configs.push((expired, limits(&harness, expired).await[kind].clone()));
+        }
+        harness.tier.drop_local(&harness.source).await.unwrap();
+        harness.faults.puts("segments/", usize::MAX, Fault::Refuse);
+        let log = harness.source.log.clone();
+        for (expired, config) in configs {
+            log.set_config(config);
+            harness.faults.set_unavailable(expired >= 14);
+            if expired == 15 {
+                harness.tier = harness.new_tier("restarted");
+            }
+            harness.tier.maintain(&harness.source).await.unwrap_err();
+            assert_eq!(log.log_start().0 as usize, expired * LONG * 3, "{kind}");
+            assert_eq!(harness.objects(".log").await.len(), 13 - expired.min(8));
+        }
+        assert_eq!(log.segment_count(), 2);
+    }
+}
+
+#[tokio::test]
+async fn a_refused_deletion_is_shown_and_stops_no_upload() {
+    let harness = Harness::paged(&[]).await;
+    let Harness {
+        tier,
+        source,
+        faults,
+        ..
+    } = &harness;
+    harness.segments(2, 10).await;
+    harness.offload().await;
+    source.log.delete_before(Offset(30)).await.unwrap();
+    faults.refuses_deletions.store(true, Ordering::SeqCst);
+    let oldest = harness.objects(".log").await.remove(0);
+    for _ in 0..3 {
+        harness.segments(1, 10).await;
+        tier.maintain(source).await.unwrap_err();
+        assert_eq!(tier.log_end(id()), Some(source.log.log_end()));
+        assert!(
+            harness
+                .failure(Work::Delete)
+                .unwrap()
+                .contains(oldest.as_ref())
+        );
+        assert_eq!(harness.failure(Work::Upload), None);
+    }
+    faults.refuses_deletions.store(false, Ordering::SeqCst);
+    tier.maintain(source).await.unwrap();
+    assert_eq!(harness.failure(Work::Delete), None);
+    assert!(!harness.objects(".log").await.contains(&oldest));
+}
+
+#[tokio::test]
+async fn expired_objects_are_found_in_the_unsorted_listing_of_a_folder() {
+    let harness = Harness::in_folder(&[]).await;
+    let folder = harness.dir.path().join("cold");
+    let store = TierStore::from_url(folder.to_str().unwrap(), &[].into()).unwrap();
+    let metrics = millstream_telemetry::Metrics::new();
+    let tier = Tier::new(
+        harness.runtime.clone(),
+        &metrics,
+        store,
+        harness.config.clone(),
+    );
+    harness.segments(12, 1).await;
+    let first = tier.maintain(&harness.source).await.unwrap();
+    assert_eq!((first.offloaded.segments, first.has_more), (8, true));
+    harness.source.log.delete_before(Offset(18)).await.unwrap();
+    assert!(!tier.maintain(&harness.source).await.unwrap().has_more);
+    assert_eq!(harness.objects("/segments/").await.len(), 12);
 }

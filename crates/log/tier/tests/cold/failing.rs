@@ -4,7 +4,7 @@
 use crate::faulty::Fault;
 use crate::harness::{Harness, TOPIC, id, read_all};
 use millstream_runtime::Backoff;
-use millstream_tier::{Error, StoreError};
+use millstream_tier::Work;
 use millstream_types::{ErrorKind, Offset};
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ async fn an_upload_that_fails_is_tried_again_within_the_round() {
     for (name, fault) in [
         (".log", Fault::Refuse),
         (".log", Fault::Tear),
-        (".chunks", Fault::Refuse),
-        (".index", Fault::LoseAnswer),
+        (".meta", Fault::Refuse),
+        (".meta", Fault::LoseAnswer),
     ] {
         let harness = Harness::new(&[]).await;
         harness.segments(1, 10).await;
@@ -37,7 +37,7 @@ async fn persistent_store_failures_are_reported_and_back_off() {
     let error = harness.tier.maintain(&harness.source).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     let status = harness.tier.status_of(id()).unwrap();
-    assert!(status.error.unwrap().contains("503 slow down"));
+    assert!(status.failures[&Work::Upload].contains("503 slow down"));
     assert_eq!((status.segments, status.end), (0, None));
     // No manifest names the segment, so its local copy must stay.
     assert_eq!(harness.tier.drop_local(&harness.source).await.unwrap(), 0);
@@ -67,7 +67,7 @@ async fn rounds_back_off_after_a_failure_but_explicit_requests_do_not() {
         0
     );
     assert_eq!(harness.offload().await, 1);
-    assert_eq!(harness.tier.status_of(id()).unwrap().error, None);
+    assert_eq!(harness.failure(Work::Upload), None);
 }
 
 #[tokio::test]
@@ -106,8 +106,8 @@ async fn a_crash_between_upload_and_manifest_leaves_garbage_that_a_sweep_removes
         .unwrap();
     assert_eq!(
         (removed, objects - removed),
-        (5, 10),
-        "five objects of each segment"
+        (2, 4),
+        "two objects of each segment"
     );
     assert_eq!(read_all(&restarted, Offset(0), 1 << 20).await, local);
 }
@@ -155,7 +155,7 @@ async fn a_damaged_download_is_retried() {
 
 #[tokio::test]
 async fn a_corrupt_object_is_refused_by_name() {
-    for kind in [".log", ".chunks", "/manifest/"] {
+    for kind in [".log", ".meta", "/manifest/"] {
         let harness = Harness::new(&[]).await;
         harness.segments(1, 10).await;
         harness.offload().await;
@@ -172,18 +172,21 @@ async fn a_corrupt_object_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn a_missing_object_is_refused_by_name() {
+async fn a_newer_format_is_retriable_and_shown() {
     use object_store::ObjectStoreExt;
     let harness = Harness::new(&[]).await;
     harness.segments(1, 10).await;
     harness.offload().await;
-    let [name] = harness.objects(".log").await.try_into().unwrap();
-    harness.store.delete(&name).await.unwrap();
-    let error = harness.tier.read(id(), Offset(0), 1).await.unwrap_err();
-    assert!(
-        matches!(&error, Error::Store(StoreError::Missing { object, .. }) if *object == name.to_string()),
-        "{error}"
-    );
+    let [name] = harness.objects("/manifest/").await.try_into().unwrap();
+    harness
+        .store
+        .put(&name, r#"{"format": 99}"#.into())
+        .await
+        .unwrap();
+    let tier = harness.new_tier("older");
+    let error = tier.load(TOPIC, id()).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable);
+    assert!(tier.status()[0].failures[&Work::Read].contains("format 99"));
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::StreamExt;
 use futures::stream::BoxStream;
 use object_store::path::Path;
 use object_store::{
@@ -27,7 +28,14 @@ pub enum Fault {
 #[derive(Debug, Default)]
 pub struct Faults {
     puts: Mutex<Vec<(String, usize, Fault)>>,
-    unavailable: AtomicBool,
+    requests: AtomicUsize,
+    /// Number of the last request before an outage.
+    last_request: Mutex<Option<usize>>,
+    pub refuses_deletions: AtomicBool,
+    /// Reads of ranges wait while a test holds this for writing.
+    pub ranges: tokio::sync::RwLock<()>,
+    /// Number of those that wait.
+    pub waiting: AtomicUsize,
     /// Number of reads in which one bit is flipped.
     damaged_reads: AtomicUsize,
     pub puts_done: AtomicUsize,
@@ -40,7 +48,17 @@ impl Faults {
     }
 
     pub fn set_unavailable(&self, unavailable: bool) {
-        self.unavailable.store(unavailable, Ordering::SeqCst);
+        *self.last_request.lock() = unavailable.then_some(0);
+    }
+
+    /// Refuses all but the next `requests`. If the last one is a put, its response is lost.
+    pub fn crash_after(&self, requests: usize) {
+        *self.last_request.lock() = Some(self.requests() + requests);
+    }
+
+    /// Number of requests that S3 would have received.
+    pub fn requests(&self) -> usize {
+        self.requests.load(Ordering::SeqCst)
     }
 
     pub fn damage_reads(&self, times: usize) {
@@ -48,7 +66,8 @@ impl Faults {
     }
 
     fn check_available(&self) -> Result<()> {
-        if self.unavailable.load(Ordering::SeqCst) {
+        let before = self.requests.fetch_add(1, Ordering::SeqCst);
+        if self.last_request.lock().is_some_and(|last| before >= last) {
             Err(refused("connection refused"))
         } else {
             Ok(())
@@ -56,6 +75,9 @@ impl Faults {
     }
 
     fn of_put(&self, name: &str) -> Option<Fault> {
+        if *self.last_request.lock() == Some(self.requests()) {
+            return Some(Fault::LoseAnswer);
+        }
         let mut puts = self.puts.lock();
         let (_, times, fault) = puts
             .iter_mut()
@@ -76,6 +98,26 @@ fn refused(why: &str) -> Error {
 pub struct Faulty {
     pub inner: Arc<dyn ObjectStore>,
     pub faults: Arc<Faults>,
+}
+
+impl Faulty {
+    /// Counts a request for each 1,000 items that the caller takes.
+    fn paged<T: Send + 'static>(
+        &self,
+        items: BoxStream<'static, Result<T>>,
+    ) -> BoxStream<'static, Result<T>> {
+        if let Err(error) = self.faults.check_available() {
+            return futures::stream::iter([Err(error)]).boxed();
+        }
+        let faults = self.faults.clone();
+        let count = move |(index, item): (usize, Result<T>)| {
+            if index > 0 && index % 1000 == 0 {
+                faults.check_available()?;
+            }
+            item
+        };
+        items.enumerate().map(count).boxed()
+    }
 }
 
 impl std::fmt::Display for Faulty {
@@ -124,6 +166,11 @@ impl ObjectStore for Faulty {
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         self.faults.check_available()?;
+        if options.range.is_some() {
+            self.faults.waiting.fetch_add(1, Ordering::SeqCst);
+            drop(self.faults.ranges.read().await);
+            self.faults.waiting.fetch_sub(1, Ordering::SeqCst);
+        }
         let is_head = options.head;
         let found = self.inner.get_opts(location, options).await?;
         let is_damaged = !is_head
@@ -157,14 +204,22 @@ impl ObjectStore for Faulty {
         &self,
         locations: BoxStream<'static, Result<Path>>,
     ) -> BoxStream<'static, Result<Path>> {
-        self.inner.delete_stream(locations)
+        if self.faults.refuses_deletions.load(Ordering::SeqCst) {
+            return locations.map(|_| Err(refused("403 access denied"))).boxed();
+        }
+        self.inner.delete_stream(self.paged(locations))
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        if let Err(error) = self.faults.check_available() {
-            return Box::pin(futures::stream::iter([Err(error)]));
-        }
-        self.inner.list(prefix)
+        self.paged(self.inner.list(prefix))
+    }
+
+    fn list_with_offset(
+        &self,
+        prefix: Option<&Path>,
+        offset: &Path,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.paged(self.inner.list_with_offset(prefix, offset))
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {

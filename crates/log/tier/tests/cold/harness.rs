@@ -6,7 +6,7 @@ use millstream_record::{BatchBuilder, Codec, split};
 use millstream_runtime::{Backoff, Runtime, SeededRandom};
 use millstream_storage::{Log, LogId, Recovery};
 use millstream_telemetry::Metrics;
-use millstream_tier::{Config, LogSource, Tier, TierStore, TopicDescription};
+use millstream_tier::{Config, LogSource, Manifest, Tier, TierStore, TopicDescription, Work};
 use millstream_types::{
     LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition,
 };
@@ -33,6 +33,7 @@ pub struct Harness {
     pub faults: Arc<Faults>,
     pub source: LogSource,
     pub tier: Tier,
+    pub config: Config,
     pub options: BTreeMap<String, String>,
 }
 
@@ -49,6 +50,34 @@ impl Harness {
         Self::over(Arc::new(InMemory::new()), options).await
     }
 
+    /// Creates a harness with two entries in a page, and without retry delays.
+    pub async fn paged(options: &[(&str, &str)]) -> Self {
+        let mut harness = Self::over(Arc::new(InMemory::new()), options).await;
+        harness.config.page_entries = 2;
+        harness.config.backoff = Backoff::new(Duration::ZERO, Duration::ZERO);
+        harness.tier = harness.new_tier("cache");
+        harness
+    }
+
+    /// Replaces the node by one that is restored from `manifest`.
+    pub async fn restore(&mut self, manifest: &Manifest, epoch: LeaderEpoch) {
+        self.tier = self.new_tier("restored");
+        self.tier.replace_manifest(manifest, epoch).await.unwrap();
+        let dir = self.dir.path().join(epoch.to_string());
+        let log = open(&self.runtime, &dir, &self.options, Recovery::CLEAN).await;
+        let end = manifest.vacant_to;
+        let start = manifest.start().unwrap_or(end);
+        log.restore(start, end, &manifest.leader_epochs())
+            .await
+            .unwrap();
+        log.assign_epoch(epoch).await.unwrap();
+        self.source.log = log;
+    }
+
+    pub fn failure(&self, work: Work) -> Option<String> {
+        self.tier.status_of(id())?.failures.remove(&work)
+    }
+
     /// Creates a harness with a folder as its store.
     pub async fn in_folder(options: &[(&str, &str)]) -> Self {
         let mut harness = Self::new(options).await;
@@ -59,7 +88,7 @@ impl Harness {
         harness
     }
 
-    async fn over(store: Arc<dyn ObjectStore>, options: &[(&str, &str)]) -> Self {
+    pub async fn over(store: Arc<dyn ObjectStore>, options: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let runtime = Runtime {
             random: Arc::new(SeededRandom::new(3)),
@@ -85,6 +114,7 @@ impl Harness {
         let faults = Arc::new(Faults::default());
         let tier = tier(&runtime, &store, &faults, config(dir.path()));
         Self {
+            config: config(dir.path()),
             runtime,
             dir,
             store,
@@ -99,7 +129,7 @@ impl Harness {
     pub fn new_tier(&self, cache: &str) -> Tier {
         let config = Config {
             cache_dir: self.dir.path().join(cache),
-            ..config(self.dir.path())
+            ..self.config.clone()
         };
         tier(&self.runtime, &self.store, &self.faults, config)
     }

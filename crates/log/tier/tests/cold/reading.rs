@@ -1,11 +1,13 @@
 //! Reads return the uploaded data and transfer little else.
 
 use crate::harness::{Harness, first_offset, id, open, read_all};
-use millstream_record::gapless;
+use millstream_record::{gapless, split};
 use millstream_runtime::Runtime;
 use millstream_storage::{AbortedTxn, Recovery};
 use millstream_tier::{LogSource, TimestampMatch};
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, ProducerId, TimestampMs};
+use millstream_types::{LeaderEpoch, Offset, ProducerId, TimestampMs};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 #[tokio::test]
 async fn bytes_read_back_are_the_bytes_that_were_written() {
@@ -71,7 +73,7 @@ async fn active_and_uploaded_segments_are_not_uploaded() {
 }
 
 #[tokio::test]
-async fn only_sequential_reads_prefetch_chunks() {
+async fn a_single_read_fetches_one_chunk() {
     let harness = Harness::new(&[]).await;
     harness.segments(1, 400).await;
     harness.offload().await;
@@ -86,13 +88,59 @@ async fn only_sequential_reads_prefetch_chunks() {
         after.bytes_fetched - before.bytes_fetched < 2_000 + index_bytes,
         "{after:?}"
     );
-    let all = read_all(&reader, Offset(600), 2_000).await;
-    let requests = (reader.stats().gets - after.gets) as usize;
-    assert!(
-        requests <= all.len() / 6_000 + 2,
-        "{requests} requests for {} bytes",
-        all.len()
-    );
+}
+
+#[tokio::test]
+async fn a_replay_downloads_in_parallel_and_each_byte_once() {
+    // Segments of many chunks, of two, and of less than one.
+    for (segments, batches) in [(1, 600), (60, 10), (150, 4)] {
+        let harness = Harness::new(&[]).await;
+        harness.segments(segments, batches).await;
+        harness.offload().await;
+        let Harness { tier, faults, .. } = &harness;
+        let mut from = Offset(0);
+        let mut read = Vec::new();
+        while from < Offset(300) {
+            let records = tier.read(id(), from, 2_000).await.unwrap().unwrap();
+            read.extend_from_slice(&records);
+            from = split(records).unwrap().last().unwrap().next_offset();
+            tokio::task::yield_now().await;
+        }
+        let stalled = faults.ranges.write().await;
+        let release = async {
+            while faults.waiting.load(Ordering::SeqCst) < 8 {
+                tokio::task::yield_now().await;
+            }
+            drop(stalled);
+        };
+        let both = futures::future::join(read_all(tier, from, 2_000), release);
+        let both = tokio::time::timeout(Duration::from_secs(120), both);
+        read.extend(both.await.expect("eight requests at once").0);
+        assert!(read == harness.local().await);
+        assert!(tier.stats().bytes_fetched <= tier.stats().bytes_put);
+        assert!(!harness.config.cache_dir.exists());
+    }
+}
+
+#[tokio::test]
+async fn replays_share_any_amount_of_memory() {
+    let mut harness = Harness::paged(&[]).await;
+    harness.segments(9, 30).await;
+    harness.offload().await;
+    let local = harness.local().await;
+    for bytes in [0, 3_000, 20_000] {
+        harness.config.chunk_cache_bytes_max = bytes;
+        harness.config.index_bytes_max = bytes;
+        let tier = harness.new_tier("small");
+        tier.register(crate::harness::TOPIC, id());
+        let replays = [700, 2_000, 8_000].map(|max_bytes| read_all(&tier, Offset(0), max_bytes));
+        assert!(
+            futures::future::join_all(replays)
+                .await
+                .iter()
+                .all(|read| *read == local)
+        );
+    }
 }
 
 #[tokio::test]
@@ -131,7 +179,7 @@ async fn a_timestamp_is_found_in_any_segment() {
     let found = async |ms: i64| {
         harness
             .tier
-            .offset_for_time(id(), TimestampMs(ms))
+            .offset_for_time(id(), Offset(0), TimestampMs(ms))
             .await
             .unwrap()
     };
@@ -244,59 +292,24 @@ async fn aborted_transactions_are_recovered_from_the_bucket() {
         harness.source.log.roll().await.unwrap();
     }
     harness.offload().await;
-    assert_eq!(
-        harness.objects("txnindex").await.len(),
-        2,
-        "only beside segments that end one"
-    );
     let all = noted.concat();
+    let tier = harness.new_tier("other");
+    tier.load(crate::harness::TOPIC, id()).await.unwrap();
     assert_eq!(
-        harness
-            .source
-            .log
-            .aborted(Offset(0), Offset(120))
-            .await
-            .unwrap(),
+        tier.aborted(id(), Offset(0)..Offset(120)).await.unwrap(),
         all
     );
-
-    let dir = tempfile::tempdir().unwrap();
-    let tier = harness.new_tier("other");
-    let topic = tier.stored_topic(crate::harness::TOPIC).await.unwrap();
-    let partition = tier.recover_one(&topic.name, id()).await.unwrap();
-    assert_eq!(
-        partition
-            .aborted
-            .iter()
-            .map(|(base, _)| *base)
-            .collect::<Vec<_>>(),
-        [Offset(30), Offset(60)]
-    );
-    let runtime = Runtime::real();
-    let log = open(&runtime, dir.path(), &topic.configs, Recovery::CLEAN).await;
-    log.restore(partition.log_start, partition.end, &partition.epochs)
-        .await
-        .unwrap();
-    for (base, content) in &partition.aborted {
-        log.restore_aborted(*base, content.clone()).await.unwrap();
+    let gets = tier.stats().gets;
+    for (from, to, expected) in [
+        (0, 20, 0..0),
+        (10, 21, 0..1),
+        (45, 67, 0..2),
+        (71, 120, 2..3),
+    ] {
+        let found = tier.aborted(id(), Offset(from)..Offset(to)).await;
+        assert_eq!(found.unwrap(), all[expected]);
     }
-    assert_eq!(log.aborted(Offset(0), Offset(120)).await.unwrap(), all);
-    assert_eq!(log.aborted(Offset(10), Offset(40)).await.unwrap(), all[..1]);
-    log.close(None).await.unwrap();
-    let log = open(&runtime, dir.path(), &topic.configs, Recovery::CLEAN).await;
-    assert_eq!(
-        log.aborted(Offset(0), Offset(120)).await.unwrap(),
-        all,
-        "after a restart"
-    );
-    let torn = partition.aborted[1].1.slice(..50);
-    assert_eq!(
-        log.restore_aborted(Offset(60), torn)
-            .await
-            .unwrap_err()
-            .kind(),
-        ErrorKind::Corrupt
-    );
+    assert_eq!(tier.stats().gets, gets, "a fetch adds no request");
 }
 
 #[tokio::test]
@@ -334,6 +347,9 @@ async fn placeholders_of_a_linked_topic_are_read_back() {
     for max_bytes in [1, 1 << 20] {
         assert_eq!(read_all(&harness.tier, Offset(0), max_bytes).await, local);
     }
-    let found = harness.tier.offset_for_time(id(), TimestampMs(0)).await;
+    let found = harness
+        .tier
+        .offset_for_time(id(), Offset(0), TimestampMs(0))
+        .await;
     assert_eq!(found.unwrap().map(|found| found.offset), Some(first));
 }

@@ -28,7 +28,7 @@ async fn of_concurrent_writers_exactly_one_wins_each_number() {
         assert_eq!(harness.objects("/manifest/").await.len(), 1);
         let reader = harness.new_tier("reader");
         let manifest = reader.load(TOPIC, id()).await.unwrap();
-        assert_eq!((manifest.number, manifest.segments.len()), (1, 3));
+        assert_eq!((manifest.number, manifest.live.segments), (1, 3));
         assert_eq!(read_all(&reader, Offset(0), 1 << 20).await, local);
     }
 }
@@ -46,7 +46,7 @@ async fn an_overtaken_writer_continues_from_the_newer_manifest() {
     first.offload(&harness.source).await.unwrap();
     let manifest = first.manifest(id()).unwrap();
     assert_eq!(
-        (manifest.number, manifest.segments.len(), manifest.end()),
+        (manifest.number, manifest.live.segments, manifest.end()),
         (2, 2, Some(Offset(60)))
     );
 }
