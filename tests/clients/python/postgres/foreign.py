@@ -6,7 +6,7 @@ import psycopg
 
 from client import Client, eventually, same
 
-GUIDE = (Path(__file__).parents[4] / "docs/guides/from-flink.md").read_text()
+GUIDE = (Path(__file__).resolve().parents[4] / "docs/guides/from-flink.md").read_text()
 db = Client()
 db.run(re.search(r'sql -c "(.*?)"', GUIDE, re.S)[1])
 

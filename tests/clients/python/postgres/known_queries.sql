@@ -9,19 +9,19 @@ CREATE TABLE pairs (k bigint, v bigint)
 INSERT INTO pairs VALUES (1, 10), (1, 20), (2, NULL), (NULL, 5), (NULL, NULL), (3, 20)
 CREATE TABLE dirty (id bigint, s text, n bigint)
 INSERT INTO dirty VALUES (1, '7', 0), (2, 'n/a', 2), (3, '3', 1), (4, NULL, NULL), (5, '12', 4)
-CREATE TABLE spelled (id bigint, s text)
-INSERT INTO spelled VALUES (1, '1.5e+09'), (2, ' -1.5E-3 '), (3, '+.5e1'), (4, '5.e0'), (5, '0e99'), (6, '1e-300'), (7, '0012e-1'), (8, '1.234567890123456789012345e20'), (9, '5e-5'), (10, '7'), (11, NULL)
-SELECT id, s::numeric(30, 4)::text AS n, (ARRAY[s]::numeric(30, 4)[])[1]::text AS m FROM spelled -- view, stream
-SELECT '1.5e+09'::numeric, numeric '1e2', ('{1e2,NULL}'::numeric[])[1], 1.5 = '15e-1', 10.05 > '10049e-3', 1.5 < '1e9', 1.5 IN ('15e-1', '2')
-CREATE TABLE exact (n numeric(30, 4), a numeric(30, 4)[])
-INSERT INTO exact VALUES ('1.234567890123456789012345e20', '{1e2}')
-SELECT n::text, a[1]::text FROM exact
-SELECT id, unnest(regexp_matches(s, '(\d)(e)?', 'g')) AS part FROM spelled -- view, stream
-SELECT unnest(string_to_array(s, 'e')) AS part, id, generate_series(1, id % 4) AS n FROM spelled -- view, stream
-SELECT id, unnest(regexp_matches(s, '(\d)(\d)', 'g')) AS a, unnest(regexp_matches(s, 'e', 'g')) AS b FROM spelled -- view, stream
-SELECT id, regexp_split_to_table(unnest(string_to_array(s, 'e')), '\.') AS part FROM spelled -- view, stream
-SELECT id, unnest(ARRAY[1, 2]) AS n, unnest(regexp_matches(s, '(\d)(\d)', 'g')) AS part FROM spelled -- refused
-SELECT * FROM spelled UNION ALL SELECT id, s FROM dirty WHERE n > 0 UNION ALL SELECT -id, s FROM spelled -- view, stream
+CREATE TABLE numerals (id bigint, s text)
+INSERT INTO numerals VALUES (1, '1.5e+09'), (2, ' -1.5E-3 '), (3, '+.5e1'), (4, '5.e0'), (5, '0e99'), (6, '1e-300'), (7, '0012e-1'), (8, '1.234567890123456789012345e20'), (9, '5e-5'), (10, '7'), (11, NULL)
+SELECT id, s::numeric(30, 4)::text AS n, (ARRAY[s]::numeric(30, 4)[])[1]::text AS m FROM numerals -- view, stream
+SELECT '1.5e+09'::numeric, numeric '1e2', '1e3'::numeric(50, 2), ('{1e2,NULL}'::numeric[])[1], 1.5 = '15e-1', 10.05 > '10049e-3', 1.5 < '1e9', 1.5 IN ('15e-1', '2')
+CREATE TABLE long_numbers (n numeric(30, 4), a numeric(30, 4)[])
+INSERT INTO long_numbers VALUES ('1.234567890123456789012345e20', '{1e2}')
+SELECT n::text, a[1]::text FROM long_numbers
+SELECT id, unnest(regexp_matches(s, '(\d)(e)?', 'g')) AS part FROM numerals -- view, stream
+SELECT unnest(string_to_array(s, 'e')) AS part, id, generate_series(1, id % 4) AS n FROM numerals -- view, stream
+SELECT id, unnest(regexp_matches(s, '(\d)(\d)', 'g')) AS a, unnest(regexp_matches(s, 'e', 'g')) AS b FROM numerals -- view, stream
+SELECT id, regexp_split_to_table(unnest(string_to_array(s, 'e')), '\.') AS part FROM numerals -- view, stream
+SELECT id, unnest(ARRAY[1, 2]) AS n, unnest(regexp_matches(s, '(\d)(\d)', 'g')) AS part FROM numerals -- refused
+SELECT * FROM numerals UNION ALL SELECT id, s FROM dirty WHERE n > 0 UNION ALL SELECT -id, s FROM numerals -- view, stream
 CREATE TABLE docs (id bigint, v jsonb)
 INSERT INTO docs VALUES (1, '{"ok": true, "n": 1}'), (2, '{"n":1.0,"ok":true}'::jsonb), (3, '{"ok": "true", "n": 10}'), (4, NULL)
 INSERT INTO docs VALUES (5, '{"ok": null, "n": 2.5, "l": [1,"a",1.0]}'), (6, '{"n": 1, "n": -12345678901234567890123, "l": []}')

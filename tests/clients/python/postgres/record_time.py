@@ -10,6 +10,7 @@ expected = db.rows("SELECT id, coalesce(at, _timestamp) FROM events WHERE id <> 
 for number, (query, fields) in enumerate([
     ("SELECT at AS _timestamp, id FROM events PARTITION BY id", ["id"]),
     ("SELECT *, at::timestamp AS _TIMESTAMP FROM events", ["at", "id"]),
+    ("SELECT *, at AS _timestamp FROM tumble(events, _timestamp, INTERVAL '1 hour')", ["at", "id", "window_end", "window_start"]),
     ("WITH e AS (SELECT id, at AS _timestamp FROM events) SELECT * FROM e", ["id"]),
     ("SELECT e.id, at AS _timestamp FROM events e JOIN known k ON e.id = k.id", ["id"]),
     ("SELECT id, at AS _timestamp FROM events WHERE id < 3 UNION ALL SELECT id, at FROM events WHERE id = 3", ["id"]),

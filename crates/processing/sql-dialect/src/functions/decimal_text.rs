@@ -14,13 +14,15 @@ use std::sync::Arc;
 
 /// Smaller numbers are zero in a decimal of 38 digits.
 const MAGNITUDE_MIN: f64 = 1e-39;
+/// Decimal places that decide how a number rounds to a decimal of 38 digits.
+const PLACES_MAX: usize = 39;
 const NAME: &str = "decimal_text";
 
 /// Applies [`plain_digits`] to an expression, unless it has them already.
 pub(super) fn decimal_text(number: &Expr) -> Option<Expr> {
     match number {
         Expr::ScalarFunction(call) if call.name() == NAME => None,
-        Expr::Literal(ScalarValue::Utf8(text), _) => without_exponent(text.as_ref()?).map(lit),
+        Expr::Literal(ScalarValue::Utf8(text), _) => castable(text.as_ref()?).map(lit),
         _ => Some(ScalarUDF::new_from_impl(DecimalText::new()).call(vec![number.clone()])),
     }
 }
@@ -46,7 +48,7 @@ pub fn plain_digits(numbers: &dyn Array) -> Result<ArrayRef> {
         return Ok(Arc::new(texts));
     }
     let texts = cast(numbers, &DataType::Utf8)?;
-    let plain = |text| without_exponent(text).map_or(Cow::Borrowed(text), Cow::Owned);
+    let plain = |text| castable(text).map_or(Cow::Borrowed(text), Cow::Owned);
     let texts: StringArray = texts
         .as_string::<i32>()
         .iter()
@@ -66,6 +68,15 @@ pub fn without_exponent(text: &str) -> Option<String> {
         .replacen('.', "", 1);
     let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
     is_number.then(|| crate::jsonb::without_exponent(text.trim_start_matches('+')))?
+}
+
+/// Like [`without_exponent`], without the places on which Arrow's cast would overflow.
+fn castable(text: &str) -> Option<String> {
+    let mut plain = without_exponent(text)?;
+    if let Some(point) = plain.find('.') {
+        plain.truncate(point + 1 + PLACES_MAX);
+    }
+    Some(plain)
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]

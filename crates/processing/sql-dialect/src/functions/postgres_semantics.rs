@@ -333,6 +333,9 @@ fn before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
         {
             Some(ScalarUDF::new_from_impl(ByRow::new(INTERVAL_WORDS)).call(vec![expr.clone()]))
         }
+        DataType::Decimal256(_, ..=38) if expr.get_type(schema).ok()?.is_string() => {
+            decimal_text(expr)
+        }
         _ => round_before_cast(expr, to, schema),
     }
 }

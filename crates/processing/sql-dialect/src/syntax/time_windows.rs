@@ -1,5 +1,6 @@
 //! Rewrites `hop(orders, ...)` to `hop((SELECT * FROM orders), ...)`, and `tumble` and `session`
 //! likewise. DataFusion looks up tables before it plans, and finds only those after a FROM.
+//! Flink's additional words in these calls are removed before the parser runs.
 
 use crate::grammar::Postgres;
 use crate::walk::walk_mut;

@@ -59,7 +59,7 @@ pub(crate) struct Encoded {
     pub(crate) times: RecordTimes,
 }
 
-/// Returns a record for each value. Its other parts are those of the input record that
+/// Returns a record for each value. The parts that `encoded` lacks come from the input record that
 /// `sources` names. A tombstone stays a tombstone. With new keys it is dropped, because it has no
 /// columns to make a key from.
 pub(crate) fn output(input: &Columns, sources: &[u32], encoded: &Encoded) -> Output {

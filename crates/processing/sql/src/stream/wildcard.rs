@@ -8,8 +8,8 @@ use crate::topic::layout::{
 };
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    ExceptSelectItem, Ident, ObjectName, Query, Select, SelectItem,
-    SelectItemQualifiedWildcardKind, SetExpr, Statement as Sql, TableFactor,
+    ExceptSelectItem, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, Query, Select,
+    SelectItem, SelectItemQualifiedWildcardKind, SetExpr, Statement as Sql, TableFactor,
     WildcardAdditionalOptions,
 };
 use millstream_sql_dialect::{LATEST_SUFFIX, identifier, merge_using_columns};
@@ -20,9 +20,9 @@ struct Relation {
     has_typed_key: bool,
 }
 
-/// Adds `EXCEPT (_partition, ...)` to the plain wildcards of the outermost SELECT, and with
-/// `in_unions` of each part of a union.
-pub(crate) fn narrow(statement: &mut Statement, context: &Context, in_unions: bool) {
+/// Adds `EXCEPT (_partition, ...)` to the plain wildcards of the outermost SELECT. In a stream,
+/// that includes the parts of a union, and the wildcard over `tumble(topic, ...)`.
+pub(crate) fn narrow(statement: &mut Statement, context: &Context, is_stream: bool) {
     let Statement::Statement(sql) = statement else {
         return;
     };
@@ -33,17 +33,17 @@ pub(crate) fn narrow(statement: &mut Statement, context: &Context, in_unions: bo
     let mut parts = vec![query.body.as_mut()];
     while let Some(part) = parts.pop() {
         match part {
-            SetExpr::Select(select) => narrow_select(select, context, is_merged),
-            SetExpr::SetOperation { left, right, .. } if in_unions => {
+            SetExpr::Select(select) => narrow_select(select, context, is_merged, is_stream),
+            SetExpr::SetOperation { left, right, .. } if is_stream => {
                 parts.extend([&mut **left, &mut **right])
             }
-            SetExpr::Query(inner) if in_unions => parts.push(&mut inner.body),
+            SetExpr::Query(inner) if is_stream => parts.push(&mut inner.body),
             _ => {}
         }
     }
 }
 
-fn narrow_select(select: &mut Select, context: &Context, is_merged: bool) {
+fn narrow_select(select: &mut Select, context: &Context, is_merged: bool, is_stream: bool) {
     let joined = select
         .from
         .iter()
@@ -56,7 +56,10 @@ fn narrow_select(select: &mut Select, context: &Context, is_merged: bool) {
         .collect();
     let topics: Vec<Relation> = factors
         .iter()
-        .filter_map(|factor| relation(factor, context))
+        .filter_map(|factor| match is_stream && factors.len() == 1 {
+            true => relation(factor, context).or_else(|| windowed(factor, context)),
+            false => relation(factor, context),
+        })
         .collect();
     let aliases: Option<Vec<String>> = factors.iter().map(|factor| alias_of(factor)).collect();
     if let Some(aliases) = aliases.filter(|_| topics.len() > 1) {
@@ -228,6 +231,30 @@ fn relation(factor: &TableFactor, context: &Context) -> Option<Relation> {
         alias: alias_of(factor)?,
         has_typed_key,
     })
+}
+
+/// Returns the topic of a window, whose first argument the parser has made `(SELECT * FROM topic)`.
+fn windowed(factor: &TableFactor, context: &Context) -> Option<Relation> {
+    if let TableFactor::Table {
+        args: Some(call),
+        alias,
+        ..
+    } = factor
+        && let FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Subquery(rows))) =
+            call.args.first()?
+        && let SetExpr::Select(select) = rows.body.as_ref()
+        && let ([SelectItem::Wildcard(options)], [from]) =
+            (&select.projection[..], &select.from[..])
+        && is_plain(options)
+        && from.joins.is_empty()
+    {
+        let mut topic = relation(&from.relation, context)?;
+        if let Some(alias) = alias {
+            topic.alias = normalized(&alias.name);
+        }
+        return Some(topic);
+    }
+    None
 }
 
 fn last_name(name: &ObjectName) -> Option<String> {
