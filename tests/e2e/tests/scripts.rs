@@ -53,7 +53,9 @@ fn expect_in_each_use(node: &Node, round: usize, version: &str) {
     shop.produce("raw", "k|{}\n");
     shop.produce("by_check", "k|{}\n");
     let path = file(node, &format!("{round}.jsonl"), "{}\n");
-    let source = format!("--type file --set path={path} --topic by_connector --transform f");
+    let source = format!(
+        "--type file --set path={path} --set format=json-lines --topic by_connector --transform f"
+    );
     ok(node, &format!("connector create source{round} {source}"));
     let value = value(version);
     for topic in ["by_task", "by_connector", "by_rule", "by_check"] {
