@@ -103,8 +103,7 @@ def check(name, step, place, first_counted):
     queries = [(place, f"step_{name}", step)] if place else []
     queries.append(("MATERIALIZED VIEW", f"counts_{name}", counts(f"step_{name}" if place else f"({step})")))
     statements = [choose(f"CREATE {kind} {one} WITH ({OPTIONS}{emit * (kind != 'STREAM')}) AS {query}") for kind, one, query in queries]
-    for statement in statements:
-        sql(statement)
+    sql("; ".join(statements))
     fill(tables, 0, 90)
     whole = closed(f"({counts(f'({step})')})")
     for query in (whole, choose(NEXT_VERSION)):

@@ -33,11 +33,19 @@ fn a_new_computation_reaches_the_views_that_take_its_watermark() {
     shop.expect("SELECT n FROM tens", &["10", "5"]);
     shop.expect("SELECT n FROM thirties", &["15"]);
 
+    shop.sql(
+        "CREATE MATERIALIZED VIEW pairs WITH (lateness = '1 second', emit = 'final') AS
+         SELECT t, tens.n AS part, thirties.n AS whole FROM tens JOIN thirties USING (t)",
+    );
+    shop.expect("SELECT part, whole FROM pairs", &["10,15"]);
+
     let stream = "CREATE OR REPLACE STREAM once";
-    shop.sql(&format!("{stream} WITH (lateness = '1 second') AS SELECT DISTINCT created_at AS t, customer_id AS n FROM orders"));
-    create("of_stream", 10, "once");
+    let columns = "created_at AS _timestamp, customer_id AS n FROM orders";
+    shop.sql(&format!("{stream} WITH (lateness = '1 second', idle_timeout = '200 ms') AS SELECT DISTINCT {columns}; SELECT 1"));
+    create("of_stream", 10, "(SELECT _timestamp AS t, n FROM once)");
+    shop.expect("SELECT n FROM of_stream", &["1", "2"]);
     shop.refuses(
-        &format!("{stream} AS SELECT created_at AS t, customer_id AS n FROM orders"),
+        &format!("{stream} AS SELECT {columns}"),
         "drop that reader first",
     );
 }

@@ -4,6 +4,7 @@
 //! its record like any other. The writer takes that column off before it encodes the rows.
 
 use crate::Error;
+use crate::dataflow::ColumnTimes;
 use crate::topic::layout::TIMESTAMP;
 use crate::windows::ticks;
 use arrow::array::{Array, AsArray, Int64Array, RecordBatch};
@@ -39,6 +40,27 @@ pub(crate) fn split(rows: &RecordBatch) -> (RecordBatch, RecordTimes) {
     let index = rows.schema_ref().fields().find(COLUMN).map(|found| found.0);
     let times = index.and_then(|index| rows.remove_column(index).as_primitive_opt().cloned());
     (rows, RecordTimes(times))
+}
+
+/// Returns the instant that an expression of the result makes the timestamp of the records.
+pub(crate) fn instant_of(expr: &Expr) -> Option<&Expr> {
+    let Expr::Alias(alias) = expr else {
+        return None;
+    };
+    let Expr::ScalarFunction(call) = alias.expr.as_ref() else {
+        return None;
+    };
+    match call.args.first().filter(|_| alias.name == COLUMN)? {
+        Expr::Cast(to_milliseconds) => Some(&to_milliseconds.expr),
+        instant => Some(instant),
+    }
+}
+
+/// Gives the event times of a stream's result the names under which its readers find them.
+pub(crate) fn rename(times: &mut ColumnTimes) {
+    times.remove(TIMESTAMP);
+    let of_records = times.remove(COLUMN);
+    times.extend(of_records.map(|time| (TIMESTAMP.to_owned(), time)));
 }
 
 /// Returns whether any SELECT list of a statement has `AS _timestamp`.

@@ -130,8 +130,9 @@ pub(crate) fn spec(
     let tables = program.sources.iter().filter(|source| source.is_latest);
     let followed = program.sources.iter().filter(|one| one.follows_writer);
     let mut times = program.times.clone();
-    // A reader of a stream finds the record's own time under this name.
-    times.retain(|name, _| header.is_view || name != "_timestamp");
+    if !header.is_view {
+        crate::stream::record_time::rename(&mut times);
+    }
     let plain_views = context.bindings.queries.lock().clone();
     let is_materialized = |name: &&String| context.materialized.spec(name).is_some();
     let inlined = plain_views

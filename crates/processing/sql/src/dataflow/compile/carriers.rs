@@ -160,7 +160,8 @@ impl Compiler<'_> {
         })
     }
 
-    fn hold(&mut self, input: usize, key: &Expr, time: Time) -> Result<usize> {
+    /// Adds a node that keeps the rows of `input` back until the watermark has passed `key`.
+    pub(super) fn hold(&mut self, input: usize, key: &Expr, time: Time) -> Result<usize> {
         let hold = Hold {
             table: self.new_table(),
             codec: Codec::of(self.schema(input).as_arrow())?,

@@ -5,10 +5,13 @@ use super::local_time::Local;
 use super::requirements::Requirement;
 use super::time::{Time, utc_unit};
 use super::{Compiler, column};
+use crate::dataflow::Emit;
 use crate::dataflow::expiry::Expiry;
+use crate::dataflow::operator::Operator;
+use crate::stream::record_time::instant_of;
 use arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result};
-use datafusion::logical_expr::Expr;
+use datafusion::logical_expr::{Expr, LogicalPlan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -36,11 +39,15 @@ impl Compiler<'_> {
         let schema = self.schema(root);
         for (index, field) in schema.fields().iter().enumerate() {
             let expr = column(schema, index);
-            if let Some(mut time) = self.time_of(root, &expr)
+            let of_records = self.record_time(root, index);
+            let is_column = of_records.is_none();
+            if let Some(mut time) = of_records.or_else(|| self.time_of(root, &expr))
                 && self.is_guaranteed(&time)
                 && self.apply_requirements(&mut time)?
             {
-                expiry.add(self.expiry(&self.deadline(&expr, &time)?, root)?);
+                if is_column {
+                    expiry.add(self.expiry(&self.deadline(&expr, &time)?, root)?);
+                }
                 let Time {
                     lag_ms,
                     is_window,
@@ -58,6 +65,33 @@ impl Compiler<'_> {
             }
         }
         Ok((times, expiry))
+    }
+
+    /// Lets a query that only filters or joins the results of others take their watermarks. Returns
+    /// the node of its result, which holds each row until it is final if the options ask for that.
+    pub(super) fn follow_writers(&mut self, root: usize) -> Result<usize> {
+        let must_hold =
+            self.options.emit == Emit::Final && !self.drafts[root].properties.is_append_only;
+        if !self.is_eager || !self.event_times.is_empty() {
+            return Ok(root);
+        }
+        let schema = self.schema(root);
+        for expr in (0..schema.fields().len()).map(|index| column(schema, index)) {
+            if let Some(mut time) = self.time_of(root, &expr)
+                && time
+                    .requirements
+                    .iter()
+                    .all(|one| matches!(one, Requirement::Writer { .. }))
+                && self.apply_requirements(&mut time)?
+            {
+                return if must_hold {
+                    self.hold(root, &expr, time)
+                } else {
+                    Ok(root)
+                };
+            }
+        }
+        Ok(root)
     }
 
     /// Returns the published times among the columns of a scan, which becomes the next node.
@@ -96,5 +130,15 @@ impl Compiler<'_> {
             }
         }
         Ok(times)
+    }
+
+    /// Traces a column of a stream's result if it becomes the timestamp of the records.
+    fn record_time(&self, root: usize, index: usize) -> Option<Time> {
+        let draft = &self.drafts[root];
+        let (Operator::Project(_), LogicalPlan::Projection(plan)) = (&draft.operator, draft.plan)
+        else {
+            return None;
+        };
+        self.time_of(draft.inputs[0], instant_of(&plan.expr[index])?)
     }
 }

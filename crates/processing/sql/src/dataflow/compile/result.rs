@@ -34,6 +34,7 @@ const NO_WINDOW: &str = "the option retention needs a window that closes among t
 
 impl Compiler<'_> {
     pub(super) fn finish(mut self, root: usize) -> Result<Program> {
+        let root = self.follow_writers(root)?;
         let retention = self.retention(root)?;
         let mut properties = self.inherit(root);
         self.finish_rankings()?;
