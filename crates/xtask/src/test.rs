@@ -147,7 +147,8 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-azure-tier",
-        "python3 tests/clients/python/with_azurite.py {azurite} cargo test --workspace --test cold",
+        "python3 tests/clients/python/with_azurite.py {azurite} \
+         cargo test --workspace --test cold -- --skip simulation:: --skip ten_years::",
     ),
     Check(
         "all-azure-node",

@@ -64,7 +64,7 @@ def proxy(upstream, mode):
                 self.headers.replace_header("host", "cold.s3.amazonaws.com")
             response, body = send(upstream, self.command, self.path, body, dict(self.headers))
             if mode.startswith("format-") and "/0/manifest/" in self.path:
-                body = re.sub(rb'("format": ?)\d', rb"\g<1>" + mode[-1].encode(), body)
+                body = json.dumps({"format": int(mode[-1])}).encode().ljust(len(body))
             self.answer(response.status, response.getheaders(), body)
 
         def answer(self, status, headers, body):

@@ -84,6 +84,8 @@ assert "cleanup.policy" not in over_http("keyed", {"remote.storage.enable": "tru
 assert "internal state" in over_http("__millstream_state_stream_keyed", {"max.message.bytes": "100"})
 run("topic alter added -c remote.storage.enable=true")
 equal([described(topic)["segment.bytes"].value for topic in ("added", "plain")], [str(128 << 20), str(1 << 30)])
+run("topic alter added -c max.message.bytes=1000000000")
+assert f"at least {128 << 20}" in over_http("added", {"segment.bytes": "100"}), "the described default is in effect"
 assert is_refused(over_http, "added", "remote.storage.enable=false remote.log.delete.on.disable=true")
 run("sql -c", "INSERT INTO events VALUES (1, '2024-01-01')")
 eventually(lambda: sql("SELECT k, n FROM added, keyed") == [{"k": 1, "n": 1}])

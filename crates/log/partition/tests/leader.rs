@@ -206,8 +206,8 @@ impl Leader {
             offset: Offset(offset),
             log_start: Offset(0),
             leader_epoch: LeaderEpoch(0),
+            copies_tiered: false,
             last_fetched_epoch: if offset == 0 {
-copies_tiered: false,
                 LeaderEpoch::NONE
             } else {
                 LeaderEpoch(0)

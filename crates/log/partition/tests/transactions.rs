@@ -2,12 +2,21 @@
 //! recovery after a crash.
 
 use crate::node::{Node, batch, image};
-use millstream_partition::{AppendOptions, Error, Isolation, Origin, ReadRequest, TimeQuery};
+use async_trait::async_trait;
+use bytes::Bytes;
+use millstream_partition::{
+    AbortedTxn, AppendOptions, ColdError, ColdReader, Error, Isolation, OffsetAt, Origin,
+    PartitionHandle, ReadRequest, TimeQuery,
+};
 use millstream_record::{Batch, BatchBuilder, Codec};
-use millstream_runtime::{Disk, SimDisk};
+use millstream_runtime::{Disk, Runtime, SimDisk};
 use millstream_txn::{Error as TxnError, Guard, Marker, Outcome, VerificationRequest, Version};
-use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
-use std::sync::Arc;
+use millstream_types::{
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicPartition,
+};
+use std::ops::Range;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 fn part(producer: i64, epoch: i16, sequence: i32, value: &str) -> Batch {
@@ -376,4 +385,86 @@ async fn an_expired_producer_may_use_any_sequence() {
     );
     tokio::time::sleep(Duration::from_secs(600)).await;
     assert_eq!(send(5).await.unwrap(), 1);
+}
+
+/// Store of an aborted record and its marker. Its manifest reaches only as far as a caller has
+/// needed it, and the marker leaves the disk right after the first lookup of aborts.
+#[derive(Default)]
+struct LaggingStore {
+    known_end: AtomicI64,
+    log: OnceLock<(PartitionHandle, Vec<AbortedTxn>)>,
+}
+
+#[async_trait]
+impl ColdReader for LaggingStore {
+    async fn read(
+        &self,
+        _: TopicPartition,
+        _: Offset,
+        _: usize,
+    ) -> Result<Option<Bytes>, ColdError> {
+        let stored = part(7, 0, 0, "7/0")
+            .with_offsets(Offset(0), LeaderEpoch(0), None)
+            .concat();
+        Ok(Some(stored.into()))
+    }
+
+    async fn check_coverage(
+        &self,
+        _: TopicPartition,
+        _: Range<Offset>,
+        needed: Offset,
+    ) -> Result<(), ColdError> {
+        self.known_end.fetch_max(needed.0, Ordering::SeqCst);
+        Ok(())
+    }
+
+    async fn aborted(
+        &self,
+        _: TopicPartition,
+        _: Range<Offset>,
+    ) -> Result<Vec<AbortedTxn>, ColdError> {
+        let (log, mut aborted) = self.log.get().unwrap().clone();
+        aborted.retain(|txn| txn.last_offset.0 < self.known_end.load(Ordering::SeqCst));
+        log.delete_local_before(Offset(2)).await.unwrap();
+        Ok(aborted)
+    }
+
+    async fn offset_for_time(
+        &self,
+        _: TopicPartition,
+        _: Offset,
+        _: Option<TimestampMs>,
+    ) -> Result<Option<OffsetAt>, ColdError> {
+        Ok(None)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cold_read_finds_an_abort_while_its_marker_leaves_the_disk() {
+    let store = Arc::new(LaggingStore::default());
+    let runtime = Runtime::simulated(7, Arc::new(SimDisk::new()));
+    let image = image(&[("segment.bytes", "100"), ("remote.storage.enable", "true")]);
+    let node = Node::over(
+        runtime,
+        std::path::Path::new("data"),
+        image,
+        Some(store.clone()),
+    )
+    .await;
+    node.write_transactional(7, 0, 0).await;
+    node.end(7, 1, Outcome::Abort).await;
+    let log = node.t0();
+    log.roll().await.unwrap();
+    let aborted = log.log().aborted(Offset(0), Offset(2)).await.unwrap();
+    store.log.get_or_init(|| (log.clone(), aborted));
+    log.delete_local_before(Offset(1)).await.unwrap();
+    for local_start in [1, 2] {
+        assert_eq!(log.bounds().local_start, Offset(local_start));
+        let request = ReadRequest {
+            isolation: Isolation::ReadCommitted,
+            ..ReadRequest::new(Offset(0), 1_000)
+        };
+        assert_eq!(log.read(request).await.unwrap().aborted.len(), 1);
+    }
 }

@@ -10,9 +10,11 @@ use millstream_tier::{Config, LogSource, Manifest, Tier, TierStore, TopicDescrip
 use millstream_types::{
     LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition,
 };
+use object_store::azure::MicrosoftAzureBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
 use object_store::path::Path;
+use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, ObjectStoreExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,14 +47,26 @@ pub fn config(dir: &std::path::Path) -> Config {
     config
 }
 
+/// Returns a new prefix in Azurite inside `with_azurite.py`, and otherwise a store in memory.
+fn empty_store() -> Arc<dyn ObjectStore> {
+    if std::env::var_os("AZURITE_BLOB_STORAGE_URL").is_none() {
+        return Arc::new(InMemory::new());
+    }
+    let azure = MicrosoftAzureBuilder::from_env().with_container_name("cold");
+    Arc::new(PrefixStore::new(
+        azure.build().unwrap(),
+        Uuid::new_v4().to_string(),
+    ))
+}
+
 impl Harness {
     pub async fn new(options: &[(&str, &str)]) -> Self {
-        Self::over(Arc::new(InMemory::new()), options).await
+        Self::over(empty_store(), options).await
     }
 
     /// Creates a harness with two entries in a page, and without retry delays.
     pub async fn paged(options: &[(&str, &str)]) -> Self {
-        let mut harness = Self::over(Arc::new(InMemory::new()), options).await;
+        let mut harness = Self::over(empty_store(), options).await;
         harness.config.page_entries = 2;
         harness.config.backoff = Backoff::new(Duration::ZERO, Duration::ZERO);
         harness.tier = harness.new_tier("cache");
