@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")"
 
 checksums() {
-  find ../engine.wasm ../../rust/Cargo.toml ../../rust/src Cargo.* ./*.{c,js,json,sh,wit} js src -type f ! -name '.*' |
+  find ../engine.wasm ../../rust/Cargo.toml ../../rust/src Cargo.* ./*.{c,js,json,sed,sh,wit} js src -type f ! -name '.*' |
     LC_ALL=C sort | xargs cksum
 }
 
@@ -36,7 +36,7 @@ node bundle.js "$ENGINE_UNITS"
 export CC_wasm32_unknown_unknown=$PWD/cc.sh
 export AR_wasm32_unknown_unknown=$archiver
 # The checksum makes cargo compile QuickJS again after a change of these files.
-export CFLAGS_wasm32_unknown_unknown="-O2 -mnontrapping-fptoint -mbulk-memory -DINTERNALS=$(cat cc.sh internals.c | cksum | cut -d ' ' -f 1)"
+export CFLAGS_wasm32_unknown_unknown="-O2 -mnontrapping-fptoint -mbulk-memory -DINTERNALS=$(cat cc.sh internals.c quickjs.sed | cksum | cut -d ' ' -f 1)"
 cargo fetch --locked
 # The messages of panics must not contain the paths of this machine.
 flags=(-Clinker=wasm-component-ld -Clink-arg=--component-type=wasi.wit "--remap-path-prefix=$(cd ../.. && pwd -P)=sdk")

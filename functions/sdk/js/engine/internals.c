@@ -1,4 +1,4 @@
-// Shortcuts that need the private types of QuickJS. `cc.sh` appends this file to quickjs.c.
+// Functions that need the private types of QuickJS. `cc.sh` appends this file to quickjs.c.
 
 _Static_assert(sizeof(JSProperty) == sizeof(JSValue), "values are passed as properties");
 
@@ -97,4 +97,10 @@ JSContext *ms_new_context(JSRuntime *runtime) {
     JSContext *ctx = JS_NewContext(runtime);
     ctx->compile_regexp = ms_compile_regexp;
     return ctx;
+}
+
+// Returns the owner of the next job, or -1 if there is none.
+int64_t ms_next_owner(JSContext *ctx) {
+    struct list_head *jobs = &ctx->rt->job_list;
+    return list_empty(jobs) ? -1 : (int64_t)list_entry(jobs->next, JSJobEntry, link)->owner;
 }

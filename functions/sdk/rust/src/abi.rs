@@ -6,7 +6,7 @@
 //! linker `wasm-component-ld` turns a core module with this custom section into a component.
 
 use crate::{Batch, Output, Transform};
-use std::alloc::{alloc, dealloc, handle_alloc_error, realloc, Layout};
+use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::cell::UnsafeCell;
 use std::ptr;
 

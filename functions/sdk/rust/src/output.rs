@@ -1,8 +1,8 @@
 //! Output of a function: the result of each record in a batch.
 
+use crate::Batch;
 use crate::layout::{self, inherits};
 use crate::storable::check_finite;
-use crate::Batch;
 use serde::Serialize;
 use std::borrow::Cow;
 
@@ -206,7 +206,9 @@ impl Output {
         let outputs = &crate::context().outputs;
         match outputs.iter().position(|output| output == topic) {
             Some(index) => Ok(self.row().topic(index as u16)),
-            None => Err(format!("the function has no output {topic:?}, only {outputs:?}; deploy it with --to {topic}")),
+            None => Err(format!(
+                "the function has no output {topic:?}, only {outputs:?}; deploy it with --to {topic}"
+            )),
         }
     }
 

@@ -1,9 +1,9 @@
 //! Keyed state: one value, one timer and one expiry for each key.
 
 use crate::batch::Column;
-use crate::layout::{i64_at, NO_TIME};
-use serde::de::DeserializeOwned;
+use crate::layout::{NO_TIME, i64_at};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -127,7 +127,9 @@ impl<'a> State<'a> {
         let bytes = value.map_or(0, <[u8]>::len);
         if bytes > VALUE_BYTES_MAX {
             let key = String::from_utf8_lossy(self.key());
-            return Err(format!("the state of key {key:?} has {bytes} bytes; the limit is {VALUE_BYTES_MAX}. Store less, or spread it over more keys"));
+            return Err(format!(
+                "the state of key {key:?} has {bytes} bytes; the limit is {VALUE_BYTES_MAX}. Store less, or spread it over more keys"
+            ));
         }
         self.change().value = Some(value.map(Rc::from));
         Ok(())

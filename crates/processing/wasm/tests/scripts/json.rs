@@ -6,7 +6,10 @@ use millstream_runtime::{Random, SeededRandom};
 
 /// Writes `valid` or `invalid` if both agree on a record.
 const COMPARISON: &str = r#"import { stringify } from "millstream";
-const exact = (_, value, { source }) => (/^-?\d+$/.test(source) && !Number.isSafeInteger(value) ? BigInt(source) : value);
+// The reviver of QuickJS gets no `source` below a repeated name, so bigints travel as strings.
+const mark = (token) => (/^-?\d+$/.test(token) && !Number.isSafeInteger(+token) ? `"@${token}"` : token);
+const revive = (_, value) => (typeof value === "string" && value[0] === "@" ? BigInt(value.slice(1)) : value);
+const parseExactly = (text) => JSON.parse(text.replace(/"(\\.|[^"])*"|[-\d][-+.\deE]*/g, mark), revive);
 const caught = (code) => { try { return code(); } catch {} };
 function isSame(a, b) {
   if (typeof a !== "object" || a === null) return Object.is(a, b);
@@ -19,7 +22,7 @@ export function process(record, out) {
   // The record has not read a number yet, so all have their usual digits.
   if (stringify(plain) !== JSON.stringify(plain)) throw `wrote ${stringify(plain)}`;
   const ours = caught(() => record.json());
-  const theirs = caught(() => JSON.parse(record.text(), exact));
+  const theirs = plain === undefined ? plain : parseExactly(record.text());
   if (!isSame(ours, theirs)) throw `read ${stringify(ours)}`;
   out.value(ours === undefined ? "invalid" : "valid");
 }"#;

@@ -8,7 +8,7 @@ use crate::units::{message_of, refusal};
 use crate::{output, record, timeouts, wasi};
 use millstream::http::{self, Request, Response};
 use millstream::{Batch, Output};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,8 +18,10 @@ pub const NEVER_SETTLED: &str = "it waits for something that never comes: a func
 const REQUESTS_MAX: usize = 256;
 /// Maximum time for which one record waits for timeouts.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
+const RETAINED_BYTES_MAX: usize = 4 << 20;
 
 thread_local! {
+    static RETAINED_BYTES: Cell<usize> = const { Cell::new(0) };
     static REQUESTS: RefCell<Vec<(Request, Receiver)>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -88,9 +90,12 @@ impl Call {
         while !self.waiting.is_empty() {
             self.advance();
         }
-        Task::set_running(None);
         shared.rows.take().flush(out);
         out.add_states(batch);
+        drop(self);
+        if Rc::strong_count(&shared) > 1 {
+            count_retained(batch.packed().len());
+        }
     }
 
     /// Runs a record until it is complete or waits. Returns whether it waits.
@@ -98,9 +103,9 @@ impl Call {
         let Some(task) = Task::begin(&self.shared, index) else {
             return false;
         };
-        let promise = resume(&task, || self.invoke(&task)).flatten();
+        let promise = task.resume(|| self.invoke(&task)).flatten();
         for id in self.background.drain(..) {
-            resume(&task, || timeouts::run(id));
+            task.resume(|| timeouts::run(id));
         }
         let mut waiting = Waiting {
             task,
@@ -114,6 +119,7 @@ impl Call {
         if let Some(key) = waiting.task.record().order_key() {
             self.queues.entry(key.to_vec()).or_default();
         }
+        waiting.task.suspend();
         self.waiting.push(waiting);
         true
     }
@@ -171,9 +177,10 @@ impl Call {
         }
         for id in timeouts::due() {
             let owner = timeouts::owner(id);
-            resume(owner.as_ref().unwrap_or(&self.waiting[0].task), || {
-                timeouts::run(id)
-            });
+            owner
+                .as_ref()
+                .unwrap_or(&self.waiting[0].task)
+                .resume(|| timeouts::run(id));
         }
     }
 
@@ -192,8 +199,7 @@ impl Waiting {
     fn poll(&mut self) -> bool {
         if let Some(outcome) = self.promise.as_ref().and_then(Value::outcome) {
             self.promise = None;
-            // The message of an error can run the script's getters.
-            resume(&self.task, || match outcome? {
+            self.task.resume(|| match outcome? {
                 returned if is_something(&returned) => Err(refusal("returned", &[returned])),
                 nothing => Ok(nothing),
             });
@@ -222,14 +228,14 @@ fn is_something(returned: &Value) -> bool {
     )
 }
 
-/// Runs code and then the callbacks of promises. Their requests, timeouts and errors belong to
-/// `task`.
-fn resume<T>(task: &Rc<Task>, code: impl FnOnce() -> Result<T>) -> Option<T> {
-    Task::set_running(Some(task));
-    let result = task.fail_on(code());
-    task.fail_on(quickjs::run_jobs());
-    task.fail_on(quickjs::take_unhandled());
-    result
+/// Runs the collector after enough batches have outlived their call. Garbage with a cycle can hold
+/// a batch, whose size QuickJS does not count.
+fn count_retained(bytes: usize) {
+    RETAINED_BYTES.set(RETAINED_BYTES.get() + bytes);
+    if RETAINED_BYTES.get() > RETAINED_BYTES_MAX {
+        RETAINED_BYTES.set(0);
+        quickjs::collect_garbage();
+    }
 }
 
 /// Sends the queued requests together, and continues their tasks.
@@ -254,6 +260,9 @@ fn exchange() {
             }
             Err(message) => [0.0.into(), message[..].into(), Value::UNDEFINED],
         };
-        resume(receiver.hold.task(), || receiver.callback.call(&arguments));
+        receiver
+            .hold
+            .task()
+            .resume(|| receiver.callback.call(&arguments));
     }
 }

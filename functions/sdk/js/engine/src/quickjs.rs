@@ -19,17 +19,19 @@ use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
 
 unsafe extern "C" {
+    static mut ms_owner: u32;
+    fn ms_next_owner(context: *mut JSContext) -> i64;
     fn ms_new_context(runtime: *mut JSRuntime) -> *mut JSContext;
 }
 
 /// Part of the stack in linear memory (1 MiB) at which recursion throws a `RangeError`. The host's
-/// stack for the guest traps when it is full, and grows about three times as fast.
+/// stack for the guest traps when it is full, and grows more than twice as fast.
 const STACK_BYTES: size_t = 384 << 10;
 
 thread_local! {
     static CONTEXT: *mut JSContext = new_context();
     /// Rejected promises without a handler.
-    static UNHANDLED: RefCell<Vec<Value>> = const { RefCell::new(Vec::new()) };
+    static UNHANDLED: RefCell<Vec<(Owner, Value)>> = const { RefCell::new(Vec::new()) };
 }
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -95,21 +97,36 @@ pub fn run_module(
     Value::checked(unsafe { JS_GetModuleNamespace(context(), module) })
 }
 
-/// Runs all callbacks of promises, including new ones. Returns the first exception.
-pub fn run_jobs() -> Result<()> {
-    let mut result = Ok(());
-    loop {
-        match unsafe { JS_ExecutePendingJob(runtime(), &mut null_mut()) } {
-            0 => return result,
-            status => result = result.and(check(status)),
-        }
-    }
+/// A number that the callbacks of promises, or *jobs*, carry along.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Owner(pub u32);
+
+/// Sets the owner of the jobs that are registered from now on, and of new rejections. The code
+/// after an `await` so stays with its record, even if another record settles the promise.
+pub fn set_owner(owner: Owner) {
+    unsafe { ms_owner = owner.0 };
 }
 
-/// Forgets the rejected promises that have no handler, and returns the first one's error.
-pub fn take_unhandled() -> Result<()> {
-    let first = UNHANDLED.take().first().and_then(Value::outcome);
-    first.transpose().map(drop)
+/// Returns the owner of the next job, if there is one.
+pub fn next_job() -> Option<Owner> {
+    unsafe { ms_next_owner(context()) }
+        .try_into()
+        .ok()
+        .map(Owner)
+}
+
+pub fn run_job() -> Result<()> {
+    check(unsafe { JS_ExecutePendingJob(runtime(), &mut null_mut()) })
+}
+
+/// Returns the errors of the rejected promises that have no handler, and forgets them.
+pub fn take_unhandled() -> impl Iterator<Item = (Owner, Error)> {
+    let rejected = UNHANDLED.take().into_iter();
+    rejected.filter_map(|(owner, promise)| Some((owner, promise.outcome()?.err()?)))
+}
+
+pub fn collect_garbage() {
+    unsafe { JS_RunGC(runtime()) }
 }
 
 impl Value {
@@ -229,9 +246,9 @@ unsafe extern "C" fn track_rejection(
 ) {
     UNHANDLED.with_borrow_mut(|unhandled| {
         if is_handled {
-            unhandled.retain(|other| other.0 != promise);
+            unhandled.retain(|(_, other)| other.0 != promise);
         } else {
-            unhandled.push(Value(unsafe { JS_DupValue(context, promise) }));
+            unhandled.push(unsafe { (Owner(ms_owner), Value(JS_DupValue(context, promise))) });
         }
     });
 }

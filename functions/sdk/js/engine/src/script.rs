@@ -63,15 +63,15 @@ pub fn start(settings: &str) -> Result<Value> {
     Ok(exports)
 }
 
-/// Requires `process`. A source, which is a task without inputs, may have only `timer`.
+/// Requires `process`. A source, which has outputs but no inputs, may have only `timer`.
 fn check_exports(exports: &Value) -> Result<()> {
     let has = |name| {
         exports
             .get(&Atom::new(name))
             .map(|export| export.is_function())
     };
-    let may_be_source = context().used_for == "task" && context().inputs.is_empty();
-    if has("process")? || (may_be_source && has("timer")?) {
+    let is_source = context().inputs.is_empty() && !context().outputs.is_empty();
+    if has("process")? || (is_source && has("timer")?) {
         return Ok(());
     }
     Err(Error::Type(format!(
@@ -100,9 +100,13 @@ fn context_object() -> Result<Value> {
 /// Awaits a value, which must need no request and no timeout.
 fn settle(value: Value) -> Result<()> {
     let promise = value.to_promise()?;
-    quickjs::run_jobs()?;
+    while quickjs::next_job().is_some() {
+        quickjs::run_job()?;
+    }
     let outcome = promise.outcome().transpose()?;
-    quickjs::take_unhandled()?;
+    if let Some((_, error)) = quickjs::take_unhandled().next() {
+        return Err(error);
+    }
     outcome
         .map(drop)
         .ok_or_else(|| format!("{}: {NEVER_SETTLED}", name()).into())

@@ -4,10 +4,11 @@
 
 use crate::json::Digits;
 use crate::output::Rows;
-use crate::quickjs::Result;
+use crate::quickjs::{self, Error, Owner, Result};
 use crate::units::message_of;
 use millstream::{Batch, Record, Undo};
 use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 self_cell::self_cell! {
@@ -27,6 +28,8 @@ pub struct Shared {
 
 thread_local! {
     static RUNNING: RefCell<Option<Rc<Task>>> = const { RefCell::new(None) };
+    static WAITING: RefCell<BTreeMap<Owner, Rc<Task>>> = const { RefCell::new(BTreeMap::new()) };
+    static NEXT_ID: Cell<u32> = const { Cell::new(1) };
     /// The emptied lists of the last task, for the next one.
     static SPARE_DIGITS: RefCell<Digits> = RefCell::default();
 }
@@ -35,6 +38,7 @@ pub struct Task {
     pub shared: Rc<Shared>,
     pub index: usize,
     pub digits: RefCell<Digits>,
+    id: Owner,
     holds: Cell<usize>,
     failure: OnceCell<String>,
     /// `None` once the task is complete.
@@ -49,6 +53,7 @@ impl Task {
             shared: shared.clone(),
             index,
             digits: SPARE_DIGITS.take().into(),
+            id: Owner(NEXT_ID.replace(NEXT_ID.get().wrapping_add(1))),
             holds: Cell::new(0),
             failure: OnceCell::new(),
             undo: Some(undo).into(),
@@ -60,8 +65,23 @@ impl Task {
         RUNNING.with_borrow(Clone::clone)
     }
 
-    pub fn set_running(task: Option<&Rc<Self>>) {
-        RUNNING.set(task.cloned());
+    /// Runs code and then all jobs. A job's requests, timeouts, numbers and errors belong to the
+    /// task that has registered it, or to this one if that is complete.
+    pub fn resume<T>(self: &Rc<Self>, code: impl FnOnce() -> Result<T>) -> Option<T> {
+        let find = |id| WAITING.with_borrow(|waiting| waiting.get(&id).unwrap_or(self).clone());
+        let result = self.run(code);
+        while let Some(id) = quickjs::next_job() {
+            find(id).run(quickjs::run_job);
+        }
+        for (id, error) in quickjs::take_unhandled() {
+            find(id).throw(error);
+        }
+        result
+    }
+
+    /// Lets the task's jobs find it while other tasks run.
+    pub fn suspend(self: &Rc<Self>) {
+        WAITING.with_borrow_mut(|waiting| waiting.insert(self.id, self.clone()));
     }
 
     /// Lets `use_digits` see the numbers of the running task.
@@ -97,17 +117,27 @@ impl Task {
         self.failure.get_or_init(|| message);
     }
 
-    #[inline]
-    pub fn fail_on<T>(&self, result: Result<T>) -> Option<T> {
-        result.map_err(|error| self.fail(message_of(error))).ok()
-    }
-
     pub fn complete(&self) {
+        WAITING.with_borrow_mut(|waiting| waiting.remove(&self.id));
         self.digits.borrow_mut().clear();
         SPARE_DIGITS.with(|spare| spare.swap(&self.digits));
         if let (Some(undo), Some(message)) = (self.undo.take(), self.failure.get()) {
             self.record().undo(undo);
             self.shared.rows.borrow_mut().fail(self.index, message);
+        }
+    }
+
+    fn run<T>(self: &Rc<Self>, code: impl FnOnce() -> Result<T>) -> Option<T> {
+        quickjs::set_owner(self.id);
+        RUNNING.set(Some(self.clone()));
+        let result = code();
+        RUNNING.set(None);
+        result.map_err(|error| self.throw(error)).ok()
+    }
+
+    fn throw(&self, error: Error) {
+        if self.failure.get().is_none() {
+            self.fail(message_of(error));
         }
     }
 }
