@@ -3,13 +3,15 @@
 import { useComputedColorScheme } from '@mantine/core'
 import { javascript } from '@codemirror/lang-javascript'
 import { PostgreSQL, sql } from '@codemirror/lang-sql'
-import { Compartment, EditorState, Prec } from '@codemirror/state'
+import { Compartment, EditorState, Prec, Transaction } from '@codemirror/state'
 import { oneDark } from '@codemirror/theme-one-dark'
 import { EditorView, keymap } from '@codemirror/view'
 import { basicSetup } from 'codemirror'
 import { useEffect, useRef } from 'react'
 import type { Table } from './pages/sql-tables'
 
+/** A new `value` is not an edit. Reporting it back would change its line endings. */
+const isEdit = (one: Transaction) => one.docChanged && !one.annotation(Transaction.remote)
 const syntax = new Compartment()
 const dialect = (tables: Table[] = []) => sql({ dialect: PostgreSQL, schema: Object.fromEntries(tables.map(({ name, columns }) => [name, columns.map((column) => column.name)])), upperCaseKeywords: true })
 
@@ -32,7 +34,7 @@ export default function Editor({ label, language, value, change, run, tables }: 
           syntax.of([]),
           EditorState.readOnly.of(!latest.current.change),
           EditorView.lineWrapping,
-          EditorView.updateListener.of((update) => update.docChanged && latest.current.change?.(update.state.doc.toString())),
+          EditorView.updateListener.of((update) => update.transactions.some(isEdit) && latest.current.change?.(update.state.doc.toString())),
           EditorView.contentAttributes.of({ 'aria-label': label }),
           dark ? oneDark : [],
         ],
@@ -44,7 +46,7 @@ export default function Editor({ label, language, value, change, run, tables }: 
   useEffect(() => view.current?.dispatch({ effects: syntax.reconfigure(language === 'sql' ? dialect(tables) : javascript({ typescript: language === 'ts' })) }), [language, tables, dark])
   useEffect(() => {
     const shown = view.current
-    if (shown && !shown.state.doc.eq(shown.state.toText(value))) shown.dispatch({ changes: { from: 0, to: shown.state.doc.length, insert: value } })
+    if (shown && !shown.state.doc.eq(shown.state.toText(value))) shown.dispatch({ changes: { from: 0, to: shown.state.doc.length, insert: value }, annotations: Transaction.remote.of(true) })
   }, [value])
   return <div ref={frame} className="editor" />
 }

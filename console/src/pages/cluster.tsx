@@ -2,7 +2,7 @@
 
 import { Badge, Group, Stack, Text } from '@mantine/core'
 import { useApi, type Broker, type Traffic } from '../api'
-import { Card, DataTable, Heading, Problem } from '../components'
+import { Card, DataTable, Heading, Problem, withCode } from '../components'
 import { bytes, count, many } from '../format'
 import { link } from '../route'
 import { useSession } from '../session'
@@ -75,7 +75,7 @@ function Backup() {
   if (!status) return null
   return (
     <Card title="Backup">
-      <Text size="sm">{describeBackup(status)}</Text>
+      <Text size="sm">{withCode(describeBackup(status))}</Text>
       {status.old.map((old) => <Text key={old.topic} size="sm" c="red" style={{ overflowWrap: 'anywhere' }}>The backup of {old.topic} is older: {old.reason}</Text>)}
       {status.error && !status.rehearsal && <Text size="sm" c="red" style={{ overflowWrap: 'anywhere' }}>Checkpoints fail: {status.error}</Text>}
     </Card>
@@ -89,7 +89,7 @@ function TierFailures({ partitions }: { partitions: Tier[] }) {
     : failures.map(({ kind, node, message }) => ({ title: FAILURES[kind], place: partition < 0 ? `node ${node}` : `partition ${partition} on node ${node}`, message })))
   return [...new Set(all.map((one) => one.title))].map((title) => {
     const [first, ...others] = all.filter((one) => one.title === title)
-    return <Text key={title} size="xs" c="red" maw={560} className="stack"><b>{title}</b> ({first!.place}{others.length > 0 && `, and ${others.length} more`}): {first!.message}</Text>
+    return <Text key={title} size="xs" c="red" maw={560} className="stack"><b>{title}</b> ({first!.place}{others.length > 0 && `, and ${others.length} more`}): {withCode(first!.message)}</Text>
   })
 }
 

@@ -45,6 +45,8 @@ const formDialog = (kind: Kind) => ({ closeOnClickOutside: false, closeOnEscape:
 const ERRORS_MAX = 3
 /** Minutes of late rows after which the node reports a problem. */
 const LATE_MINUTES = 3
+/** A shorter wait for a writer is part of normal work. */
+const HELD_SECONDS_MIN = 3
 const VIEW_ROWS_MAX = 100
 /** Topics that are named in a list. */
 const NAMES_MAX = 4
@@ -127,7 +129,7 @@ function LateRows({ query }: { query: DeploymentDetail['status']['query'] }) {
 }
 
 function Held({ held }: { held: DeploymentDetail['status']['held'] }) {
-  if (!held) return null
+  if (!held || held.seconds < HELD_SECONDS_MIN) return null
   const [kind, name] = held.writer?.split('/') ?? []
   const page = kind === 'view' ? 'streams' : `${kind}s`
   const writer = name ? <>the {kind} {isKind(page) ? <Anchor inherit href={link([page, name])}>{name}</Anchor> : name}</> : 'a writer upstream'

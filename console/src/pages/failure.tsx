@@ -11,6 +11,8 @@ import { moment } from '../time'
 
 /** The node starts the message of a failed record with its place. */
 const PLACE = /^the record at offset (\d+) of ([\w.-]+)-(\d+) /
+/** A line of a script's stack. The node's advice can follow the last one. */
+const FRAME = /\n +at [^\n;]+/g
 /** Characters of the record that are shown. */
 const SHOWN_MAX = 5000
 
@@ -34,7 +36,8 @@ export function Failure({ title, message, past, skip }: { title: string; message
   const [, offset, topic, partition] = PLACE.exec(message) ?? []
   return (
     <Alert color="red" variant={past ? 'default' : 'light'} icon={<IconAlertTriangle size={18} />} title={title} mb="md" styles={{ body: { minWidth: 0 } }} style={{ overflowWrap: 'anywhere' }}>
-      <span className="stack">{message}</span>
+      {message.replace(FRAME, '')}
+      <div className="mono stack">{message.match(FRAME)?.join('').slice(1)}</div>
       {offset && topic && partition && <Cause key={`${topic} ${partition} ${offset}`} {...{ topic, partition, offset }} />}
       {offset && skip && <Button size="xs" variant="default" mt="xs" display="block" onClick={() => skip(`${topic}:${partition}`, offset)}>Skip this record</Button>}
     </Alert>

@@ -5,7 +5,7 @@ import { IconFlask } from '@tabler/icons-react'
 import { useRef, useState } from 'react'
 import { ApiError, send, useApi, type Topic } from '../api'
 import { Coloured } from '../code'
-import { Problem, succeeded } from '../components'
+import { Card, Problem, succeeded } from '../components'
 import { many, text } from '../format'
 import { parseObject } from '../json'
 import { go, link } from '../route'
@@ -77,7 +77,7 @@ function Results({ trial: { records, untried, log }, outputs }: { trial: Trial; 
           </tbody>
         </table>
       </div>
-      {log.length > 0 && <pre className="pre card" aria-label="Log of the trial" style={{ maxHeight: 120 }}>{log.map((line) => `${line.level} ${line.message}`).join('\n')}</pre>}
+      {log.length > 0 && <Card title="Log" p={0}><pre className="pre" style={{ maxHeight: 120, padding: '0 16px 12px' }}>{log.map((line) => `${line.level} ${line.message}`).join('\n')}</pre></Card>}
     </Stack>
   )
 }
@@ -153,13 +153,14 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     go(link(['functions', form.name]))
   }
   return (
-    <form ref={frame} onSubmit={(event) => { event.preventDefault(); run('deploy', deploy) }}>
+    // The form has no submit button, because Enter in a field would deploy the template.
+    <form ref={frame}>
       <Grid gutter="lg">
         <Grid.Col span={{ base: 12, sm: 4, lg: 3.5 }}>
-          <Stack gap="xs">
+          <Stack gap={8}>
             <TextInput data-autofocus={!edited || undefined} label="Name" required disabled={Boolean(edited)} value={form.name} onChange={(event) => change({ name: event.currentTarget.value })} />
             <TagsInput label="Reads" description="None for a source, or for use in SQL and elsewhere." data={topics} limit={50} value={form.inputs} onChange={(inputs) => change({ inputs })} />
-            <TagsInput label="Writes" description="The output topics in order. Missing ones are created." data={topics} limit={50} value={form.outputs} onChange={(outputs) => change({ outputs })} />
+            <TagsInput label="Writes" description="Topics in order. Missing ones are created." data={topics} limit={50} value={form.outputs} onChange={(outputs) => change({ outputs })} />
             <TagsInput label="Looks up keys in" placeholder="Topics or views" data={topics} limit={50} value={form.tables} onChange={(tables) => change({ tables })} />
             {form.tables.length > 0 && <NativeSelect label="Rows of the tables" data={[{ value: '', label: "As of each record's timestamp" }, { value: 'current', label: 'The newest' }]} value={form.currentTables ? 'current' : ''} onChange={(event) => change({ currentTables: Boolean(event.currentTarget.value) })} />}
             <TagsInput label="Sends requests to" placeholder="https://api.example.com" value={form.http} onChange={(http) => change({ http })} />
@@ -178,7 +179,7 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
             <Group justify="flex-end">
               {trial && trial.code !== code && <Text size="sm" c="dimmed" mr="auto">The code has changed since this trial.</Text>}
               <Button variant="default" title="Ctrl+Enter in the editor" leftSection={<IconFlask size={16} />} loading={busy === 'try'} onClick={() => run('try', test)}>Try on the newest records</Button>
-              <Button type="submit" loading={busy === 'deploy'}>Deploy</Button>
+              <Button loading={busy === 'deploy'} onClick={() => run('deploy', deploy)}>Deploy</Button>
             </Group>
             {error && <Problem {...error} />}
             {trial && (form.time || form.tables.length + form.http.length > 0) && <Text size="sm" c="dimmed">A trial starts with empty state and tables, fires no timers and sends no requests.</Text>}

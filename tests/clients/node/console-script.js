@@ -53,7 +53,7 @@ const JOBS = {
     await api('POST', 'topics/orders/records', { records: [{ customer: 'ada', amount: 120 }, { customer: 'bob', amount: 80 }, { amount: 300 }].map((value) => ({ value })) })
     await page.goto(`${base}/#/functions`)
     await click('New function')
-    await field('Name').fill('large')
+    await field('Name').pressSequentially('large\n')
     await field('Reads').pressSequentially('orders,')
     await click('Try on the newest records')
     await see('it needs an output topic')

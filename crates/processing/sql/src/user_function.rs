@@ -234,10 +234,13 @@ impl FunctionScope {
         let opened = ports
             .compute
             .run(async move { runner.open(&reference, FunctionUse::Sql).await });
-        let guest = opened.await.map_err(|error| Error::Aborted {
+        let mut guest = opened.await.map_err(|error| Error::Aborted {
             reason: error.to_string(),
-        })??;
-        Ok(GuestCall::new(function, types, guest))
+        })?;
+        if let (Err(error), Some(body)) = (&mut guest, function.body()) {
+            body.explain(&function.name, error);
+        }
+        Ok(GuestCall::new(function, types, guest?))
     }
 }
 

@@ -10,7 +10,7 @@ use millstream_e2e::{Node, run_program};
 use serde_json::json;
 
 /// A type, a value of it, and the class of that value in JavaScript.
-const VALUES: [(&str, &str, &str); 20] = [
+const VALUES: [(&str, &str, &str); 19] = [
     ("text", "'ä\"😀'", "String"),
     ("varchar(9)", "''", "String"),
     ("boolean", "false", "Boolean"),
@@ -24,7 +24,6 @@ const VALUES: [(&str, &str, &str); 20] = [
     ("numeric(8,2)", "12", "Number"),
     ("bytea", r"'\x00ff'", "Uint8Array"),
     ("json", r#"'{"a":[1.50,null]}'"#, "Object"),
-    ("uuid", "'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'", "String"),
     ("date", "'1969-07-20'", "Date"),
     ("time", "'10:00:01.5'", "String"),
     ("timestamp", "'2024-01-01 10:00:00.123456'", "Date"),

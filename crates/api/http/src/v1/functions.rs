@@ -17,6 +17,7 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_operations::Components;
 use millstream_task::function_spec::FunctionSpec;
+use millstream_task::script::Script;
 use millstream_task::{Deployment, DeploymentSpec, Error};
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
@@ -110,9 +111,9 @@ async fn download(
     }
     let component = components(&node)?.get(&hash).await?;
     // A browser must never run a user's script with the console's origin.
-    let content_type = match component.starts_with(b"\0asm") {
-        true => "application/wasm",
-        false => "text/plain; charset=utf-8",
+    let content_type = match Script::parse(&component) {
+        None => "application/wasm",
+        Some(_) => "text/plain; charset=utf-8",
     };
     let headers = [
         (header::CONTENT_TYPE, content_type),

@@ -47,6 +47,16 @@ impl Body {
         )
     }
 
+    /// Rewords a syntax error after the body's end, which would quote the adapter.
+    pub(super) fn explain(&self, name: &str, error: &mut millstream_task::Error) {
+        if self.is_adapter_frame(&error.message) {
+            let last = self.text.lines().count();
+            error.message = format!(
+                "function {name} cannot start: syntax error: its body ends with an unfinished statement, or an unmatched bracket or quote ({name}.js:{last})"
+            );
+        }
+    }
+
     /// Returns whether a line of a stack names a place after the body, which the user has not written.
     pub(super) fn is_adapter_frame(&self, frame: &str) -> bool {
         let place = frame.rsplit_once(".js:").map(|(_, place)| place);
@@ -60,7 +70,7 @@ fn conversions(fields: &Fields) -> Value {
     fields.iter().map(named).collect()
 }
 
-/// Returns the adapter's name of a type, in brackets for an array.
+/// Returns the adapter's name of a type or the scale of an exact number, in brackets for an array.
 fn conversion(field: &Field) -> Value {
     match field.data_type() {
         DataType::List(item) => json!([conversion(item)]),
@@ -68,6 +78,8 @@ fn conversion(field: &Field) -> Value {
         DataType::Binary => json!("bytes"),
         DataType::Date32 | DataType::Timestamp(..) => json!("date"),
         DataType::Float32 | DataType::Float64 => json!("float"),
+        DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => json!(scale),
+        other if other.is_integer() => json!(0),
         _ => json!("json"),
     }
 }
