@@ -38,6 +38,7 @@ STEPS = [
     ("SELECT x.k, y.n, x.ts FROM {e} x JOIN {r} y ON x.k = y.k AND y.ts BETWEEN x.ts AND x.ts + INTERVAL '70 seconds'", STRICT, STRICT, STRICT),
 ]
 NEXT_VERSION = "SELECT x.n AS m, y.n FROM {e} x ASOF JOIN {r} y MATCH_CONDITION (x.ts [<=|<] y.ts) ON x.k = y.k"
+DISTINCT_IDS = "SELECT k, count(DISTINCT id), sum(n::int) FROM {e} GROUP BY k"
 oracle = duckdb.connect()
 
 
@@ -106,7 +107,7 @@ def check(name, step, place, first_counted):
     sql("; ".join(statements))
     fill(tables, 0, 90)
     whole = closed(f"({counts(f'({step})')})")
-    for query in (whole, choose(NEXT_VERSION)):
+    for query in (whole, choose(NEXT_VERSION), choose(DISTINCT_IDS)):
         assert sql(query) == expected(query), query
     until(statements, lambda: watermark(f"counts_{name}"), "2020-01-01T00:01:25.000Z")
     behind = draw.choices(range(40, 90), k=20) + [OPEN - 1, OPEN, STRICT - 1, STRICT]

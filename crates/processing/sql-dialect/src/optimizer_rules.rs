@@ -7,8 +7,11 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::extract_leaf_expressions::PushDownLeafProjections;
 use datafusion::optimizer::push_down_filter::PushDownFilter;
+use datafusion::optimizer::single_distinct_to_groupby::SingleDistinctToGroupBy;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 use std::sync::Arc;
+
+const SPLIT_DISTINCT: &str = "single_distinct_aggregation_to_group_by";
 
 type Shared = Arc<dyn OptimizerRule + Send + Sync>;
 type Rewrite = fn(LogicalPlan, &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>>;
@@ -24,6 +27,7 @@ pub(crate) fn rules() -> Vec<Shared> {
         "push_down_filter" => vec![ours("push_down_filter", push_down_filter)],
         "common_sub_expression_eliminate" => vec![ours("sort_conditions", sort_conditions), rule],
         "push_down_leaf_projections" => vec![ours("push_down_leaf_projections", push_down_fields)],
+        SPLIT_DISTINCT => vec![ours(SPLIT_DISTINCT, split_distinct)],
         _ => vec![rule],
     });
     rules.collect()
@@ -72,6 +76,27 @@ fn push_down_fields(
         }
         result => result,
     }
+}
+
+/// Computes an aggregate with DISTINCT in two steps, unless that changes a type: the sum of sums of
+/// `integer` is a `numeric`.
+fn split_distinct(
+    plan: LogicalPlan,
+    config: &dyn OptimizerConfig,
+) -> Result<Transformed<LogicalPlan>> {
+    if !matches!(plan, LogicalPlan::Aggregate(_)) {
+        return Ok(Transformed::no(plan));
+    }
+    let split = SingleDistinctToGroupBy::new().rewrite(plan.clone(), config)?;
+    let keeps_types = split
+        .data
+        .schema()
+        .logically_equivalent_names_and_types(plan.schema());
+    Ok(if keeps_types {
+        split
+    } else {
+        Transformed::no(plan)
+    })
 }
 
 /// An aggregate panics on a key that its ORDER BY repeats, which `DISTINCT ON` passes to one.
