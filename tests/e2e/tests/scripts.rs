@@ -154,3 +154,19 @@ fn new_project_passes_its_test_and_its_scripts_share_one_compilation() {
     );
     assert!(!cache.exists());
 }
+
+#[test]
+fn failed_record_has_its_stack_in_the_log_and_one_line_in_the_list() {
+    let node = Node::start(&[]);
+    ok(&node, "topic create raw");
+    Shop(&node).produce("raw", "k|{}\n");
+    let script = "type Order = any;\nfunction nameOf(order: Order) { return order.user.name; }\n\
+                  export function process(record) { nameOf(record.json()); }";
+    file(&node, "names.ts", script);
+    let stack = ["at nameOf (names.ts:2)", "at process (names.ts:3)"];
+    let error = expect(&node, 1, "function deploy f names.ts --input raw --to out");
+    assert_contains(&error, &stack);
+    assert_contains(&ok(&node, "function logs f"), &stack);
+    let listed = ok(&node, "function list");
+    assert_contains(listed.lines().last().unwrap(), &["failed", "(names.ts:2)"]);
+}

@@ -246,6 +246,11 @@ fn list(node: &Node, mut listed: Vec<Value>) -> Result<(), Error> {
     columns.insert(COLUMNS.len() - 1, "node");
     if node.output == millstream_command::output::Format::Table {
         for row in &mut listed {
+            // A script's stack would break the table.
+            let error = row["error"].as_str().unwrap_or_default();
+            if let Some((message, _)) = error.split_once("\n    at ") {
+                row["error"] = json!(format!("{message}; `logs` shows the stack and what to do"));
+            }
             let progress = source_progress::of(row);
             let warnings = row["warnings"].as_array().map_or(0, Vec::len);
             let summary = progress.as_ref().map(source_progress::summary);
