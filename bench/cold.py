@@ -230,7 +230,7 @@ class Bench:
             replay = pool.submit(consume, self.node.bootstrap, count)
             beside = self.p99_ms(lambda _: replay.done())
         self.row(f"MB/s of a replay of {megabytes} MB, and of the plain download", megabytes / replay.result(), "ratio 0.8", ruler)
-        self.row("most GETs at once in the replay", self.proxy.most_gets.value, "8")
+        self.row("most GETs at once in the replay", self.proxy.most_gets.value, "at least 8")
         self.row("p99 ms of a producer, with and without the replay", beside, "ratio 1.5", alone)
 
 

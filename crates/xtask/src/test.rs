@@ -421,7 +421,7 @@ const LONG: &[Check] = &[
     Check(
         "all-second-forms",
         "cargo test --workspace --test e2e -- --ignored clients:: consumer_groups:: transactions:: cold:: demo:: \
-         --skip link_clients:: --skip databases:: --skip azurite",
+         cold_reads:: --skip link_clients:: --skip databases:: --skip azurite",
     ),
     Check(
         "all-sdks",

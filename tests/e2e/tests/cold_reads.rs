@@ -182,6 +182,7 @@ fn a_store_without_conditional_writes_is_refused() {
 }
 
 #[test]
+#[ignore = "a second store; `cargo xtask test --all` runs it"]
 fn a_bucket_with_object_lock_needs_no_option() {
     let mut setup = Setup::start("object-lock", &[]);
     // The segment is uploaded in parts.

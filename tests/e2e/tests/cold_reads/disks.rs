@@ -64,14 +64,12 @@ fn until_three_in_sync(node: &Node, topic: &str) {
     });
 }
 
-/// Offloads new records of topic `t` while the last node is away.
+/// Stops the last node, and offloads new records of topic `t`.
 fn miss_records(cluster: &mut Cluster) {
     assert!(cluster.nodes[2].stop());
     cluster.until_fenced(2);
     fill(&cluster.nodes[0], "t", "3000");
     offload(&cluster.nodes[0], "t");
-    cluster.nodes[2].restart();
-    until_three_in_sync(&cluster.nodes[0], "t");
 }
 
 #[test]
@@ -93,13 +91,16 @@ fn an_offload_empties_the_disks_of_all_replicas() {
 }
 
 #[test]
+#[ignore = "a second size, beside `cluster::moves`; `cargo xtask test --all` runs it"]
 fn returning_and_new_replicas_skip_what_is_uploaded() {
     let bucket = Bucket::start("faithful");
     let mut cluster = Cluster::start(3, &bucket.settings(&[FAST]));
     ok(&cluster.nodes[0], &format!("topic create t {OPTIONS}"));
     fill(&cluster.nodes[0], "t", "100");
     miss_records(&mut cluster);
+    cluster.nodes[2].restart();
     let node = &cluster.nodes[0];
+    until_three_in_sync(node, "t");
     let sum = |metric| -> u64 { cluster.nodes.iter().map(|node| node.metric(metric)).sum() };
     let read_for_returning = sum(FETCHED);
 
@@ -122,9 +123,11 @@ fn a_follower_without_the_store_copies_all_and_reports_it() {
     let mut cluster = Cluster::start(3, &[FAST]);
     ok(&cluster.nodes[0], &format!("topic create t {OPTIONS}"));
     miss_records(&mut cluster);
-    assert!(bytes_in(&cluster.nodes[2], "t-0") > 3_000_000);
     let message = until_failure(&cluster.nodes[0], "t", "follow");
     assert!(message.contains("give all nodes one tier.url"), "{message}");
+    cluster.nodes[2].restart();
+    until_three_in_sync(&cluster.nodes[0], "t");
+    assert!(bytes_in(&cluster.nodes[2], "t-0") > 3_000_000);
 }
 
 /// Starts a node on a disk of 200 MiB, with 20 MB in small segments of topic `t`.
