@@ -146,6 +146,10 @@ const LONG: &[Check] = &[
          cargo test --workspace --test e2e backup:: -- --include-ignored --nocapture",
     ),
     Check(
+        "all-tier",
+        "MILLSTREAM_SEEDS=500 cargo test --workspace --test cold simulation::",
+    ),
+    Check(
         "all-azure-tier",
         "python3 tests/clients/python/with_azurite.py {azurite} \
          cargo test --workspace --test cold -- --skip simulation:: --skip ten_years::",

@@ -66,13 +66,16 @@ impl Turn<'_> {
             outcome.deleted_remote = manifest.live.segments.saturating_sub(next.live.segments);
             manifest = self.commit(next).await?;
         }
+        if manifest.leader_epoch > self.epoch {
+            return Ok(());
+        }
         let now = self.shared.runtime.clock.elapsed();
         let is_due = {
             let schedule = self.partition.schedule.lock();
             schedule.deleted_for != manifest.log_start
                 || schedule.pinned_until.is_some_and(|until| until <= now)
         };
-        if is_due && manifest.leader_epoch <= self.epoch {
+        if is_due {
             outcome.has_more |= self.delete_to_floor(manifest.log_start).await?;
         }
         if self.partition.schedule.lock().next_sweep <= now {
@@ -134,11 +137,11 @@ impl Turn<'_> {
                 .is_some_and(|number| number + shared.config.manifests_kept <= manifest.number);
             garbage.extend(is_old.then_some(object.location));
         }
-        let may_delete = manifest.leader_epoch <= self.epoch && self.still_leads().await;
-        if may_delete {
-            shared.store.delete_all(&garbage).await?;
+        if manifest.leader_epoch > self.epoch || !self.still_leads().await {
+            return Ok(0);
         }
-        if may_delete && swept_to > manifest.swept_to {
+        shared.store.delete_all(&garbage).await?;
+        if swept_to > manifest.swept_to {
             let next = Manifest {
                 swept_to,
                 ..Manifest::clone(&manifest)
@@ -147,7 +150,7 @@ impl Turn<'_> {
         }
         let now = shared.runtime.clock.elapsed();
         self.partition.schedule.lock().next_sweep = now + shared.config.sweep_interval;
-        Ok(if may_delete { garbage.len() } else { 0 })
+        Ok(garbage.len())
     }
 
     /// Returns the orphans, and the offset up to which no later search has to look.
@@ -160,10 +163,10 @@ impl Turn<'_> {
         let folder = shared.object_path(&self.partition, layout::SEGMENTS);
         let from = Name::after(manifest.swept_to.max(manifest.log_start));
         let listed = shared.store.list_after(&folder, &from).await?;
-        let mut foreign = Name::all(listed.iter().map(|object| &object.location));
+        let mut outside_tree = Name::all(listed.iter().map(|object| &object.location));
         let walk = shared.walk(&self.partition, manifest, ALL);
-        walk.remove_from(&mut foreign).await?;
-        let mut unnamed = foreign.clone();
+        walk.remove_from(&mut outside_tree).await?;
+        let mut unnamed = outside_tree.clone();
         if !unnamed.is_empty() {
             let backup = self.list_backup().await?;
             shared
@@ -184,7 +187,7 @@ impl Turn<'_> {
             let is_abandoned = millstream_store::noted_by(&object.location).is_some();
             if is_abandoned || (is_old && unnamed.contains(&name)) {
                 orphans.push(object.location);
-            } else if is_old && !foreign.contains(&name) {
+            } else if is_old && !outside_tree.contains(&name) {
                 settled.push(name.end);
             } else {
                 unsettled = unsettled.min(name.end);

@@ -125,7 +125,7 @@ impl Uploader<'_> {
     /// Uploads the whole range, in parts if it is large. Returns `None` if it has no batches.
     pub async fn upload(&mut self) -> Result<Option<Entry>, Error> {
         let first = self.read(PART_BYTES as u64).await?;
-        if self.next == self.entry.end {
+        if self.next == self.entry.end && first.len() <= PART_BYTES {
             return self.put(first).await;
         }
         let name = self.entry.object(Kind::Log);

@@ -178,7 +178,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "tier.cache.bytes",
         Long,
         "1073741824",
-        "Maximum local disk space in bytes for data read from the object store.",
+        "Maximum local disk space in bytes for cached files of Iceberg tables.",
     )
     .min(0),
     ConfigDef::new(
