@@ -19,18 +19,28 @@ impl StatefulTask<'_> {
     /// Finds the offsets that the tables need for the records that the streams have read.
     pub(super) async fn require_tables(&mut self) -> Result<(), Error> {
         // A view corrects its results, unless it has a lateness and so a second output.
-        let corrects = self.plan.mode == StatefulMode::View && self.plan.outputs.len() == 1;
+        if self.plan.mode == StatefulMode::View && self.plan.outputs.len() == 1 {
+            return Ok(());
+        }
+        self.require_cuts().await?;
         // A function sees a table as of each record, unless it has asked for the current rows.
         let is_versioned = self.plan.is_function() && self.plan.orders_tables();
-        if self.has_new_tables && !corrects && !is_versioned {
+        if self.has_new_tables
+            && !is_versioned
+            && self.cursors.iter().any(Cursor::has_stream_records)
+        {
             self.require_new_tables().await?;
         }
+        Ok(())
+    }
+
+    async fn require_cuts(&mut self) -> Result<(), Error> {
         let streams = self.cursors.iter().filter(|cursor| !cursor.is_table);
         let read_to: i64 = streams.map(|cursor| cursor.end.0).sum();
         let is_open = self.cursors.iter().any(|one| one.required.is_open());
         let tables = self.cursors.iter_mut().filter(|cursor| cursor.is_table);
         let tables = Vec::from_iter(tables);
-        if corrects || tables.is_empty() || (read_to == self.required_for && !is_open) {
+        if tables.is_empty() || (read_to == self.required_for && !is_open) {
             return Ok(());
         }
         let cuts = &self.job.context.cuts;
@@ -57,9 +67,19 @@ impl StatefulTask<'_> {
 
     /// Opens a horizon for the tables when the first record needs them.
     async fn require_new_tables(&mut self) -> Result<(), Error> {
-        if self.table_horizon.is_none() && self.cursors.iter().any(Cursor::has_stream_records) {
-            let tables = self.plan.inputs.iter().filter(|input| input.is_table);
-            let tables = Vec::from_iter(tables.map(|input| input.topic.clone()));
+        let sources = self.job.context.cuts.sources().await;
+        let streams = self.plan.streams(&self.inputs);
+        // The topics of one database source keep the order of its commits.
+        let is_wanted = |cursor: &Cursor| {
+            let source = sources.get(&cursor.handle.input.partition.topic);
+            let is_shared =
+                source.is_some() && streams.iter().all(|it| sources.get(&it.id) == source);
+            cursor.is_table && !is_shared
+        };
+        if self.table_horizon.is_none() {
+            let tables = self.cursors.iter().filter(|it| is_wanted(it));
+            let mut tables = Vec::from_iter(tables.map(|it| it.handle.input.topic.clone()));
+            tables.dedup();
             // The writers in a cycle can wait for this task.
             let is_cycle = self
                 .job
@@ -67,16 +87,17 @@ impl StatefulTask<'_> {
                 .all
                 .pipeline()
                 .feeds(&self.job.key, &tables);
-            self.table_horizon = Some(self.open_horizon((!is_cycle).then_some(tables)));
+            self.table_horizon =
+                Some(self.open_horizon(Some(tables).filter(|it| !is_cycle && !it.is_empty())));
         }
         let Some(horizon) = &mut self.table_horizon else {
             return Ok(());
         };
-        horizon.find_ends(&self.cursors, |it| it.is_table).await?;
+        horizon.find_ends(&self.cursors, is_wanted).await?;
         for (at, cursor) in self.cursors.iter_mut().enumerate() {
             cursor.initial_end = match &horizon.ends {
                 Some(ends) => ends.get(&at).copied().unwrap_or_default(),
-                None if cursor.is_table => TableOffsets::OPEN,
+                None if is_wanted(cursor) => TableOffsets::OPEN,
                 None => Offset::ZERO,
             };
         }

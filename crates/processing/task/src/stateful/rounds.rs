@@ -75,9 +75,9 @@ impl Rounds {
         self.open.is_some() || self.postponed.is_some()
     }
 
-    /// Returns whether the time has moved as far as it can without a user.
-    pub const fn is_at_rest(&self) -> bool {
-        self.is_stopped || !self.is_pending()
+    /// Returns whether the time has moved as far as it can without a user or further readable records.
+    pub fn is_at_rest(&self) -> bool {
+        self.is_stopped || self.horizon().is_none_or(|it| it.ends.is_some())
     }
 
     pub fn observe(&mut self, origin: InputPartition) {

@@ -219,12 +219,7 @@ impl StatefulTask<'_> {
                 } else {
                     context.backfill.report_start(&handle, offset).await?;
                 }
-                if self.plan.inputs[input].time.is_event_time() {
-                    handle
-                        .progress
-                        .update(|it| it.time = Some(Default::default()));
-                }
-                handle.progress.update(|task| task.commit(offset));
+                self.report_position(input, &handle, offset);
                 let id = InputPartition {
                     input,
                     partition: partition.partition.0,
@@ -236,6 +231,16 @@ impl StatefulTask<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Shows the position of a new cursor. The watermark accounts for it only after a round.
+    fn report_position(&self, input: usize, handle: &TaskHandle, offset: Offset) {
+        handle.progress.update(|task| {
+            if self.plan.inputs[input].time.is_event_time() {
+                task.time = Some(Default::default());
+            }
+            task.commit(offset);
+        });
     }
 
     /// Returns the partitions that this shard reads of an input.
