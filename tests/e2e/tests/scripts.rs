@@ -153,6 +153,14 @@ fn new_project_passes_its_test_and_its_scripts_share_one_compilation() {
         "function deploy other other/src/index.js --input orders --to counts --state",
     );
     assert!(!cache.exists());
+    // The limit of a batch does not apply to the start, which removes the types.
+    file(&node, "typed.ts", SCRIPTS[1].1.replace("VERSION", "1"));
+    ok(&node, "function deploy typed typed.ts --cpu-ms 1");
+    file(&node, "main.py", "def process(record, out): pass");
+    for unbuilt in ["other", "main.py"] {
+        let error = expect(&node, 1, &format!("function deploy f {unbuilt}"));
+        assert_contains(&error, &["millstream function build"]);
+    }
 }
 
 #[test]
@@ -163,9 +171,12 @@ fn failed_record_has_its_stack_in_the_log_and_one_line_in_the_list() {
     let script = "type Order = any;\nfunction nameOf(order: Order) { return order.user.name; }\n\
                   export function process(record) { nameOf(record.json()); }";
     file(&node, "names.ts", script);
-    let stack = ["at nameOf (names.ts:2)", "at process (names.ts:3)"];
-    let error = expect(&node, 1, "function deploy f names.ts --input raw --to out");
-    assert_contains(&error, &stack);
+    let stack = ["\n    at nameOf (names.ts:2)\n    at process (names.ts:3)\n"];
+    for function in ["f", "g --state"] {
+        let deploy = format!("function deploy {function} names.ts --input raw --to out");
+        assert_contains(&expect(&node, 1, &deploy), &stack);
+    }
+    assert_contains(&expect(&node, 1, "wait"), &stack);
     assert_contains(&ok(&node, "function logs f"), &stack);
     let listed = ok(&node, "function list");
     assert_contains(listed.lines().last().unwrap(), &["failed", "(names.ts:2)"]);

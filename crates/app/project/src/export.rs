@@ -11,7 +11,7 @@ use millstream_connect::Spec as ConnectorSpec;
 use millstream_metadata::access::Acl;
 use millstream_operations::{Export as NodeExport, ExportedObject};
 use millstream_task::function_spec::FunctionSpec;
-use millstream_task::script::{DEFAULT_NAME, Script};
+use millstream_task::script::{DEFAULT_NAME, Script, stored_file};
 use millstream_types::{ADMIN_OPTIONS, internal_topics};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -287,17 +287,15 @@ fn manages_topics(object: &ExportedObject) -> bool {
 /// Returns the path and the content of a file for which an apply uploads `stored` again. A script
 /// keeps its name, which is a part of its hash, in a folder of its own.
 fn code_file(function: &str, stored: Vec<u8>) -> (String, Vec<u8>) {
-    let Some(script) = Script::parse(&stored) else {
+    let Some(Script { name, text }) = Script::parse(&stored) else {
         return (format!("functions/{function}.wasm"), stored);
     };
-    let Script { name, text } = script;
     let is_safe = (1..=FILE_NAME_BYTES_MAX).contains(&name.len())
         && !name.starts_with('.')
-        && !name.ends_with(".wasm")
         && name
             .chars()
             .all(|it| it.is_alphanumeric() || " ._-".contains(it));
-    if is_safe && script.to_stored() == stored {
+    if is_safe && stored_file(Path::new(name), text.into()).is_ok_and(|again| again == stored) {
         return (format!("functions/{function}/{name}"), text.into());
     }
     (format!("functions/{function}/{DEFAULT_NAME}"), stored)
@@ -330,7 +328,6 @@ fn toml_key(key: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millstream_task::script::stored_file;
 
     #[test]
     fn exported_code_stays_in_its_folder_and_keeps_its_hash() {

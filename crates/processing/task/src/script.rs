@@ -64,13 +64,14 @@ impl<'a> Script<'a> {
 /// Returns the bytes to upload for a file: a script with its name, or anything else unchanged.
 ///
 /// # Errors
-/// A message with the path, if the script is too large or a `.wasm` file contains text.
+/// A message with the path, if the script is too large or its name is that of another language.
 pub fn stored_file(path: &Path, content: Vec<u8>) -> Result<Vec<u8>, String> {
     let Some(text) = text_of(&content) else {
         return Ok(content);
     };
     let refused = |reason: &str| format!("{}: {reason}", path.display());
-    if path.extension().is_some_and(|it| it == "wasm") {
+    let extension = path.extension().and_then(std::ffi::OsStr::to_str);
+    if matches!(extension, Some("wasm" | "py" | "go" | "rs")) {
         return Err(refused(
             "this is not a WebAssembly component, but text or an empty file. Build it with `millstream function build`, or name a script .js or .ts",
         ));
@@ -79,6 +80,13 @@ pub fn stored_file(path: &Path, content: Vec<u8>) -> Result<Vec<u8>, String> {
     let script = Script { name: &name, text };
     script.check_size().map_err(|reason| refused(&reason))?;
     Ok(script.to_stored())
+}
+
+/// Splits an error into its message and the stack of a script, which is empty or starts with a line
+/// break. Advice belongs between the two.
+#[must_use]
+pub fn split_stack(error: &str) -> (&str, &str) {
+    error.split_at(error.find("\n    at ").unwrap_or(error.len()))
 }
 
 /// WebAssembly starts with a zero byte, and can be valid UTF-8.

@@ -38,6 +38,10 @@ impl Meter {
         self.used_ns.load(Ordering::Relaxed) <= self.limit_ns.load(Ordering::Relaxed)
     }
 
+    pub fn limit(&self) -> Duration {
+        Duration::from_nanos(self.limit_ns.load(Ordering::Relaxed))
+    }
+
     /// Returns the CPU time of the call.
     pub fn used(&self) -> Duration {
         Duration::from_nanos(self.used_ns.load(Ordering::Relaxed))

@@ -296,7 +296,7 @@ impl Start {
             }
         });
         store.set_epoch_deadline(1);
-        meter.start(config.limits.cpu);
+        meter.start(config.limits.cpu.max(Limits::default().cpu));
         let started = with_wall_limit(
             &clock,
             &compiled,
@@ -522,7 +522,7 @@ fn guest_error(
         return Error::Cpu {
             function,
             call,
-            limit: config.limits.cpu,
+            limit: store.data().meter.limit(),
         };
     }
     if let Some(&LimitExceeded::Memory(wanted)) = error.downcast_ref::<LimitExceeded>() {

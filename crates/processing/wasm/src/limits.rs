@@ -39,7 +39,8 @@ impl Default for EngineLimits {
 pub struct Limits {
     /// Maximum linear memory in bytes.
     pub memory_bytes: usize,
-    /// Maximum CPU time of one call: a batch or `configure`.
+    /// Maximum CPU time of a batch. The start of an instance gets at least the default, because it
+    /// loads a language runtime or a script.
     pub cpu: Duration,
     /// Maximum wall time of one call. It applies only to guests that import WASI's clocks, because
     /// others cannot sleep. HTTP requests have their own limits and extend it.

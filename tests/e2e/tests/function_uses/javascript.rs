@@ -42,6 +42,8 @@ fn a_body_runs_in_queries_streams_views_and_projects() {
     a_project_changes_only_with_its_body(&node);
     run_statements(&Shop(&node), "javascript.txt");
     values_return_unchanged(&node);
+    let listed = run_program(psql(&node, "").arg("-q"), "SHOW USER FUNCTIONS;");
+    assert_contains(&listed, &["in_row"]);
     errors_have_only_lines_of_the_body(&node);
 
     node.kill_and_restart();
@@ -143,7 +145,15 @@ fn a_body_needs_the_rights_of_a_deploy_and_a_source_needs_describe() {
     root.expect(200, &sql(&create("body() RETURNS text", "return 'secret'")));
     root.expect(200, &sql("CREATE FUNCTION named() RETURNS text AS 'hidden'; CREATE TABLE t (a int); CREATE STREAM own AS SELECT body(), named() FROM t"));
     let hash = spec["component"].as_str().unwrap();
+    let project =
+        json!({"generation": 0, "members": ["function/hidden"], "components": {"sources": hash}});
+    root.expect(200, &format!("PUT /v1/projects/shared {project}"));
+    run(&node, "acl create ann --operation describe --topic shared.");
+    let change =
+        json!({"kind": "function", "name": "hidden", "spec": {"component": "0".repeat(64)}});
     let sources = [
+        ("GET /v1/projects".to_owned(), hash),
+        (format!("POST /v1/dry-run {change}"), hash),
         (format!("GET /v1/components/{hash}"), "'secret'"),
         (sql("SHOW CREATE FUNCTION body"), "'secret'"),
         (sql("SELECT sql FROM system.sql_functions"), "'secret'"),
@@ -157,12 +167,12 @@ fn a_body_needs_the_rights_of_a_deploy_and_a_source_needs_describe() {
             .each_ref()
             .map(|(request, part)| ann.send(request).1.contains(*part))
     };
-    assert_eq!(visible(), [false; 6]);
+    assert_eq!(visible(), [false; 8]);
     for name in ["hidden", "body"] {
         run(
             &node,
             &format!("acl create ann --operation describe --topic {name}"),
         );
     }
-    assert_eq!(visible(), [true; 6]);
+    assert_eq!(visible(), [true; 8]);
 }

@@ -114,14 +114,8 @@ fn bad_scripts_are_refused_and_the_old_version_runs_on() {
     }
     for (name, parts) in bad_files(&node) {
         declare(name);
-        let limit = if name == "loop.js" {
-            "--cpu-ms 200"
-        } else {
-            ""
-        };
-        let deploys = DEPLOYS.map(|(function, options)| {
-            format!("function deploy {function} {name} {options} {limit}")
-        });
+        let deploys = DEPLOYS
+            .map(|(function, options)| format!("function deploy {function} {name} {options}"));
         let others = ["apply".to_owned(), format!("function test {name}")];
         for line in deploys.iter().chain(&others) {
             assert_contains(&expect(&node, 1, line), parts);

@@ -102,11 +102,7 @@ async fn download(
     method: Method,
     Path(hash): Path<String>,
 ) -> ApiResult<impl IntoResponse> {
-    let runs_it = |one: &Deployment| {
-        FunctionSpec::of(one).is_some_and(|spec| spec.component == hash)
-            && caller.may(Right::Describe(&one.key.name))
-    };
-    if method != Method::HEAD && !node.host.watch().borrow().iter().any(runs_it) {
+    if method != Method::HEAD && !may_read_code(&node, &caller, &hash) {
         caller.require(Right::Admin)?;
     }
     let component = components(&node)?.get(&hash).await?;
@@ -120,6 +116,16 @@ async fn download(
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
     Ok((headers, component))
+}
+
+/// Returns whether the caller may describe a function with this code. Other users must not learn
+/// the hash either: they could deploy it as a function of their own, and read that.
+pub fn may_read_code(node: &Node, caller: &Caller, hash: &str) -> bool {
+    let runs_it = |one: &Deployment| {
+        FunctionSpec::of(one).is_some_and(|spec| spec.component == hash)
+            && caller.may(Right::Describe(&one.key.name))
+    };
+    node.host.watch().borrow().iter().any(runs_it)
 }
 
 /// Returns the port to the components, or an error in a build without functions.

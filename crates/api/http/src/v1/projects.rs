@@ -8,6 +8,7 @@ mod objects;
 mod rights;
 
 use super::documents::check_name;
+use super::functions::may_read_code;
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
@@ -85,8 +86,11 @@ async fn list(
     // A team must not choose the code that an administrator deploys for reviewed sources.
     let is_team = |author: &Author| node.access.lost_right_of(author, &[Right::Admin]).is_some();
     for one in &mut all {
-        if caller.may(Right::Admin) && one.author.as_ref().is_some_and(is_team) {
-            one.spec.components.clear();
+        let components = &mut one.spec.components;
+        if !caller.may(Right::Admin) {
+            components.retain(|_, hash| may_read_code(&node, &caller, hash));
+        } else if one.author.as_ref().is_some_and(is_team) {
+            components.clear();
         }
     }
     let all = all.iter().map(|document| shown(&node, document));

@@ -7,12 +7,13 @@ use crate::error::Error;
 use millstream_sql::{Command, Returning, Words, Write, parameter_count};
 
 /// Objects of the `SHOW` statements that the engine answers.
-const SHOWN_BY_ENGINE: [&str; 11] = [
+const SHOWN_BY_ENGINE: [&str; 12] = [
     "TABLES",
     "COLUMNS",
     "FULL",
     "EXTENDED",
     "FUNCTIONS",
+    "USER FUNCTIONS",
     "TOPICS",
     "STREAMS",
     "VIEWS",

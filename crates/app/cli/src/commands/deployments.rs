@@ -6,6 +6,7 @@ use clap::{Args as ClapArgs, Subcommand};
 use millstream_command::Error;
 use millstream_command::http::{Client, rows, segment};
 use millstream_command::output::{confirm, print, print_result};
+use millstream_task::script::split_stack;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::io::Write;
@@ -246,10 +247,9 @@ fn list(node: &Node, mut listed: Vec<Value>) -> Result<(), Error> {
     columns.insert(COLUMNS.len() - 1, "node");
     if node.output == millstream_command::output::Format::Table {
         for row in &mut listed {
-            // A script's stack would break the table.
-            let error = row["error"].as_str().unwrap_or_default();
-            if let Some((message, _)) = error.split_once("\n    at ") {
-                row["error"] = json!(format!("{message}; `logs` shows the stack and what to do"));
+            // Further lines would break the table.
+            if let Some((message, _)) = row["error"].as_str().map(split_stack) {
+                row["error"] = json!(Vec::from_iter(message.lines().map(str::trim)).join(" "));
             }
             let progress = source_progress::of(row);
             let warnings = row["warnings"].as_array().map_or(0, Vec::len);

@@ -331,6 +331,12 @@ async fn state(node: &Node, name: &str, key: &str) -> Result<(), Error> {
 
 /// Reads a script or a component, in the form that the node stores.
 fn read_code(path: &Path) -> Result<Vec<u8>, Error> {
+    if path.is_dir() {
+        let folder = path.display();
+        return Err(Error::Local(format!(
+            "{folder} is a folder; expected a .js or .ts file, or the file that `millstream function build {folder}` writes"
+        )));
+    }
     stored_file(path, read(path)?).map_err(Error::Local)
 }
 

@@ -12,6 +12,7 @@ use millstream_command::Error;
 use millstream_command::http::segment;
 use millstream_command::registry_copy;
 use millstream_task::State;
+use millstream_task::script::split_stack;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -150,10 +151,11 @@ impl Trial {
 
     /// Returns a step's error with the record that it names, and without the advice for a deployment.
     async fn explain(&self, message: &str) -> String {
+        let (message, stack) = split_stack(message);
         let cause = message.split("; no later record").next().unwrap_or(message);
         match self.named_record(cause).await {
-            Some(record) => format!("{cause}\nThat record of the copy is {record:.400}"),
-            None => format!("{cause} (offsets are those of the copy)"),
+            Some(record) => format!("{cause}{stack}\nThat record of the copy is {record:.400}"),
+            None => format!("{cause} (offsets are those of the copy){stack}"),
         }
     }
 

@@ -12,6 +12,7 @@ use datafusion::logical_expr::{
 };
 use millstream_record::Columns;
 use millstream_sql_dialect::QueryBudget;
+use millstream_task::script::split_stack;
 use millstream_task::{OpenFunction, OperatorError, Origin, Outcome};
 use millstream_types::{ErrorKind, PartitionIndex};
 use std::fmt;
@@ -198,8 +199,8 @@ impl GuestCall {
         let name = &self.function.name;
         let function = self.function.deployed().unwrap_or(name);
         let body = self.function.body();
-        let mut lines = reason.lines();
-        let reason = lines.next().unwrap_or_default();
+        let (reason, stack) = split_stack(reason);
+        let lines = stack.lines().skip(1);
         let frames = lines.filter(|line| body.is_none_or(|body| !body.is_adapter_frame(line)));
         let stack = String::from_iter(frames.flat_map(|line| ["\n", line]));
         let argument = argument.map_or_else(|| "...".into(), String::from_utf8_lossy);

@@ -39,21 +39,8 @@ function __sqlFunction(body, parameters, returns) {
 
   function convert(value, type, converters) {
     if (value === null || value === undefined) return null;
-    if (typeof type === "number") return converters === writers ? rounded(value, type) : value;
     if (typeof type === "string") return type in converters ? converters[type](value) : value;
     return Array.from(items(value), (item) => convert(item, type[0], converters));
-  }
-
-  // Rounds the digits of a number, half away from zero. The node would cut 0.7 * 3 off at 2.09.
-  function rounded(value, scale) {
-    if (Number.isSafeInteger(value)) return value;
-    const text = typeof value === "string" ? value : __stringify(value);
-    const [, sign, whole, fraction = "", exponent = 0] = /^(-?)(\d+)(?:\.(\d+))?(?:e([+-]?\d{1,3}))?$/i.exec(text) ?? [];
-    const excess = fraction.length - exponent - scale;
-    if (whole === undefined || excess <= 0) return text;
-    const unit = 10n ** BigInt(excess);
-    const digits = `${(BigInt(whole + fraction) + unit / 2n) / unit}`.padStart(scale + 1, "0");
-    return sign + (scale > 0 ? `${digits.slice(0, -scale)}.${digits.slice(-scale)}` : digits + "0".repeat(-scale));
   }
 
   function items(value) {

@@ -70,7 +70,7 @@ fn conversions(fields: &Fields) -> Value {
     fields.iter().map(named).collect()
 }
 
-/// Returns the adapter's name of a type or the scale of an exact number, in brackets for an array.
+/// Returns the adapter's name of a type, in brackets for an array.
 fn conversion(field: &Field) -> Value {
     match field.data_type() {
         DataType::List(item) => json!([conversion(item)]),
@@ -78,8 +78,6 @@ fn conversion(field: &Field) -> Value {
         DataType::Binary => json!("bytes"),
         DataType::Date32 | DataType::Timestamp(..) => json!("date"),
         DataType::Float32 | DataType::Float64 => json!("float"),
-        DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => json!(scale),
-        other if other.is_integer() => json!(0),
         _ => json!("json"),
     }
 }

@@ -12,12 +12,17 @@ use arrow::json::ReaderBuilder;
 use datafusion::common::DFSchema;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::Expr;
+use millstream_connect::changes::fixed_point;
 use millstream_record::BinaryColumn;
 use millstream_schema::{Encoder, JSON_TEXT};
 use serde_json::Value;
 use serde_json::value::RawValue;
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
+
+/// Length of the longest decimal. Arrow's parser counts digits in a byte, which must not overflow.
+const NUMBER_CHARS_MAX: usize = 80;
 
 /// Reason why a value cannot be converted.
 pub(super) type Mismatch = Box<dyn std::error::Error>;
@@ -197,7 +202,8 @@ fn from_json(field: &Field, values: Vec<Option<&[u8]>>) -> Result<ArrayRef, Mism
         .with_coerce_primitive(true)
         .build_decoder()?;
     for value in values {
-        decoder.decode(value.unwrap_or(b"null"))?;
+        let json = std::str::from_utf8(value.unwrap_or(b"null"))?.trim();
+        decoder.decode(rounded(json, field.data_type())?.as_bytes())?;
         decoder.decode(b"\n")?;
     }
     let batch = decoder.flush()?;
@@ -205,4 +211,27 @@ fn from_json(field: &Field, values: Vec<Option<&[u8]>>) -> Result<ArrayRef, Mism
         || new_empty_array(field.data_type()),
         |batch| batch.column(0).clone(),
     ))
+}
+
+/// Rounds exact numbers to the scale of their type. Arrow's decoder would cut 0.7 * 3 off at 2.09.
+fn rounded<'a>(json: &'a str, data_type: &DataType) -> Result<Cow<'a, str>, Mismatch> {
+    let scale = match data_type {
+        _ if json == "null" => return Ok(json.into()),
+        DataType::List(item) | DataType::FixedSizeList(item, _) => {
+            let items: Vec<&RawValue> = serde_json::from_str(json)?;
+            let items = items.iter().map(|it| rounded(it.get(), item.data_type()));
+            let items = items.collect::<Result<Vec<_>, _>>()?;
+            return Ok(format!("[{}]", items.join(",")).into());
+        }
+        DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => {
+            usize::try_from(*scale).map_err(|_| "a negative scale is not supported")?
+        }
+        other if other.is_integer() && json.parse::<i64>().is_err() => 0,
+        _ => return Ok(json.into()),
+    };
+    let (digits, _) = fixed_point(json.trim_matches('"'), scale)
+        .filter(|(digits, _)| digits.len() <= NUMBER_CHARS_MAX)
+        .ok_or_else(|| format!("{json:.NUMBER_CHARS_MAX$} is not a number in its range"))?;
+    // Without quotes, Arrow would read an integer beyond the range as a float.
+    Ok(format!("\"{digits}\"").into())
 }

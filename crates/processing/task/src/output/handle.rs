@@ -8,6 +8,7 @@ use crate::output::dead_letters::DeadLetterTopic;
 use crate::output::policy::{self, Decision, Origin};
 use crate::output::writer::{Write, Writer};
 use crate::repeats::RepeatFilter;
+use crate::script::split_stack;
 use crate::status::Progress;
 use crate::status::instruments::TaskMetrics;
 use crate::{DeploymentKey, Error, ErrorPolicy, Failure, Outcome, Output, Report, State};
@@ -238,10 +239,10 @@ impl TaskHandle {
         let at = Offset(input.offsets[stop.input as usize]);
         let kind = self.job.key.kind.as_str();
         let name = &self.job.key.name;
+        let (cause, stack) = split_stack(&stop.message);
         let message = format!(
-            "{} can't be processed: {}; no later record of the partition is processed. Correct the {kind} and resume {name:?}, or set its error policy to skip or dead-letter{}",
+            "{} can't be processed: {cause}; no later record of the partition is processed. Correct the {kind} and resume {name:?}, or set its error policy to skip or dead-letter{}{stack}",
             self.input.describe(input, stop.input as usize),
-            stop.message,
             self.reset_hint(at + 1)
         );
         (at, Error::new(ErrorKind::Guest, message))
@@ -261,8 +262,9 @@ impl TaskHandle {
     pub fn fail(&self, input: &Columns, at: usize, message: &str) -> Error {
         self.job.instruments.records_failed.inc();
         self.progress.update(|task| task.counts.records_failed += 1);
+        let (cause, stack) = split_stack(message);
         let message = format!(
-            "{} can't be processed: {message}; no later record is processed. Correct {:?}, or set its error policy (on_error) to skip or dead-letter; in SQL, that is WITH (on_error = 'skip') before AS",
+            "{} can't be processed: {cause}; no later record is processed. Correct {:?}, or set its error policy (on_error) to skip or dead-letter; in SQL, that is WITH (on_error = 'skip') before AS{stack}",
             self.input.describe(input, at),
             self.job.key.name
         );

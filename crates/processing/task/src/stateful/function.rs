@@ -5,6 +5,7 @@ use super::task::{StatefulTask, TICK};
 use super::{MergedBatch, MergedResult, MergedStop};
 use crate::context::Halt;
 use crate::output::handle::TaskHandle;
+use crate::script::split_stack;
 use crate::{Failure, Outcome, partition_of};
 use millstream_record::Columns;
 use millstream_types::{Offset, TimestampMs};
@@ -136,7 +137,8 @@ impl StatefulTask<'_> {
                     self.job.key.name, handle.input.topic, handle.input.partition.partition
                 );
                 let mut error = handle.fail(&batch.records, at, &message);
-                error.message += &hint;
+                let (advice, stack) = split_stack(&error.message);
+                error.message = format!("{advice}{hint}{stack}");
                 Halt::Failed(error)
             }
             MergedStop::Timer(timer, message) => {

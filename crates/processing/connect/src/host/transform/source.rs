@@ -4,6 +4,7 @@ use super::{Transform, Transformed};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_record::Columns;
+use millstream_task::script::split_stack;
 use millstream_task::{
     ErrorPolicy, OperatorError, Origin, RejectedRecord, SourceBatch, SourceFailure, SourceHandle,
     SourceReader,
@@ -67,8 +68,9 @@ impl SourceReader for TransformedSource {
                 let message = failure.message.clone();
                 if stops {
                     // The batch is repeated as a whole, so none of its records may be written.
+                    let (cause, stack) = split_stack(&message);
                     let message = format!(
-                        "{place}: {message}; no later record is read. Correct the function and resume the connector, or set its error policy to skip or dead-letter"
+                        "{place}: {cause}; no later record is read. Correct the function and resume the connector, or set its error policy to skip or dead-letter{stack}"
                     );
                     return Err(OperatorError::new(ErrorKind::Guest, message));
                 }

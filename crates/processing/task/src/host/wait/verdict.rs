@@ -1,6 +1,7 @@
 //! Decides from its status whether a step of a wait is done, without I/O.
 
 use super::Step;
+use crate::script::split_stack;
 use crate::{Deployment, DeploymentState, DeploymentStatus, Error, Phase, State, TaskStatus};
 use millstream_types::{ErrorKind, Offset};
 use std::collections::BTreeMap;
@@ -18,10 +19,12 @@ pub(super) fn current<'a>(
         let mut message = format!("{} {state}", step.subject());
         if step.name.is_some() && stored.is_some() {
             let reason = reason.map_or_else(String::new, |reason| format!(": {reason}"));
+            let (reason, stack) = split_stack(&reason);
             let kind = step.key.kind.as_str();
             let name = &step.key.name;
-            message +=
-                &format!("{reason}; see `millstream {kind} describe {name}`, then resume it");
+            message += &format!(
+                "{reason}; see `millstream {kind} describe {name}`, then resume it{stack}"
+            );
         }
         Err(Error::new(ErrorKind::Conflict, message))
     };
