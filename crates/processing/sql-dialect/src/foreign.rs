@@ -9,7 +9,7 @@ use datafusion::sql::sqlparser::ast::{Expr, Function};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::Token;
 
-/// Refuses a `CREATE` statement that has a phrase of another dialect before its query.
+/// Refuses a statement that has a phrase of another dialect before its query.
 pub fn refuse_foreign_definition(statement: &str) -> Result<(), Error> {
     let query = tokens(statement)?.into_iter().find(|one| {
         matches!(&one.token, Token::Word(word) if [Keyword::SELECT, Keyword::VALUES].contains(&word.keyword))

@@ -36,7 +36,7 @@ mod timestamp_diff;
 mod to_char;
 mod widened;
 
-pub(crate) use comparison::needs_exact_number;
+pub(crate) use comparison::{exact_decimal, needs_exact_number};
 pub(crate) use difference::length as interval_length;
 pub(crate) use json_build::nested_as_json;
 pub(crate) use json_forms::JsonForm;

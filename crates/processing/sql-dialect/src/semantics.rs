@@ -88,7 +88,7 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
                 if let Some(zone) = &zone {
                     zone.check_frame(&expr, &schema)?;
                 }
-                let changed = decimals::among_reals(&mut expr, &schema)
+                let changed = decimals::quoted(&mut expr, &schema) | decimals::among_reals(&mut expr, &schema)
                     | decimals::rewrite(&mut expr, &schema)
                     | text_forms::rewrite(&mut expr, &schema)?
                     | intervals::rewrite(&mut expr, &schema)?

@@ -31,6 +31,7 @@ for number, query in enumerate([
     BY_WINDOW.format(f"tumble(bids, at, {MINUTE})"),
     BY_WINDOW.format(f"table ( /* note */ Tumble(table public.bids, descriptor (at), {MINUTE}) ) AS w"),
     BY_WINDOW.format(f"TUMBLE((SELECT at AS descriptor FROM bids), DESCRIPTOR(descriptor), {MINUTE})"),
+    BY_WINDOW.format(f"tumble(bids, (_value->>'at')::timestamptz, {MINUTE}) WHERE _value ? 'id'"),
     BY_WINDOW.format(f"TABLE(HOP(TABLE bids, DESCRIPTOR(at), {MINUTE}, {MINUTE}))"),
     BY_WINDOW.format(f"tumble(tumble(bids, at, INTERVAL '1' SECOND), window_start, {MINUTE})"),
     f"SELECT TUMBLE_START(at, {MINUTE}) AS s, TUMBLE_END(at, {MINUTE}) AS e, count(*) AS n FROM bids GROUP BY TUMBLE(at, {MINUTE})",
@@ -42,6 +43,11 @@ db.run(f"CREATE MATERIALIZED VIEW running AS {query} EMIT CHANGES")
 db.gives("SELECT * FROM running ORDER BY s", windows)
 db.run("CREATE STREAM keyed AS SELECT item FROM bids PARTITION BY item EMIT CHANGES")
 eventually(lambda: values("SELECT _key FROM keyed") == "desk, lamp, lamp, lamp")
+# Each INSERT is a batch of its own with the same item, which a subquery must not remember.
+db.run("CREATE STREAM parts AS SELECT (SELECT count(*) FROM unnest(string_to_array(item, 'a'))) AS n FROM bids WHERE id > 4")
+for expected in ["3", "3, 3"]:
+    db.run("INSERT INTO bids VALUES (5, 'salad', 1, '2025-01-01T14:30:08Z')")
+    eventually(lambda: values("SELECT n FROM parts") == expected)
 # The words of other dialects remain valid names.
 db.run("CREATE TABLE words (watermark int, emit int, tumble int, connector text, metadata jsonb, within int)")
 db.gives("SELECT emit changes, tumble, metadata FROM words WHERE (connector = '')", [])

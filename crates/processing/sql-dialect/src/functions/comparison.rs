@@ -223,7 +223,7 @@ fn decimal_to_float(side: &Expr, side_type: &DataType) -> Option<Expr> {
 
 /// DataFusion rounds a text to the scale of the other side, so that 10.05 is not greater than
 /// '10.049'.
-fn exact_decimal(text: &str) -> Option<Expr> {
+pub(crate) fn exact_decimal(text: &str) -> Option<Expr> {
     let plain = without_exponent(text);
     let text = plain.as_deref().unwrap_or(text);
     let (whole, fraction) = text

@@ -2,6 +2,7 @@
 //! DataFusion chooses a decimal. Chains of products and quotients keep room for whole digits.
 
 use super::{operands, replace, text_of, type_of};
+use crate::functions::exact_decimal;
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, DataType};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue};
@@ -83,6 +84,18 @@ pub(super) fn among_reals(expr: &mut Expr, schema: &DFSchema) -> bool {
         && replace(values, |value| {
             Some(cast(to_float(value, schema)?, DataType::Float32))
         })
+}
+
+/// Gives the quoted literals among decimals all their digits. Comparisons have their own rule.
+pub(super) fn quoted(expr: &mut Expr, schema: &DFSchema) -> bool {
+    if !matches!(expr, Expr::ScalarFunction(_) | Expr::Case(_)) {
+        return false;
+    }
+    let values = operands(expr);
+    values
+        .iter()
+        .any(|value| type_of(value, schema).is_decimal())
+        && replace(values, |value| exact_decimal(text_of(value)?))
 }
 
 /// Casts the decimal columns of a union to floats where another input has floats.

@@ -100,6 +100,9 @@ struct Properties {
     grows_with_records: bool,
     /// Set if a topic is read below this node other than through `latest`.
     reads_records: bool,
+    /// Set in a stream if a row can depend on several records of a batch. A correlated subquery
+    /// has such rows until they are joined with their records again. The result must not have them.
+    mixes_records: bool,
     /// Sets of columns that are unique, the preferred one first.
     keys: Vec<Vec<usize>>,
     /// Event times that this node defines, as expressions over its output.
@@ -159,12 +162,8 @@ impl<'a> Compiler<'a> {
             operator,
             Operator::Aggregate(_) | Operator::TopN(_) | Operator::Over(_) | Operator::Session(_)
         );
-        if self.options.emit == Emit::Stream && properties.reads_records && keeps_records {
-            return Err(self.refuse(
-                "grouping, a window function or DISTINCT over a topic",
-                "use CREATE MATERIALIZED VIEW",
-            ));
-        }
+        properties.mixes_records |=
+            self.options.emit == Emit::Stream && properties.reads_records && keeps_records;
         properties.keys.truncate(KEYS_MAX);
         self.drafts.push(DraftNode {
             plan,

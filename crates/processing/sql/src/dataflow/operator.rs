@@ -183,8 +183,10 @@ impl Operator {
     /// Applies the changes of the inputs before the event, so that the last rows of a window arrive
     /// before it closes.
     pub(super) fn run(&self, inputs: &[&Delta], step: &mut Step<'_>) -> Result<()> {
-        for (index, input) in inputs.iter().enumerate() {
-            FailedRows::of(step, index).apply(input, step)?;
+        // The records of a stream are not stored, so their partners must arrive first.
+        let first = usize::from(matches!(self, Self::Join(join) if join.sides[0].codec.is_none()));
+        for index in (first..inputs.len()).chain(0..first) {
+            FailedRows::of(step, index).apply(inputs[index], step)?;
         }
         match (self, step.event) {
             (Self::Scan(scan), Event::Rows(input)) => scan.read(input, step)?,

@@ -106,6 +106,8 @@ pub(super) struct Node {
     /// Indexes of earlier nodes.
     pub(super) inputs: Vec<usize>,
     pub(super) schema: SchemaRef,
+    /// Set if a topic is read below this node other than through `latest`.
+    pub(super) reads_records: bool,
     pub(super) lifetime: Lifetime,
     /// For each input, the parts of the operator's expressions that depend only on records. Empty
     /// unless the operator computes with values that can change.
@@ -228,7 +230,18 @@ impl Program {
                 bytes_max,
                 is_stream,
             };
+            let savepoint = step.store.savepoint();
             node.operator.run(&inputs, &mut step)?;
+            // A stream keeps only its tables. Subqueries over its records start empty in each batch.
+            if is_stream
+                && node.reads_records
+                && node
+                    .inputs
+                    .iter()
+                    .all(|input| self.nodes[*input].reads_records)
+            {
+                step.store.roll_back(savepoint);
+            }
             if let Event::Watermark(reached_ms) = step.event {
                 *event = Event::Watermark(reached_ms);
             }

@@ -2,7 +2,7 @@
 
 use crate::Error;
 use datafusion::sql::sqlparser::tokenizer::Token;
-use millstream_sql_dialect::{PositionedToken, tokens, topic_name};
+use millstream_sql_dialect::{PositionedToken, refuse_foreign_definition, tokens, topic_name};
 
 /// A position in the tokens of a statement, without white space and comments.
 pub struct Words<'a> {
@@ -110,8 +110,11 @@ impl<'a> Words<'a> {
     /// # Errors
     /// It continues.
     pub fn end(&self) -> Result<(), Error> {
-        self.peek()
-            .map_or(Ok(()), |_| Err(self.expected("the end of the statement")))
+        if self.peek().is_none() {
+            return Ok(());
+        }
+        refuse_foreign_definition(self.text)?;
+        Err(self.expected("the end of the statement"))
     }
 
     /// Reads a name. One without quotes becomes lower case.

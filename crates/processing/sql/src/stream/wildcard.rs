@@ -91,17 +91,30 @@ fn narrow_select(select: &mut Select, context: &Context, is_merged: bool, is_str
     }
 }
 
-/// Adds `EXCEPT (_value)` to the wildcards over the tables for which `is_typed` holds.
+/// Adds `EXCEPT (_value)` to the wildcards over the tables for which `is_typed` holds. A window
+/// over such a table passes the column on, and counts as that table.
 pub(crate) fn leave_out_value(select: &mut Select, is_typed: impl Fn(&str) -> bool) {
+    let has_value = |factor: &TableFactor| matches!(factor, TableFactor::Table { name, .. } if last_name(name).is_some_and(|name| is_typed(&name)));
+    let mut typed = Vec::new();
+    for from in &mut select.from {
+        let joined = from.joins.iter_mut().map(|join| &mut join.relation);
+        for factor in joined.chain([&mut from.relation]) {
+            if let Some(rows) = window_rows(factor)
+                .filter(|rows| rows.distinct.is_none() && has_value(&rows.from[0].relation))
+            {
+                let value = Expr::Identifier(Ident::new(VALUE));
+                rows.projection.push(SelectItem::UnnamedExpr(value));
+            } else if !has_value(factor) {
+                continue;
+            }
+            typed.extend(alias_of(factor));
+        }
+    }
     let joins = || select.from.iter().flat_map(|from| &from.joins);
     let first = select.from.iter().flat_map(|from| {
         std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
     });
     let factors = Vec::from_iter(first);
-    let typed = Vec::from_iter(factors.iter().filter_map(|factor| match factor {
-        TableFactor::Table { name, .. } if is_typed(&last_name(name)?) => alias_of(factor),
-        _ => None,
-    }));
     let merges = joins().any(|join| using_columns(join).is_some());
     let aliases: Option<Vec<String>> = factors.iter().map(|factor| alias_of(factor)).collect();
     if let Some(aliases) = aliases.filter(|all| all.len() > 1 && !merges) {
@@ -233,26 +246,26 @@ fn relation(factor: &TableFactor, context: &Context) -> Option<Relation> {
     })
 }
 
-/// Returns the topic of a window, whose first argument the parser has made `(SELECT * FROM topic)`.
 fn windowed(factor: &TableFactor, context: &Context) -> Option<Relation> {
+    let mut topic = relation(&window_rows(&mut factor.clone())?.from[0].relation, context)?;
+    if matches!(factor, TableFactor::Table { alias: Some(_), .. }) {
+        topic.alias = alias_of(factor)?;
+    }
+    Some(topic)
+}
+
+/// Returns the first argument of a window if it is `(SELECT * FROM table)`, as the parser writes it.
+fn window_rows(factor: &mut TableFactor) -> Option<&mut Select> {
     if let TableFactor::Table {
-        args: Some(call),
-        alias,
-        ..
+        args: Some(call), ..
     } = factor
         && let FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Subquery(rows))) =
-            call.args.first()?
-        && let SetExpr::Select(select) = rows.body.as_ref()
-        && let ([SelectItem::Wildcard(options)], [from]) =
-            (&select.projection[..], &select.from[..])
-        && is_plain(options)
-        && from.joins.is_empty()
+            call.args.first_mut()?
+        && let SetExpr::Select(select) = rows.body.as_mut()
+        && matches!(&select.projection[..], [SelectItem::Wildcard(options)] if is_plain(options))
+        && matches!(&select.from[..], [from] if from.joins.is_empty())
     {
-        let mut topic = relation(&from.relation, context)?;
-        if let Some(alias) = alias {
-            topic.alias = normalized(&alias.name);
-        }
-        return Some(topic);
+        return Some(select);
     }
     None
 }

@@ -81,6 +81,7 @@ impl PlanCounts {
         self.joins > 0
             || (has_lateness && self.groupings > 0)
             || (self.tables > 0 && self.topics > 0)
+            || (self.subqueries > 0 && self.topics == 1)
             || self.only_merges()
     }
 

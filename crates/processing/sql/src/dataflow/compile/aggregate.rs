@@ -42,6 +42,7 @@ impl Compiler<'_> {
             is_append_only: grouping.is_final || (below.is_append_only && accumulators.is_empty()),
             grows_with_records: false,
             reads_records: below.reads_records,
+            mixes_records: below.mixes_records,
             keys: unique_keys(keys.len(), &windows),
             times: windows
                 .into_iter()

@@ -42,13 +42,19 @@ impl Compiler<'_> {
             is_append_only: false,
             is_unbounded: false,
         };
+        let below = inputs.map(|input| self.inherit(input));
+        if below.iter().all(|side| side.reads_records)
+            && let Some(subquery) = below.iter().rposition(|side| side.mixes_records)
+        {
+            let side = &mut join.sides[subquery];
+            side.codec = Some(Codec::of(&side.schema)?);
+        }
         let bounds = self.bounds(plan, inputs, &pair);
         self.check_join(&join)?;
         let mut times = Vec::new();
         for bound in bounds {
             times.extend(self.expire_by(bound, &mut join, inputs)?);
         }
-        let below = inputs.map(|input| self.inherit(input));
         join.is_unbounded =
             join.sides[0].expiry.is_never() && below.iter().all(|side| side.grows_with_records);
         join.is_append_only = below.iter().all(|side| side.is_append_only)
@@ -64,6 +70,8 @@ impl Compiler<'_> {
                 below[side].grows_with_records && (emits_pairs || unpaired[side] != Unpaired::Never)
             }),
             reads_records: below.iter().any(|side| side.reads_records),
+            mixes_records: (0..2)
+                .any(|side| below[side].mixes_records && join.sides[side].codec.is_none()),
             keys: self.join_keys(&join, inputs, [&left_keys, &right_keys]),
             times,
         };

@@ -34,6 +34,12 @@ const NO_WINDOW: &str = "the option retention needs a window that closes among t
 
 impl Compiler<'_> {
     pub(super) fn finish(mut self, root: usize) -> Result<Program> {
+        if self.drafts[root].properties.mixes_records {
+            return Err(self.refuse(
+                "grouping, a window function or DISTINCT over a topic",
+                "use CREATE MATERIALIZED VIEW",
+            ));
+        }
         let root = self.follow_writers(root)?;
         let retention = self.retention(root)?;
         let mut properties = self.inherit(root);
@@ -55,6 +61,7 @@ impl Compiler<'_> {
             schema: nullable(draft.plan.schema()),
             operator: draft.operator,
             inputs: draft.inputs,
+            reads_records: draft.properties.reads_records,
             lifetime,
             record_checks,
         };
@@ -70,6 +77,7 @@ impl Compiler<'_> {
             nodes.push(Node {
                 operator,
                 inputs: vec![input],
+                reads_records: properties.reads_records,
                 schema: schema.clone(),
                 lifetime,
                 record_checks: Vec::new(),

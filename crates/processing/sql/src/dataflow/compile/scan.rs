@@ -83,6 +83,7 @@ impl Compiler<'_> {
             is_append_only: grows_with_records,
             grows_with_records,
             reads_records: grows_with_records,
+            mixes_records: false,
             keys,
             times: self.input_times(source, &scan.projected_schema)?,
         };

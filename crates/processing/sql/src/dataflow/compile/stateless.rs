@@ -98,6 +98,7 @@ impl Compiler<'_> {
             is_append_only: parts().all(|part| part.is_append_only),
             grows_with_records: parts().any(|part| part.grows_with_records),
             reads_records: parts().any(|part| part.reads_records),
+            mixes_records: parts().any(|part| part.mixes_records),
             ..Properties::default()
         };
         if self.options.emit == Emit::Stream
