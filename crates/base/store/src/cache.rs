@@ -146,15 +146,6 @@ impl Cache {
         self.remove(gone).await;
     }
 
-    /// Removes the chunks of deleted objects.
-    pub async fn forget(&self, objects: &[Uuid]) {
-        let gone = self
-            .files
-            .lock()
-            .remove_where(|key| objects.contains(&key.object));
-        self.remove(gone).await;
-    }
-
     /// Removes the chunks of all objects that were not read since the last call. Another node may
     /// have deleted them to erase their rows.
     pub async fn forget_idle(&self) {
@@ -235,8 +226,6 @@ mod tests {
         assert_eq!(second.get(key(0), chunk(b"abcd")).await, None);
         assert_eq!(second.get(key(2), chunk(b"abcd")).await.unwrap(), "abcd");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2);
-        second.forget(&[Uuid::from_u128(7)]).await;
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     #[tokio::test]

@@ -312,8 +312,9 @@ async fn aborted_in(
         covered.await.map_err(failed)?;
     }
     aborted.extend(cold.aborted(partition.id, offsets).await.map_err(failed)?);
-    aborted.sort_by_key(|txn| txn.last_offset);
-    aborted.dedup_by_key(|txn| txn.last_offset);
+    // Transactions whose markers are lost all end at the first lost offset.
+    aborted.sort_by_key(|txn| (txn.last_offset, txn.producer));
+    aborted.dedup_by_key(|txn| (txn.last_offset, txn.producer));
     Ok(aborted)
 }
 

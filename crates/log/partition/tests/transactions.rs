@@ -456,15 +456,20 @@ async fn a_cold_read_finds_an_abort_while_its_marker_leaves_the_disk() {
     node.end(7, 1, Outcome::Abort).await;
     let log = node.t0();
     log.roll().await.unwrap();
-    let aborted = log.log().aborted(Offset(0), Offset(2)).await.unwrap();
+    let mut aborted = log.log().aborted(Offset(0), Offset(2)).await.unwrap();
+    // Transactions with lost markers share their last offset.
+    aborted.push(AbortedTxn {
+        producer: ProducerId(8),
+        ..aborted[0]
+    });
     store.log.get_or_init(|| (log.clone(), aborted));
     log.delete_local_before(Offset(1)).await.unwrap();
-    for local_start in [1, 2] {
+    for (local_start, aborts) in [(1, 1), (2, 2)] {
         assert_eq!(log.bounds().local_start, Offset(local_start));
         let request = ReadRequest {
             isolation: Isolation::ReadCommitted,
             ..ReadRequest::new(Offset(0), 1_000)
         };
-        assert_eq!(log.read(request).await.unwrap().aborted.len(), 1);
+        assert_eq!(log.read(request).await.unwrap().aborted.len(), aborts);
     }
 }

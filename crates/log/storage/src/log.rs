@@ -170,13 +170,6 @@ pub struct ClosedSegment {
     pub max_timestamp: TimestampMs,
     /// Path of the `.log` file.
     pub log: PathBuf,
-    /// Path of the `.index` file.
-    pub index: PathBuf,
-    /// Path of the `.timeindex` file.
-    pub time_index: PathBuf,
-    /// Path of the `.txnindex` file. It exists only if a marker in the segment aborted a
-    /// transaction.
-    pub txn_index: PathBuf,
     /// Path of the producer snapshot at `next`, which may not exist.
     pub producer_snapshot: PathBuf,
 }
@@ -330,16 +323,12 @@ impl Log {
         let mut closed = Vec::new();
         for pair in segments.windows(2) {
             let [segment, after] = pair else { continue };
-            let [index, time_index] = segment.index_paths();
             closed.push(ClosedSegment {
                 base: segment.base,
                 next: after.base,
                 size: segment.size(),
                 max_timestamp: TimestampMs(segment.largest().await?.timestamp),
                 log: segment.path().to_owned(),
-                index: index.to_owned(),
-                time_index: time_index.to_owned(),
-                txn_index: names::file(&self.0.folder, segment.base, Suffix::TxnIndex),
                 producer_snapshot: names::file(&self.0.folder, after.base, Suffix::Snapshot),
             });
         }

@@ -187,10 +187,6 @@ impl Segment {
         &self.path
     }
 
-    pub fn index_paths(&self) -> [&Path; 2] {
-        [self.offsets.path(), self.times.path()]
-    }
-
     pub const fn log(&self) -> &Arc<dyn DiskFile> {
         &self.log
     }

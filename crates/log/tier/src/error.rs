@@ -191,8 +191,10 @@ impl Error {
 fn way_out(topic: &str, cause: &Error) -> String {
     let command = format!("run `millstream tier offload {topic} --accept-loss`");
     match cause {
-        Error::Store(StoreError::Missing { .. }) => format!("; to go on without it, {command}"),
-        Error::Corrupt { .. } => format!("; to go on without it, delete it and {command}"),
+        Error::Store(StoreError::Missing { .. }) => {
+            format!("; to give up all these records, {command}")
+        }
+        Error::Corrupt { .. } => format!("; to give up all these records, delete it and {command}"),
         _ => String::new(),
     }
 }

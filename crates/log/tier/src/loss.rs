@@ -3,7 +3,7 @@
 //! the holes, and every walk skips them.
 
 use crate::StoreError;
-use crate::entry::Entry;
+use crate::entry::{Entry, overlap};
 use crate::error::Error;
 use crate::layout::{self, Kind};
 use crate::manifest::Manifest;
@@ -15,7 +15,7 @@ use crate::transactions::{OpenTransaction, TransactionChanges};
 use crate::turn::Turn;
 use crate::walk::ALL;
 use millstream_storage::AbortedTxn;
-use millstream_types::Offset;
+use millstream_types::{ErrorKind, Offset};
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -67,12 +67,19 @@ impl Tier {
         while let Some(lost) = next.lacks(&remote) {
             if next.end().is_some_and(|end| end <= lost.start) {
                 next.vacant_to = lost.end;
+                if !next.open.is_empty() {
+                    next.holes.push(Hole {
+                        offsets: lost.clone(),
+                        undecided: next.open.clone(),
+                    });
+                }
             } else {
                 next.log_start = lost.end;
             }
             accepted.push(lost);
         }
         accepted.extend(Box::pin(turn.give_up_absent(&mut next, &remote)).await?);
+        next.holes.sort_by_key(|hole| hole.offsets.start);
         let manifest = match next == *found {
             true => found,
             false => turn.commit_as_leader(next).await?,
@@ -90,6 +97,7 @@ impl Tier {
             checked => drop(checked?),
         }
         turn.partition.succeeded(Work::Upload);
+        turn.partition.succeeded(Work::Delete);
         accepted
             .iter()
             .for_each(|lost| turn.partition.was_read(lost));
@@ -162,7 +170,28 @@ impl Turn<'_> {
             }
         }
         let mut open = changes.apply(&[]);
-        open.retain(|open| open.first >= from);
+        // An earlier hole can hide the marker between two transactions of a producer.
+        let has_hole = root
+            .holes
+            .iter()
+            .any(|hole| overlap(&hole.offsets, &(from..lost.base)));
+        open.retain(|open| has_hole || open.first >= from);
+        if lost.is_page() || open.is_empty() {
+            return Ok(open);
+        }
+        // A segment that has lost only its `.log` still lists its aborts.
+        let meta = match self.shared.meta(&self.partition, lost).await {
+            Err(error) if error.kind() == ErrorKind::Corrupt => return Ok(open),
+            meta => meta?,
+        };
+        open.retain_mut(|open| {
+            let aborted = meta
+                .aborted
+                .iter()
+                .find(|txn| txn.producer == open.producer);
+            open.first = aborted.map_or(lost.base, |txn| txn.first_offset);
+            open.first < lost.base
+        });
         Ok(open)
     }
 

@@ -63,6 +63,7 @@ pub struct Manifest {
     /// of them have no records.
     pub entries: Vec<Entry>,
     pub live: Live,
+    /// Holes by offset.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holes: Vec<Hole>,
     /// No orphan has a name up to this offset.

@@ -11,10 +11,7 @@ fn local(base: i64, next: i64) -> ClosedSegment {
         size: 100,
         max_timestamp: TimestampMs(next),
         log: PathBuf::new(),
-        index: PathBuf::new(),
-        time_index: PathBuf::new(),
         producer_snapshot: PathBuf::new(),
-        txn_index: PathBuf::new(),
     }
 }
 

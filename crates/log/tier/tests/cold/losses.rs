@@ -89,37 +89,61 @@ async fn a_lost_segment_that_is_still_local_is_uploaded_again() {
     }
 }
 
-#[tokio::test]
-async fn records_stay_aborted_if_their_marker_is_lost() {
-    let mut harness = Harness::paged(&[]).await;
-    let log = harness.source.log.clone();
-    harness.append(19, 0).await;
-    let mut batch = BatchBuilder::new(Codec::None)
-        .producer(ProducerId(4), ProducerEpoch(0), 0)
-        .transactional();
-    for _ in 0..3 {
-        batch.push(TimestampMs(0), None, Some(b"aborted"), []);
+/// Fills the store. The producers 4 and 5 have open transactions at offset 60, where the first
+/// manifest ends. The next segment aborts that of producer 4.
+async fn fill_with_transactions(harness: &Harness) {
+    let log = &harness.source.log;
+    harness.append(16, 0).await;
+    for producer in [4, 5] {
+        let mut batch = BatchBuilder::new(Codec::None)
+            .producer(ProducerId(producer), ProducerEpoch(0), 0)
+            .transactional();
+        for _ in 0..3 {
+            batch.push(TimestampMs(0), None, Some(b"open"), []);
+        }
+        let batch = batch.build(Offset(0), LeaderEpoch(0)).unwrap();
+        log.append(&[batch], LeaderEpoch(0)).await.unwrap();
     }
-    let batch = batch.build(Offset(0), LeaderEpoch(0)).unwrap();
-    log.append(&[batch], LeaderEpoch(0)).await.unwrap();
-    log.roll().await.unwrap();
+    harness.segments(2, 1).await;
+    harness.offload().await;
     harness.append(1, 0).await;
     let aborted = AbortedTxn {
         producer: ProducerId(4),
-        first_offset: Offset(57),
+        first_offset: Offset(48),
         last_offset: Offset(62),
-        last_stable: Offset(63),
+        last_stable: Offset(51),
     };
     log.add_aborted(&[aborted]).await.unwrap();
-    fill(&harness).await;
-    lose(&mut harness, "meta").await;
-    harness.tier.accept_loss(&harness.source).await.unwrap();
-    let found = harness.tier.aborted(id(), Offset(0)..Offset(60)).await;
-    let [found] = found.unwrap().try_into().unwrap();
-    assert_eq!(
-        (found.producer, found.first_offset),
-        (ProducerId(4), Offset(57))
-    );
-    let later = harness.tier.aborted(id(), Offset(60)..Offset(99)).await;
-    assert_eq!(later.unwrap(), []);
+    fill(harness).await;
+}
+
+#[tokio::test]
+async fn records_stay_aborted_if_their_marker_is_lost() {
+    let both = [(ProducerId(4), Offset(48)), (ProducerId(5), Offset(51))];
+    for (lost, count) in [("log", 1), ("meta", 2), ("page", 2), ("manifest", 2)] {
+        let mut harness = Harness::paged(&[]).await;
+        fill_with_transactions(&harness).await;
+        if lost == "manifest" {
+            for newer in &harness.objects("/manifest/").await[1..] {
+                harness.store.delete(newer).await.unwrap();
+            }
+            harness.tier = harness.new_tier("restarted");
+        } else {
+            lose(&mut harness, lost).await;
+        }
+        let Harness { tier, source, .. } = &harness;
+        // The second loss lies right before the first one.
+        for start in [Offset(60), Offset(57)] {
+            let accepted = tier.accept_loss(source).await.unwrap();
+            assert_eq!(accepted[0].start, start, "{lost}");
+            let found = tier.aborted(id(), Offset(0)..start).await.unwrap();
+            let found = Vec::from_iter(found.iter().map(|txn| (txn.producer, txn.first_offset)));
+            assert_eq!(found, both[..count], "{lost}");
+            let later = tier.aborted(id(), start..Offset(199)).await;
+            assert_eq!(later.unwrap(), [], "{lost}");
+            for object in harness.objects("060-57-").await {
+                harness.store.delete(&object).await.unwrap();
+            }
+        }
+    }
 }
