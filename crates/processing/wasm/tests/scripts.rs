@@ -6,7 +6,7 @@ mod json;
 use crate::guests::{RecordedLogs, engine, instance_with, records, texts};
 use async_trait::async_trait;
 use millstream_record::Columns;
-use millstream_wasm::{Call, Http, HttpRequest, HttpResponse, Instance, Limits};
+use millstream_wasm::{Call, Http, HttpRequest, HttpResponse, Instance, Limits, State};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -40,7 +40,17 @@ impl Http for Echo {
 
 /// Returns for each record its values one after the other, or `failed: MESSAGE`.
 async fn results(instance: &mut Instance, input: &Columns) -> Vec<String> {
+    let keys = Vec::from_iter((0..input.len()).map(usize::to_le_bytes));
+    let states = keys.iter().map(|key| State {
+        key,
+        value: None,
+        timer: None,
+        expiry: None,
+    });
     let call = Call {
+        times: &vec![0; keys.len()],
+        state_indexes: &Vec::from_iter((0..).take(keys.len())),
+        states: &Vec::from_iter(states),
         http: Some(Arc::new(Echo)),
         ..Call::default()
     };
@@ -67,6 +77,7 @@ async fn records_that_share_a_promise_keep_their_digits_errors_and_timeouts() {
         let token;
         export async function process(record, out) {
           const value = record.json();
+          if (value.unawaited) return void token.then(() => out.json(value));
           await (token ??= fetch('http://localhost/'));
           if (value === 'reject') return void Promise.reject('rejected');
           if (value === 'throw') return queueMicrotask(() => { throw 'thrown'; });
@@ -81,6 +92,7 @@ async fn records_that_share_a_promise_keep_their_digits_errors_and_timeouts() {
         "\"throw\"",
         "\"late\"",
         "7.5",
+        r#"{"unawaited":1.50}"#,
     ];
     let expected = [
         "8.50",
@@ -89,13 +101,14 @@ async fn records_that_share_a_promise_keep_their_digits_errors_and_timeouts() {
         "failed: thrown",
         "\"late\"",
         "8.5",
+        r#"{"unawaited":1.50}"#,
     ];
     assert_eq!(run(script, &input).await, expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stack_has_the_lines_and_names_of_typescript() {
-    let script = "enum Kind { Paid }
+    let script = "enum Kind { Paid } declare namespace A {} 'namespace B {}';
         interface Order {
           kind: Kind;
         }
@@ -119,10 +132,14 @@ async fn errors_for_which_quickjs_has_no_line_get_one() {
         "import { absent } from 'millstream';",
         "import 'host';",
         "import './start.js';",
+        "namespace A.B { throw 1 }\n//# sourceURL=script.ts",
     ] {
         let mut instance = start(&format!("export function process() {{}}\n{line}\n")).await;
         let error = instance.prepare().await.unwrap_err().to_string();
-        assert!(error.contains("(script.js:2)"), "{line}: {error}");
+        let file = line
+            .split_once("URL=")
+            .map_or("script.js", |(_, file)| file);
+        assert!(error.contains(&format!("({file}:2)")), "{line}: {error}");
     }
 }
 
@@ -135,12 +152,53 @@ async fn recursion_ends_with_an_error_after_a_thousand_calls() {
     assert_eq!(found[1], "1000");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn mistakes_that_would_lose_data_fail_their_record() {
+    let script = "export const process = (record, out) => eval(record.text());";
+    let mut instance = start(script).await;
+    for (code, message) in [
+        (
+            "record.value = record.value.slice(1)",
+            "'value' is read-only",
+        ),
+        ("record.headers = []", "'headers' is read-only"),
+        ("record.state.count = 1", "'count' is read-only"),
+        ("out.value = 'a'", "'value' is read-only"),
+        ("record.state.set('count', 1)", "without a name"),
+        ("record.state.get(0)", "without a name"),
+        ("record.state.delete('count')", "without a name"),
+        ("out.json({ a: new Set([1]) })", "Set in \"a\" has no JSON"),
+        ("out.row({ json: [new Map()] })", "has no JSON"),
+        ("out.json({ a: record.value })", "has no JSON"),
+        ("out.json(new Map().values())", "has no JSON"),
+        ("out.row({ headers: { a: 'b' } })", "expected a pair"),
+        ("throw new Error('a', { cause: 'b' })", "(cause: b)"),
+        ("Promise.any([Promise.reject(1)])", "(cause: [1])"),
+    ] {
+        let found = results(&mut instance, &records(&[code])).await;
+        assert!(found[0].contains(message), "{code}: {found:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_loop_keeps_no_copies_of_value_and_state() {
+    let script = "export function process(record, out) {
+          record.state.set(record.json());
+          let sum = 0;
+          while (sum < 2000) sum += record.json()[0] + record.state.get()[0];
+          out.json(sum);
+        }";
+    let value = format!(r#"[1,"{}"]"#, "a".repeat(100_000));
+    assert_eq!(run(script, &[&value]).await, ["2000"]);
+}
+
 /// Each record has new names, and the first of a batch leaves a cycle that refers to the batch.
 #[tokio::test(flavor = "multi_thread")]
 async fn names_and_batches_are_freed() {
     let script = "export function process(record, out) {
           out.json(record.json());
-          if (record.index === 0) record.cycle = record;
+          const list = [record];
+          if (record.index === 0) list.push(list);
         }";
     let mut instance = start(script).await;
     for batch in 0..100 {

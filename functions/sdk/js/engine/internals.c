@@ -56,7 +56,7 @@ int ms_class(JSContext *ctx, JSValueConst value) {
         return has_usual_prototype && object->fast_array && shape->prop_count == 1 ? MS_DENSE_ARRAY : MS_OTHER;
     case JS_CLASS_UINT8_ARRAY:
         return MS_BYTES;
-    case JS_CLASS_MAP: case JS_CLASS_SET: case JS_CLASS_ARRAY_BUFFER:
+    case JS_CLASS_MAP: case JS_CLASS_SET: case JS_CLASS_ARRAY_BUFFER: case JS_CLASS_ITERATOR_CONCAT ... JS_CLASS_GENERATOR:
         return MS_COLLECTION;
     case JS_CLASS_STRING: case JS_CLASS_NUMBER: case JS_CLASS_BOOLEAN: case JS_CLASS_BIG_INT:
         return MS_BOXED;

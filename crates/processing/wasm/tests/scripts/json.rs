@@ -173,7 +173,7 @@ async fn values_that_no_text_yields_are_written_like_json_stringify() {
     let values = [
         "[undefined, , () => {}, Symbol(), { a: undefined, b: 1, c() {}, [Symbol()]: 1 }]",
         "[Object(1), Object('a'), Object(false), Object(Symbol()), JSON.rawJSON('1.0')]",
-        "[new Date(0), /a/, new Error('a'), new Map([[1, 2]]), Uint8Array.of(1)]",
+        "[new Date(0), /a/, new Error('a'), Int32Array.of(1)]",
         "[new Proxy([1], {}), new Proxy({ a: 1 }, {}), Object.assign([1], { a: 2 }), new Array(2)]",
         "[new (class { #a; b = 1; get c() {} })(), Object.create({ a: 1 }), Object.create(null)]",
         "Object.defineProperty({ a: 1, b: 2 }, 'a', { enumerable: false })",

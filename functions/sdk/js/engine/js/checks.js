@@ -29,7 +29,8 @@ export function rowHasJson(row, fields) {
   return "json" in row;
 }
 
-export function headers([...pairs]) {
+export function headers(given) {
+  const pairs = given?.[Symbol.iterator] ? [...given] : [given];
   for (const pair of pairs) {
     if (!isArray(pair) || pair.length !== 2 || typeof pair[0] !== "string") {
       throw refusals.header(pair);

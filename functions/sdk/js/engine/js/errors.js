@@ -10,7 +10,9 @@ export function messageOf(error) {
   const frames = framesOf(withLine(error));
   const stack = frames.map(({ name, place }) => (name === undefined ? "" : `\n    at ${name} (${place})`));
   const kind = error instanceof SyntaxError && stack[0] === "" ? "syntax error: " : "";
-  return `${kind}${error.message}${hint(error)}${placeOf(error, frames)}${stack.join("")}`;
+  const cause = error.cause ?? (error instanceof AggregateError ? error.errors : undefined);
+  const reason = cause === undefined ? "" : ` (cause: ${shown(cause)})`;
+  return `${kind}${error.message || error.name}${hint(error)}${placeOf(error, frames)}${reason}${stack.join("")}`;
 }
 
 export function unknownImport(name, known) {

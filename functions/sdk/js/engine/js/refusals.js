@@ -20,6 +20,10 @@ export function json(value, caller) {
   return new TypeError(`${caller} got ${found}, which has no JSON form; expected plain data`);
 }
 
+export function collection(value, key) {
+  return new TypeError(`the ${value[Symbol.toStringTag]}${within(key)} has no JSON form; convert it with Array.from(..) or Object.fromEntries(..), and bytes with TextDecoder or toBase64()`);
+}
+
 export function returned(value) {
   const kind = typeof value.next === "function" ? "a generator, which nothing runs" : `a value (${short(value)}), which goes nowhere`;
   return new TypeError(`process returned ${kind}: say what becomes of the record by out.json(..), out.value(..), out.row(..) or out.keep()`);

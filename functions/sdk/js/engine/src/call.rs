@@ -204,7 +204,9 @@ impl Waiting {
                 nothing => Ok(nothing),
             });
         }
-        self.promise.is_none() && !self.task.is_held()
+        // A callback with this record's `out` may wait for the request of another, as in a cache.
+        let may_continue = Rc::strong_count(&self.task) > 1 && REQUESTS.with_borrow(Vec::len) > 0;
+        self.promise.is_none() && !self.task.is_held() && !may_continue
     }
 
     fn give_up(&mut self) {

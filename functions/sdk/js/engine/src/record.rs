@@ -1,11 +1,10 @@
 //! The script's `record`. It stays readable after its task.
 
-use crate::json::{self, Digits, Source};
+use crate::json::{self, Source};
 use crate::quickjs::{Arguments, Error, Native, NativeClass, Result, Value};
-use crate::state;
 use crate::task::Task;
+use crate::{host, state};
 use millstream::Record;
-use std::cell::RefCell;
 use std::rc::Rc;
 
 thread_local! {
@@ -81,7 +80,7 @@ fn read<T: Into<Value>>(call: &Arguments, part: fn(Record) -> Result<T>) -> Resu
 /// Replaces a getter by its result, so that a loop over the bytes copies them only once.
 fn remember(call: &Arguments, name: &str, bytes: Option<&[u8]>) -> Result<Value> {
     let value = Value::from(bytes);
-    call.this.define_hidden(name, value.clone())?;
+    call.this.define_constant(name, value.clone())?;
     Ok(value)
 }
 
@@ -91,13 +90,15 @@ fn parse(call: &Arguments) -> Result<Value> {
         .record()
         .value()
         .ok_or_else(|| "the record has no value".to_owned())?;
-    let read = |digits: &RefCell<Digits>| {
-        json::read(text, Source::Value, "the value", &mut digits.borrow_mut())
-    };
     if task.is_complete() {
-        Task::with_digits(read)
+        host::parse(text, "the value")
     } else {
-        read(&task.digits)
+        json::read(
+            text,
+            Source::Value,
+            "the value",
+            &mut task.digits.borrow_mut(),
+        )
     }
 }
 

@@ -19,7 +19,9 @@ const METHODS: &[(&str, Native)] = &[
     }),
     ("get", get),
     ("set", set),
-    ("delete", |call| with(call, |state| state.delete())),
+    ("delete", |call| {
+        with(at_most(call, 0)?, |state| state.delete())
+    }),
     ("setTimer", |call| set_timer(call, timestamp(&call[0])?)),
     ("setTimerIn", |call| set_timer(call, after(call)?)),
     ("clearTimer", |call| with(call, |state| state.clear_timer())),
@@ -38,6 +40,16 @@ fn task(call: &Arguments) -> Result<Rc<Task>> {
     CLASS.with(|class| class.content(call.this))
 }
 
+/// Refuses further arguments. `state.set("count", 1)` would store the name and lose the number.
+fn at_most<'a>(call: &'a Arguments, count: usize) -> Result<&'a Arguments<'a>> {
+    const SURPLUS: &str = "a state is one value without a name; write state.get() ?? fallback, state.set({ name: value }) or state.delete()";
+    if call[count].is_undefined() {
+        Ok(call)
+    } else {
+        Err(Error::Type(SURPLUS.into()))
+    }
+}
+
 fn open(task: &Task) -> Result<State<'_>> {
     task.check_open("this state")?;
     Ok(task.record().state()?)
@@ -48,7 +60,7 @@ fn with<T: Into<Value>>(call: &Arguments, method: impl FnOnce(State) -> T) -> Re
 }
 
 fn get(call: &Arguments) -> Result<Value> {
-    let task = task(call)?;
+    let task = task(at_most(call, 0)?)?;
     match open(&task)?.bytes() {
         Some(text) => json::read(
             &text,
@@ -61,7 +73,7 @@ fn get(call: &Arguments) -> Result<Value> {
 }
 
 fn set(call: &Arguments) -> Result<Value> {
-    let task = task(call)?;
+    let task = task(at_most(call, 1)?)?;
     let text = json::write(&call[0], Target::State, &task.digits)?;
     open(&task)?.set_bytes(text.as_deref())?;
     Ok(Value::UNDEFINED)

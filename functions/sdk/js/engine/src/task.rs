@@ -9,7 +9,7 @@ use crate::units::message_of;
 use millstream::{Batch, Record, Undo};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 self_cell::self_cell! {
     /// A copy of a batch, which lives as long as the script keeps one of its records.
@@ -28,7 +28,7 @@ pub struct Shared {
 
 thread_local! {
     static RUNNING: RefCell<Option<Rc<Task>>> = const { RefCell::new(None) };
-    static WAITING: RefCell<BTreeMap<Owner, Rc<Task>>> = const { RefCell::new(BTreeMap::new()) };
+    static WAITING: RefCell<BTreeMap<Owner, Weak<Task>>> = const { RefCell::new(BTreeMap::new()) };
     static NEXT_ID: Cell<u32> = const { Cell::new(1) };
     /// The emptied lists of the last task, for the next one.
     static SPARE_DIGITS: RefCell<Digits> = RefCell::default();
@@ -68,7 +68,10 @@ impl Task {
     /// Runs code and then all jobs. A job's requests, timeouts, numbers and errors belong to the
     /// task that has registered it, or to this one if that is complete.
     pub fn resume<T>(self: &Rc<Self>, code: impl FnOnce() -> Result<T>) -> Option<T> {
-        let find = |id| WAITING.with_borrow(|waiting| waiting.get(&id).unwrap_or(self).clone());
+        let find = |id| {
+            let owner = WAITING.with_borrow(|waiting| waiting.get(&id)?.upgrade());
+            owner.unwrap_or_else(|| self.clone())
+        };
         let result = self.run(code);
         while let Some(id) = quickjs::next_job() {
             find(id).run(quickjs::run_job);
@@ -81,7 +84,7 @@ impl Task {
 
     /// Lets the task's jobs find it while other tasks run.
     pub fn suspend(self: &Rc<Self>) {
-        WAITING.with_borrow_mut(|waiting| waiting.insert(self.id, self.clone()));
+        WAITING.with_borrow_mut(|waiting| waiting.insert(self.id, Rc::downgrade(self)));
     }
 
     /// Lets `use_digits` see the numbers of the running task.
@@ -107,7 +110,8 @@ impl Task {
     /// Refuses the use of an object, which `subject` names, after its record.
     pub fn check_open(&self, subject: &str) -> Result<()> {
         if self.is_complete() {
-            return Err(format!("{subject} belongs to a record that is complete; use that of the current record, and await what uses it").into());
+            let offset = self.record().offset();
+            return Err(format!("{subject} belongs to a record that is complete (offset {offset}); use that of the current record, and await what uses it").into());
         }
         Ok(())
     }

@@ -6,7 +6,7 @@
 //! once a record has read an odd number. The usual ones count too, or `0.1` beside `0.10` would
 //! become `0.10`.
 
-use super::{is_safe_integer, with_usual_text};
+use super::{Source, is_safe_integer, with_usual_text};
 use crate::quickjs::{Atom, Value};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -54,6 +54,8 @@ pub struct Digits {
     /// The parsed objects and arrays. They stay alive, so that their identities are not reused.
     containers: Vec<(Value, Option<Origin>)>,
     odd_count: usize,
+    /// The kinds of texts that were read.
+    sources: Vec<Source>,
     /// Number of notes that `values` covers.
     indexed: usize,
     /// The notes with each value, by its bits.
@@ -115,6 +117,7 @@ pub type Doubts = BTreeMap<u64, Option<String>>;
 
 impl Digits {
     pub fn clear(&mut self) {
+        self.sources.clear();
         if self.has_odd() {
             self.indexed = 0;
             self.values.clear();
@@ -168,7 +171,14 @@ impl Digits {
         });
     }
 
-    pub(super) fn end_text(&mut self, mark: Mark, text: &[u8]) {
+    pub(super) fn end_text(&mut self, mark: Mark, text: &[u8], source: Source) {
+        if !self.sources.contains(&source) {
+            self.sources.push(source);
+        } else if source != Source::Other && self.odd_count == mark.odd_count {
+            // These numbers have notes already, or the script has calculated them. A loop around
+            // `state.get()` must not keep each copy alive.
+            return self.discard(mark);
+        }
         if self.odd_count > mark.odd_count {
             let mut hasher = DefaultHasher::new();
             hasher.write(text);

@@ -13,7 +13,7 @@ thread_local! {
 }
 
 /// The kind of a text. Each has its own tree of shapes.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub enum Source {
     Value,
     State,
@@ -46,7 +46,7 @@ pub fn read(text: &[u8], source: Source, subject: &str, digits: &mut Digits) -> 
             buffers.outer.clear();
             return Err(error);
         }
-        digits.end_text(mark, text);
+        digits.end_text(mark, text, source);
         Ok(buffers.values.pop().into())
     })
 }

@@ -21,7 +21,7 @@ thread_local! {
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Target {
-    /// Like `JSON.stringify`, but a bigint is a number, and NaN an error.
+    /// Like `JSON.stringify`, but a bigint is a number, and NaN or a `Map` an error.
     Output,
     /// Refuses all that would not be read back as it is.
     State,
@@ -100,6 +100,9 @@ impl Writer<'_> {
             Kind::Object(Class::Boxed) => {
                 let primitive = check("unboxed", std::slice::from_ref(value))?;
                 return self.converted(&primitive, primitive.kind(), place);
+            }
+            Kind::Object(Class::Bytes | Class::Collection) => {
+                return Err(refusal("collection", &[value.clone(), key_of(place)]));
             }
             Kind::Object(class) => self.container(value, class, place)?,
         }

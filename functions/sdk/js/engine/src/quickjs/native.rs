@@ -65,7 +65,7 @@ impl Value {
 }
 
 /// A class whose objects each hold an `Rc<T>`. The collector does not see the values in a `T`, so
-/// a cycle through them is never freed.
+/// a cycle through them is never freed. The objects refuse assignments.
 pub struct NativeClass<T> {
     id: JSClassID,
     name: &'static str,
@@ -77,12 +77,17 @@ pub struct NativeClass<T> {
 impl<T> NativeClass<T> {
     pub fn new(name: &'static str, methods: &[(&str, Native)]) -> Self {
         let class_name = c_string(name);
+        let hooks = JSClassExoticMethods {
+            set_property: Some(refuse_assignment),
+            // SAFETY: all members are optional functions.
+            ..unsafe { std::mem::zeroed() }
+        };
         let definition = JSClassDef {
             class_name: class_name.as_ptr(),
             finalizer: Some(Self::finalize),
             gc_mark: None,
             call: None,
-            exotic: std::ptr::null_mut(),
+            exotic: Box::leak(hooks.into()),
         };
         unsafe {
             let id = JS_NewClassID(runtime(), &mut 0);
@@ -125,6 +130,22 @@ impl<T> NativeClass<T> {
             drop(unsafe { Rc::from_raw(content) });
         }
     }
+}
+
+/// An assignment such as `record.state.count = 1` would be lost without an error.
+unsafe extern "C" fn refuse_assignment(
+    context: *mut JSContext,
+    _: JSValue,
+    name: JSAtom,
+    _: JSValue,
+    _: JSValue,
+    _: c_int,
+) -> c_int {
+    let name = Atom(unsafe { JS_DupAtom(context, name) });
+    let advice =
+        "write a changed record with out.json(..) or out.row(..), and a state with state.set(..)";
+    Error::Type(format!("'{name}' is read-only; {advice}")).throw();
+    -1
 }
 
 unsafe extern "C" fn enter(

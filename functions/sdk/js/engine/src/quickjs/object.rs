@@ -34,7 +34,7 @@ pub enum Class {
     DenseArray,
     /// A `Uint8Array`.
     Bytes,
-    /// A `Map`, `Set` or `ArrayBuffer`.
+    /// A `Map`, `Set`, `ArrayBuffer` or iterator.
     Collection,
     /// A primitive in an object.
     Boxed,
@@ -179,6 +179,11 @@ impl Value {
             value,
             JS_PROP_CONFIGURABLE | JS_PROP_WRITABLE,
         )
+    }
+
+    /// Adds a member that is neither enumerable nor writable.
+    pub fn define_constant(&self, name: &str, value: Self) -> Result<()> {
+        self.define_with(&Atom::new(name), value, 0)
     }
 
     pub fn call(&self, arguments: &[Self]) -> Result<Self> {
