@@ -28,7 +28,7 @@ def copy(name, source, target):
 
 
 def count_minutes(name, topic, options):
-    create(f"CREATE MATERIALIZED VIEW {name} WITH (lateness = '0 seconds', emit = 'final', {options}) AS "
+    create(f"CREATE OR REPLACE MATERIALIZED VIEW {name} WITH (lateness = '0 seconds', emit = 'final', {options}) AS "
            f"SELECT date_bin(INTERVAL '1 minute', to_timestamp_millis({MINUTE} * 60000)) AS start, count(*) AS n FROM {topic} GROUP BY 1")
 
 
@@ -48,6 +48,11 @@ def wait(name=""):
 def held(path):
     status = node.request(path)[0]["status"].get("held")
     return status and f"{status['writer']} {status['reason']}"
+
+
+def has_read_all(view, records):
+    status = node.request(f"streams/{view}")[0]
+    return status["records_in"] >= records and status["lag"] == 0
 
 
 def until_held(path, expected):
@@ -120,6 +125,44 @@ def headers():
         node.request(f"topics/{topic}/records", {"records": [{"value": {"minute": minute}, "partition": 0}]})
         wait()
     assert counts("behind") == [1, 1, 1, 3], counts("behind")
+
+
+def replacement():
+    topics("raw", 2)
+    topics("parsed")
+    copy("parse", "raw", "parsed")
+    count_minutes("minutes", "parsed", "idle_timeout = '100 milliseconds'")
+    for minute in [1, 2, 3]:
+        send("raw", {"minute": minute}, partition=0)
+    eventually("the windows close", lambda: counts("minutes") == [1, 1])
+    count_minutes("minutes", f"parsed WHERE {MINUTE} > 0", "idle_timeout = '1 day'")
+    eventually("the view has read its backlog", lambda: has_read_all("minutes", 3))
+    for records_in in [4, 5, 6]:
+        send("raw", {"minute": 3}, partition=0)
+        wait("parse")
+        eventually("the view has read the record", lambda: has_read_all("minutes", records_in))
+    send("raw", {"minute": 3}, partition=1)
+    wait()
+    assert len(node.records("minutes")) == 2, "the closed windows were deleted and written again"
+
+
+def disorder():
+    topics("raw")
+    timed = "WITH (lateness = '1 second') AS SELECT"
+    for name, query in [
+        ("parsed", "AS SELECT _key AS id, _timestamp AS t FROM raw"),
+        ("joined", f"{timed} a.t FROM parsed a JOIN parsed b ON a.id = b.id AND b.t BETWEEN a.t AND a.t + INTERVAL '1 minute'"),
+        ("once", f"{timed} DISTINCT t FROM parsed"),
+        ("of_joined", "AS SELECT t FROM joined"),
+        ("of_once", "AS SELECT t FROM once"),
+    ]:
+        create(f"CREATE STREAM {name} {query}")
+        wait()
+    for topic, seconds, warns in [("joined", 1, False), ("of_once", 0, False), ("of_joined", 60, True), ("of_joined", 90, False)]:
+        (folder / "project/view.sql").write_text(f"CREATE MATERIALIZED VIEW {topic}_{seconds} WITH (lateness = '{seconds} seconds') AS "
+                                                 f"SELECT date_trunc('hour', t) AS start, count(*) AS n FROM {topic} GROUP BY 1")
+        done = node.attempt("sql -f view.sql")
+        assert done.returncode == 0 and ("rows can be late" in done.stderr) == warns, (topic, seconds, done.stderr)
 
 
 def detours():

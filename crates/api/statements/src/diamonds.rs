@@ -101,7 +101,7 @@ impl Streams {
         Ok(())
     }
 
-    async fn lineage(&self, caller: &Caller) -> Lineage {
+    pub(crate) async fn lineage(&self, caller: &Caller) -> Lineage {
         let mut deployments = self.host.deployments();
         deployments.retain(|one| caller.may_see(one));
         let by_id = self.host.database_sources().await;

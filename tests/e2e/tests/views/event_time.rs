@@ -38,6 +38,19 @@ fn a_new_computation_reaches_the_views_that_take_its_watermark() {
          SELECT t, tens.n AS part, thirties.n AS whole FROM tens JOIN thirties USING (t)",
     );
     shop.expect("SELECT part, whole FROM pairs", &["10,15"]);
+    for rewind in ["rollback ones", "reset ones --yes --to earliest"] {
+        let error = node.fails(&Vec::from_iter(format!("stream {rewind}").split(' ')));
+        assert!(error.contains("watermark"), "{rewind}: {error}");
+    }
+    shop.sql(
+        "CREATE STREAM starts WITH (lateness = '1 second') AS SELECT DISTINCT t FROM thirties; SELECT 1",
+    );
+    shop.expect("SELECT count(*) FROM starts", &["1"]);
+    shop.refuses(
+        "CREATE OR REPLACE MATERIALIZED VIEW thirties WITH (lateness = '1 second', emit = 'final') AS
+         SELECT date_bin(INTERVAL '20 minutes', t) AS t, sum(n) AS n FROM tens GROUP BY 1",
+        "stream that takes its watermark",
+    );
 
     let stream = "CREATE OR REPLACE STREAM once";
     let columns = "created_at AS _timestamp, customer_id AS n FROM orders";

@@ -17,6 +17,16 @@ fn origins_are_marked_on_demand_and_cannot_be_forged() {
 }
 
 #[test]
+fn a_replaced_view_keeps_its_windows_while_an_origin_is_silent() {
+    run("replacement");
+}
+
+#[test]
+fn a_reader_that_loses_the_watermark_of_a_join_gets_a_warning() {
+    run("disorder");
+}
+
+#[test]
 fn cycles_and_other_targets_of_a_rule_hold_no_window() {
     run("detours");
 }

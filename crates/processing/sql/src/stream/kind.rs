@@ -67,13 +67,15 @@ impl Kind for StreamKind {
         let Some((view, host)) = view.zip(self.0.host()) else {
             return Ok(());
         };
+        let all = Vec::from_iter(host.deployments().iter().filter_map(StreamSpec::of));
         if earlier.is_some() {
-            let all: Vec<_> = host
-                .deployments()
-                .iter()
-                .filter_map(StreamSpec::of)
-                .collect();
             view.check_not_inlined(&all)?;
+        } else if all.iter().any(|other| other.follows(&view)) {
+            let reason = format!(
+                "a stream or view has closed its windows by the watermark of {:?}, and would miss the rows that a reset changes; drop that reader first, and create it again afterwards",
+                view.name
+            );
+            return Err(Error::Invalid { reason }.into());
         }
         Ok(match earlier.and_then(StreamSpec::of) {
             Some(earlier) => earlier.check_rollback(&view, host).await,

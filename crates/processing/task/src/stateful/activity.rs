@@ -6,12 +6,13 @@
 //! the partitions that they seem to come from would hold the time for a whole idle timeout.
 
 use super::changelog::Checkpoint;
+use super::cursors::Cursor;
 use super::task::{StatefulTask, TICK};
 use super::{InputPartition, InputTime};
 use crate::origins::upstream_index;
 use crate::pipeline::Pipeline;
 use crate::{Error, Origins};
-use millstream_types::ErrorKind;
+use millstream_types::{ErrorKind, Offset};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +26,8 @@ pub(super) struct Activity {
     expected: OriginSet,
     /// Last record of each expected or joined origin, in the time of idleness.
     active_at: BTreeMap<InputPartition, Duration>,
+    /// A record of each origin from after the backlog, as the index of its cursor and its offset.
+    after_backlog: BTreeMap<InputPartition, (usize, Offset)>,
     accepts_joins: bool,
     /// Set if all origins were quiet at the start of the last round, and still are.
     pub is_asleep: bool,
@@ -66,6 +69,16 @@ impl Activity {
         quiet.map(|(origin, _)| *origin).collect()
     }
 
+    /// Returns whether each origin is quiet, or has a processed record from after the backlog. Any
+    /// other origin can hold windows open that an earlier computation had closed.
+    pub fn has_caught_up(&self, quiet: &OriginSet, cursors: &[Cursor]) -> bool {
+        let has_record = |origin: &InputPartition| {
+            let record = self.after_backlog.get(origin);
+            record.is_some_and(|(at, offset)| *offset < cursors[*at].position.offset)
+        };
+        self.origins.upstream.is_empty() || self.except(quiet).iter().all(has_record)
+    }
+
     /// Ends a round that has found these origins idle.
     pub fn pass(&mut self, idle: &OriginSet) {
         for origin in idle.difference(&self.expected) {
@@ -105,7 +118,7 @@ impl StatefulTask<'_> {
             return Ok(());
         }
         self.refresh_origins().await?;
-        for cursor in &mut self.cursors {
+        for (index, cursor) in self.cursors.iter_mut().enumerate() {
             let has_times = self.plan.inputs[cursor.id.input].time == InputTime::Event;
             if let Some(records) = cursor.new_records().filter(|_| has_times) {
                 let mut last = None;
@@ -113,7 +126,12 @@ impl StatefulTask<'_> {
                     let origin = self.activity.origins.of(cursor.id, records, at);
                     if last.replace(origin) != Some(origin) {
                         self.activity.observe(origin, cursor.quiet.start);
-                        self.rounds.observe(origin);
+                        let is_first = !self.activity.after_backlog.contains_key(&origin);
+                        self.rounds.observe(origin, is_first);
+                        let offset = Offset(records.offsets[at]);
+                        if is_first && Some(offset) >= cursor.backlog_end {
+                            self.activity.after_backlog.insert(origin, (index, offset));
+                        }
                     }
                 }
             }

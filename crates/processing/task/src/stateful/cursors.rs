@@ -44,7 +44,7 @@ pub(super) struct Cursor {
     /// End of the partition at the last read.
     pub end: Offset,
     /// End of the partition at the first read.
-    backlog_end: Option<Offset>,
+    pub backlog_end: Option<Offset>,
     /// Time of the last read with records, on the process clock.
     active_at: Duration,
     /// Time of the last read.

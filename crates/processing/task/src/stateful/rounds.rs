@@ -80,9 +80,13 @@ impl Rounds {
         self.is_stopped || self.horizon().is_none_or(|it| it.ends.is_some())
     }
 
-    pub fn observe(&mut self, origin: InputPartition) {
-        if let Some(round) = &mut self.open {
-            round.note.quiet.remove(&origin);
+    /// Notes a record. `is_first` is set if its origin has had none since the backlog.
+    pub fn observe(&mut self, origin: InputPartition, is_first: bool) {
+        if let Some(round) = &mut self.open
+            && round.note.quiet.remove(&origin)
+        {
+            // The old time of this origin now holds the final results.
+            round.note.has_caught_up[1] &= !is_first;
         }
     }
 }
@@ -222,10 +226,11 @@ impl StatefulTask<'_> {
             }
         }
         let has_caught_up = |is_final| self.cursors.iter().all(|it| it.has_caught_up(is_final));
+        let is_final = has_caught_up(true) && self.activity.has_caught_up(&quiet, &self.cursors);
         Note {
             positions,
             quiet,
-            has_caught_up: [false, true].map(has_caught_up),
+            has_caught_up: [has_caught_up(false), is_final],
         }
     }
 

@@ -26,6 +26,17 @@ pub(crate) struct ColumnTime {
     local: Option<Local>,
 }
 
+impl ColumnTime {
+    /// Returns the distance by which a new row can be behind the watermark. Windows close in order.
+    pub(crate) const fn disorder_ms(&self) -> i64 {
+        if self.is_window {
+            0
+        } else {
+            self.lag_ms.saturating_sub(1)
+        }
+    }
+}
+
 impl Compiler<'_> {
     /// Returns the event times of the result, and the time at which each of its rows is final.
     pub(super) fn publish(&mut self, root: usize) -> Result<(ColumnTimes, Expiry)> {
