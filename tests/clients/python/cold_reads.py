@@ -55,7 +55,7 @@ def proxy(upstream, mode):
             if mode == "down":
                 return self.answer(503, [], b"")
             if mode == "no-deletion" and (self.command == "DELETE" or "?delete" in self.path):
-                return self.answer(403, [], b"AccessDenied")
+                return self.answer(403, [], b"<?xml?>\n<Error>AccessDenied</Error>")
             if mode == "object-lock" and self.command == "PUT" and not re.search("content-md5|x-amz-checksum-", str(self.headers)):
                 return self.answer(400, [], b"an upload needs a checksum")
             if mode == "unconditional":

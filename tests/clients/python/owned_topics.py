@@ -89,3 +89,7 @@ assert f"at least {128 << 20}" in over_http("added", {"segment.bytes": "100"}), 
 assert is_refused(over_http, "added", "remote.storage.enable=false remote.log.delete.on.disable=true")
 run("sql -c", "INSERT INTO events VALUES (1, '2024-01-01')")
 eventually(lambda: sql("SELECT k, n FROM added, keyed") == [{"k": 1, "n": 1}])
+
+compaction = ConfigEntry("log.cleanup.policy", "compact", incremental_operation=AlterConfigOpType.SET)
+one(ADMIN.incremental_alter_configs([ConfigResource("broker", "1", incremental_configs=[compaction])])).result()
+equal({topic for topic in TOPICS if described(topic)["cleanup.policy"].value == "compact"}, {"keyed", "plain"})

@@ -125,7 +125,10 @@ impl<'a> Exporter<'a> {
                 manages_topics(one) || (one.kind != "bus" && !one.owns.is_empty())
             };
             let is_managed = is_copy || self.writers(&id.to_string()).any(manages);
-            let is_plain_bus = name.starts_with("bus.") && configs.is_empty();
+            let is_plain_bus = name.starts_with("bus.")
+                && configs
+                    .iter()
+                    .all(|(option, value)| option == "cleanup.policy" && value == "delete");
             if self.is_selected(&id, !is_managed && !is_plain_bus) {
                 let mut spec = json!({"partitions": topic["partitions"]});
                 if !configs.is_empty() {

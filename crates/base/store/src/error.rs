@@ -8,7 +8,7 @@ pub enum Error {
     /// A request to the object store failed.
     #[error(
         "{action} {object} in {store}: {}; the node retries: check that the object store is reachable and permits this",
-        millstream_aws::without_credentials(&with_causes(source))
+        reason(source)
     )]
     Request {
         action: &'static str,
@@ -71,4 +71,15 @@ impl Error {
             Self::Refused { kind, .. } => *kind,
         }
     }
+}
+
+/// Returns the cause of a failed request on one line.
+fn reason(error: &object_store::Error) -> String {
+    use object_store::Error::{PermissionDenied, Unauthenticated};
+    let text = match error {
+        // Their own text lists every object of a deletion, which can be a thousand.
+        PermissionDenied { source, .. } | Unauthenticated { source, .. } => with_causes(&**source),
+        _ => with_causes(error),
+    };
+    millstream_aws::without_credentials(&text).replace(['\r', '\n'], " ")
 }

@@ -51,11 +51,11 @@ impl FailedDeletions {
 /// Returns the size of the closed segments that wait for their upload.
 #[must_use]
 pub fn waiting_bytes(tier: &Tier, handle: &PartitionHandle) -> u64 {
-    let log = handle.log();
-    let from = tier.log_end(handle.id()).unwrap_or_default();
     if handle.config().remote_log_copy_disable {
         return 0;
     }
+    let log = handle.log();
+    let from = tier.log_end(handle.id()).unwrap_or_default();
     log.size_from(from)
         .saturating_sub(log.size_from(active_base(handle)))
 }

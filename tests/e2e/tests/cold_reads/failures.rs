@@ -67,10 +67,9 @@ fn each_refused_deletion_is_reported_and_repeated() {
     for (topic, command) in deletions {
         setup.ok(command);
         let message = until_failure(&setup.node, topic, "delete");
-        assert!(
-            message.contains(&format!("millstream/{topic}/")),
-            "{message}"
-        );
+        let objects = message.matches(&format!("millstream/{topic}/")).count();
+        assert_eq!(objects, 1, "{message}");
+        assert!(message.contains("<?xml?> <Error>AccessDenied"), "{message}");
     }
     setup.script(&["set_mode", "faithful"]);
     until_healthy(&setup);

@@ -106,7 +106,8 @@ pub fn new_topic(bus: &str, partitions: Option<i32>) -> NewTopic {
         name: Buses::topic(bus),
         partitions,
         replicas: None,
-        configs: BTreeMap::new(),
+        // The node's default can be compaction, with which events of one key replace each other.
+        configs: BTreeMap::from([("cleanup.policy".to_owned(), "delete".to_owned())]),
     }
 }
 

@@ -25,7 +25,8 @@ pub fn page() -> Page {
     page.paragraph(
         "`GET /metrics` on a node's HTTP listener returns these metrics in Prometheus's text format. Metrics that Kafka
          also has keep the names of its Prometheus exporters. A metric appears once it has a value. On a node with users,
-         the request needs an API token, except on `http.probe.listener`.",
+         the request needs an API token, except on `http.probe.listener`. Beyond 4,096 series of a metric, further
+         ones can share the label value `other`, where a gauge has the last value that was set.",
     );
     page.code("sh", "curl http://127.0.0.1:9080/metrics");
     let process = millstream_telemetry::process::definitions();

@@ -63,7 +63,7 @@ pub fn page() -> Page {
     page.section("Options of a topic", "");
     page.paragraph(
         "Set them with `millstream topic create --config NAME=VALUE` or `millstream topic alter`. A topic without its own
-         value uses the first of the named node options that is set.",
+         value uses the first of the named node options that is set. If none is, `segment.bytes` is 128 MiB with tiered storage.",
     );
     list(&mut page, TOPIC_CONFIGS);
     page.section("Options of a group", "");

@@ -186,7 +186,10 @@ impl NodeProblems {
             for failure in row.failures {
                 let first = match row.partition {
                     ..0 => format!("the deleted topic {}: {}", row.topic, failure.message),
-                    index => format!("{}-{index}: {}", row.topic, failure.message),
+                    index => {
+                        let name = format!("{}-{index}: ", row.topic);
+                        format!("{name}{}", failure.message.trim_start_matches(&name))
+                    }
                 };
                 by_kind.entry(failure.kind).or_insert((0, first)).0 += 1;
             }

@@ -331,7 +331,7 @@ impl Engine {
         let late = spec.late_topic.clone().map(|topic| StatefulOutput {
             topic,
             partitions: 1,
-            configs: BTreeMap::new(),
+            configs: BTreeMap::from([("cleanup.policy".to_owned(), "delete".to_owned())]),
         });
         let options = &stored.options;
         let definition = definition(spec, stored);
