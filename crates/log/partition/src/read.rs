@@ -40,17 +40,15 @@ impl PartitionHandle {
         match partition.read_local(request, below).await {
             Ok(read) => Ok(from_slice(read, bounds)),
             Err(millstream_storage::Error::NotLocal { local_start, .. }) => {
-                match Box::pin(read_cold(
-                    partition,
-                    request,
-                    Bounds {
-                        local_start,
-                        ..bounds
-                    },
-                ))
-                .await?
-                {
+                let bounds = Bounds {
+                    local_start,
+                    ..bounds
+                };
+                match Box::pin(read_cold(partition, request, bounds)).await? {
                     Some(read) => Ok(read),
+                    None if local_start >= below && request.isolation != Isolation::LogEnd => {
+                        Ok(placeholder_read(&(request.from..below), bounds))
+                    }
                     None => {
                         let local = Box::pin(partition.read_local(
                             ReadRequest {
@@ -228,6 +226,17 @@ pub(crate) const fn empty_read(bounds: Bounds) -> Read {
         len: 0,
         bounds,
         aborted: Vec::new(),
+    }
+}
+
+/// Moves a consumer past the last offsets of a log, whose loss was accepted. Without a batch, it
+/// would not reach the end before the next record.
+fn placeholder_read(offsets: &Range<Offset>, bounds: Bounds) -> Read {
+    let batch = Batch::placeholder(offsets, LeaderEpoch::NONE);
+    Read {
+        len: batch.size(),
+        records: vec![Chunk::Bytes(batch.into_bytes())],
+        ..empty_read(bounds)
     }
 }
 

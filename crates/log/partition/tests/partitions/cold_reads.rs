@@ -109,6 +109,15 @@ async fn offloaded_records_come_from_the_cold_reader() {
         .await
         .unwrap();
     assert_eq!(tiered.map(|at| at.offset), Some(Offset(1)));
+    // The store has given up the last record.
+    node.t0().roll().await.unwrap();
+    node.t0().delete_local_before(Offset(3)).await.unwrap();
+    let request = ReadRequest {
+        isolation: Isolation::ReadCommitted,
+        ..ReadRequest::new(Offset(2), 1_000)
+    };
+    let (rest, _) = node.t0().read_batches(request).await.unwrap();
+    assert_eq!(rest[0].next_offset(), Offset(3));
 }
 
 #[tokio::test(start_paused = true)]
