@@ -25,7 +25,7 @@ SELECT * FROM numerals UNION ALL SELECT id, s FROM dirty WHERE n > 0 UNION ALL S
 SELECT id, coalesce(n::numeric(8, 2), '1e2') AS a, coalesce(n::numeric(8, 2), '1.234') AS b, greatest(1.5, '1e2') AS c, CASE WHEN n > 1 THEN 1.5 ELSE '25e-3' END AS d FROM dirty -- view
 SELECT id, label FROM dirty JOIN (VALUES (1, 'one'), (2, 'two')) v (k, label) ON k = n -- view, stream
 SELECT id, twice, (SELECT n + 1) AS next FROM dirty LEFT JOIN LATERAL (SELECT n * 2 AS twice WHERE n > 1) l ON true WHERE id NOT IN (VALUES (1), (3)) -- view, stream
-SELECT id, (SELECT p FROM unnest(string_to_array(s, 'e')) p ORDER BY length(p) DESC LIMIT 1) AS part FROM numerals WHERE EXISTS (SELECT 1 FROM unnest(string_to_array(s, 'e')) p WHERE length(p) = 3) -- view, stream
+SELECT id, (SELECT p FROM unnest(string_to_array(s, 'e')) p ORDER BY length(p) DESC, ascii(p) LIMIT 1) AS part FROM numerals WHERE EXISTS (SELECT 1 FROM unnest(string_to_array(s, 'e')) p WHERE length(p) = 3) -- view, stream
 CREATE TABLE docs (id bigint, v jsonb)
 INSERT INTO docs VALUES (1, '{"ok": true, "n": 1}'), (2, '{"n":1.0,"ok":true}'::jsonb), (3, '{"ok": "true", "n": 10}'), (4, NULL)
 INSERT INTO docs VALUES (5, '{"ok": null, "n": 2.5, "l": [1,"a",1.0]}'), (6, '{"n": 1, "n": -12345678901234567890123, "l": []}')
