@@ -158,11 +158,11 @@ def disorder():
     ]:
         create(f"CREATE STREAM {name} {query}")
         wait()
-    for topic, seconds, warns in [("joined", 1, False), ("of_once", 0, False), ("of_joined", 60, True), ("of_joined", 90, False)]:
+    for topic, seconds, is_refused in [("joined", 1, False), ("of_once", 0, False), ("of_joined", 60, True), ("of_joined", 90, False)]:
         (folder / "project/view.sql").write_text(f"CREATE MATERIALIZED VIEW {topic}_{seconds} WITH (lateness = '{seconds} seconds') AS "
                                                  f"SELECT date_trunc('hour', t) AS start, count(*) AS n FROM {topic} GROUP BY 1")
         done = node.attempt("sql -f view.sql")
-        assert done.returncode == 0 and ("rows can be late" in done.stderr) == warns, (topic, seconds, done.stderr)
+        assert (done.returncode != 0) == ("rows can be late" in done.stderr) == is_refused, (topic, seconds, done.stderr)
 
 
 def detours():

@@ -22,7 +22,7 @@ fn a_replaced_view_keeps_its_windows_while_an_origin_is_silent() {
 }
 
 #[test]
-fn a_reader_that_loses_the_watermark_of_a_join_gets_a_warning() {
+fn a_reader_that_loses_the_watermark_of_a_join_is_refused() {
     run("disorder");
 }
 

@@ -105,9 +105,10 @@ impl Lineage {
         ))
     }
 
-    /// Warns if `spec` reads the unordered rows of a join through streams that drop its watermark.
+    /// Returns the reason to refuse `spec`, if it reads the unordered rows of a join through streams
+    /// that drop its watermark.
     #[must_use]
-    pub fn disorder_warning(&self, spec: &StreamSpec) -> Option<String> {
+    pub fn disorder(&self, spec: &StreamSpec) -> Option<String> {
         let lateness_ms = spec.state.as_ref()?.options.lateness_ms?;
         let mut left = Vec::from_iter(self.views.iter().filter(|it| it.view.is_none()));
         let mut readers = vec![spec];
