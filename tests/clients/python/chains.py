@@ -210,6 +210,20 @@ class Chain(contextlib.ExitStack):
         self.transactions[partition] = producer
         return lambda: self.transactions.pop(partition).commit_transaction(TIMEOUT_SECONDS)
 
+    def block_reader(self):
+        """Keeps the reader's round open after it has passed the writers."""
+        producer = self.connect(**{"bootstrap.servers": self.node.kafka, "transactional.id": "block", "transaction.timeout.ms": 600_000})
+        producer.init_transactions(TIMEOUT_SECONDS)
+        producer.begin_transaction()
+        producer.produce(f"t{self.levels}", "{}", partition=0)
+        assert producer.flush(TIMEOUT_SECONDS) == 0, "the node has not acknowledged the record"
+
+        def abort():
+            self.let_idle_timeout_pass()
+            producer.abort_transaction(TIMEOUT_SECONDS)
+
+        return abort
+
     def kill(self):
         self.write()
         self.node.kill()
@@ -227,7 +241,7 @@ class Chain(contextlib.ExitStack):
         faults = [self.random.choice(group) for group in self.random.sample(groups, min(len(groups), 1 if self.has_fork else 3))]
         if self.has_fork:
             # One branch stops after the reader's round has passed it, and the other then delivers later rows.
-            faults += [(self.pause, step.kind, step.name) for step in self.fork + self.fork[:1]]
+            faults += [(self.block_reader,)] + [(self.pause, step.kind, step.name) for step in self.fork]
         return faults
 
     def disturb(self):

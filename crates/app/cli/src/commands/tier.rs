@@ -115,6 +115,9 @@ pub async fn run(command: Tier) -> Result<(), Error> {
             if accept_loss {
                 sentence = format!("{sentence}; {} offsets given up", answer["lost_offsets"]);
             }
+            if answer["lost_offsets"].as_u64() > Some(0) {
+                sentence += ". A transaction whose outcome was lost with them counts as aborted";
+            }
             print_result(node.output, &sentence, &answer)
         }
         Verb::Backup { start: true, .. } => post(&client, node.output, "backup/start").await,

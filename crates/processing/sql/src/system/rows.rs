@@ -396,7 +396,7 @@ system_tables! {
         key_columns: Vec<String>,
         /// Topic for records that arrive too late for their window.
         late_topic: Option<String>,
-        /// Event time before which rows are late, as text.
+        /// Event time up to which windows have closed, as text.
         watermark: Option<String>,
         /// Rows that went to `late_topic`.
         late_rows: Option<u64>,
