@@ -168,9 +168,17 @@ impl Dataflow {
                 .add(input.rows.num_rows(), late.len(), input.now_ms);
         }
         if self.program.options.emit == Emit::Stream {
+            let mut indexes = delta.origins;
+            if !late.is_empty() {
+                // The operators have numbered only the rows that are on time.
+                let on_time = rows_on_time(input, &late);
+                for index in &mut indexes {
+                    *index = on_time[*index as usize];
+                }
+            }
             return Ok(PushOutput {
                 late,
-                appended: Some((delta.rows, delta.origins)),
+                appended: Some((delta.rows, indexes)),
             });
         }
         self.add_pending(delta);
@@ -410,14 +418,17 @@ fn close(
 fn records_on_time(input: Input<'_>, late: &[LateRow]) -> (millstream_record::Columns, Vec<bool>) {
     let mut records = millstream_record::Columns::default();
     let mut tombstones = Vec::new();
-    for (row, is_tombstone) in input.tombstones.iter().enumerate() {
-        if late
-            .binary_search_by_key(&row, |late| late.row as usize)
-            .is_err()
-        {
-            records.push_from(input.records, row);
-            tombstones.push(*is_tombstone);
-        }
+    for row in rows_on_time(input, late) {
+        records.push_from(input.records, row as usize);
+        tombstones.push(input.tombstones[row as usize]);
     }
     (records, tombstones)
+}
+
+/// Returns the indexes of the rows that are not late.
+fn rows_on_time(input: Input<'_>, late: &[LateRow]) -> Vec<u32> {
+    (0_u32..)
+        .take(input.rows.num_rows())
+        .filter(|row| late.binary_search_by_key(row, |late| late.row).is_err())
+        .collect()
 }

@@ -69,13 +69,12 @@ pub(crate) fn compile(
         let root = compiler.node(&optimized)?;
         compiler.finish(root)
     };
-    let build = |options: Options, trusts_table_keys: bool| match attempt(
-        options.clone(),
-        trusts_table_keys,
-        false,
-    ) {
-        Err(_) if options.lateness_ms.is_some() => attempt(options, trusts_table_keys, true),
-        lazy => lazy,
+    let build = |options: Options, trusts_table_keys: bool| {
+        let lazy = attempt(options.clone(), trusts_table_keys, false);
+        if lazy.is_err() && options.lateness_ms.is_some() {
+            return attempt(options, trusts_table_keys, true);
+        }
+        lazy
     };
     let program = build(options.clone(), false)?;
     if program.key != Key::Row {
@@ -127,7 +126,7 @@ struct Compiler<'a> {
     /// Set if deduplications and window functions choose an event time, and make their own rows
     /// final. That makes more rows late, so the first attempt leaves both to the windows above them.
     is_eager: bool,
-    /// Set once it is decided which rows are late.
+    /// Set once the deadlines are complete. From then on, a traced time must not make more rows late.
     is_sealed: bool,
     /// The deadlines of the rows of sources, each with its source.
     deadlines: Vec<(usize, Deadline)>,

@@ -86,7 +86,8 @@ impl Step<'_> {
         Ok(expired.panes)
     }
 
-    /// Keeps the watermark of the later operators before state that this one has not closed yet.
+    /// Lowers the watermark of the later operators below `expiry`. This operator has not closed the
+    /// state of that time yet, so it can still send them rows of it.
     fn postpone(&mut self, expiry: i64) {
         if let Event::Watermark(watermark_ms) = &mut self.event {
             *watermark_ms = expiry.saturating_sub(1).min(*watermark_ms);

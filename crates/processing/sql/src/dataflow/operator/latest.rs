@@ -5,8 +5,8 @@
 //! while an older record of its key can be unread. The bucket with the empty key indexes the
 //! tombstones: its items are a timestamp and a key.
 //!
-//! The row of a view with an event time becomes final. The pane of that time has a copy of the row,
-//! and its expiry deletes the key.
+//! If the input is a view with an event time, each row is final from some watermark on. The pane
+//! with that expiry has a copy of the row. When it expires, the key is deleted if its row is the same.
 
 use super::Step;
 use super::aggregate::{next_cell, write_cells};

@@ -47,6 +47,19 @@ async fn a_row_counts_while_its_windows_are_open() {
 }
 
 #[tokio::test]
+async fn stream_rows_keep_their_records_after_a_late_row() {
+    let writer = view("SELECT DISTINCT _timestamp FROM b", options("lateness=0")).await;
+    let following = Options {
+        input_times: [("a".to_owned(), writer.program.times.clone())].into(),
+        ..options("lateness=0 stream")
+    };
+    let mut stream = view("SELECT _timestamp, n FROM a", following).await;
+    stream.flow.advance(Some(200)).unwrap();
+    let pushed = stream.push(&records("a", 0..4)).unwrap();
+    assert_eq!(pushed.appended.unwrap().1, [2, 3]);
+}
+
+#[tokio::test]
 async fn state_grows_with_keys_and_not_with_rows() {
     for (options, sql) in statements("steady") {
         let mut view = view(&sql, options).await;
