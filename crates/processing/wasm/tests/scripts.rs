@@ -107,11 +107,44 @@ async fn records_that_share_a_promise_keep_their_digits_errors_and_timeouts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_unawaited_callback_writes_or_fails_its_own_record() {
+    let script = "let shared, kept = [];
+        const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
+        const background = () => new Promise((done) => setTimeout(done, 1).unref());
+        export function process(record, out) {
+          const write = () => out.json(1);
+          eval(record.text());
+        }";
+    for (code, expected) in [
+        ("(shared ??= sleep(1)).then(write)", "1"),
+        ("(shared ??= background()).then(write)", "1"),
+        (
+            "kept.push(write); shared ??= sleep(1).then(() => kept.map((f) => f()))",
+            "1",
+        ),
+        (
+            "kept.push(record); Promise.race([shared ??= new Promise(() => {}), 1]).then(write)",
+            "1",
+        ),
+        (
+            "const cycle = new Promise(() => {}); cycle.then(() => write(cycle)); write()",
+            "1",
+        ),
+        ("(shared ??= sleep(60000)).then(write)", "failed"),
+        ("(shared ??= new Promise(() => {})).then(write)", "failed"),
+    ] {
+        for found in run(script, &[code; 3]).await {
+            assert_eq!(found.split(':').next(), Some(expected), "{code}: {found}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_stack_has_the_lines_and_names_of_typescript() {
     let script = "enum Kind { Paid } declare namespace A {} 'namespace B {}';
-        interface Order {
+        /* namespace C { */ interface Order {
           kind: Kind;
-        }
+        } declare global { namespace D {} } export declare namespace E { namespace F {} }
         function kindOf(order: Order): Kind {
           return order.kind;
         }
@@ -163,6 +196,10 @@ async fn mistakes_that_would_lose_data_fail_their_record() {
         ),
         ("record.headers = []", "'headers' is read-only"),
         ("record.state.count = 1", "'count' is read-only"),
+        ("out.json({ ...record })", "no fields to copy"),
+        ("out.json({ ...record.state })", "no fields to copy"),
+        ("out.json(record)", "has no JSON"),
+        ("JSON.stringify(record)", "has no JSON"),
         ("out.value = 'a'", "'value' is read-only"),
         ("record.state.set('count', 1)", "without a name"),
         ("record.state.get(0)", "without a name"),

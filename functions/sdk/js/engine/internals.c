@@ -104,3 +104,18 @@ int64_t ms_next_owner(JSContext *ctx) {
     struct list_head *jobs = &ctx->rt->job_list;
     return list_empty(jobs) ? -1 : (int64_t)list_entry(jobs->next, JSJobEntry, link)->owner;
 }
+
+// Returns whether a pending promise has a callback of `owner`. One that only settles another promise
+// does not count, because `Promise.race` leaves those on its losers.
+bool ms_has_callbacks(uint32_t owner) {
+    struct list_head *link;
+    list_for_each(link, &ms_reactions) {
+        JSPromiseReactionData *reaction = list_entry(link, JSPromiseReactionData, ms_link);
+        if (reaction->owner != owner || !JS_IsObject(reaction->handler))
+            continue;
+        JSClassID id = JS_GetClassID(reaction->handler);
+        if (id != JS_CLASS_PROMISE_RESOLVE_FUNCTION && id != JS_CLASS_PROMISE_REJECT_FUNCTION)
+            return true;
+    }
+    return false;
+}

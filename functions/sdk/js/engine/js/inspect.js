@@ -62,8 +62,17 @@ function object(value, depth, above) {
     return `Set(${value.size}) {${listed(value, inner)}}`;
   }
   const key = (text) => (/^[A-Za-z_$][\w$]*$/.test(text) ? text : JSON.stringify(text));
-  const fields = listed(Object.keys(value), (field) => `${key(field)}: ${inner(value[field])}`);
+  const fields = listed(keys(value), (field) => `${key(field)}: ${inner(value[field])}`);
   return `${name === "Object" || name === "" ? "" : `${name} `}{${fields}}`;
+}
+
+/** `out` and a state refuse to list their keys. */
+function keys(value) {
+  try {
+    return Object.keys(value);
+  } catch {
+    return [];
+  }
 }
 
 function listed(items, shown) {

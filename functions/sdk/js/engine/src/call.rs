@@ -52,6 +52,7 @@ struct Waiting {
     /// The result of `process`, until it has settled.
     promise: Option<Value>,
     slept: Duration,
+    has_given_up: bool,
 }
 
 impl Call {
@@ -111,6 +112,7 @@ impl Call {
             task,
             promise,
             slept: Duration::ZERO,
+            has_given_up: false,
         };
         if waiting.poll() {
             waiting.task.complete();
@@ -146,7 +148,7 @@ impl Call {
     fn advance(&mut self) {
         if REQUESTS.with_borrow(Vec::len) > 0 {
             exchange();
-        } else if !self.waiting.iter_mut().any(Waiting::poll) {
+        } else if !self.waiting.iter_mut().any(Waiting::poll) && !self.release_garbage() {
             self.sleep();
         }
         let done = Vec::from_iter(self.waiting.extract_if(.., Waiting::poll));
@@ -161,13 +163,26 @@ impl Call {
         }
     }
 
+    /// Frees callbacks that only a cycle keeps alive. Returns whether a record is then done.
+    fn release_garbage(&mut self) -> bool {
+        if timeouts::any_holds() || self.waiting.iter().all(|waiting| waiting.promise.is_some()) {
+            return false;
+        }
+        quickjs::collect_garbage();
+        self.waiting.iter_mut().any(Waiting::poll)
+    }
+
     /// Runs the next timeouts, or fails the records that can't wait for them.
     fn sleep(&mut self) {
         let delay = timeouts::until_next();
         let is_late = |waiting: &&mut Waiting| waiting.slept.saturating_add(delay) > SLEEP_MAX;
-        let mut late = self.waiting.iter_mut().filter(is_late).peekable();
-        if late.peek().is_some() {
-            return late.for_each(Waiting::give_up);
+        let mut late = Vec::from_iter(self.waiting.iter_mut().filter(is_late));
+        if !late.is_empty() {
+            late.iter_mut().for_each(|waiting| waiting.give_up());
+            // This comes second, because it can free the callbacks that `give_up` looks for.
+            return late
+                .iter()
+                .for_each(|waiting| timeouts::clear_all(&waiting.task));
         }
         let began = wasi::now();
         wasi::sleep(delay);
@@ -204,19 +219,27 @@ impl Waiting {
                 nothing => Ok(nothing),
             });
         }
-        // A callback with this record's `out` may wait for the request of another, as in a cache.
-        let may_continue = Rc::strong_count(&self.task) > 1 && REQUESTS.with_borrow(Vec::len) > 0;
-        self.promise.is_none() && !self.task.is_held() && !may_continue
+        self.promise.is_none() && !self.task.is_held() && !self.may_continue()
+    }
+
+    /// Returns whether the script has kept an object of this record, and code that nothing awaits
+    /// may still use it: after the request or timeout of another record, or a shared promise.
+    fn may_continue(&self) -> bool {
+        Rc::strong_count(&self.task) > 1
+            && !self.has_given_up
+            && (REQUESTS.with_borrow(Vec::len) > 0
+                || timeouts::any_holds()
+                || self.task.has_callbacks())
     }
 
     fn give_up(&mut self) {
         let limit = SLEEP_MAX.as_millis();
-        self.task.fail(if self.task.is_held() {
-            format!("a timeout or an interval would keep the record waiting for more than {limit} ms; clear it, or set a timer with record.state.setTimerIn(..)")
-        } else {
-            NEVER_SETTLED.into()
-        });
-        timeouts::clear_all(&self.task);
+        if self.task.is_held() {
+            self.task.fail(format!("a timeout or an interval would keep the record waiting for more than {limit} ms; clear it, or set a timer with record.state.setTimerIn(..)"));
+        } else if self.promise.is_some() || self.task.has_callbacks() {
+            self.task.fail(NEVER_SETTLED.into());
+        }
+        self.has_given_up = true;
         self.promise = None;
     }
 }

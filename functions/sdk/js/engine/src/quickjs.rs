@@ -20,6 +20,7 @@ use std::ptr::null_mut;
 
 unsafe extern "C" {
     static mut ms_owner: u32;
+    fn ms_has_callbacks(owner: u32) -> bool;
     fn ms_next_owner(context: *mut JSContext) -> i64;
     fn ms_new_context(runtime: *mut JSRuntime) -> *mut JSContext;
 }
@@ -113,6 +114,11 @@ pub fn next_job() -> Option<Owner> {
         .try_into()
         .ok()
         .map(Owner)
+}
+
+/// Returns whether a pending promise has a callback of this owner.
+pub fn has_callbacks(owner: Owner) -> bool {
+    unsafe { ms_has_callbacks(owner.0) }
 }
 
 pub fn run_job() -> Result<()> {

@@ -103,6 +103,10 @@ impl Task {
         self.holds.get() > 0
     }
 
+    pub fn has_callbacks(&self) -> bool {
+        quickjs::has_callbacks(self.id)
+    }
+
     pub fn is_complete(&self) -> bool {
         self.undo.borrow().is_none()
     }

@@ -55,6 +55,10 @@ pub fn clear_all(task: &Rc<Task>) {
     });
 }
 
+pub fn any_holds() -> bool {
+    PENDING.with_borrow(|pending| pending.values().any(|timeout| timeout.hold.is_some()))
+}
+
 pub fn until_next() -> Duration {
     let next = PENDING.with_borrow(|pending| pending.values().map(|timeout| timeout.due).min());
     next.map_or(Duration::MAX, |due| due.saturating_sub(wasi::now()))

@@ -65,7 +65,7 @@ impl Value {
 }
 
 /// A class whose objects each hold an `Rc<T>`. The collector does not see the values in a `T`, so
-/// a cycle through them is never freed. The objects refuse assignments.
+/// a cycle through them is never freed. The objects refuse assignments and copies.
 pub struct NativeClass<T> {
     id: JSClassID,
     name: &'static str,
@@ -79,6 +79,7 @@ impl<T> NativeClass<T> {
         let class_name = c_string(name);
         let hooks = JSClassExoticMethods {
             set_property: Some(refuse_assignment),
+            get_own_property_names: Some(refuse_listing),
             // SAFETY: all members are optional functions.
             ..unsafe { std::mem::zeroed() }
         };
@@ -145,6 +146,21 @@ unsafe extern "C" fn refuse_assignment(
     let advice =
         "write a changed record with out.json(..) or out.row(..), and a state with state.set(..)";
     Error::Type(format!("'{name}' is read-only; {advice}")).throw();
+    -1
+}
+
+/// A copy such as `{ ...record }` would be empty without an error.
+unsafe extern "C" fn refuse_listing(
+    _: *mut JSContext,
+    _: *mut *mut JSPropertyEnum,
+    _: *mut u32,
+    _: JSValue,
+) -> c_int {
+    let advice = "use record.json() or state.get()";
+    Error::Type(format!(
+        "record, out and state have no fields to copy or list; {advice}"
+    ))
+    .throw();
     -1
 }
 
