@@ -483,7 +483,7 @@ async fn an_invalid_component_is_not_stored() {
     let node = Node::start();
     let error = node
         .functions
-        .upload(Bytes::from_static(b"hello"))
+        .upload(Bytes::from_static(b"\0hello"))
         .await
         .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Invalid);

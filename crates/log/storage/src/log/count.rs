@@ -159,12 +159,11 @@ impl Log {
         tokio::task::yield_now().await;
         let aborted = if is_settled {
             let _swapping = self.0.swapping.read().await;
-            let local_start = self.local_start();
             // The aborts of a dropped segment have left the disk with it.
-            if offsets.end <= local_start {
+            if self.0.source(source.segment.base).is_none() {
                 return Err(Error::NotLocal {
                     offset: offsets.start,
-                    local_start,
+                    local_start: self.local_start(),
                 });
             }
             self.aborted(offsets.start, offsets.end).await?
