@@ -193,6 +193,8 @@ impl Statements {
                         self.streams
                             .wait_for_results(&created.name, created.generation)
                             .await?;
+                    } else {
+                        self.streams.wait_for_topic(&created.name).await;
                     }
                     Ok(Outcome::Done {
                         tag: stream_tag("CREATE", created.is_view),

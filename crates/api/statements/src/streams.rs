@@ -23,6 +23,8 @@ use std::time::Duration;
 
 /// Poll interval for the progress of a new stream.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Longest wait for the topic of a new stream. The status of the stream reports a longer delay.
+const TOPIC_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) struct Streams {
     pub(crate) topics: Arc<dyn Topics>,
@@ -322,6 +324,18 @@ impl Streams {
             readers: Vec::new(),
             is_view: spec.view.is_some(),
         })
+    }
+
+    /// Waits while a new stream creates its topic, which the client's next statement may read.
+    pub(crate) async fn wait_for_topic(&self, name: &str) {
+        let stored = self.host.deployment(&StreamSpec::key(name));
+        let Some(spec) = stored.as_ref().and_then(StreamSpec::of) else {
+            return;
+        };
+        let deadline = self.clock.elapsed() + TOPIC_WAIT_MAX;
+        while self.topics.topic(&spec.output).is_none() && self.clock.elapsed() < deadline {
+            self.clock.sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Waits until a new stream has processed the records that already exist, so that its topic
