@@ -19,7 +19,7 @@ const REPLAYS_MAX: usize = 1024;
 /// Largest window, in chunks and in small segments.
 const WINDOW_CHUNKS_MAX: usize = 64;
 /// Chunks after which the window is as large as all that a replay has read.
-const SLOW_START_CHUNKS: u64 = 8;
+const SLOW_START_CHUNKS: u64 = 10;
 const REQUESTS_PER_WINDOW: u64 = 16;
 
 struct Replay {
@@ -57,7 +57,7 @@ impl Replays {
         let share = config.chunk_cache_bytes_max / 4 * 3 / (others + 1);
         let grown = (2 * before).saturating_sub(SLOW_START_CHUNKS * chunk);
         let largest = share.min(WINDOW_CHUNKS_MAX as u64 * chunk);
-        grown.max(before / 2).min(largest)
+        grown.max(before / 3).min(largest)
     }
 }
 
