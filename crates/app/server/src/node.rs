@@ -10,6 +10,7 @@ mod dynamic_options;
 pub(crate) mod http;
 mod http_client;
 mod http_listeners;
+mod machine;
 #[cfg(feature = "sql")]
 mod postgres;
 mod processing;
@@ -24,6 +25,7 @@ pub use self::testing::Testing;
 use self::dynamic_options::{DynamicListener, Reconfigurer};
 use self::http::HttpServing;
 use self::http_listeners::HttpListeners;
+use self::machine::Machine;
 use self::processing::{Parts, Processing};
 use crate::cluster::{Links, is_cluster};
 use crate::settings::ListenerLimits;
@@ -88,7 +90,14 @@ impl Node {
     ) -> Result<Self, Error> {
         millstream_os::keep_freed_buffers();
         let runtime = Runtime::real();
-        let started = Self::start_on(runtime.clone(), settings, environment, testing).await;
+        let started = Self::start_on(
+            runtime.clone(),
+            Machine::real(),
+            settings,
+            environment,
+            testing,
+        )
+        .await;
         if started.is_err() {
             runtime.tasks.stop_and_wait(TASKS_STOP_TIMEOUT).await;
         }
@@ -97,6 +106,7 @@ impl Node {
 
     async fn start_on(
         runtime: Runtime,
+        machine: Machine,
         mut settings: Settings,
         environment: Environment,
         testing: Option<Testing>,
@@ -117,7 +127,14 @@ impl Node {
         let addresses = addresses(&listeners);
         let (http, routers) = http::serve(&runtime, http, files);
         let links = open_links(&runtime, &mut settings).await?;
-        let core = Core::start(&runtime, &metrics, &settings, (&addresses, &links)).await?;
+        let core = Core::start(
+            &runtime,
+            &machine,
+            &metrics,
+            &settings,
+            (&addresses, &links),
+        )
+        .await?;
         let broker = Arc::new(core.broker(&runtime, &metrics, &settings, &dynamic)?);
         serve_kafka_to_nodes(&runtime, &metrics, &settings, &links, broker.clone())?;
         let reconfigurer = Reconfigurer {
@@ -143,6 +160,7 @@ impl Node {
             metrics: metrics.clone(),
             environment,
             testing,
+            stand_ins: machine.stand_ins,
             tls,
         };
         let processing = processing::start(&parts.runtime(&runtime), &parts, &links)?;

@@ -1,6 +1,7 @@
 //! Compute runtime for guests and query planning. They run on threads with lower priority and large
 //! stacks, never on an I/O thread. Each query has dedicated threads ([`Compute::dedicated`]).
 
+use crate::in_current_process;
 use millstream_os::{lower_thread_priority, use_default_time_slice};
 use std::future::Future;
 use std::sync::Arc;
@@ -119,6 +120,7 @@ impl Compute {
         &self,
         future: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, ComputeError> {
+        let future = in_current_process("computation", Box::pin(future));
         let task = AbortOnDrop(self.handle().spawn(future));
         task.await
     }

@@ -16,6 +16,8 @@ pub enum OpenMode {
     Append,
     /// Read and append. The file must not exist yet.
     CreateNew,
+    /// As `CreateNew`, and only the owner of the process can read the file.
+    CreatePrivate,
 }
 
 /// Type of a directory entry.

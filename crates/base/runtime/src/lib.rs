@@ -1,4 +1,4 @@
-//! Interfaces to the machine: clock, random numbers, tasks, shutdown and disk. Each has a real
+//! Interfaces to the machine: clock, random numbers, tasks, sockets and disk. Each has a real
 //! implementation and one for deterministic simulation from a seed.
 //!
 //! All nondeterminism must go through this crate. Other crates do not know which implementation
@@ -10,12 +10,14 @@ mod compute;
 mod disk;
 mod folder_lock;
 mod pause;
+mod process;
 mod publish;
 mod random;
 mod real_disk;
 mod reserve;
 mod sim_disk;
 mod slots;
+mod socket;
 mod tasks;
 
 pub use backoff::Backoff;
@@ -24,6 +26,7 @@ pub use compute::{Compute, ComputeError};
 pub use disk::{Disk, DiskFile, DiskWork, EntryKind, FileRange, OpenMode};
 pub use folder_lock::{LOCK_FILE, lock_folder};
 pub use pause::Pause;
+pub use process::{SimProcess, current_process, in_current_process, switch_process};
 pub use publish::Publish;
 pub use random::{Random, SeededRandom, SystemRandom};
 pub use real_disk::{RealDisk, create_private_folder};
@@ -33,6 +36,7 @@ pub use reserve::{
 };
 pub use sim_disk::{Fault, SimDisk};
 pub use slots::{Claimant, NoSlot, Slot, Slots};
+pub use socket::{ByteStream, ListenSocket, Socket};
 pub use tasks::{Shutdown, Tasks};
 
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use std::cell::Cell;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -122,6 +122,9 @@ impl Disk for RealDisk {
                 OpenMode::Read => options.read(true),
                 OpenMode::Append => options.read(true).write(true).create(true).truncate(false),
                 OpenMode::CreateNew => options.read(true).write(true).create_new(true),
+                OpenMode::CreatePrivate => {
+                    options.read(true).write(true).create_new(true).mode(0o600)
+                }
             };
             let file = millstream_os::open_noatime(&mut options, &path)?;
             let len = AtomicU64::new(file.metadata()?.len());

@@ -151,13 +151,13 @@ impl Disk for SimDisk {
         self.properties.check_present(path)?;
         let mut tree = self.tree.lock();
         match (tree.get(path), mode) {
-            (Some(Node::File(_)), OpenMode::CreateNew) => {
+            (Some(Node::File(_)), OpenMode::CreateNew | OpenMode::CreatePrivate) => {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
             (Some(Node::File(file)), OpenMode::Read | OpenMode::Append) => return Ok(file),
             (Some(Node::Folder(_)), _) => return Err(io::ErrorKind::IsADirectory.into()),
             (None, OpenMode::Read) => return Err(not_found(path)),
-            (None, OpenMode::Append | OpenMode::CreateNew) => {}
+            (None, OpenMode::Append | OpenMode::CreateNew | OpenMode::CreatePrivate) => {}
         }
         if matches!(
             self.properties.fault_at(path),

@@ -1,5 +1,6 @@
 //! Task ownership: every spawned task has an owner that can stop it and wait for it.
 
+use crate::in_current_process;
 use futures::FutureExt;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -33,6 +34,7 @@ impl Tasks {
     /// Runs `future` to completion. It should end soon after `shutdown()` is requested. A panic is
     /// logged and ends only this task.
     pub fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
+        let future = in_current_process(name, Box::pin(future));
         self.tracker.spawn(async move {
             if AssertUnwindSafe(future).catch_unwind().await.is_err() {
                 tracing::error!(

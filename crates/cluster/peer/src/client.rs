@@ -6,13 +6,12 @@ use crate::frames::{FRAME_BYTES_MAX, HEAD_BYTES_MAX};
 use crate::greeting::{self, Response};
 use crate::{Api, Channel, Error, Identity, Stream, socket, tls};
 use bytes::Bytes;
-use millstream_runtime::{Runtime, Tasks};
+use millstream_runtime::{Runtime, Socket, Tasks};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
 
 /// Maximum duration of connecting, with TLS and greeting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -171,12 +170,15 @@ impl Client {
         channel: Channel,
         with_tls: bool,
     ) -> io::Result<(Stream, Response)> {
-        let stream = TcpStream::connect(address).await?;
+        let stream = Socket::connect(address).await?;
         socket::configure(&stream);
-        let mut stream = if with_tls || !stream.peer_addr()?.ip().to_canonical().is_loopback() {
-            Stream::Tls(Box::new(tls::connect(stream).await?))
-        } else {
-            Stream::Plain(stream)
+        let mut stream = match stream {
+            Socket::Tcp(stream)
+                if with_tls || !stream.peer_addr()?.ip().to_canonical().is_loopback() =>
+            {
+                Stream::Tls(Box::new(tls::connect(stream).await?))
+            }
+            stream => Stream::Plain(stream),
         };
         let response = greeting::greet(&mut stream, channel, &self.identity).await?;
         Ok((stream, response))

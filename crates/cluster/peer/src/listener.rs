@@ -4,14 +4,14 @@ use crate::greeting::Declined;
 use crate::{Api, Channel, Identity, Stream, greeting, serving, socket, tls};
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_runtime::{Clock, Runtime, Tasks};
+use millstream_runtime::{Clock, ListenSocket, Runtime, Socket, Tasks};
 use millstream_types::BrokerId;
 use parking_lot::Mutex;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
@@ -56,7 +56,7 @@ pub trait Services: Send + Sync + 'static {
 /// A bound listener that does not accept connections yet.
 #[derive(Debug)]
 pub struct Listener {
-    socket: TcpListener,
+    socket: ListenSocket,
     address: SocketAddr,
 }
 
@@ -66,7 +66,7 @@ impl Listener {
     /// # Errors
     /// Returns the operating system's error.
     pub async fn bind(address: &str) -> io::Result<Self> {
-        let socket = TcpListener::bind(address).await?;
+        let socket = ListenSocket::bind(address).await?;
         let address = socket.local_addr()?;
         if address.ip().is_loopback() {
             socket::disable_pacing(&socket);
@@ -125,7 +125,7 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    async fn accept(self: Arc<Self>, socket: &TcpListener) {
+    async fn accept(self: Arc<Self>, socket: &ListenSocket) {
         let strangers = Arc::new(Semaphore::new(PENDING_GREETINGS_MAX));
         loop {
             let Ok(permit) = strangers.clone().acquire_owned().await else {
@@ -170,15 +170,15 @@ impl Acceptor {
 
     async fn greet(
         &self,
-        stream: TcpStream,
+        stream: Socket,
         from: SocketAddr,
     ) -> io::Result<Result<(Channel, Stream), Declined>> {
         socket::configure(&stream);
-        let mut stream = match &self.tls {
-            Some(tls) if is_tls(&stream).await? => {
+        let mut stream = match (&self.tls, stream) {
+            (Some(tls), Socket::Tcp(stream)) if is_tls(&stream).await? => {
                 Stream::Tls(Box::new(tls.accept(stream).await?.into()))
             }
-            _ => Stream::Plain(stream),
+            (_, stream) => Stream::Plain(stream),
         };
         let requirements = greeting::Requirements {
             needs_tls: self.tls.is_some(),

@@ -1,8 +1,8 @@
 //! Socket options of connections between nodes.
 
+use millstream_runtime::{ListenSocket, Socket};
 use rustix::net::sockopt;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
 
 /// Time after which the kernel gives up a connection whose peer acknowledges nothing. A stopped
 /// process still acknowledges, so this finds dead machines and cut links, not slow answers.
@@ -12,7 +12,8 @@ const KEEPALIVE_PROBES: u32 = 3;
 
 /// Sets the socket options. Errors are ignored, because they only delay the detection of a dead
 /// peer.
-pub fn configure(stream: &TcpStream) {
+pub fn configure(socket: &Socket) {
+    let Socket::Tcp(stream) = socket else { return };
     let _ = stream.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(stream, true);
     let _ = sockopt::set_tcp_keepidle(stream, KEEPALIVE);
@@ -23,6 +24,8 @@ pub fn configure(stream: &TcpStream) {
 
 /// Gives the connections of a listener on loopback a congestion control without pacing timers,
 /// which cost more there than sending does. An error is ignored, because it only costs CPU time.
-pub fn disable_pacing(listener: &TcpListener) {
-    let _ = millstream_os::set_tcp_congestion(listener, "reno");
+pub fn disable_pacing(listener: &ListenSocket) {
+    if let ListenSocket::Tcp(listener) = listener {
+        let _ = millstream_os::set_tcp_congestion(listener, "reno");
+    }
 }

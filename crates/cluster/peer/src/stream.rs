@@ -1,5 +1,6 @@
 //! A connection to another node as a byte stream.
 
+use millstream_runtime::Socket;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,7 +11,7 @@ use tokio_rustls::TlsStream;
 /// Byte stream to another node.
 #[derive(Debug)]
 pub enum Stream {
-    Plain(TcpStream),
+    Plain(Socket),
     Tls(Box<TlsStream<TcpStream>>),
 }
 

@@ -21,6 +21,7 @@ mod error;
 mod handle;
 mod lifecycle;
 mod log;
+mod raft_runtime;
 mod raft_types;
 mod restore;
 mod rpc;

@@ -1,5 +1,6 @@
 //! Type parameters of the Raft library.
 
+use crate::raft_runtime::Tokio;
 use millstream_metadata::Record;
 use millstream_types::{BrokerId, DirectoryId};
 use openraft::impls::leader_id_std;
@@ -119,8 +120,6 @@ mod shared {
 // from the runtime's random port. Its timers are tokio timers, which a simulation can pause. Its
 // tasks run on the caller's tokio runtime and end with `Raft::shutdown`. They are the only tasks
 // that `runtime::Tasks` does not own.
-
-type Tokio = openraft::impls::TokioRuntime;
 
 openraft::declare_raft_types!(
     /// Type parameters of the Raft library.

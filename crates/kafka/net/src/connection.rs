@@ -7,10 +7,10 @@ use crate::memory::{Memory, SHARED_BYTES};
 use crate::metrics::ListenerMetrics;
 use crate::pipeline::Pipeline;
 use crate::tls;
-use crate::wire::{Chunks, Encrypted, Wire};
+use crate::wire::{Buffered, Chunks, Wire};
 use crate::{Answer, ConnectionContext, Error, Frame, Handler, ListenerConfig, Tls};
 use bytes::Bytes;
-use millstream_runtime::Shutdown;
+use millstream_runtime::{ByteStream, Shutdown, Socket};
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(30);
 /// Stream of a new connection.
 pub enum Incoming {
     /// Socket as accepted. A TLS handshake follows if the configuration has TLS.
-    Socket(TcpStream),
+    Socket(Socket),
     /// Stream after its TLS handshake.
     Encrypted(Box<TlsStream<TcpStream>>),
 }
@@ -49,16 +49,19 @@ impl Connection {
         // Responses are written as a whole, so Nagle's algorithm only adds delay. A failure costs
         // latency, nothing more.
         let ended = match (incoming, self.config.tls.clone()) {
-            (Incoming::Socket(mut stream), None) => {
+            (Incoming::Socket(Socket::Tcp(mut stream)), None) => {
                 let _ = stream.set_nodelay(true);
                 self.serve(&mut stream).await
             }
             // The futures are boxed so that connections without TLS do not reserve memory for them.
-            (Incoming::Socket(stream), Some(tls)) => {
+            (Incoming::Socket(Socket::Tcp(stream)), Some(tls)) => {
                 let _ = stream.set_nodelay(true);
                 Box::pin(self.handshake_and_serve(stream, &tls)).await
             }
-            (Incoming::Encrypted(stream), _) => Box::pin(self.serve_tls(stream)).await,
+            (Incoming::Socket(Socket::Simulated(stream)), _) => {
+                Box::pin(self.serve_buffered(stream)).await
+            }
+            (Incoming::Encrypted(stream), _) => Box::pin(self.serve_buffered(stream)).await,
         };
         let error = match ended {
             Ok(never) => match never {},
@@ -95,11 +98,11 @@ impl Connection {
         if let Some(principal) = tls::principal(stream.get_ref().1.peer_certificates()) {
             self.context.principal = principal.into();
         }
-        self.serve_tls(Box::new(stream)).await
+        self.serve_buffered(Box::new(stream)).await
     }
 
-    async fn serve_tls(&mut self, stream: Box<TlsStream<TcpStream>>) -> Result<Infallible, Error> {
-        let mut stream = Encrypted {
+    async fn serve_buffered(&mut self, stream: Box<dyn ByteStream>) -> Result<Infallible, Error> {
+        let mut stream = Buffered {
             stream,
             chunks: self.chunks.clone(),
         };

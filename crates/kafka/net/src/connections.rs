@@ -7,7 +7,7 @@ use crate::memory::Memory;
 use crate::metrics::ListenerMetrics;
 use crate::wire::Chunks;
 use crate::{Authentication, ConnectionContext, Handler, ListenerConfig};
-use millstream_runtime::{Runtime, Tasks};
+use millstream_runtime::{Runtime, Socket, Tasks};
 use millstream_telemetry::Metrics;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -105,7 +105,7 @@ impl ExternalConnections {
     }
 
     /// Serves a plain connection, with `sendfile`.
-    pub fn serve(&self, stream: TcpStream, peer: SocketAddr) {
+    pub fn serve(&self, stream: Socket, peer: SocketAddr) {
         self.0.serve(Incoming::Socket(stream), peer, None);
     }
 

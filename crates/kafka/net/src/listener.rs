@@ -6,14 +6,14 @@ use crate::connection_quota::{ConnectionPermit, ListenerQuota, Refused};
 use crate::connections::Connections;
 use crate::pacing::Pacing;
 use crate::{Error, Handler, ListenerConfig};
-use millstream_runtime::{Clock, Runtime, Tasks};
+use millstream_runtime::{Clock, ListenSocket, Runtime, Socket, Tasks, current_process};
 use millstream_telemetry::Metrics;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, Type};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
 /// Length of the accept queue in the kernel.
@@ -28,7 +28,7 @@ const DELAYED_CLOSES_MAX: usize = 1_000;
 #[derive(Debug)]
 pub struct Listener {
     config: ListenerConfig,
-    socket: TcpListener,
+    socket: ListenSocket,
     address: SocketAddr,
 }
 
@@ -79,8 +79,11 @@ async fn resolve(address: &str) -> io::Result<SocketAddr> {
         .ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
-fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(
+fn bind(address: SocketAddr) -> io::Result<ListenSocket> {
+    if let Some(process) = current_process() {
+        return process.listen(&address.to_string());
+    }
+    let socket = socket2::Socket::new(
         Domain::for_address(address),
         Type::STREAM,
         Some(Protocol::TCP),
@@ -90,7 +93,7 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
-    TcpListener::from_std(socket.into())
+    TcpListener::from_std(socket.into()).map(ListenSocket::Tcp)
 }
 
 /// Handle to a running listener.
@@ -125,7 +128,10 @@ pub fn serve(
     let tasks = runtime.tasks.child();
     let acceptor = Acceptor {
         quota: listener.config.quota.clone(),
-        pacing: Pacing::off(&listener.socket),
+        pacing: match &listener.socket {
+            ListenSocket::Tcp(socket) => Some(Pacing::off(socket)),
+            ListenSocket::Simulated { .. } => None,
+        },
         clock: runtime.clock.clone(),
         delayed_closes: Arc::new(Semaphore::new(DELAYED_CLOSES_MAX)),
         connections: Connections::new(listener.config, tasks.clone(), metrics, handler),
@@ -138,19 +144,21 @@ pub fn serve(
 
 struct Acceptor {
     connections: Connections,
-    pacing: Pacing,
+    pacing: Option<Pacing>,
     quota: ListenerQuota,
     clock: Arc<dyn Clock>,
     delayed_closes: Arc<Semaphore>,
 }
 
 impl Acceptor {
-    async fn run(&self, socket: &TcpListener) {
+    async fn run(&self, socket: &ListenSocket) {
         loop {
             match socket.accept().await {
                 Ok((stream, peer)) => match self.acquire_permit(peer).await {
                     Ok(permit) => {
-                        self.pacing.accepted(&stream, peer);
+                        if let (Some(pacing), Socket::Tcp(stream)) = (&self.pacing, &stream) {
+                            pacing.accepted(stream, peer);
+                        }
                         self.connections
                             .serve(Incoming::Socket(stream), peer, Some(permit));
                     }
@@ -194,7 +202,7 @@ impl Acceptor {
 
     /// Closes a throttled connection after `wait`: closing it immediately would make the peer
     /// reconnect immediately.
-    fn close_after(&self, stream: TcpStream, wait: Duration) {
+    fn close_after(&self, stream: Socket, wait: Duration) {
         let Ok(permit) = self.delayed_closes.clone().try_acquire_owned() else {
             return;
         };

@@ -7,13 +7,12 @@ use crate::send::Sender;
 use crate::{Error, Part};
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
-use millstream_runtime::FileRange;
+use millstream_runtime::{ByteStream, FileRange};
 use parking_lot::Mutex;
 use std::io::IoSlice;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio_rustls::server::TlsStream;
 
 /// Stream that frames are read from.
 pub trait Source: AsyncRead + Unpin {
@@ -96,13 +95,13 @@ impl Chunks {
     }
 }
 
-/// TLS over a socket. File ranges are sent through a pooled buffer.
-pub struct Encrypted {
-    pub stream: Box<TlsStream<TcpStream>>,
+/// TLS or a simulated socket. File ranges are sent through a pooled buffer.
+pub struct Buffered {
+    pub stream: Box<dyn ByteStream>,
     pub chunks: Arc<Chunks>,
 }
 
-impl AsyncRead for Encrypted {
+impl AsyncRead for Buffered {
     fn poll_read(
         mut self: std::pin::Pin<&mut Self>,
         context: &mut std::task::Context<'_>,
@@ -112,7 +111,7 @@ impl AsyncRead for Encrypted {
     }
 }
 
-impl Encrypted {
+impl Buffered {
     /// Sends a TLS close_notify if the socket accepts it immediately.
     pub fn close_notify(&mut self) {
         let _ = self.stream.shutdown().now_or_never();
@@ -195,9 +194,9 @@ struct Accounting<'a> {
 }
 
 /// The low-water mark does not apply to TLS, which delivers bytes record by record.
-impl Source for Encrypted {}
+impl Source for Buffered {}
 
-impl Wire for Encrypted {
+impl Wire for Buffered {
     async fn send(
         &mut self,
         parts: &mut Vec<Part>,

@@ -275,7 +275,7 @@ async fn external_connection_is_served_until_shutdown() {
         .await
         .unwrap();
     let (stream, peer) = listener.accept().await.unwrap();
-    adopted.serve(stream, peer);
+    adopted.serve(millstream_runtime::Socket::Tcp(stream), peer);
     client.write_all(&frame(b"hello")).await.unwrap();
     assert_eq!(read_frame(&mut client).await.unwrap(), b"hello");
     assert!(metrics.export().contains("listener=\"CLUSTER\""));

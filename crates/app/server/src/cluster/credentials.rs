@@ -16,9 +16,7 @@ use millstream_runtime::{Disk, OpenMode};
 use millstream_types::{ClusterId, DirectoryId};
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::fs::File;
 use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::str::FromStr;
 use uuid::Uuid;
@@ -68,12 +66,7 @@ impl Credentials {
             if disk.exists(&temporary).await? {
                 disk.remove_file(&temporary).await?;
             }
-            File::options()
-                .write(true)
-                .create_new(true)
-                .mode(0o600)
-                .open(&temporary)?;
-            let file = disk.open(&temporary, OpenMode::Append).await?;
+            let file = disk.open(&temporary, OpenMode::CreatePrivate).await?;
             file.append(&[Bytes::from(self.text())]).await?;
             file.sync().await?;
             disk.rename(&temporary, &path).await?;

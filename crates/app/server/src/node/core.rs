@@ -11,7 +11,7 @@ use crate::audit::{Audit, AuditTopic};
 use crate::cluster::{CoordinatorNodes, Leadership, Links, cluster_ports};
 use crate::kinds::registry;
 use crate::node::dynamic_options::DynamicListener;
-use crate::node::{advertised, copied_folders};
+use crate::node::{Machine, advertised, copied_folders};
 use crate::settings::{SettingsError, absolute};
 use crate::{Error, Settings};
 use millstream_access::{Access, AccessConfig, Objects};
@@ -27,7 +27,6 @@ use millstream_link::{LinkSource, NodeLinks};
 use millstream_metadata::Listener as Advertised;
 use millstream_metadata::access::{AuditLog, Authorizer};
 use millstream_offload::{ColdStorage, Deletions};
-use millstream_os::boot_id;
 use millstream_partition::{
     CleanerConfig, Config as PartitionConfig, Deps as PartitionDeps, FolderStatus, Folders, Layout,
     Partitions, ScrubConfig,
@@ -82,6 +81,7 @@ impl Core {
     /// listeners.
     pub async fn start(
         runtime: &Runtime,
+        machine: &Machine,
         metrics: &Metrics,
         settings: &Settings,
         (addresses, links): (&[(String, SocketAddr)], &Links),
@@ -91,16 +91,16 @@ impl Core {
             tracing::warn!(folder = %settings.data_dir.display(), "the disk is full: the node starts with reserved space; delete topics or lower their retention");
         }
         let tokens = BearerTokens::start(runtime, settings.access.provider.as_ref()).await?;
-        let quorum = start_quorum(runtime, settings, listeners, links).await?;
+        let quorum = start_quorum(runtime, machine, settings, listeners, links).await?;
         links.services.read_users_from(quorum.clone());
-        let tier = open_tier(runtime, metrics, settings, &quorum)?;
+        let tier = open_tier(runtime, machine, metrics, settings, &quorum)?;
         open_bucket(runtime, &quorum, &tier, settings.backup)
             .await
             .map_err(cold_storage_error)?;
         let cold = ColdStorage::new(runtime, tier.clone(), settings.tier_interval);
         cold.load(&quorum.image()).await;
         let layout = folder_layout(settings, &quorum);
-        let folders = Folders::open(runtime, &layout, boot_id().as_deref()).await?;
+        let folders = Folders::open(runtime, &layout, machine.boot_id.as_deref()).await?;
         copied_folders::renew(&*runtime.disk, settings).await;
         let deps = PartitionDeps {
             runtime: runtime.clone(),
@@ -328,13 +328,17 @@ impl Core {
 /// start while the bucket is down.
 fn open_tier(
     runtime: &Runtime,
+    machine: &Machine,
     metrics: &Metrics,
     settings: &Settings,
     quorum: &Quorum,
 ) -> Result<Tier, Error> {
     let is_rehearsal = quorum.image().is_rehearsal();
-    let store = TierStore::from_url(&settings.tier_url, &settings.tier_store)
-        .map_err(cold_storage_error)?;
+    let store = match &machine.bucket {
+        Some(bucket) => bucket.clone(),
+        None => TierStore::from_url(&settings.tier_url, &settings.tier_store)
+            .map_err(cold_storage_error)?,
+    };
     if let Some(check) = check_bucket(runtime, settings).filter(|_| !is_rehearsal) {
         runtime.tasks.spawn_until_stopped("bucket check", async move {
             match check.await {
@@ -394,6 +398,7 @@ fn cold_storage_error(error: impl ToString) -> Error {
 /// cluster's controller answers.
 async fn start_quorum(
     runtime: &Runtime,
+    machine: &Machine,
     settings: &Settings,
     mut listeners: Vec<Advertised>,
     links: &Links,
@@ -402,7 +407,7 @@ async fn start_quorum(
     let mut config = QuorumConfig::new(settings.data_dir.clone(), settings.node_id, listeners);
     config.rack.clone_from(&settings.rack);
     config.unfence = Unfence::OnRequest;
-    config.boot_id = boot_id();
+    config.boot_id.clone_from(&machine.boot_id);
     config.static_configs.clone_from(&settings.broker);
     config.cluster_id = Some(links.cluster_id);
     config.directory = links.directory;

@@ -17,13 +17,13 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use millstream_http::{Hosts, Node as Api, Peer};
 use millstream_net::Tls;
-use millstream_runtime::{Clock, Publish, Runtime, Tasks};
+use millstream_runtime::{Clock, ListenSocket, Publish, Runtime, Socket, Tasks};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::server::TlsStream;
 
@@ -220,7 +220,7 @@ pub(super) fn serve(
 
 fn serve_router(
     runtime: &Runtime,
-    (listener, tls): (TcpListener, Option<Arc<Tls>>),
+    (listener, tls): (ListenSocket, Option<Arc<Tls>>),
     service: SwappableRouter,
     connections_max: usize,
     per_address_max: Option<usize>,
@@ -254,7 +254,7 @@ struct Server {
 }
 
 impl Server {
-    async fn run(self: Arc<Self>, listener: &TcpListener, mut admission: Admission) {
+    async fn run(self: Arc<Self>, listener: &ListenSocket, mut admission: Admission) {
         loop {
             match listener.accept().await {
                 Ok((stream, from)) => {
@@ -285,13 +285,15 @@ impl Server {
 
     async fn client_connection(
         self: Arc<Self>,
-        stream: TcpStream,
+        stream: Socket,
         address: IpAddr,
         ticket: Arc<Ticket>,
     ) {
         // Send small responses immediately. If setting the option fails, the connection is already
         // closed, and the first read reports it.
-        let _ = stream.set_nodelay(true);
+        if let Socket::Tcp(stream) = &stream {
+            let _ = stream.set_nodelay(true);
+        }
         let client = Arc::new(HttpClient::new(
             ticket,
             self.shares.clone(),
@@ -308,10 +310,13 @@ impl Server {
                 }),
             )
         };
-        let Some(tls) = &self.tls else {
-            return self
-                .connection(stream, service(None), client.revoked())
-                .await;
+        let (tls, stream) = match (&self.tls, stream) {
+            (Some(tls), Socket::Tcp(stream)) => (tls, stream),
+            (_, stream) => {
+                return self
+                    .connection(stream, service(None), client.revoked())
+                    .await;
+            }
         };
         let shutdown = self.tasks.shutdown();
         let tls_stream = tokio::select! {
@@ -433,7 +438,7 @@ mod tests {
     const COMPLETE_REQUEST: &str = "GET / HTTP/1.1\r\nhost: localhost\r\n\r\n";
 
     async fn started(connections_max: usize) -> (SocketAddr, HttpServing) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = ListenSocket::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let router = Router::new().route("/", get(async || "here"));
         (

@@ -2,17 +2,16 @@
 
 use crate::{Error, Settings};
 use millstream_net::Tls;
-use millstream_runtime::Runtime;
+use millstream_runtime::{ListenSocket, Runtime};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 
 pub struct HttpListeners {
-    pub api: TcpListener,
+    pub api: ListenSocket,
     /// Bound address of `api`.
     pub address: SocketAddr,
     pub tls: Option<Arc<Tls>>,
-    pub probes: Option<TcpListener>,
+    pub probes: Option<ListenSocket>,
     /// `http.max.connections.per.ip`, if it is set.
     pub per_address_max: Option<usize>,
 }
@@ -24,7 +23,9 @@ impl HttpListeners {
             address: settings.http,
             source,
         };
-        let api = TcpListener::bind(settings.http).await.map_err(failed)?;
+        let api = ListenSocket::bind(&settings.http.to_string())
+            .await
+            .map_err(failed)?;
         let address = api.local_addr().map_err(failed)?;
         let per_address_max = security.connections_per_address_max;
         let mut listeners = Self {
@@ -48,7 +49,9 @@ impl HttpListeners {
                 what: "http.probe.listener",
                 reason: format!("can't listen at {address}: {error}"),
             };
-            let probes = TcpListener::bind(address).await.map_err(failed)?;
+            let probes = ListenSocket::bind(&address.to_string())
+                .await
+                .map_err(failed)?;
             tracing::info!(
                 "the probe listener is at {}",
                 probes.local_addr().map_err(failed)?

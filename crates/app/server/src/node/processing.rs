@@ -3,6 +3,7 @@
 use super::copied_folders::LOCAL_COPIES;
 use super::core::Core;
 use super::http::Routers;
+use super::machine::StandIns;
 #[cfg(feature = "sql")]
 use crate::adapters::buckets::StoredBuckets;
 use crate::adapters::cluster::QuorumCluster;
@@ -48,6 +49,7 @@ pub struct Parts {
     pub metrics: Metrics,
     pub environment: Environment,
     pub testing: Option<Testing>,
+    pub stand_ins: Option<StandIns>,
     /// TLS of all listeners.
     pub tls: Vec<Arc<millstream_net::Tls>>,
     /// Authentication of PostgreSQL's clients.
@@ -76,7 +78,10 @@ impl Parts {
     ) -> (Host, Arc<ConnectorHost>) {
         let mut config = TaskConfig {
             commit_interval: self.settings.task_commit_interval,
-            copies: Some(self.settings.data_dir.join(LOCAL_COPIES)),
+            copies: self
+                .stand_ins
+                .is_none()
+                .then(|| self.settings.data_dir.join(LOCAL_COPIES)),
             ..TaskConfig::default()
         };
         let mut schedule_clock = runtime.clock.clone();
@@ -384,13 +389,16 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Processi
         #[cfg(feature = "sql")]
         postgres,
     };
-    processing.run(calls, links);
+    processing.run(parts, calls, links);
     Ok(processing)
 }
 
 impl Processing {
     /// Runs the deployments of this node, and answers other nodes.
-    fn run(&self, calls: Arc<ProcessingCalls>, links: &Links) {
+    fn run(&self, parts: &Parts, calls: Arc<ProcessingCalls>, links: &Links) {
+        if let Some(register) = &parts.stand_ins {
+            register(&self.host);
+        }
         self.host.start();
         #[cfg(feature = "sql")]
         crate::cluster::share_queries(

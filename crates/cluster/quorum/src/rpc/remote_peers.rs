@@ -6,11 +6,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::Image;
 use millstream_peer::{Api, Client, Error as CallError, Members};
+use millstream_runtime::Socket;
 use millstream_types::BrokerId;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::lookup_host;
 
 /// Timeout for probing a port. A host that does not answer in time may only be busy.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -65,7 +66,7 @@ async fn refuses(address: &str) -> bool {
     };
     let mut is_refused = false;
     for address in addresses {
-        match TcpStream::connect(address).await {
+        match Socket::connect(&address.to_string()).await {
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => is_refused = true,
             _ => return false,
         }
