@@ -1,6 +1,6 @@
 //! A copy: a sorted buffer of recent changes above the files.
 
-use crate::cursor::{Buffer, Cursor, KeyRange};
+use crate::cursor::{Buffer, Cursor, KeyRange, Snapshot};
 use crate::files::{Files, MemoryFiles};
 use crate::folder::{self, Folder};
 use crate::tree::TreeFiles;
@@ -85,7 +85,7 @@ impl LocalCopy {
         Ok(Self::new(Box::new(files), limits))
     }
 
-    /// Creates a copy without files or threads, for tests and simulations.
+    /// Creates a copy without files or threads.
     #[must_use]
     pub fn in_memory(limits: Limits) -> Self {
         Self::new(Box::new(MemoryFiles::default()), limits)
@@ -135,6 +135,15 @@ impl LocalCopy {
         self.range(prefix, keys::prefix_end(prefix).as_deref())
     }
 
+    /// Returns the present entries. Like a cursor, the snapshot keeps the buffer and the files.
+    #[must_use]
+    pub fn snapshot(&self) -> Snapshot {
+        Snapshot {
+            buffer: self.buffer.clone(),
+            files: self.files.snapshot(),
+        }
+    }
+
     fn cursor(&self, range: KeyRange) -> Cursor {
         self.reads.fetch_add(1, Ordering::Relaxed);
         Cursor::new(self.buffer.clone(), self.files.snapshot(), range)
@@ -144,7 +153,13 @@ impl LocalCopy {
     pub fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.is_ahead = true;
         self.unwritten_bytes += RECORD_BYTES + key.len() + value.map_or(0, <[u8]>::len);
-        Arc::make_mut(&mut self.buffer).insert(key.into(), value.map(Bytes::from));
+        let buffer = Arc::make_mut(&mut self.buffer);
+        // Before the first position the files are empty, so a deletion has nothing to hide.
+        if value.is_none() && self.position.is_none() {
+            buffer.remove(key);
+        } else {
+            buffer.insert(key.into(), value.map(Bytes::from));
+        }
     }
 
     /// Sets the position after the applied records, and writes the buffer if it is full. That can

@@ -1,6 +1,6 @@
 //! Reads of a range: merges the buffer with the files, and sorts the groups of long keys.
 
-use crate::files::{Entries, Entry, Snapshot};
+use crate::files::{Entries, Entry, Version};
 use crate::{Bytes, Error, keys};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -65,6 +65,33 @@ impl KeyRange {
     }
 }
 
+/// The entries that a copy had at one moment.
+pub struct Snapshot {
+    pub(crate) buffer: Arc<Buffer>,
+    pub(crate) files: Version,
+}
+
+impl Snapshot {
+    /// Returns the value of a key, at the cost of a range.
+    ///
+    /// # Errors
+    /// The files are damaged, or the disk has failed.
+    pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        if let Some(value) = self.buffer.get(key) {
+            return Ok(value.clone());
+        }
+        let entry = self.range(key, &[key, &[0]].concat(), false).next();
+        Ok(entry.transpose()?.map(|(_, value)| value))
+    }
+
+    /// Returns the entries from `from` to before `to`.
+    #[must_use]
+    pub fn range(&self, from: &[u8], to: &[u8], is_descending: bool) -> Cursor {
+        let range = KeyRange::new(from, Some(to), is_descending);
+        Cursor::new(self.buffer.clone(), self.files.clone(), range)
+    }
+}
+
 /// The entries that a range had when the cursor was created. It ends after an error.
 pub struct Cursor {
     buffer: Arc<Buffer>,
@@ -77,7 +104,7 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    pub(crate) fn new(buffer: Arc<Buffer>, snapshot: Snapshot, range: KeyRange) -> Self {
+    pub(crate) fn new(buffer: Arc<Buffer>, snapshot: Version, range: KeyRange) -> Self {
         let mut cursor = Self {
             buffer,
             files: Some(StoredEntries::new(snapshot, range.clone())),
@@ -147,11 +174,11 @@ struct StoredEntries {
     /// Cut of the current group, with the nearest of its keys that did not fit into `sorted`.
     overflow: Option<(Bytes, Bytes)>,
     range: KeyRange,
-    snapshot: Snapshot,
+    snapshot: Version,
 }
 
 impl StoredEntries {
-    fn new(snapshot: Snapshot, range: KeyRange) -> Self {
+    fn new(snapshot: Version, range: KeyRange) -> Self {
         let from = match &range.from {
             Bound::Included(from) | Bound::Excluded(from) => &from[..],
             Bound::Unbounded => &[],

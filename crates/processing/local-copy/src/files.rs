@@ -7,13 +7,13 @@ use std::sync::Arc;
 pub(crate) type Entry = (Bytes, Bytes);
 pub(crate) type Entries = Box<dyn DoubleEndedIterator<Item = Result<Entry, Error>> + Send>;
 /// Returns the entries that a half-open range had when the snapshot was taken.
-pub(crate) type Snapshot = Box<dyn Fn(&[u8], &[u8]) -> Entries + Send>;
+pub(crate) type Version = Arc<dyn Fn(&[u8], &[u8]) -> Entries + Send + Sync>;
 
 /// Sorted entries with short keys that are not empty. The implementation compacts by itself.
 pub(crate) trait Files: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error>;
 
-    fn snapshot(&self) -> Snapshot;
+    fn snapshot(&self) -> Version;
 
     /// Applies changes in ascending order of their keys, atomically and durably.
     fn ingest(&mut self, run: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Error>;
@@ -31,9 +31,9 @@ impl Files for MemoryFiles {
         Ok(self.0.get(key).cloned())
     }
 
-    fn snapshot(&self) -> Snapshot {
+    fn snapshot(&self) -> Version {
         let entries = self.0.clone();
-        Box::new(move |from, to| {
+        Arc::new(move |from, to| {
             let range = entries.range(Bytes::from(from)..Bytes::from(to));
             let all: Vec<_> = range
                 .map(|(key, value)| Ok((key.clone(), value.clone())))

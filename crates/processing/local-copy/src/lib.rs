@@ -14,7 +14,7 @@ mod keys;
 mod tree;
 
 pub use copy::{Limits, LocalCopy, Position};
-pub use cursor::Cursor;
+pub use cursor::{Cursor, Snapshot};
 pub use error::Error;
 pub use folder::{exists, remove};
 pub use keys::prefix_end;

@@ -3,7 +3,7 @@
 //! The tree's memtable is never used: every write is an ingestion. Every read sees the newest
 //! version, and a snapshot keeps the files of its version, so a compaction keeps no old values.
 
-use crate::files::{Files, Snapshot};
+use crate::files::{Files, Version};
 use crate::folder::Folder;
 use crate::{Bytes, Error, Limits};
 use lsm_tree::checksum::ChecksummedWriter;
@@ -130,11 +130,11 @@ impl Files for TreeFiles {
         value.map_err(|error| self.shared.folder.tree_error(&error))
     }
 
-    fn snapshot(&self) -> Snapshot {
+    fn snapshot(&self) -> Version {
         let version = self.shared.tree.get_version_history_lock().latest_version();
         // The files are opened and deleted by name, so the folder stays locked while they are read.
         let held = (version, self.shared.folder.clone());
-        Box::new(move |from, to| {
+        Arc::new(move |from, to| {
             let (version, folder) = held.clone();
             let range = from..to;
             let entries = lsm_tree::Tree::create_internal_range::<&[u8], _>(

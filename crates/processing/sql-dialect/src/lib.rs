@@ -62,7 +62,7 @@ pub use semantics::local_time::zoned_type;
 pub use set_returning::call_with;
 pub use sizes::{array_bytes, constant_bytes_max};
 pub use source_types::{
-    encoded_column, interval_text, time_text, typed_column, typed_columns, uuid_key,
+    encoded_column, interval_text, key_function, time_text, typed_column, typed_columns, uuid_key,
 };
 pub use statement::{
     StatementKind, first_words, identifier, oltp_feature, parse_continuous_query, parse_query,

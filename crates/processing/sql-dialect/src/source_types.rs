@@ -8,7 +8,7 @@ mod lineage;
 mod times;
 
 pub(crate) use keys::function;
-pub use keys::uuid_key;
+pub use keys::{key_function, uuid_key};
 pub use lineage::{encoded_column, typed_column, typed_columns};
 pub use times::{interval_text, time_text};
 
@@ -158,7 +158,7 @@ fn compare_rows(
 ) -> Result<()> {
     let comparisons = [inputs.comparison(value), of_output(&query.subquery, 0)];
     if let Some(function) = key(&comparisons, need).map_err(|it| refusal(value, it, need))? {
-        *value = function.call(cast(value.clone(), DataType::Utf8));
+        replace_by_key(value, comparisons[0], function);
         let rows = query.subquery.as_ref().clone();
         query.subquery = Arc::new(project(rows, &[0], function)?);
     }
@@ -302,10 +302,17 @@ fn compare_items(list: &mut Expr, value: &mut Expr, inputs: &Inputs<'_>) -> Resu
     };
     let function = key(&comparisons, Need::Equality);
     if let Some(function) = function.map_err(|it| refusal(named, it, Need::Equality))? {
-        *value = function.call(cast(value.clone(), DataType::Utf8));
+        replace_by_key(value, comparisons[0], function);
         *list = function.call(cast(list.clone(), DataType::new_list(DataType::Utf8, true)));
     }
     Ok(())
+}
+
+/// A UUID that the database has printed is its own key.
+fn replace_by_key(value: &mut Expr, comparison: Option<Comparison>, function: Function) {
+    if function != Function::UuidKey || comparison.is_none() {
+        *value = function.call(cast(value.clone(), DataType::Utf8));
+    }
 }
 
 fn rewrite_aggregate(

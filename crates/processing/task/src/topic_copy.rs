@@ -11,7 +11,7 @@ const BUFFER_BYTES_MIN: usize = 64 << 10;
 
 /// The records that a [`TopicCopy`] keeps.
 pub struct TopicSource {
-    /// Topic in which each key has one partition.
+    /// A compacted topic.
     pub topic: TopicView,
     /// Start of the keys to keep, which the copy leaves out.
     pub prefix: &'static [u8],
@@ -60,7 +60,8 @@ pub struct LastValues {
 /// The newest committed record of each key of a topic, on disk.
 pub struct TopicCopy {
     topic: String,
-    pub(crate) partitions: Vec<PartitionCopy>,
+    /// The copy of each partition.
+    pub partitions: Vec<PartitionCopy>,
 }
 
 impl TopicCopy {

@@ -59,6 +59,22 @@ pub(crate) fn function(name: &str) -> Option<ScalarUDF> {
     Some(function.udf())
 }
 
+/// Returns the name and the body of the function through which queries compare such a column with
+/// a value, for the types that can be in a key.
+#[must_use]
+pub fn key_function(
+    comparison: Comparison,
+) -> Option<(&'static str, impl Fn(&str) -> Option<String>)> {
+    let function = match comparison {
+        Comparison::Number => Function::NumberKey,
+        Comparison::Padded => Function::PaddedKey,
+        Comparison::Caseless => Function::CaselessKey,
+        _ => return None,
+    };
+    let (_, name) = NAMES.iter().find(|(other, _)| *other == function)?;
+    Some((*name, move |text: &str| function.apply(text)))
+}
+
 impl Function {
     /// Returns the function that an expression calls, if it is one of these.
     pub fn of(expr: &Expr) -> Option<Self> {

@@ -6,9 +6,10 @@ use super::{Copies, CopySource};
 use crate::input::Batch;
 use crate::stateful::changelog::RangeReader;
 use crate::{Bounds, Error};
-use millstream_local_copy::{self as local_copy, LocalCopy};
+use millstream_local_copy::{self as local_copy, LocalCopy, Snapshot};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset, TimestampMs};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +21,9 @@ const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 const READ_BYTES_MIN: usize = 1 << 20;
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Changes a copy for those records that are in a range of offsets.
+type Apply = dyn Fn(&mut LocalCopy, &Columns, Range<Offset>) -> Result<(), Error> + Send + Sync;
+
 /// An open copy of a partition.
 pub struct PartitionCopy {
     copies: Copies,
@@ -29,6 +33,7 @@ pub struct PartitionCopy {
     state: Arc<RwLock<State>>,
     /// That of `state` after the last complete call.
     place: Place,
+    apply: Arc<Apply>,
 }
 
 struct State {
@@ -65,12 +70,28 @@ impl PartitionCopy {
         };
         let copy = Some(copy);
         Ok(Self {
+            apply: keep_values(source.prefix),
             copies,
             source,
             folder,
             state: Arc::new(RwLock::new(State { copy, place })),
             place,
         })
+    }
+
+    /// Lets `apply` derive the entries, instead of keeping the value of each key. After an error it
+    /// gets the same records again.
+    pub fn apply_with(&mut self, apply: Arc<Apply>) {
+        self.apply = apply;
+    }
+
+    /// Returns the present entries.
+    ///
+    /// # Errors
+    /// Those of [`Self::read`].
+    pub async fn snapshot(&self) -> Result<Snapshot, Error> {
+        let state = self.state.read().await;
+        Ok(state.copy.as_ref().ok_or_else(not_built)?.snapshot())
     }
 
     /// Returns the offset below which the copy has all committed records.
@@ -149,7 +170,10 @@ impl PartitionCopy {
     }
 
     /// Replaces the copy by an empty one.
-    pub(crate) async fn rebuild(&mut self, reason: &str) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// Errors of the log and the disk, or a snapshot still holds the files.
+    pub async fn rebuild(&mut self, reason: &str) -> Result<(), Error> {
         let topic = &self.source.topic;
         tracing::warn!(topic, reason, "a local copy is built again");
         let start = Place::start(&self.copies.context, self.source.partition).await?;
@@ -263,15 +287,11 @@ impl PartitionCopy {
 
     /// Applies the records below `place`.
     async fn apply(&mut self, records: Columns, mut place: Place) -> Result<(), Error> {
-        let prefix = self.source.prefix;
+        let apply = self.apply.clone();
         self.change(move |state| {
+            let offsets = state.place.next..place.next;
             let copy = state.copy()?;
-            let count = records.offsets.partition_point(|at| *at < place.next.0);
-            for (key, value) in records.keys.iter().zip(records.values.iter()).take(count) {
-                if let Some(key) = key.unwrap_or_default().strip_prefix(prefix) {
-                    copy.put(key, value);
-                }
-            }
+            apply(copy, &records, offsets)?;
             let advanced = copy.advance(place.position());
             state.place = place;
             Ok(advanced?)
@@ -292,6 +312,18 @@ impl PartitionCopy {
         self.place = place;
         result
     }
+}
+
+fn keep_values(prefix: &'static [u8]) -> Arc<Apply> {
+    Arc::new(move |copy, records, offsets| {
+        let count = records.offsets.partition_point(|at| *at < offsets.end.0);
+        for (key, value) in records.keys.iter().zip(records.values.iter()).take(count) {
+            if let Some(key) = key.unwrap_or_default().strip_prefix(prefix) {
+                copy.put(key, value);
+            }
+        }
+        Ok(())
+    })
 }
 
 /// Returns the copy in the folder with its place, or an empty one with `start`.
