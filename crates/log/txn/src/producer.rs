@@ -203,7 +203,10 @@ impl ProducerState {
             if verification.bumps && self.batches.is_empty() && sent != 0 {
                 return refused(0);
             }
-            if sent > verification.lowest_sequence {
+            // A known producer has its next sequence below. There, the lowest one can be that of a
+            // late request, which is refused and must not keep the right batch out.
+            let is_first = self.epoch == ProducerEpoch::NONE && epoch == verification.epoch;
+            if is_first && sent > verification.lowest_sequence {
                 return refused(verification.lowest_sequence);
             }
         }

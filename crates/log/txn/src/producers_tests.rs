@@ -383,6 +383,30 @@ fn the_lowest_verified_sequence_comes_first() {
 }
 
 #[test]
+fn a_refused_batch_leaves_no_trace() {
+    let offer = |producers: &mut Producers, batch: &Sequenced| {
+        let guard = producers.verify(&unverified(batch, false), NOW)?;
+        producers.check(batch, guard)
+    };
+    for outcome in [None, Some(Outcome::Commit), Some(Outcome::Abort)] {
+        let mut before = Producers::new();
+        for sequence in 0..8 {
+            before.apply(&part(7, 1, sequence), Offset(sequence.into()), NOW);
+        }
+        if let Some(outcome) = outcome {
+            before.end(&marker(7, 1, outcome), Offset(8), NOW);
+        }
+        for wrong in (0..3).flat_map(|epoch| (0..12).map(move |first| part(7, epoch, first))) {
+            let mut producers = before.clone();
+            if offer(&mut producers, &wrong).is_err() {
+                let verdict = offer(&mut producers, &part(7, 1, 8));
+                assert_eq!(verdict, Ok(Verdict::Accept), "{outcome:?}, then {wrong:?}");
+            }
+        }
+    }
+}
+
+#[test]
 fn markers_are_checked_as_kafka_does() {
     use Version::{Classic, EpochBump};
     let open = |producers: &mut Producers| producers.apply(&part(7, 3, 0), Offset(0), NOW);

@@ -23,9 +23,9 @@ pub struct Guard(u64);
 #[derive(Debug, Clone)]
 pub(crate) struct Verification {
     guard: Guard,
-    epoch: ProducerEpoch,
-    /// Lowest sequence among the batches that requested verification. A batch with a higher
-    /// sequence must not begin the transaction.
+    pub(crate) epoch: ProducerEpoch,
+    /// Lowest sequence among the batches that requested verification. An unknown producer must not
+    /// begin its transaction with a higher one.
     pub(crate) lowest_sequence: i32,
     /// The client bumps epochs and begins each epoch at sequence 0.
     pub(crate) bumps: bool,
