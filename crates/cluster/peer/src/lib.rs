@@ -28,6 +28,7 @@ mod listener;
 mod secret;
 mod serving;
 mod socket;
+mod strangers;
 mod stream;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,7 @@
 //! Listener for other nodes.
 
 use crate::greeting::Declined;
+use crate::strangers::Strangers;
 use crate::{Api, Channel, Identity, Stream, greeting, serving, socket, tls};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -12,13 +13,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
+use tokio::sync::oneshot;
 use tokio_rustls::TlsAcceptor;
 
 /// Maximum duration of TLS handshake and greeting.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of connections without a greeting. Later ones wait in the kernel's queue.
-const PENDING_GREETINGS_MAX: usize = 64;
 /// Pause after a failed `accept`, for example without a free file descriptor.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Interval between two warnings about the same refusal.
@@ -126,28 +125,39 @@ struct Acceptor {
 
 impl Acceptor {
     async fn accept(self: Arc<Self>, socket: &ListenSocket) {
-        let strangers = Arc::new(Semaphore::new(PENDING_GREETINGS_MAX));
+        let mut strangers = Strangers::default();
         loop {
-            let Ok(permit) = strangers.clone().acquire_owned().await else {
-                return;
-            };
             match socket.accept().await {
                 Ok((stream, from)) => {
-                    let host = self.clone();
-                    self.tasks.spawn_until_stopped("connection of a node", async move {
-                        let greeted = tokio::time::timeout(GREETING_TIMEOUT, host.greet(stream, from)).await;
-                        drop(permit);
-                        match greeted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-                            Ok(Ok((channel, stream))) => host.serve(channel, stream, from).await,
-                            Ok(Err(declined)) => host.report(&declined, from),
-                            Err(error) => tracing::debug!(%from, %error, "connection to the cluster listener ended"),
-                        }
-                    });
+                    let evicted = strangers.admit(from.ip(), self.clock.as_ref()).await;
+                    let connection = self.clone().run(stream, from, evicted);
+                    self.tasks
+                        .spawn_until_stopped("connection of a node", connection);
                 }
                 Err(error) => {
                     tracing::warn!(%error, "the cluster listener could not accept a connection; trying again");
                     self.clock.sleep(ACCEPT_RETRY).await;
                 }
+            }
+        }
+    }
+
+    async fn run(
+        self: Arc<Self>,
+        stream: Socket,
+        from: SocketAddr,
+        evicted: oneshot::Receiver<()>,
+    ) {
+        let greeted = tokio::select! {
+            biased;
+            greeted = self.greet(stream, from) => greeted,
+            _ = tokio::time::timeout(GREETING_TIMEOUT, evicted) => Err(io::ErrorKind::TimedOut.into()),
+        };
+        match greeted {
+            Ok(Ok((channel, stream))) => self.serve(channel, stream, from).await,
+            Ok(Err(declined)) => self.report(&declined, from),
+            Err(error) => {
+                tracing::debug!(%from, %error, "connection to the cluster listener ended")
             }
         }
     }

@@ -161,6 +161,21 @@ async fn members_call_each_other_and_open_streams_with_and_without_tls() {
 }
 
 #[tokio::test]
+async fn strangers_do_not_keep_a_member_out() {
+    // They send nothing, the start of a greeting, or the start of a TLS handshake.
+    for (address, start) in [(LOOPBACK, ""), (LOOPBACK, "MSTP"), (ANY, ""), (ANY, "\x16")] {
+        let node = Node::start(address).await;
+        let mut strangers = Vec::new();
+        for _ in 0..300 {
+            let mut stranger = tokio::net::TcpStream::connect(&node.address).await.unwrap();
+            stranger.write_all(start.as_bytes()).await.unwrap();
+            strangers.push(stranger);
+        }
+        echo(&node.member(), &node).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_new_node_gets_the_secret_on_loopback_only() {
     let node = Node::start(LOOPBACK).await;
     let newcomer = client(Identity::joining(None));
