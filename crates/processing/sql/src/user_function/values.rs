@@ -203,7 +203,7 @@ fn from_json(field: &Field, values: Vec<Option<&[u8]>>) -> Result<ArrayRef, Mism
         .build_decoder()?;
     for value in values {
         let json = std::str::from_utf8(value.unwrap_or(b"null"))?.trim();
-        decoder.decode(rounded(json, field.data_type())?.as_bytes())?;
+        decoder.decode(checked(json, field.data_type())?.as_bytes())?;
         decoder.decode(b"\n")?;
     }
     let batch = decoder.flush()?;
@@ -213,13 +213,15 @@ fn from_json(field: &Field, values: Vec<Option<&[u8]>>) -> Result<ArrayRef, Mism
     ))
 }
 
-/// Rounds exact numbers to the scale of their type. Arrow's decoder would cut 0.7 * 3 off at 2.09.
-fn rounded<'a>(json: &'a str, data_type: &DataType) -> Result<Cow<'a, str>, Mismatch> {
+/// Prepares a value for Arrow's decoder, which would cut 0.7 * 3 off at 2.09, read a number as a time
+/// in its own unit, and move a date to the day in UTC.
+fn checked<'a>(json: &'a str, data_type: &DataType) -> Result<Cow<'a, str>, Mismatch> {
+    let out_of_range = || format!("{json:.NUMBER_CHARS_MAX$} is not a number in its range");
     let scale = match data_type {
         _ if json == "null" => return Ok(json.into()),
         DataType::List(item) | DataType::FixedSizeList(item, _) => {
             let items: Vec<&RawValue> = serde_json::from_str(json)?;
-            let items = items.iter().map(|it| rounded(it.get(), item.data_type()));
+            let items = items.iter().map(|it| checked(it.get(), item.data_type()));
             let items = items.collect::<Result<Vec<_>, _>>()?;
             return Ok(format!("[{}]", items.join(",")).into());
         }
@@ -227,11 +229,22 @@ fn rounded<'a>(json: &'a str, data_type: &DataType) -> Result<Cow<'a, str>, Mism
             usize::try_from(*scale).map_err(|_| "a negative scale is not supported")?
         }
         other if other.is_integer() && json.parse::<i64>().is_err() => 0,
+        other if other.is_temporal() && !json.starts_with('"') => {
+            let expected = "a text, such as \"2026-07-01T12:00:00Z\" for a timestamp";
+            return Err(format!("expected {expected}, found {json:.NUMBER_CHARS_MAX$}").into());
+        }
+        DataType::Date32 => match json.split_once(['T', 't', ' ']) {
+            Some((day, _)) => return Ok(format!("{day}\"").into()),
+            None => return Ok(json.into()),
+        },
+        DataType::Float32 if json.parse().is_ok_and(f32::is_infinite) => {
+            return Err(out_of_range().into());
+        }
         _ => return Ok(json.into()),
     };
     let (digits, _) = fixed_point(json.trim_matches('"'), scale)
         .filter(|(digits, _)| digits.len() <= NUMBER_CHARS_MAX)
-        .ok_or_else(|| format!("{json:.NUMBER_CHARS_MAX$} is not a number in its range"))?;
+        .ok_or_else(out_of_range)?;
     // Without quotes, Arrow would read an integer beyond the range as a float.
     Ok(format!("\"{digits}\"").into())
 }
