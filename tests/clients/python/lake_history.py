@@ -86,6 +86,8 @@ def every_record_keeps_its_bytes():
     total = 'SELECT sum(amount), count(*) FROM "orders$history"'
     gives(total, [[30, 3]], "3 records")
     gives("""SELECT _offset, _value FROM "orders$quarantine" WHERE _reason LIKE '%integer%'""", [[1, '{"amount": 12.5}']])
+    gives("""SELECT encode(_raw_value, 'hex') FROM "orders$quarantine" WHERE _offset = 3""", [["ff00"]])
+    gives("""SELECT sum(length(_raw_value)) FROM "orders$history" """, [[28]], "3 records")
     register("orders", fields(amount="number"))
     gives(total, [[30, 3]], "lake rebuild orders")
     rebuild("orders")

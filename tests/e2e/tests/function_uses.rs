@@ -2,6 +2,7 @@
 //! a check on produce.
 
 mod connectors;
+mod deletes;
 mod javascript;
 mod produce;
 mod sql;

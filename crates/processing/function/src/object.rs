@@ -35,6 +35,9 @@ impl ObjectKind for FunctionObjects {
             addresses: Vec::from_iter(has_http.then(|| "/http".to_owned())),
             ..Footprint::named(name)
         };
+        if spec.state.is_some() {
+            footprint.state_inputs.clone_from(&spec.inputs);
+        }
         if let Some((_, Time::Event)) = spec.keying() {
             footprint.timed_inputs.clone_from(&spec.inputs);
         }

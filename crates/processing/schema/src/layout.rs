@@ -33,6 +33,8 @@ pub const HEADERS: &str = "_headers";
 pub const METADATA: [&str; 5] = [PARTITION, OFFSET, TIMESTAMP, KEY, HEADERS];
 /// Value of the record, in topics without a schema, in quarantine tables, and by its name.
 pub const VALUE: &str = "_value";
+/// Bytes of the value as the log has them. Only a query that names this column has it.
+pub const RAW_VALUE: &str = "_raw_value";
 /// Reason why a record is in the quarantine table.
 pub const REASON: &str = "_reason";
 /// Suffix of the name of a quarantine table.
@@ -51,6 +53,7 @@ pub enum Part {
     Headers,
     /// Whole value as text.
     Value,
+    RawValue,
     Reason,
     /// True if the record has no value. Queries cannot select this column.
     Tombstone,
@@ -218,19 +221,33 @@ impl Layout {
         )
     }
 
-    /// Appends `_value`, unless there is such a column.
+    /// Appends those of `_value` and `_raw_value` that are no columns yet.
     #[must_use]
-    pub fn with_value(self) -> Self {
-        match self.schema.column_with_name(VALUE) {
-            Some(_) => self,
-            None => self.with_column(new_field(VALUE, DataType::Utf8, true), Part::Value),
+    pub fn with_value(mut self) -> Self {
+        for (name, data_type, part) in [
+            (VALUE, DataType::Utf8, Part::Value),
+            (RAW_VALUE, DataType::Binary, Part::RawValue),
+        ] {
+            if self.schema.column_with_name(name).is_none() {
+                self = self.with_column(new_field(name, data_type, true), part);
+            }
         }
+        self
     }
 
-    /// Returns whether [`Self::with_value`] has added a column, which only the log has.
+    /// Returns the names of the columns that [`Self::with_value`] has added.
+    pub fn added_values(&self) -> impl Iterator<Item = &'static str> {
+        self.parts.iter().rev().map_while(|part| match part {
+            Part::Value => Some(VALUE),
+            Part::RawValue => Some(RAW_VALUE),
+            _ => None,
+        })
+    }
+
+    /// Returns whether [`Self::with_value`] has added a column, which files can lack.
     #[must_use]
     pub fn has_added_value(&self) -> bool {
-        self.parts.last() == Some(&Part::Value)
+        self.added_values().next().is_some()
     }
 
     fn with_column(&self, field: FieldRef, part: Part) -> Self {

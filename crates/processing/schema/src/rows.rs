@@ -7,8 +7,8 @@ use crate::{
     BadRow, Decoder, IdHeader, MisfitCounts, SchemaCache, SchemaLookup, UTC, value_subject,
 };
 use arrow::array::{
-    ArrayRef, BooleanArray, Int32Array, Int64Array, ListArray, RecordBatch, RecordBatchOptions,
-    StringArray, StringBuilder, StructArray, TimestampMillisecondArray,
+    ArrayRef, BinaryArray, BooleanArray, Int32Array, Int64Array, ListArray, RecordBatch,
+    RecordBatchOptions, StringArray, StringBuilder, StructArray, TimestampMillisecondArray,
 };
 use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{Field, Schema, SchemaRef};
@@ -260,6 +260,9 @@ impl RowBuilder {
                     push,
                 )),
                 Part::Value => Arc::new(self.values(records, selected_indexes(selection, count))),
+                Part::RawValue => Arc::new(BinaryArray::from_iter(
+                    selected_indexes(selection, count).map(|index| records.values.get(index)),
+                )),
                 Part::TypedKey => match &self.keys {
                     Some(decoder) => {
                         let keys = IdHeader::Key.prefixed(records, decoder.schemas.as_ref());

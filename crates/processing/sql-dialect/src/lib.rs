@@ -56,9 +56,8 @@ pub use names::output::{expr_name, item_name, result_names};
 pub use names::stored::{check_distinct, name_columns};
 pub use names::{JoinedColumn, resolve_names};
 pub use plan::{build_session, logical_plan, optimize};
-pub use semantics::Semantics;
-pub use semantics::json::rewrite_json;
 pub use semantics::local_time::zoned_type;
+pub use semantics::{Semantics, rewrite_condition};
 pub use set_returning::call_with;
 pub use sizes::{array_bytes, constant_bytes_max};
 pub use source_types::{

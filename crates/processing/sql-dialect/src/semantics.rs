@@ -8,13 +8,16 @@ pub(crate) mod local_time;
 mod text_forms;
 
 use self::local_time::Zone;
+use crate::source_types::record_texts;
 use arrow::datatypes::{DataType, Field};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator};
+use datafusion::logical_expr::{
+    EmptyRelation, Expr, ExprSchemable, LogicalPlan, Operator, Projection,
+};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -110,7 +113,8 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
             .transform_data(|node| Ok(intervals::rewrite_keys(node, &schema)))?
             .transform_data(decimals::rewrite_union)?
             .transform_data(|node| columns::union(node, &convert))?
-            .transform_data(|node| columns::join_keys(node, &convert))?;
+            .transform_data(|node| columns::join_keys(node, &convert))?
+            .transform_data(record_texts::rewrite)?;
         is_changed |= rewritten.transformed;
         match is_changed {
             true => rewritten.data.recompute_schema().map(Transformed::yes),
@@ -118,6 +122,17 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
         }
     })?;
     Ok(rewritten.data)
+}
+
+/// Gives a condition on rows of `schema` the meaning that it has after WHERE.
+pub fn rewrite_condition(condition: Expr, schema: &DFSchema, state: &SessionState) -> Result<Expr> {
+    let rows = LogicalPlan::EmptyRelation(EmptyRelation {
+        produce_one_row: false,
+        schema: Arc::new(schema.clone()),
+    });
+    let selected = Projection::try_new(vec![condition], Arc::new(rows))?;
+    let rewritten = rewrite(LogicalPlan::Projection(selected), state)?;
+    Ok(rewritten.expressions().swap_remove(0).unalias())
 }
 
 /// Returns whether any part needs a rewrite in UTC, which takes quadratic time

@@ -5,6 +5,7 @@
 
 mod keys;
 mod lineage;
+pub(crate) mod record_texts;
 mod times;
 
 pub(crate) use keys::function;

@@ -97,7 +97,9 @@ impl SchemaProvider for PublicSchema {
             layout = layout.with_present_columns(FormerValues::RefuseSelected);
         }
         self.0.note_sampled(&layout);
-        if self.0.bindings.adds_value.load(Ordering::Relaxed) && self.0.lacks_value(name) {
+        if self.0.bindings.adds_value.load(Ordering::Relaxed)
+            && !self.0.added_values(name).is_empty()
+        {
             layout = layout.with_value();
         }
         let layout = Arc::new(layout);
@@ -132,15 +134,16 @@ impl SchemaProvider for PublicSchema {
 }
 
 impl Context {
-    /// Returns whether a table reads the log, and has `_value` only for a query that names it.
-    pub(crate) fn lacks_value(&self, table: &str) -> bool {
-        let topic = table
-            .trim_end_matches(LATEST_SUFFIX)
-            .trim_end_matches(HISTORY_SUFFIX);
-        self.materialized.spec(table).is_none()
-            && self.log.topic(topic).is_some()
-            && Layout::of(topic, Rows::Valid, self.schemas.as_ref())
-                .is_ok_and(|layout| layout.with_value().has_added_value())
+    /// Returns those of `_value` and `_raw_value` that a table has only if a query names one of them.
+    pub(crate) fn added_values(&self, table: &str) -> Vec<&'static str> {
+        let (topic, rows) = PublicSchema::split(table);
+        let reads_log = self.materialized.spec(table).is_none()
+            && !table.ends_with(EXCLUDED_SUFFIX)
+            && self.log.topic(topic).is_some();
+        match reads_log.then(|| Layout::of(topic, rows, self.schemas.as_ref())) {
+            Some(Ok(layout)) => layout.with_value().added_values().collect(),
+            _ => Vec::new(),
+        }
     }
 
     /// Names of the topics that are listed as tables.

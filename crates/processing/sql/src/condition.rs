@@ -23,7 +23,7 @@ use futures::future::BoxFuture;
 use millstream_record::Columns;
 use millstream_runtime::Compute;
 use millstream_schema::SchemaLookup;
-use millstream_sql_dialect::{guard_condition, rewrite_json, tokens, unsupported};
+use millstream_sql_dialect::{guard_condition, rewrite_condition, tokens, unsupported};
 use std::sync::Arc;
 
 /// A compiled condition.
@@ -181,7 +181,7 @@ fn compile(
         .map(|index| layout.schema.fields()[*index].clone())
         .collect();
     let narrow = named(&Arc::new(Schema::new(fields)))?;
-    let condition = rewrite_json(condition, &narrow).map_err(explain)?.data;
+    let condition = rewrite_condition(condition, &narrow, &state).map_err(explain)?;
     let condition = apply_rewrites(&state, condition, &narrow).map_err(explain)?;
     let condition = simplify(&state, condition, &narrow).map_err(explain)?;
     let kind = condition.get_type(&narrow).map_err(explain)?;

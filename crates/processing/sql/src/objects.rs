@@ -41,6 +41,7 @@ pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
     let mut footprint = Footprint {
         inputs: spec.inputs().to_vec(),
         outputs: vec![spec.output.clone()],
+        changes_keys: !spec.partition_by.is_empty(),
         repeats,
         dead_letters: Vec::from_iter(spec.dead_letter_topic()),
         ..Footprint::named(name)

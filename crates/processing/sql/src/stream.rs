@@ -9,6 +9,7 @@ mod operator;
 pub(crate) mod ownership;
 pub(crate) mod record_time;
 pub(crate) mod rekey;
+mod same_key;
 mod spec;
 pub(crate) mod wildcard;
 

@@ -5,8 +5,8 @@
 use crate::Error;
 use crate::catalog::{CATALOG, PUBLIC};
 use crate::query::Context;
-use crate::stream::wildcard::leave_out_value;
-use crate::topic::layout::{METADATA, VALUE};
+use crate::stream::wildcard::leave_out_values;
+use crate::topic::layout::{METADATA, RAW_VALUE, VALUE};
 use crate::topic::primary_key::is_declared_table;
 use datafusion::error::DataFusionError;
 use datafusion::execution::SessionState;
@@ -71,7 +71,7 @@ impl Context {
     }
 }
 
-/// Returns whether the statement names `_value`.
+/// Returns whether the statement names `_value` or `_raw_value`.
 fn rewrite(statement: &mut Statement, context: &Context, purpose: Purpose) -> Result<bool, Error> {
     let sql = match statement {
         Statement::Explain(explain) => return rewrite(&mut explain.statement, context, purpose),
@@ -121,7 +121,8 @@ struct Usage {
 
 impl Usage {
     fn reveal(&mut self, column: &str) {
-        self.names_value |= column.eq_ignore_ascii_case(VALUE);
+        self.names_value |=
+            column.eq_ignore_ascii_case(VALUE) || column.eq_ignore_ascii_case(RAW_VALUE);
         self.hidden.retain(|one| !one.eq_ignore_ascii_case(column));
     }
 
@@ -286,8 +287,9 @@ impl VisitorMut for Rewriter<'_> {
             }
         }
         if self.adds_value() {
-            leave_out_value(select, |name| {
-                !self.is_shadowed(name) && self.context.lacks_value(name)
+            leave_out_values(select, |name| match self.is_shadowed(name) {
+                true => Vec::new(),
+                false => self.context.added_values(name),
             });
         }
         let has_wildcard = select.projection.iter().any(|one| wildcard(one).is_some());

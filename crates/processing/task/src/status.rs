@@ -110,6 +110,9 @@ pub struct Counts {
     pub records_failed: u64,
     /// Records that an operator dropped on purpose.
     pub records_dropped: u64,
+    /// Tombstones among the dropped records.
+    #[serde(default)]
+    pub deletes_dropped: u64,
     /// Records written to the dead-letter topic.
     pub dead_letters: u64,
     /// Number of retries.
@@ -129,6 +132,7 @@ impl Counts {
         self.records_out += other.records_out;
         self.records_failed += other.records_failed;
         self.records_dropped += other.records_dropped;
+        self.deletes_dropped += other.deletes_dropped;
         self.dead_letters += other.dead_letters;
         self.retries += other.retries;
         self.split_commits += other.split_commits;

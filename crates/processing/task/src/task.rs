@@ -341,7 +341,7 @@ impl Task {
     async fn finish(&mut self, batch: &Batch, outcome: Outcome) -> Result<(), Halt> {
         let len = batch.records.len();
         let dropped = if self.handle.job.outputs.is_empty() {
-            0
+            Vec::new()
         } else {
             policy::dropped(len, &outcome)
         };
@@ -363,9 +363,7 @@ impl Task {
         }
         settled?;
         self.operator.outputs_written();
-        self.handle
-            .progress
-            .update(|task| task.counts.records_dropped += dropped);
+        self.handle.count_dropped(&batch.records, &dropped);
         Ok(())
     }
 

@@ -24,11 +24,13 @@ use millstream_operations::{
 use millstream_peer::{Api, Call, Service};
 use millstream_router::{Failure, partitions_of};
 use millstream_task::Host;
-use millstream_task::object::{Finding, FindingKind, Object, ObjectId, STORED_TIME_AHEAD_MS_MAX};
+use millstream_task::object::{
+    Finding, FindingKind, Graph, Object, ObjectId, STORED_TIME_AHEAD_MS_MAX,
+};
 use millstream_tier::KeptTable;
 use millstream_types::{BrokerId, TimestampMs};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,6 +81,11 @@ impl NodeProblems {
             if let Some(object) = graph.find(key.kind.as_str(), &key.name) {
                 let findings = object.kind.kind.findings(&status);
                 problems.extend(findings.iter().map(|one| of_finding(object, one)));
+                problems.extend(of_dropped_deletes(
+                    object,
+                    status.counts.deletes_dropped,
+                    &graph,
+                ));
                 let stored = object.kind.kind.stored_time(&status);
                 problems.extend(stored.and_then(|stored| of_stored_time(object, stored, now)));
             }
@@ -348,6 +355,34 @@ fn of_stored_time(object: &Object, stored: TimestampMs, now: TimestampMs) -> Opt
         );
         Problem::new(Kind::TimeInFuture, subject, message)
     })
+}
+
+/// Reports a stream whose new keys lose the tombstones on their way to a function with state.
+fn of_dropped_deletes(stream: &Object, count: u64, graph: &Graph) -> Option<Problem> {
+    if count == 0 || !stream.footprint.changes_keys {
+        return None;
+    }
+    let mut topics = BTreeSet::from_iter(&stream.footprint.outputs);
+    let reader = loop {
+        let reads = |inputs: &[String]| inputs.iter().any(|input| topics.contains(input));
+        if let Some(reader) = graph
+            .objects()
+            .find(|one| reads(&one.footprint.state_inputs))
+        {
+            break reader.subject();
+        }
+        let steps = graph
+            .objects()
+            .filter(|one| reads(&one.footprint.origin_inputs));
+        let mut outputs = steps.flat_map(|one| &one.footprint.outputs);
+        let next = outputs.find(|topic| !topics.contains(topic))?;
+        topics.insert(next);
+    };
+    let subject = stream.subject();
+    let message = format!(
+        "{subject} has dropped {count} deletes, so {reader} can keep the state of deleted keys"
+    );
+    Some(Problem::new(Kind::DeletesDropped, subject, message))
 }
 
 fn of_finding(object: &Object, finding: &Finding) -> Problem {

@@ -5,6 +5,7 @@ use crate::Error;
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Expr, ScalarUDF};
+use millstream_schema::rows::record_bytes;
 
 const INPUT: Definition = Definition {
     name: "byteain",
@@ -31,8 +32,15 @@ const LENGTH: Definition = Definition {
     ..OUTPUT
 };
 
-pub(super) const ALL: [Definition; 5] = [
+const KEY_INPUT: Definition = Definition {
+    name: "byteakeyin",
+    body: |row| Ok(Some(ScalarValue::Binary(Some(record_bytes(row.text(0)))))),
+    ..INPUT
+};
+
+pub(super) const ALL: [Definition; 6] = [
     INPUT,
+    KEY_INPUT,
     OUTPUT,
     LENGTH,
     Definition {
@@ -72,6 +80,19 @@ pub fn parse_bytea(text: &str) -> Result<Vec<u8>, Error> {
 
 pub(crate) fn from_text(text: &Expr) -> Expr {
     call(INPUT, text)
+}
+
+/// Returns the argument of an expression that [`from_text`] has made.
+pub(crate) fn text_of(bytes: &Expr) -> Option<&Expr> {
+    match bytes {
+        Expr::ScalarFunction(call) if call.name() == INPUT.name => call.args.first(),
+        _ => None,
+    }
+}
+
+/// Converts the column `_key`, in which a backslash is no escape.
+pub(crate) fn from_key(key: &Expr) -> Expr {
+    call(KEY_INPUT, key)
 }
 
 pub(crate) fn to_text(bytes: &Expr) -> Expr {

@@ -10,7 +10,7 @@ use datafusion::common::Result;
 use datafusion::execution::SessionState;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{DataType, Expr, SelectItem, Statement as Sql};
-use millstream_schema::layout::VALUE;
+use millstream_schema::layout::{RAW_VALUE, VALUE};
 use std::collections::HashSet;
 
 /// Gives an alias to each expression without `AS` that becomes a column of the result.
@@ -41,8 +41,9 @@ pub async fn name_columns(state: &SessionState, statement: &mut Statement) -> Re
     let listed: HashSet<String> = result_names(&query.body).into_iter().flatten().collect();
     let mut names = Vec::new();
     for (name, origin) in relations.of_query(query).columns {
-        // A later step can remove the metadata columns and `_value` from a wildcard.
-        if origin != Origin::Hidden && name != VALUE && listed.contains(&name) {
+        // A later step can remove the metadata columns, `_value` and `_raw_value` from a wildcard.
+        if origin != Origin::Hidden && name != VALUE && name != RAW_VALUE && listed.contains(&name)
+        {
             names.push(name);
         }
     }

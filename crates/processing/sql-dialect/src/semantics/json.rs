@@ -65,10 +65,7 @@ pub(super) fn rewrite(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 }
 
 /// Gives the JSON values in an expression the semantics of `jsonb`.
-///
-/// # Errors
-/// The expression uses a JSON value in a way that is not supported.
-pub fn rewrite_json(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+fn rewrite_json(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     expr.transform_up(|mut expr| {
         let is_changed = compare(&mut expr, schema)?
             | columns::subquery_test(&mut expr, schema, &comparable_with)?

@@ -166,7 +166,7 @@ impl<'a> Inputs<'a> {
         )
     }
 
-    fn carried<T: Carried>(&self, expr: &Expr) -> Option<T> {
+    pub fn carried<T: Carried>(&self, expr: &Expr) -> Option<T> {
         let passed = match expr {
             Expr::Alias(alias) => return self.carried(&alias.expr),
             Expr::Column(column) => return self.of_column(column),

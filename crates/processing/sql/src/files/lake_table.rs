@@ -25,7 +25,7 @@ use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType, col
 use datafusion::physical_plan::{ExecutionPlan, project_schema};
 use millstream_lake::{File, Position, Snapshot, former_rows, misfits, sources};
 use millstream_schema::UTC;
-use millstream_schema::layout::{METADATA, Rows, TIMESTAMP, VALUE, decoder_id};
+use millstream_schema::layout::{METADATA, Rows, TIMESTAMP, decoder_id};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use std::sync::Arc;
 use tokio::sync::OnceCell;
@@ -156,7 +156,8 @@ impl LakeTable {
 
     /// Warns if the query needs the bytes of records that the table has stored without them.
     fn warn_of_missing_bytes(&self, snapshot: &Snapshot, wanted: &SchemaRef, offsets: &Offsets) {
-        let names_value = self.table.layout.has_added_value() && wanted.index_of(VALUE).is_ok();
+        let names_value =
+            (self.table.layout.added_values()).any(|name| wanted.index_of(name).is_ok());
         for (index, position) in &snapshot.progress.partitions {
             let history = offsets.0.get(index.0 as usize).and_then(|all| all.first());
             let end = history

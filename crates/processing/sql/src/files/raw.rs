@@ -1,16 +1,16 @@
 //! Reads the raw columns of an append table, which have the original bytes of each record. A row
 //! with a `_reason` did not match the schema, so it belongs to `"topic$quarantine"` and not to the
-//! topic. The bytes are read only for a query that names `_value`.
+//! topic. The bytes are read only for a query that names `_value` or `_raw_value`.
 
 use crate::topic::layout::{Layout, Rows};
 use crate::topic::rows::RowBuilder;
-use arrow::array::{ArrayRef, RecordBatch, StringArray};
+use arrow::array::{ArrayRef, BinaryArray, RecordBatch, StringArray};
 use arrow::compute::{filter_record_batch, is_not_null, is_null};
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use millstream_lake::{Progress, convert_batch, field_id, raw};
 use millstream_schema::SchemaLookup;
-use millstream_schema::layout::{REASON, VALUE};
+use millstream_schema::layout::{RAW_VALUE, REASON, VALUE};
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -26,7 +26,8 @@ impl RawColumns {
         let reason = Vec::from_iter(stored.field_with_name(raw::REASON).cloned());
         let needed = Arc::new(Schema::new(reason));
         let mut columns = Self { layout, needed };
-        if columns.gives(VALUE) && wanted.index_of(VALUE).is_ok() {
+        let is_read = |name: &str| columns.gives(name) && wanted.index_of(name).is_ok();
+        if is_read(VALUE) || is_read(RAW_VALUE) {
             columns.needed = raw::record_columns(stored);
         }
         columns
@@ -34,10 +35,8 @@ impl RawColumns {
 
     /// Returns whether a column of the result comes from [`Self::column`].
     pub(super) fn gives(&self, name: &str) -> bool {
-        match self.layout.rows {
-            Rows::Valid => name == VALUE && self.layout.has_added_value(),
-            Rows::Quarantined => name == VALUE || name == REASON,
-        }
+        self.layout.added_values().any(|added| added == name)
+            || self.layout.rows == Rows::Quarantined && [VALUE, REASON].contains(&name)
     }
 
     pub(super) fn needs(&self, of_file: &Field) -> bool {
@@ -65,10 +64,17 @@ impl RawColumns {
         if name == REASON {
             return Ok(rows.column(self.needed.index_of(raw::REASON)?).clone());
         }
-        let builder = RowBuilder::new(&self.layout, &[], schemas);
         // A row without bytes gets null, of which the planner has warned.
-        let runs = raw::records(&rows, &Progress::default())?.into_iter();
-        let parts = Vec::from_iter(runs.map(|run| builder.values(&run.records, 0..run.rows.len())));
+        let runs = raw::records(&rows, &Progress::default())?;
+        if name == RAW_VALUE {
+            let values = runs.iter().flat_map(|run| run.records.values.iter());
+            return Ok(Arc::new(BinaryArray::from_iter(values)));
+        }
+        let builder = RowBuilder::new(&self.layout, &[], schemas);
+        let parts = Vec::from_iter(
+            runs.iter()
+                .map(|run| builder.values(&run.records, 0..run.rows.len())),
+        );
         Ok(Arc::new(StringArray::from_iter(parts.iter().flatten())))
     }
 }

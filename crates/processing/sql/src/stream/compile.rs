@@ -1,6 +1,7 @@
 //! Compiles the query of a stream to a chain of filters and projections over the rows of one topic.
 
 use super::header::Header;
+use super::same_key::SameKey;
 use super::spec::StreamSpec;
 use super::{record_time, wildcard};
 use crate::dataflow::Unnest;
@@ -47,6 +48,7 @@ pub(crate) struct Program {
     pub(crate) schema: SchemaRef,
     /// Output columns that become the record key.
     pub(crate) partition_by: Vec<String>,
+    pub(crate) same_key: Option<SameKey>,
     pub(crate) encoder: Encoder,
 }
 
@@ -301,6 +303,7 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
         steps: chain.steps,
         schema,
         partition_by: Vec::new(),
+        same_key: None,
         encoder: Encoder::for_results(),
     })
 }

@@ -3,6 +3,7 @@
 use super::compile::Program;
 use super::operator::StreamOperator;
 use super::ownership::check_output;
+use super::same_key::SameKey;
 use super::spec::StreamSpec;
 use crate::topic::source_columns::SourceColumns;
 use crate::worker::continuous;
@@ -114,12 +115,14 @@ impl Kind for StreamKind {
         let spec = StreamSpec::from_value(&deployment.spec)?;
         let mut source_columns = SourceColumns::new(&spec.input, spec.source_columns.clone());
         source_columns.check(self.0.schemas().as_ref())?;
-        let program = Arc::new(Program {
+        let mut program = Program {
             partition_by: spec.partition_by.clone(),
             encoder: Encoder::for_records(),
             ..self.0.compile(&spec).await?
-        });
+        };
         let schemas = self.0.schemas();
+        program.same_key = SameKey::of(&program, schemas.clone());
+        let program = Arc::new(program);
         check_output(&spec, &program, schemas.as_ref())?;
         let compute = self.0.runtime().compute.clone();
         Ok(Plan {

@@ -90,6 +90,10 @@ impl Program {
             .map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
         let keys =
             rekey::keys(&self.partition_by, &batch).map_err(|error| guest_error(error.into()))?;
+        let deleted_keys = match &self.same_key {
+            Some(same_key) => same_key.keys(self, input).map_err(guest_error)?,
+            None => None,
+        };
         let quarantine = self.layout.rows == crate::topic::layout::Rows::Quarantined;
         let failures = converted.bad.into_iter().filter(|_| !quarantine);
         Ok(Outcome {
@@ -98,6 +102,7 @@ impl Program {
                 sources.values(),
                 &rekey::Encoded {
                     keys,
+                    deleted_keys,
                     values,
                     times,
                 },

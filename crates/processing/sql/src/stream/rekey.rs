@@ -55,13 +55,15 @@ pub(crate) fn keys(
 /// The parts of the records that a query has computed.
 pub(crate) struct Encoded {
     pub(crate) keys: Option<BinaryColumn>,
+    /// New keys of the input records, if their old keys determine them.
+    pub(crate) deleted_keys: Option<BinaryColumn>,
     pub(crate) values: BinaryColumn,
     pub(crate) times: RecordTimes,
 }
 
 /// Returns a record for each value. The parts that `encoded` lacks come from the input record that
-/// `sources` names. A tombstone stays a tombstone. With new keys it is dropped, because it has no
-/// columns to make a key from.
+/// `sources` names. A tombstone stays a tombstone. With new keys it is dropped, unless
+/// [`Encoded::deleted_keys`] has its key.
 pub(crate) fn output(input: &Columns, sources: &[u32], encoded: &Encoded) -> Output {
     let keys = encoded.keys.as_ref();
     let mut output = Output::default();
@@ -71,8 +73,15 @@ pub(crate) fn output(input: &Columns, sources: &[u32], encoded: &Encoded) -> Out
             .values
             .get(index)
             .and_then(|_| encoded.values.get(row));
-        if keys.is_none() || value.is_some() {
-            let key = keys.map_or_else(|| input.keys.get(index), |keys| keys.get(row));
+        let key = match (keys, value) {
+            (None, _) => input.keys.get(index),
+            (Some(keys), Some(_)) => keys.get(row),
+            (Some(_), None) => encoded
+                .deleted_keys
+                .as_ref()
+                .and_then(|keys| keys.get(index)),
+        };
+        if keys.is_none() || value.is_some() || key.is_some() {
             output.records.push(
                 encoded.times.get(row).unwrap_or(input.timestamps[index]),
                 key,

@@ -4,7 +4,7 @@ use crate::files::lake_table::HISTORY_SUFFIX;
 use crate::query::Context;
 use crate::table_references::using_columns;
 use crate::topic::layout::{
-    HEADERS, KEY, OFFSET, PARTITION, QUARANTINE_SUFFIX, TIMESTAMP, TYPED_KEY, VALUE, key_schema,
+    HEADERS, KEY, OFFSET, PARTITION, QUARANTINE_SUFFIX, TIMESTAMP, TYPED_KEY, key_schema,
 };
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
@@ -13,6 +13,7 @@ use datafusion::sql::sqlparser::ast::{
     WildcardAdditionalOptions,
 };
 use millstream_sql_dialect::{LATEST_SUFFIX, identifier, merge_using_columns};
+use std::collections::BTreeSet;
 
 /// A topic after FROM.
 struct Relation {
@@ -70,13 +71,8 @@ fn narrow_select(select: &mut Select, context: &Context, is_merged: bool, is_str
             .collect();
     }
     for item in &mut select.projection {
-        let (qualifier, options) = match item {
-            SelectItem::Wildcard(options) => (None, options),
-            SelectItem::QualifiedWildcard(
-                SelectItemQualifiedWildcardKind::ObjectName(name),
-                options,
-            ) => (last_name(name), options),
-            _ => continue,
+        let Some((qualifier, options)) = as_wildcard(item) else {
+            continue;
         };
         let selected = topics
             .iter()
@@ -91,23 +87,28 @@ fn narrow_select(select: &mut Select, context: &Context, is_merged: bool, is_str
     }
 }
 
-/// Adds `EXCEPT (_value)` to the wildcards over the tables for which `is_typed` holds. A window
-/// over such a table passes the column on, and counts as that table.
-pub(crate) fn leave_out_value(select: &mut Select, is_typed: impl Fn(&str) -> bool) {
-    let has_value = |factor: &TableFactor| matches!(factor, TableFactor::Table { name, .. } if last_name(name).is_some_and(|name| is_typed(&name)));
-    let mut typed = Vec::new();
+/// Adds `EXCEPT` to the wildcards, with the columns that `added` returns for their tables. A window
+/// over a table passes these columns on, and counts as that table.
+pub(crate) fn leave_out_values(select: &mut Select, added: impl Fn(&str) -> Vec<&'static str>) {
+    let added_to = |factor: &TableFactor| match factor {
+        TableFactor::Table { name, .. } => {
+            last_name(name).map_or_else(Vec::new, |name| added(&name))
+        }
+        _ => Vec::new(),
+    };
+    let mut hidden = Vec::new();
     for from in &mut select.from {
         let joined = from.joins.iter_mut().map(|join| &mut join.relation);
         for factor in joined.chain([&mut from.relation]) {
-            if let Some(rows) = window_rows(factor)
-                .filter(|rows| rows.distinct.is_none() && has_value(&rows.from[0].relation))
-            {
-                let value = Expr::Identifier(Ident::new(VALUE));
-                rows.projection.push(SelectItem::UnnamedExpr(value));
-            } else if !has_value(factor) {
-                continue;
+            let mut columns = added_to(factor);
+            if let Some(rows) = window_rows(factor).filter(|rows| rows.distinct.is_none()) {
+                columns = added_to(&rows.from[0].relation);
+                let values = columns
+                    .iter()
+                    .map(|name| Expr::Identifier(Ident::new(*name)));
+                rows.projection.extend(values.map(SelectItem::UnnamedExpr));
             }
-            typed.extend(alias_of(factor));
+            hidden.extend(columns.into_iter().map(|column| (alias_of(factor), column)));
         }
     }
     let joins = || select.from.iter().flat_map(|from| &from.joins);
@@ -122,23 +123,34 @@ pub(crate) fn leave_out_value(select: &mut Select, is_typed: impl Fn(&str) -> bo
         select.projection = items.flat_map(|item| qualify(item, &aliases)).collect();
     }
     for item in &mut select.projection {
-        let options = match item {
-            SelectItem::Wildcard(options) if !typed.is_empty() => options,
-            SelectItem::QualifiedWildcard(
-                SelectItemQualifiedWildcardKind::ObjectName(name),
-                options,
-            ) if last_name(name).is_some_and(|name| typed.contains(&name)) => options,
-            _ => continue,
+        let Some((qualifier, options)) = as_wildcard(item) else {
+            continue;
         };
-        match &mut options.opt_except {
-            Some(except) => except.additional_elements.push(Ident::new(VALUE)),
-            none => {
-                *none = Some(ExceptSelectItem {
-                    first_element: Ident::new(VALUE),
-                    additional_elements: Vec::new(),
-                })
+        let selected =
+            (hidden.iter()).filter(|(alias, _)| qualifier.is_none() || *alias == qualifier);
+        for column in BTreeSet::from_iter(selected.map(|(_, column)| *column)) {
+            match &mut options.opt_except {
+                Some(except) => except.additional_elements.push(Ident::new(column)),
+                none => {
+                    *none = Some(ExceptSelectItem {
+                        first_element: Ident::new(column),
+                        additional_elements: Vec::new(),
+                    })
+                }
             }
         }
+    }
+}
+
+/// Returns the table and the options of `*` or `table.*`.
+fn as_wildcard(item: &mut SelectItem) -> Option<(Option<String>, &mut WildcardAdditionalOptions)> {
+    match item {
+        SelectItem::Wildcard(options) => Some((None, options)),
+        SelectItem::QualifiedWildcard(
+            SelectItemQualifiedWildcardKind::ObjectName(name),
+            options,
+        ) => Some((last_name(name), options)),
+        _ => None,
     }
 }
 

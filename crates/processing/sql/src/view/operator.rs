@@ -93,6 +93,7 @@ impl DataflowOperator {
         let (rows, times) = record_time::split(rows);
         let encoded = rekey::Encoded {
             keys: rekey::keys(&self.spec.partition_by, &rows)?,
+            deleted_keys: None,
             values: RowEncoder::JSON.encode(&rows)?,
             times,
         };

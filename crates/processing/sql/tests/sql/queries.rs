@@ -373,3 +373,50 @@ async fn system_tables_describe_the_node() {
         assert!(rows.len() <= 1);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn raw_values_have_the_bytes_and_no_cast_changes_them() {
+    let harness = Harness::new();
+    harness.topic("plain", 1, None).await;
+    let schema = r#"{"type":"object","properties":{"n":{"type":"integer"}}}"#;
+    harness.topic("typed", 1, Some(schema)).await;
+    let values: [&[u8]; 6] = [
+        b"\x81\xa1a\xa1b",
+        br"a\\b",
+        br"\xff",
+        b"\xff\0",
+        b"",
+        br#"{ "n": 1 }"#,
+    ];
+    for topic in ["plain", "typed"] {
+        let records = values.map(|value| (1, Some(r"a\\b"), Some(value)));
+        harness.append(topic, 0, &records).await;
+    }
+    for (table, expected) in [
+        ("plain", &values[..]),
+        ("latest(plain)", &values[5..]),
+        ("typed", &values[5..]),
+        (r#""typed$quarantine""#, &values[..5]),
+    ] {
+        let columns = "encode(_raw_value, 'hex') AS v, encode(_key::bytea, 'hex') AS k";
+        let rows = harness
+            .rows(&format!("SELECT {columns} FROM {table} ORDER BY _offset"))
+            .await;
+        let row = |value| json!({"v": hex::encode(value), "k": "615c5c62"});
+        assert_eq!(rows, Vec::from_iter(expected.iter().map(row)), "{table}");
+        let all = format!("SELECT * FROM {table}");
+        let filtered = format!("{all} WHERE _raw_value IS NOT NULL");
+        assert_eq!(harness.rows(&filtered).await, harness.rows(&all).await);
+        for query in [
+            format!("SELECT _value::bytea FROM {table}"),
+            format!("SELECT v::bytea FROM (SELECT max(_value) AS v FROM {table}) s"),
+            format!(r"SELECT 1 FROM {table} WHERE _value = '\xff'::bytea"),
+        ] {
+            let error = harness.fails(&query).await.to_string();
+            assert!(
+                error.contains("_raw_value has the bytes"),
+                "{query}: {error}"
+            );
+        }
+    }
+}

@@ -25,6 +25,10 @@ pub struct Footprint {
     pub timed_inputs: Vec<String>,
     /// Inputs whose records it passes on at once, so that their results keep their origins.
     pub origin_inputs: Vec<String>,
+    /// Inputs from which a function keeps a state by key, which tombstones can delete.
+    pub state_inputs: Vec<String>,
+    /// Set if it moves records to new keys, which a tombstone can lack the columns for.
+    pub changes_keys: bool,
     /// Topics that get its results.
     pub outputs: Vec<String>,
     /// Patterns of the outputs that a source chooses while it runs.

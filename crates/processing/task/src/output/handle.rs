@@ -129,6 +129,18 @@ impl TaskHandle {
         Ok(stop.map(|stop| self.stop_at(input, &stop)))
     }
 
+    /// Counts the records with these indexes as dropped.
+    pub fn count_dropped(&self, input: &Columns, dropped: &[usize]) {
+        let deletes = dropped
+            .iter()
+            .filter(|at| input.values.get(**at).is_none())
+            .count();
+        self.progress.update(|task| {
+            task.counts.records_dropped += dropped.len() as u64;
+            task.counts.deletes_dropped += deletes as u64;
+        });
+    }
+
     /// Applies the error policy to damaged records. If the task must stop, returns the offset and
     /// the error.
     pub async fn handle_damage(&self, damage: &Damage) -> Result<Option<(Offset, Error)>, Halt> {

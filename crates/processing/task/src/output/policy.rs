@@ -243,9 +243,8 @@ pub(crate) fn check(
     }
 }
 
-/// Returns the number of inputs without an output or a failure, which the operator dropped on
-/// purpose.
-pub(crate) fn dropped(input_len: usize, outcome: &Outcome) -> u64 {
+/// Returns the indexes of the inputs with neither an output nor a failure.
+pub(crate) fn dropped(input_len: usize, outcome: &Outcome) -> Vec<usize> {
     let mut seen = vec![false; input_len];
     let inputs = outcome
         .outputs
@@ -254,7 +253,7 @@ pub(crate) fn dropped(input_len: usize, outcome: &Outcome) -> u64 {
     for input in inputs.chain(outcome.failures.iter().map(|failure| failure.input)) {
         seen[input as usize] = true;
     }
-    seen.iter().filter(|seen| !**seen).count() as u64
+    (0..input_len).filter(|input| !seen[*input]).collect()
 }
 
 #[cfg(test)]

@@ -177,5 +177,5 @@ fn an_outcome_outside_its_batch_is_invalid() {
 
 #[test]
 fn dropped_inputs_are_those_in_neither_list() {
-    assert_eq!(dropped(4, &outcome()), 1);
+    assert_eq!(dropped(4, &outcome()).len(), 1);
 }

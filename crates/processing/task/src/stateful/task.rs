@@ -18,6 +18,7 @@ use crate::input::start;
 use crate::input::tombstones::TombstoneWatch;
 use crate::input::{Batch, Input};
 use crate::output::handle::{Job, TaskHandle};
+use crate::output::policy;
 use crate::output::writer::Write;
 use crate::runner::Runner;
 use crate::test_clock::Member;
@@ -451,6 +452,12 @@ impl StatefulTask<'_> {
             .batch_time
             .observe(clock.elapsed().saturating_sub(started));
         let count = stop.as_ref().map_or(records.len(), |(at, _)| *at as usize);
+        // A record with a value can get its results later, from the state.
+        if self.plan.mode != StatefulMode::View && !self.plan.inputs[from.input].is_table {
+            let mut dropped = policy::dropped(records.len(), &outcome);
+            dropped.retain(|at| *at < count && records.values.get(*at).is_none());
+            handle.count_dropped(&records, &dropped);
+        }
         if let Some((_, error)) = handle.write_results(&records, outcome).await? {
             // The state already contains the record whose output was refused, so it must not be
             // committed.
