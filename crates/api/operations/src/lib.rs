@@ -18,6 +18,7 @@ mod queues;
 mod records;
 mod reset;
 mod schemas;
+mod staleness;
 mod tier;
 
 pub use cluster::{
@@ -49,6 +50,7 @@ pub use records::{
 };
 pub use reset::{Reset, ResetOutcome, check_group_empty};
 pub use schemas::{Schemas, SchemasError};
+pub use staleness::with_staleness_warnings;
 pub use tier::{
     BackupStatus, OldTopic, RestorePlan, RestoreRequest, RestoredTopic, TierFailure, TierRow,
     Tiering,

@@ -94,6 +94,7 @@ kinds! {
     TooFewInSync "too_few_in_sync" Critical "start the missing nodes, or repair their disks",
     FolderFailed "folder_failed" Critical "free space on the disk, or repair it",
     ReplicaFailed "replica_failed" Critical "start all nodes, so that other replicas can repair it, and check the disk",
+    LinkBroken "link_broken" Warning "repair the network or the firewall between them; a node that is fenced for it returns by itself",
     NodeDown "node_down" Warning "start it, or remove it for good with `millstream cluster remove`",
     NodeNotReady "node_not_ready" Warning "read its log if this lasts",
     ReplicasOutOfSync "replicas_out_of_sync" Warning "if this lasts, check its disks and network; the table system.replicas has the lags",

@@ -298,6 +298,8 @@ impl Statements {
         }));
         let query = planned.await.map_err(|error| measurement.fail(error))?;
         client.warnings.lock().extend(query.warnings());
+        let staleness = self.streams.topics.staleness_warning();
+        client.warnings.lock().extend(staleness);
         measurement.set_stats(query.watch_stats());
         let take_notices = query.watch_notices();
         let rows = running_query.rows(query, destination);

@@ -278,7 +278,11 @@ impl Statements {
             caller.require_valid_credentials()?;
             Ok(next.map(|next| (next, (lines, caller, topic))))
         });
-        Ok(checked.boxed())
+        Ok(millstream_operations::with_staleness_warnings(
+            checked.boxed(),
+            self.streams.topics.clone(),
+            self.streams.clock.clone(),
+        ))
     }
 
     /// Compiles a condition over the columns of a topic's table, such as `amount > 100`.

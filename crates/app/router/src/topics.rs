@@ -107,6 +107,15 @@ impl Router {
 
 #[async_trait]
 impl Topics for Router {
+    fn staleness_warning(&self) -> Option<String> {
+        (!self.quorum.reaches_majority()).then(|| {
+            format!(
+                "node {} reaches no majority of its cluster, so its records can be old; use another node, and see `millstream cluster status`",
+                self.quorum.node_id()
+            )
+        })
+    }
+
     fn topic(&self, name: &str) -> Option<TopicView> {
         self.quorum
             .image()

@@ -58,6 +58,7 @@ table! {
     MemberCheck = 22 on Quorum,
     DescribeQuorum = 23 on Quorum,
     ReadIndex = 24 on Quorum,
+    Probe = 25 on Quorum,
 
     // The router.
     Read = 100 on Reads,

@@ -3,6 +3,7 @@
 
 use crate::controller::proposals::{Controller, QueuedDecision, Wait, is_applied};
 use crate::controller::sessions::Sessions;
+use crate::cuts::reports::Reports;
 use crate::lifecycle::withdrawal::DiskCheck;
 use crate::log::hard_state::HardState;
 use crate::log::retrying_disk::FreeSpace;
@@ -89,6 +90,9 @@ pub(crate) struct Shared {
     pub is_withdrawn: watch::Sender<bool>,
     /// Heartbeats of the other brokers, if this node is the controller.
     pub sessions: Mutex<Sessions>,
+    pub reports: Mutex<Reports>,
+    /// See [`Handle::until_cut_off`].
+    pub is_cut_off: watch::Sender<bool>,
     pub balancer: Mutex<BalancerState>,
     /// Median of the voters' clocks at their last comparison, with the clock's `elapsed` then.
     pub majority_time: Mutex<Option<(TimestampMs, Duration)>>,
@@ -336,6 +340,11 @@ impl Handle {
     /// Transfers leadership to another voter, so that the cluster need not wait to detect that this
     /// node has stopped.
     pub async fn transfer_leadership(&self) {
+        self.transfer_leadership_among(|_| true).await;
+    }
+
+    /// Transfers leadership to the candidate with the longest log.
+    pub(crate) async fn transfer_leadership_among(&self, is_candidate: impl Fn(BrokerId) -> bool) {
         let shared = &*self.0;
         let mut leaders = shared.raft.server_metrics();
         let next = {
@@ -350,7 +359,7 @@ impl Handle {
             let others = members
                 .membership()
                 .voter_ids()
-                .filter(|id| *id != self.replica_id());
+                .filter(|id| *id != self.replica_id() && is_candidate(id.node));
             others.max_by_key(|id| replication.get(id).cloned().flatten())
         };
         let Some(next) = next.filter(|_| shared.raft.as_leader().is_ok()) else {

@@ -17,6 +17,7 @@
 
 mod config;
 mod controller;
+mod cuts;
 mod error;
 mod handle;
 mod lifecycle;
@@ -30,6 +31,7 @@ mod tests;
 
 pub use config::{Config, Unfence};
 pub use controller::reconfiguration::BalancerState;
+pub use cuts::graph::Link;
 pub use error::Error;
 pub use handle::{Handle, QuorumState};
 pub use lifecycle::identity::check_format;

@@ -340,6 +340,15 @@ impl Handler for Service {
         millstream_protocol::may_wait(frame)
     }
 
+    /// After an error code, a client can ask this node for metadata again, and get the old leaders
+    /// and coordinators. After a closed connection it asks another node.
+    async fn until_dismissed(&self, connection: &ConnectionContext) {
+        match &*connection.listener {
+            CLUSTER_LISTENER => std::future::pending().await,
+            _ => self.0.quorum.until_cut_off().await,
+        }
+    }
+
     fn closed(&self, connection: &ConnectionContext) {
         let _ = self.0.quotas.take_muted(connection.id);
         self.0.software.lock().remove(&connection.id);

@@ -72,7 +72,11 @@ impl Connection {
             listener, peer, id, ..
         } = &self.context;
         match &error {
-            Error::PeerClosed | Error::Idle { .. } | Error::Stopping | Error::Io(_) => {
+            Error::PeerClosed
+            | Error::Idle { .. }
+            | Error::Dismissed
+            | Error::Stopping
+            | Error::Io(_) => {
                 tracing::debug!(%listener, %peer, id, %error, "connection closed");
             }
             Error::Address { .. }
@@ -107,7 +111,7 @@ impl Connection {
             chunks: self.chunks.clone(),
         };
         let ended = self.serve(&mut stream).await;
-        stream.close_notify();
+        stream.close();
         ended
     }
 
@@ -134,16 +138,28 @@ impl Connection {
         );
         let mut sending = Idle::new(self.config.idle);
         let mut stop = pin!(self.shutdown.requested());
+        let mut dismissed = self.handler.until_dismissed(&self.context);
         loop {
             reader.limit(self.frame_bytes_max());
             // A shutdown lets the current request finish, but starts no other.
             let frame = tokio::select! {
                 biased;
                 () = &mut stop => return Err(Error::Stopping),
+                () = &mut dismissed => return Err(Error::Dismissed),
                 frame = reader.next(stream) => frame?,
             };
             let mut pipeline = self.start_pipeline(frame, &mut reader);
-            while let Some(answers) = pipeline.answers().await {
+            loop {
+                let answers = tokio::select! {
+                    biased;
+                    answers = pipeline.answers() => answers,
+                    () = &mut dismissed => {
+                        stream.close();
+                        while pipeline.answers().await.is_some() {}
+                        return Err(Error::Dismissed);
+                    }
+                };
+                let Some(answers) = answers else { break };
                 self.send(stream, &mut sending, answers).await?;
             }
             if let Some(since) = pipeline

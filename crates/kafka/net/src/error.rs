@@ -75,6 +75,9 @@ pub enum Error {
     /// The handler closed the connection.
     #[error("{0}")]
     Refused(String),
+    /// See [`crate::Handler::until_dismissed`].
+    #[error("the peer must use another node")]
+    Dismissed,
     /// The node is shutting down.
     #[error("the node is stopping")]
     Stopping,
@@ -109,6 +112,7 @@ impl Error {
             | Self::Certificate { .. } => ErrorKind::Invalid,
             Self::Bind { .. }
             | Self::PeerClosed
+            | Self::Dismissed
             | Self::Stopping
             | Self::Truncated { .. }
             | Self::Io(_) => ErrorKind::Unavailable,
@@ -128,7 +132,7 @@ impl Error {
             Self::FrameLength { .. } => "frame_length",
             Self::TlsToPlaintext | Self::Handshake(_) => "tls",
             Self::Truncated { .. } => "truncated",
-            Self::Refused(_) => "refused",
+            Self::Refused(_) | Self::Dismissed => "refused",
             Self::Stopping => "stopping",
         }
     }

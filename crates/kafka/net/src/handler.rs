@@ -141,6 +141,12 @@ pub trait Handler: Send + Sync + 'static {
         false
     }
 
+    /// Completes when the peer must go to another node. The connection is then closed at once. Its
+    /// open requests still run to their end, so that no handler has to be cancel safe.
+    async fn until_dismissed(&self, _connection: &ConnectionContext) {
+        std::future::pending().await
+    }
+
     /// Called after a connection has ended for any reason.
     fn closed(&self, _connection: &ConnectionContext) {}
 }

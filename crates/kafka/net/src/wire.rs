@@ -40,6 +40,9 @@ pub trait Wire: Source + Send {
         idle: &mut Idle,
         counts: &ListenerMetrics,
     ) -> impl Future<Output = Result<(), Error>> + Send;
+
+    /// Tells the peer that no more responses follow, if the socket accepts that immediately.
+    fn close(&mut self);
 }
 
 impl Source for TcpStream {
@@ -53,6 +56,10 @@ impl Source for TcpStream {
 }
 
 impl Wire for TcpStream {
+    fn close(&mut self) {
+        let _ = self.shutdown().now_or_never();
+    }
+
     async fn send(
         &mut self,
         parts: &mut Vec<Part>,
@@ -112,11 +119,6 @@ impl AsyncRead for Buffered {
 }
 
 impl Buffered {
-    /// Sends a TLS close_notify if the socket accepts it immediately.
-    pub fn close_notify(&mut self) {
-        let _ = self.stream.shutdown().now_or_never();
-    }
-
     /// Sends `before` and then the file range in chunks. The response header shares a TLS record
     /// with the first bytes of the file.
     async fn file(
@@ -197,6 +199,10 @@ struct Accounting<'a> {
 impl Source for Buffered {}
 
 impl Wire for Buffered {
+    fn close(&mut self) {
+        let _ = self.stream.shutdown().now_or_never();
+    }
+
     async fn send(
         &mut self,
         parts: &mut Vec<Part>,

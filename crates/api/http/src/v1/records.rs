@@ -15,7 +15,7 @@ use axum::{Extension, Json};
 use bytes::Bytes;
 use futures::StreamExt;
 use millstream_access::{Caller, Right, Transfer};
-use millstream_operations::{Appended, Consume, Produce, Reader};
+use millstream_operations::{Appended, Body, Consume, Produce, Reader, with_staleness_warnings};
 use millstream_schema::Inferred;
 use millstream_types::Offset;
 use serde::Deserialize;
@@ -160,33 +160,39 @@ async fn consume(
     if query.dead_letters {
         reader.describe_dead_letters(node.resends.sent(&records, &topic).await?);
     }
-    Ok(lines(reader, caller, name, query.follow))
+    let lines = lines(reader, caller, name, query.follow);
+    let clock = node.runtime.clock.clone();
+    Ok(respond(with_staleness_warnings(
+        lines,
+        node.topics.clone(),
+        clock,
+    )))
 }
 
-/// Returns the records as a response. An error is its last line. The response ends when the
-/// caller's login or its right does.
-fn lines(reader: Reader, caller: Caller, topic: String, is_endless: bool) -> Response {
-    let lines = futures::stream::unfold(Some((reader, caller, topic)), move |state| async move {
-        let (mut reader, caller, topic) = state?;
+/// Returns the lines of the records. They end when the caller's login or its right does.
+fn lines(reader: Reader, caller: Caller, topic: String, is_endless: bool) -> Body {
+    let lines = futures::stream::try_unfold((reader, caller, topic), move |state| async move {
+        let (mut reader, caller, topic) = state;
         let mut next = caller.while_readable(&topic, reader.next()).await.flatten();
         if is_endless {
             next = caller.require_valid_credentials().and(next);
         }
-        match next {
-            Ok(Some(lines)) => Some((
-                Ok::<_, std::convert::Infallible>(lines),
-                Some((reader, caller, topic)),
-            )),
-            Ok(None) => None,
-            Err(error) => {
-                let last = json!({"error": {"kind": error.kind, "message": error.message}});
-                Some((Ok(Bytes::from(format!("{last}\n"))), None))
-            }
-        }
+        next.map(|next| next.map(|lines| (lines, (reader, caller, topic))))
+    });
+    lines.boxed()
+}
+
+/// Returns the lines as a response. An error is its last line.
+fn respond(lines: Body) -> Response {
+    let lines = lines.map(|next| {
+        Ok::<_, std::convert::Infallible>(next.unwrap_or_else(|error| {
+            let last = json!({"error": {"kind": error.kind, "message": error.message}});
+            Bytes::from(format!("{last}\n"))
+        }))
     });
     (
         [(header::CONTENT_TYPE, "application/x-ndjson")],
-        Stream::from_stream(lines.boxed()),
+        Stream::from_stream(lines),
     )
         .into_response()
 }

@@ -199,6 +199,9 @@ impl Cluster for QuorumCluster {
         if self.log.quorum.broker_epoch().is_none() {
             return Err("the broker is not registered with a controller yet".to_owned());
         }
+        if let Some(link) = self.log.quorum.excluding_link() {
+            return Err(super::nodes::describe_link(&self.log.quorum.image(), link));
+        }
         self.log.quorum.check_majority()?;
         for folder in self.log.partitions.folders() {
             if let Some(cause) = folder.refusal {

@@ -7,7 +7,7 @@ use millstream_metadata::owners::shards;
 use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Partition, Topic, automatic_factor};
 use millstream_operations::{BrokerRow, NodeStatus, UncleanElection};
 use millstream_quorum::{
-    Error as QuorumError, Handle as Quorum, NodeHealth, QuorumState, node_address,
+    Error as QuorumError, Handle as Quorum, Link, NodeHealth, QuorumState, node_address,
 };
 use millstream_types::{BrokerId, TopicPartition};
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
         let answers = health.is_some();
         let NodeHealth { disks, balancer } = health.unwrap_or_default();
         if answers && row.fenced && ![NO_MAJORITY, ""].contains(&row.at_risk.as_str()) {
-            "some partitions are offline until this node has finished its start"
+            "some partitions are offline until this node has finished its start and reaches the others"
                 .clone_into(&mut row.at_risk);
         }
         let safe_to_stop = row.at_risk.is_empty();
@@ -73,6 +73,12 @@ fn add_risk_of_silent_node(nodes: &mut [NodeStatus]) {
             one.row.at_risk = format!("node {silent} does not answer, so it may not take over");
         }
     }
+}
+
+/// Describes a broken link.
+pub fn describe_link(image: &Image, Link { from, to }: Link) -> String {
+    let address = node_address(image, to).unwrap_or_default();
+    format!("node {from} can't reach node {to} at {address}, although both run")
 }
 
 /// Holds an unclean election for each partition that has no leader.

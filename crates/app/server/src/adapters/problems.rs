@@ -10,7 +10,7 @@ mod holds;
 pub use backlogs::Survey;
 
 use super::cluster::QuorumCluster;
-use super::nodes::describe_partitions;
+use super::nodes::{describe_link, describe_partitions};
 use async_trait::async_trait;
 use millstream_access::Access;
 use millstream_backup::Backup;
@@ -71,6 +71,11 @@ impl NodeProblems {
         {
             let message = format!("{} is not ready: {reason}", self.node());
             problems.push(Problem::new(Kind::NodeNotReady, self.node(), message));
+        }
+        for link in quorum.broken_links() {
+            let subject = format!("node {} to node {}", link.from, link.to);
+            let message = describe_link(&image, link);
+            problems.push(Problem::new(Kind::LinkBroken, subject, message));
         }
         problems.extend(self.of_replicas(&image));
         problems.extend(self.of_clock());

@@ -1,6 +1,7 @@
 //! Fencing of dead brokers by the controller, and the order of registrations after a restart.
 
 use crate::controller::sessions::Liveness;
+use crate::cuts::graph::Nodes;
 use crate::lifecycle::heartbeat::BrokerHeartbeat;
 use crate::rpc::network::cluster_address;
 use crate::{Error, Handle};
@@ -44,7 +45,7 @@ pub(crate) async fn watch_sessions(quorum: Handle) {
 
 impl Handle {
     /// Other brokers that are not fenced.
-    fn active_others(&self) -> Vec<Arc<Broker>> {
+    pub(crate) fn active_others(&self) -> Vec<Arc<Broker>> {
         self.image()
             .brokers()
             .filter(|broker| broker.id != self.node_id() && !broker.fenced)
@@ -129,6 +130,12 @@ impl Handle {
             };
             self.active_others().into_iter().map(judge).collect()
         };
+        if states.iter().any(|(state, _)| *state == Liveness::Expired) {
+            let unheard = self.unheard_voters();
+            if unheard.len() * 2 > self.state().voters.len() {
+                return self.step_down(&unheard, "most voters can't reach it").await;
+            }
+        }
         let dead = join_all(states.into_iter().map(|(liveness, broker)| async move {
             let reason = match (liveness, cluster_address(&broker)) {
                 (Liveness::Expired, _) => "it sent no heartbeat in time, or has a disk fault",
@@ -151,22 +158,56 @@ impl Handle {
                 .any(|one| one.node == broker.id && one.silence < timeout)
         });
         for (broker, reason) in dead {
-            match self
-                .decide(|image| brokers::fence(image, broker.id, broker.epoch))
-                .await
-            {
-                Ok(()) => tracing::warn!(broker = %broker.id, reason, "fenced a broker"),
-                // Either the broker has registered again and is alive, or this controller has no
-                // majority and its successor decides.
-                Err(error) => {
-                    tracing::debug!(broker = %broker.id, %error, "a dead broker was not fenced")
-                }
-            }
+            self.fence(&broker, reason).await;
         }
     }
 
-    /// Notes a heartbeat. Returns whether this controller has a majority, and the sender's
-    /// registration is current.
+    pub(crate) async fn fence(&self, broker: &Broker, reason: &str) {
+        match self
+            .decide(|image| brokers::fence(image, broker.id, broker.epoch))
+            .await
+        {
+            Ok(()) => tracing::warn!(broker = %broker.id, reason, "fenced a broker"),
+            // Either the broker has registered again and is alive, or this controller has no
+            // majority and its successor decides.
+            Err(error) => tracing::debug!(broker = %broker.id, %error, "a broker was not fenced"),
+        }
+    }
+
+    /// Gives the controller's role to one of `successors`, if one of them answers and votes.
+    pub(crate) async fn step_down(&self, successors: &Nodes, reason: &str) {
+        let successors = successors & &self.answering_voters();
+        if !successors.is_empty() {
+            tracing::warn!(reason, "the controller steps down");
+            self.transfer_leadership_among(|node| successors.contains(&node))
+                .await;
+        }
+    }
+
+    /// Returns the other voters that have just answered this node as their Raft leader.
+    pub(crate) fn answering_voters(&self) -> Nodes {
+        let quorum = self.describe_locally();
+        let recent = self.shared().config.session_timeout / 2;
+        let members = quorum.members.iter().filter(|one| one.silence < recent);
+        members
+            .map(|one| one.node)
+            .filter(|node| *node != self.node_id() && quorum.state.voters.contains(node))
+            .collect()
+    }
+
+    /// Returns the running voters that answer this controller, but whose heartbeats do not arrive.
+    fn unheard_voters(&self) -> Nodes {
+        let shared = self.shared();
+        let mut voters = &self.answering_voters() & &self.link_graph().running;
+        let now = shared.runtime.clock.elapsed();
+        let recent = shared.config.session_timeout / 2;
+        let sessions = shared.sessions.lock();
+        voters.retain(|node| !sessions.was_heard_recently(*node, now, recent));
+        voters
+    }
+
+    /// Notes a heartbeat. Returns whether this controller has a majority and can send metadata to
+    /// the sender, and the sender's registration is current.
     pub(crate) fn note_heartbeat(&self, heartbeat: BrokerHeartbeat) -> Result<bool, Error> {
         let shared = self.shared();
         let term = shared
@@ -188,7 +229,9 @@ impl Handle {
                 shared.runtime.clock.elapsed(),
             );
         }
+        drop(sessions);
         Ok(has_majority
+            && !shared.reports.lock().is_silent(heartbeat.broker)
             && self
                 .image()
                 .broker(heartbeat.broker)

@@ -112,6 +112,10 @@ pub(crate) async fn unfence_when_fenced(quorum: Handle) {
         if !*is_active.borrow() {
             continue;
         }
+        if is_fenced && quorum.excluding_link().is_some() {
+            quorum.shared().runtime.clock.sleep(UNFENCE_RETRY).await;
+            continue;
+        }
         if is_fenced {
             tracing::warn!("the controller had fenced this broker; the broker returns");
             if let Err(error) = quorum.heartbeat(false).await {

@@ -4,6 +4,8 @@ use crate::controller::fencing::watch_sessions;
 use crate::controller::proposals::{Controller, QUEUE_LEN, propose};
 use crate::controller::reconfiguration::reconcile_members;
 use crate::controller::upgrade::raise_feature_level;
+use crate::cuts::probes::watch_links;
+use crate::cuts::reports::Reports;
 use crate::error::DiskContext;
 use crate::handle::{Handle, Shared};
 use crate::lifecycle::clocks::watch_clocks;
@@ -95,6 +97,7 @@ impl Service {
                 tasks.spawn_until_stopped("metadata-heartbeats", send_heartbeats(handle.clone()));
                 tasks.spawn_until_stopped("metadata-return", unfence_when_fenced(handle.clone()));
                 tasks.spawn_until_stopped("metadata-sessions", watch_sessions(handle.clone()));
+                tasks.spawn_until_stopped("metadata-links", watch_links(handle.clone()));
                 tasks.spawn_until_stopped("metadata-members", reconcile_members(handle.clone()));
                 tasks.spawn_until_stopped("metadata-upgrade", raise_feature_level(handle.clone()));
                 Ok(handle)
@@ -148,6 +151,8 @@ async fn build(
     let handle = Handle::new(Shared {
         runtime: runtime.clone(),
         tasks: tasks.clone(),
+        reports: Mutex::new(Reports::new(identity.node_id, config.session_timeout)),
+        is_cut_off: watch::Sender::new(false),
         config,
         identity,
         raft,

@@ -172,7 +172,7 @@ impl Handle {
             .map(ToString::to_string)
             .collect();
         Err(format!(
-            "this node has not reached a controller with a majority of the voters {} for {} s; start more of them, or repair the network. Until then writes wait, and records can be read only from leaders that still run",
+            "this node has not reached a controller with a majority of the voters {} for {} s; start more of them, or repair the network. Until then it sends Kafka clients away, and its records can be old",
             voters.join(", "),
             time.as_secs()
         ))
@@ -181,6 +181,7 @@ impl Handle {
     /// Notes that a controller has a majority now.
     pub(crate) fn note_majority(&self) {
         *self.shared().confirmed_at.lock() = self.shared().runtime.clock.elapsed();
+        self.set_cut_off(false);
     }
 
     /// Returns whether a majority of the voters, not counting the node `without`, has recently

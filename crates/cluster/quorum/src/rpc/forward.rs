@@ -289,6 +289,12 @@ impl Handle {
         {
             return Reply::NoController;
         }
+        // A broker that can't call the controller would be fenced again after one session.
+        if forwarded.relayed
+            && matches!(&forwarded.request, Request::Heartbeat(beat) if !beat.want_fence)
+        {
+            return Reply::NoController;
+        }
         match self.known_controller() {
             Some(ControllerLocation::Here) => self.decide_forwarded(forwarded.request).await,
             Some(ControllerLocation::At(address)) if !forwarded.relayed => {

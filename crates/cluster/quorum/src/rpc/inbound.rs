@@ -64,6 +64,7 @@ impl Inbound {
                 self.0.answer_member_check(from_json(&body)?).await,
             )),
             Api::DescribeQuorum => answer(Ok::<_, String>(self.0.describe_locally())),
+            Api::Probe => answer(Ok::<_, String>(self.0.answer_probe(from_json(&body)?))),
             Api::ReadIndex => answer(self.0.read_index().await),
             _ => Err(format!("{api:?} is not a call of the quorum")),
         }

@@ -207,6 +207,11 @@ pub trait Topics: Send + Sync + 'static {
     /// Returns all topics by name, including internal ones.
     fn topics(&self) -> Vec<TopicView>;
 
+    /// Returns a warning for readers while other nodes may have newer records than reads return.
+    fn staleness_warning(&self) -> Option<String> {
+        None
+    }
+
     /// Creates a topic. Returns `Conflict` if the name exists.
     async fn create(
         &self,

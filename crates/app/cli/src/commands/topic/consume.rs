@@ -111,6 +111,8 @@ enum Message {
     Error { kind: ErrorKind, message: String },
     #[serde(rename = "notice")]
     Notice { message: String },
+    #[serde(rename = "warning")]
+    Warning(String),
     #[serde(rename = "start")]
     Start(ReadPosition),
 }
@@ -287,6 +289,7 @@ impl Writer {
             if !line.starts_with(b"{\"partition\"") {
                 match parse(line) {
                     Ok(Message::Notice { message }) => eprintln!("note: {message}"),
+                    Ok(Message::Warning(text)) => eprintln!("warning: {text}"),
                     Ok(Message::Start(position)) => self.start(position)?,
                     Ok(Message::Error { kind, message }) => {
                         outcome = Err(Error::of_kind(kind, message))
