@@ -52,6 +52,8 @@ pub struct SkippedRecords {
     pub records: u64,
     /// Set if the query has kept the records, and skipped only their values of one field.
     pub field_warning: Option<String>,
+    /// Warning that the query has not decoded, and so not counted, all records.
+    pub caveat: Option<String>,
 }
 
 /// A compiled condition over the records of one topic.

@@ -71,18 +71,19 @@ type LeftOutCount = Box<dyn Fn() -> Vec<millstream_sql::LeftOut> + Send>;
 
 /// Sums the skipped records of several statements by topic.
 fn total(counts: &[LeftOutCount]) -> Vec<SkippedRecords> {
-    let mut topics: BTreeMap<(Option<String>, String), u64> = BTreeMap::new();
+    let mut topics = BTreeMap::new();
     for one in counts.iter().flat_map(|count| count()) {
-        *topics.entry((one.field_warning(), one.topic)).or_default() += one.records;
+        let entry = topics.entry((one.field_warning(), one.topic.clone()));
+        let sum = entry.or_insert_with(|| SkippedRecords {
+            topic: one.topic.clone(),
+            records: 0,
+            field_warning: one.field_warning(),
+            caveat: None,
+        });
+        sum.records += one.records;
+        sum.caveat = one.caveat().or(sum.caveat.take());
     }
-    topics
-        .into_iter()
-        .map(|((field_warning, topic), records)| SkippedRecords {
-            topic,
-            records,
-            field_warning,
-        })
-        .collect()
+    topics.into_values().collect()
 }
 
 /// Returns whether a statement changes deployments, topics and schemas one after another.

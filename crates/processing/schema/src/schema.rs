@@ -4,9 +4,11 @@ use crate::text::Json;
 use crate::{
     Error, FieldShape, Reference, Registered, SchemaLookup, SchemaType, avro, json, protobuf,
 };
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 /// Maximum size of a schema.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
@@ -15,6 +17,9 @@ pub const REFERENCES_DEEP_MAX: usize = 16;
 /// Stack for the libraries that compile schemas. The limits on references keep their recursion far
 /// below it.
 const STACK_BYTES: usize = 128 << 20;
+/// Number of parsed schemas that a process keeps, and the size limit of the text of each.
+const RECENT_MAX: usize = 32;
+const RECENT_TEXT_BYTES_MAX: usize = 16 << 10;
 
 /// Validated schema with resolved references.
 #[derive(Debug, Clone)]
@@ -84,17 +89,32 @@ impl Schema {
         })
     }
 
-    /// Parses a registered schema.
+    /// Parses a registered schema, or copies it if this process has parsed its text recently.
     ///
     /// # Errors
     /// The errors of [`Self::parse`].
     pub fn of(registered: &Registered, lookup: &dyn SchemaLookup) -> Result<Self, Error> {
-        Self::parse(
-            registered.schema_type,
-            &registered.text,
-            &registered.references,
-            lookup,
-        )
+        static RECENT: Mutex<VecDeque<Arc<Schema>>> = Mutex::new(VecDeque::new());
+        let Registered {
+            schema_type,
+            text,
+            references,
+            ..
+        } = registered;
+        // The meaning of a reference depends on the registry.
+        if !references.is_empty() || text.len() > RECENT_TEXT_BYTES_MAX {
+            return Self::parse(*schema_type, text, references, lookup);
+        }
+        let is_same = |one: &&Arc<Self>| one.schema_type == *schema_type && one.text == *text;
+        let known = RECENT.lock().iter().find(is_same).cloned();
+        if let Some(known) = known {
+            return Ok(Self::clone(&known));
+        }
+        let schema = Self::parse(*schema_type, text, references, lookup)?;
+        let mut recent = RECENT.lock();
+        recent.push_front(Arc::new(schema.clone()));
+        recent.truncate(RECENT_MAX);
+        Ok(schema)
     }
 
     #[must_use]

@@ -3,6 +3,7 @@
 
 use crate::query::Context;
 use crate::topic::layout::{Layout, Rows};
+use crate::topic::raw_filter::RawFilter;
 use crate::topic::rows::RowBuilder;
 use crate::worker::statement::Call;
 use crate::worker::{Workers, encode_columns};
@@ -44,6 +45,7 @@ struct Program {
     layout: Layout,
     /// Columns that the condition reads.
     projection: Vec<usize>,
+    raw_filter: RawFilter,
     predicate: Arc<dyn PhysicalExpr>,
     schemas: Arc<dyn SchemaLookup>,
 }
@@ -53,8 +55,8 @@ struct Program {
 pub struct Matches {
     /// Indexes of these records in the input, in order.
     pub rows: Vec<u32>,
-    /// Number of records that do not match the topic's schema, so that no condition is true for
-    /// them.
+    /// Number of decoded records that do not match the topic's schema, so that no condition is
+    /// true for them.
     pub unfit: usize,
 }
 
@@ -191,6 +193,7 @@ fn compile(
         );
         return Err(Error::Invalid { reason });
     }
+    let raw_filter = RawFilter::of(std::slice::from_ref(&condition), &layout);
     let condition = guard_condition(condition, &narrow).map_err(explain)?;
     let predicate = state
         .create_physical_expr(condition, &narrow)
@@ -198,6 +201,7 @@ fn compile(
     Ok(Program {
         layout,
         projection,
+        raw_filter,
         predicate,
         schemas: context.schemas.clone(),
     })
@@ -253,6 +257,17 @@ fn add_field_hint(error: Error, layout: &Layout) -> Error {
 
 impl Program {
     fn run(&self, partition: i32, records: &Columns) -> Result<Matches, Error> {
+        let Some((kept, indexes)) = self.raw_filter.apply(records) else {
+            return self.evaluate(partition, records);
+        };
+        let mut matches = self.evaluate(partition, &kept)?;
+        for row in &mut matches.rows {
+            *row = indexes[*row as usize] as u32;
+        }
+        Ok(matches)
+    }
+
+    fn evaluate(&self, partition: i32, records: &Columns) -> Result<Matches, Error> {
         let converted = RowBuilder::new(&self.layout, &self.projection, self.schemas.clone())
             .build(records, partition)?;
         let failed = |error: DataFusionError| Error::Invalid {

@@ -17,6 +17,8 @@ pub(crate) struct Counters {
     /// Maximum number of skipped records in a single scan, by topic, partition and source. A
     /// self-join scans a partition twice and skips the same records.
     left_out: Mutex<BTreeMap<(Subject, Part), u64>>,
+    /// Topics of which a scan decodes only the records that can meet its conditions.
+    filtered: Mutex<BTreeSet<String>>,
     /// Warnings about the views and tables that the query reads. Its planning finds them.
     warnings: Mutex<BTreeSet<String>>,
     /// Warnings that arise while the query runs. Their reader takes them.
@@ -60,9 +62,20 @@ pub struct LeftOut {
     /// Set if the query has kept the records, and read their values of this field as null.
     pub field: Option<String>,
     pub records: u64,
+    /// Set if the query has dropped records without decoding them, so that more can be malformed.
+    pub is_partial: bool,
 }
 
 impl LeftOut {
+    /// Returns the sentence that must accompany a partial count.
+    #[must_use]
+    pub fn caveat(&self) -> Option<String> {
+        self.is_partial.then(|| format!(
+            "the count for {:?} covers only the decoded records, which are those that can meet the condition",
+            self.topic
+        ))
+    }
+
     /// Returns the warning about the values of [`Self::field`].
     #[must_use]
     pub fn field_warning(&self) -> Option<String> {
@@ -101,7 +114,14 @@ impl Counters {
         for one in left_out {
             let subject = (one.topic.clone(), one.field.clone());
             self.raise(subject, (0, Source::Log), one.records);
+            if one.is_partial {
+                self.set_filtered(&one.topic);
+            }
         }
+    }
+
+    pub(crate) fn set_filtered(&self, topic: &str) {
+        self.filtered.lock().insert(topic.to_owned());
     }
 
     pub(crate) fn warn(&self, warnings: Vec<String>) {
@@ -150,6 +170,7 @@ impl Counters {
                     topic: topic.clone(),
                     field: field.clone(),
                     records: *records,
+                    is_partial: self.filtered.lock().contains(topic),
                 }),
             }
         }

@@ -1,6 +1,9 @@
 //! The SQL engine: plans statements and runs queries. Each query has its own session, which sees
 //! the current topics.
 
+mod states;
+
+use self::states::States;
 use crate::admission::Admission;
 use crate::attempts::Attempts;
 use crate::catalog::{CATALOG, Catalog, PUBLIC};
@@ -11,7 +14,6 @@ use crate::limits::{
     BATCH_ROWS_MAX, CONSTANTS_BYTES_MAX, LISTINGS_MAX, SMALL_BATCH_ROWS_MAX, THREADS_MAX,
 };
 use crate::log::{Log, SharedSystem};
-use crate::memory_pool::{QueryPool, SharedMemory};
 use crate::query::{Context, QueryStream, Threads};
 use crate::spill::BYTES_PER_BATCH_ROW;
 use crate::stream::{StreamSpec, compile};
@@ -30,8 +32,6 @@ use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::config::{Dialect, OptimizerOptions};
 use datafusion::datasource::source_as_provider;
 use datafusion::error::DataFusionError;
-use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
-use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{SendableRecordBatchStream, SessionState, SessionStateBuilder};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::ExecutionPlan;
@@ -63,15 +63,13 @@ pub struct EngineConfig {
 pub struct Engine {
     config: EngineConfig,
     materialized: Arc<MaterializedViews>,
-    /// Returns the functions, rules and options that all queries share. The closure hides their
-    /// type: the compiler would walk the whole syntax tree for each future that holds an engine, to
-    /// prove that it is `Send`.
-    base: Box<dyn Fn() -> SessionState + Send + Sync>,
+    /// Calls [`States::take`]. The closure hides its type: the compiler would walk the whole syntax
+    /// tree for each future that holds an engine, to prove that it is `Send`.
+    new_state: Box<dyn Fn(Option<String>) -> Result<SessionState, Error> + Send + Sync>,
     pub(crate) admission: Admission,
     /// Slots of `SHOW QUERIES`, which must answer while all others are taken.
     pub(crate) listings: Admission,
     pub(crate) distribution: Distribution,
-    memory: SharedMemory,
     stores: Arc<Stores>,
     functions: OnceLock<FunctionPorts>,
     /// The worker processes, and this engine for their calls.
@@ -84,9 +82,7 @@ impl Engine {
     /// # Errors
     /// DataFusion cannot be set up, which is a bug.
     pub fn new(config: EngineConfig) -> Result<Self, Error> {
-        let base = base_session().map_err(|error| Error::Internal {
-            reason: error.strip_backtrace(),
-        })?;
+        let states = States::new(config.limits.clone())?;
         let [admission, listings] = [config.limits.queries_max, LISTINGS_MAX].map(|count| {
             Admission::new(config.runtime.clock.clone(), count, config.limits.idle_max)
         });
@@ -96,11 +92,10 @@ impl Engine {
             config,
             stores: Arc::new(stores),
             materialized,
-            base: Box::new(move || base.clone()),
+            new_state: Box::new(move |user| states.take(user)),
             admission,
             listings,
             distribution: Distribution::default(),
-            memory: SharedMemory::default(),
             functions: OnceLock::new(),
             workers: OnceLock::new(),
         })
@@ -400,27 +395,10 @@ impl Engine {
 
     /// Creates the session of one query, with its own memory pool and catalog.
     pub(crate) fn session(&self, context: &Arc<Context>) -> Result<SessionState, Error> {
-        let internal = |error: DataFusionError| Error::Internal {
-            reason: error.strip_backtrace(),
-        };
-        let memory = Arc::new(QueryPool::new(
-            &self.config.limits,
-            &self.memory,
-            context.log.claimant().map(|claimant| claimant.user),
-        ));
-        let disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
-        let env = RuntimeEnvBuilder::new()
-            .with_memory_pool(memory)
-            .with_disk_manager_builder(disk)
-            .build_arc()
-            .map_err(internal)?;
+        let mut state = (self.new_state)(context.log.claimant().map(|claimant| claimant.user))?;
         let catalogs = MemoryCatalogProviderList::new();
         catalogs.register_catalog(CATALOG.to_owned(), Arc::new(Catalog(context.clone())));
-        let builder = SessionStateBuilder::new_from_existing((self.base)());
-        let mut state = builder
-            .with_runtime_env(env)
-            .with_catalog_list(Arc::new(catalogs))
-            .build();
+        state.register_catalog_list(Arc::new(catalogs));
         context.semantics.configure(&mut state);
         // Sets the time that `now()` and similar functions return.
         state.mark_start_execution();
@@ -434,9 +412,10 @@ impl Engine {
 
 /// Returns the number of threads for one query.
 pub(crate) fn threads_max() -> usize {
-    std::thread::available_parallelism()
-        .map_or(2, usize::from)
-        .min(THREADS_MAX)
+    // The standard library reads several files of the cgroup at each call.
+    static CORES: OnceLock<usize> = OnceLock::new();
+    let cores = CORES.get_or_init(|| std::thread::available_parallelism().map_or(2, usize::from));
+    THREADS_MAX.min(*cores)
 }
 
 pub(crate) fn base_session() -> Result<SessionState, DataFusionError> {

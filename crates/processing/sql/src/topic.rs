@@ -8,6 +8,7 @@ pub(crate) mod optimizer_rules;
 mod preimage;
 pub(crate) mod primary_key;
 pub(crate) mod prune;
+pub(crate) mod raw_filter;
 pub(crate) mod saved_scan;
 pub(crate) mod scan;
 pub(crate) mod source_columns;

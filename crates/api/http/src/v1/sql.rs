@@ -172,7 +172,7 @@ async fn respond(clock: &dyn Clock, result: QueryResult, format: Format) -> ApiR
     if let Some(counts) = quarantined(&known) {
         headers.insert(QUARANTINED, counts);
     }
-    if let Some(warnings) = warnings_header(&[warnings, field_warnings(&known)].concat()) {
+    if let Some(warnings) = warnings_header(&[warnings, skip_warnings(&known)].concat()) {
         headers.insert(WARNINGS, warnings);
     }
     headers.insert(
@@ -265,7 +265,7 @@ fn trailers(error: Option<ErrorKind>, skipped: &[SkippedRecords]) -> HeaderMap {
     });
     let fields = [
         (QUARANTINED, quarantined(skipped)),
-        (WARNINGS, warnings_header(&field_warnings(skipped))),
+        (WARNINGS, warnings_header(&skip_warnings(skipped))),
         (ERROR_KIND, kind),
     ];
     fields
@@ -286,8 +286,11 @@ fn quarantined(skipped: &[SkippedRecords]) -> Option<HeaderValue> {
         .filter(|value| !value.is_empty())
 }
 
-fn field_warnings(skipped: &[SkippedRecords]) -> Vec<String> {
-    Vec::from_iter(skipped.iter().filter_map(|one| one.field_warning.clone()))
+fn skip_warnings(skipped: &[SkippedRecords]) -> Vec<String> {
+    let warnings = skipped
+        .iter()
+        .flat_map(|one| [&one.field_warning, &one.caveat]);
+    warnings.flatten().cloned().collect()
 }
 
 /// Value of [`WARNINGS`], with JSON's escapes for all characters that a header cannot have.
@@ -371,6 +374,7 @@ mod tests {
                 topic: "orders".into(),
                 records,
                 field_warning: None,
+                caveat: None,
             }))
         };
         QueryResult {

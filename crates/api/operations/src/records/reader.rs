@@ -187,7 +187,7 @@ impl Reader {
         };
         let message = format!(
             "{records} not fit the schema of {name:?}, so the condition skips them: see \"{name}$quarantine\" with \
-             millstream sql"
+             millstream sql. Only the records that the condition had to decode are counted"
         );
         format!("{}\n", json!({"notice": {"message": message}})).into()
     }

@@ -135,11 +135,15 @@ impl Source {
         let Some(condition) = condition.as_ref().filter(|_| !selected.is_empty()) else {
             return Ok((Arc::new(records), selected, 0));
         };
-        let mut narrowed = Columns::default();
-        selected
-            .iter()
-            .for_each(|index| narrowed.push_from(&records, *index as usize));
-        let narrowed = Arc::new(narrowed);
+        let narrowed = Arc::new(if selected.len() == records.len() {
+            records
+        } else {
+            let mut narrowed = Columns::default();
+            for index in selected {
+                narrowed.push_from(&records, index as usize);
+            }
+            narrowed
+        });
         let matches = condition
             .matches(partition.partition.0, narrowed.clone())
             .await?;

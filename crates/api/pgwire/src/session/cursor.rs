@@ -115,9 +115,13 @@ impl Cursor {
 
 pub(super) fn warn_left_out(left_out: &[LeftOut], writer: &mut Writer) -> Result<(), Error> {
     for one @ LeftOut { topic, records, .. } in left_out {
-        writer.warn(&one.field_warning().unwrap_or_else(|| format!(
+        let count = one.field_warning().unwrap_or_else(|| format!(
             "records of {topic:?} that do not match its schema were left out: {records}; they are in \"{topic}$quarantine\""
-        )))?;
+        ));
+        writer.warn(&match one.caveat() {
+            Some(caveat) => format!("{count}; {caveat}"),
+            None => count,
+        })?;
     }
     Ok(())
 }

@@ -123,7 +123,7 @@ pub(crate) fn notices(
 }
 
 /// Offers every condition to the scan that it can plan by itself.
-pub(super) fn pushdown(filter: &Expr) -> Result<TableProviderFilterPushDown> {
+pub(crate) fn pushdown(filter: &Expr) -> Result<TableProviderFilterPushDown> {
     let has_subquery = filter.exists(|part| {
         Ok(matches!(
             part,

@@ -74,6 +74,9 @@ impl DisplayAs for TopicExec {
             Vec::from_iter(self.scans.iter().filter(|scan| scan.range.0 < scan.range.1)),
             columns.join(", ")
         )?;
+        if self.scans.iter().any(|scan| !scan.raw_filter.keeps_all()) {
+            f.write_str(", filtered before decoding")?;
+        }
         self.dynamic_filters
             .iter()
             .try_for_each(|filter| write!(f, ", from both ends while {filter}"))

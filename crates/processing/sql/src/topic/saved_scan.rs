@@ -3,6 +3,7 @@
 use super::exec::TopicExec;
 use super::layout::{Layout, Rows};
 use super::prune::Scope;
+use super::raw_filter::RawFilter;
 use super::scan::Scan;
 use crate::Error;
 use crate::counters::Source;
@@ -23,6 +24,7 @@ pub(crate) struct SavedScan {
     former_values: Option<FormerValues>,
     projection: Vec<usize>,
     scope: Scope,
+    raw_filter: RawFilter,
     rows_max: Option<usize>,
     partitions: Vec<SavedPartition>,
 }
@@ -63,6 +65,10 @@ impl SavedScan {
             former_values: layout.former_values,
             projection,
             scope: scans.first().map_or(Scope::ALL, |scan| scan.scope.clone()),
+            raw_filter: scans
+                .first()
+                .map(|scan| scan.raw_filter.clone())
+                .unwrap_or_default(),
             rows_max: scans.first().and_then(|scan| scan.rows_max),
             partitions: scans.iter().map(save).collect(),
         }
@@ -92,6 +98,7 @@ impl SavedScan {
             projection: self.projection.clone(),
             schema: schema.clone(),
             scope: self.scope.clone(),
+            raw_filter: self.raw_filter.clone(),
             partition: saved.partition,
             range: saved.range,
             skipped: saved.skipped.clone().into(),

@@ -3,6 +3,7 @@
 
 use super::dynamic_filter::current_scopes;
 use super::prune::Scope;
+use super::raw_filter::RawFilter;
 use super::rows::RowBuilder;
 use crate::Error;
 use crate::counters::{Counters, Source};
@@ -43,6 +44,7 @@ pub(crate) struct Scan {
     pub(crate) projection: Vec<usize>,
     pub(crate) schema: SchemaRef,
     pub(crate) scope: Scope,
+    pub(crate) raw_filter: RawFilter,
     pub(crate) partition: TopicPartition,
     /// First offset, and the offset after the last one.
     pub(crate) range: (Offset, Offset),
@@ -225,6 +227,8 @@ impl ScanState {
             let reason = "the topic has rows that a snapshot has repeated".to_owned();
             return Err(Error::Invalid { reason });
         }
+        let kept = self.scan.raw_filter.apply(records);
+        let records = kept.as_ref().map_or(records, |(kept, _)| kept);
         // The last batch can contain records beyond the end of the range.
         let converted = self.row_builder.build_where(
             records,

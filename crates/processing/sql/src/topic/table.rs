@@ -4,9 +4,11 @@ use super::exec::TopicExec;
 use super::key_identity::KeyIdentity;
 use super::layout::Layout;
 use super::prune::{Scope, narrows};
+use super::raw_filter::RawFilter;
 use super::scan::Scan;
 use crate::Error;
 use crate::counters::Source;
+use crate::files::plan::pushdown;
 use crate::query::Context;
 use arrow::datatypes::{Schema, SchemaRef};
 use async_trait::async_trait;
@@ -18,6 +20,7 @@ use futures::{StreamExt, stream};
 use millstream_task::TopicView;
 use millstream_types::{Offset, TimestampMs, TopicPartition};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Partitions whose offsets are looked up at the same time.
 const LOOKUPS_MAX: usize = 32;
@@ -33,6 +36,14 @@ pub(crate) struct TopicTable {
 impl TopicTable {
     pub(crate) fn key_identity(&self) -> KeyIdentity {
         KeyIdentity::new(&self.layout, &self.context.schemas)
+    }
+
+    /// Streams and views skip nothing, because their error policy must see every malformed record.
+    fn raw_filter(&self, filters: &[Expr]) -> RawFilter {
+        if self.context.bindings.is_continuous.load(Ordering::Relaxed) {
+            return RawFilter::default();
+        }
+        RawFilter::of(filters, &self.layout)
     }
 }
 
@@ -50,7 +61,11 @@ impl TableProvider for TopicTable {
         &self,
         filters: &[&Expr],
     ) -> Result<Vec<TableProviderFilterPushDown>, DataFusionError> {
-        let answer = |filter: &&Expr| match narrows(filter) {
+        let skips = |filter: &Expr| {
+            !self.raw_filter(std::slice::from_ref(filter)).keeps_all()
+                && matches!(pushdown(filter), Ok(TableProviderFilterPushDown::Inexact))
+        };
+        let answer = |filter: &&Expr| match narrows(filter) || skips(filter) {
             true => TableProviderFilterPushDown::Inexact,
             false => TableProviderFilterPushDown::Unsupported,
         };
@@ -87,6 +102,10 @@ impl TopicTable {
             .collect();
         let schema = Arc::new(Schema::new(fields));
         let scope = Scope::of(filters);
+        let raw_filter = self.raw_filter(filters);
+        if !raw_filter.keeps_all() {
+            self.context.counters.set_filtered(&self.layout.topic);
+        }
         let mut lookups = Vec::new();
         for partition in self.topic.topic_partitions() {
             if scope.has_partition(partition.partition.0) {
@@ -116,6 +135,7 @@ impl TopicTable {
                 projection: projection.clone(),
                 schema: schema.clone(),
                 scope: scope.clone(),
+                raw_filter: raw_filter.clone(),
                 partition,
                 range,
                 skipped: skipped.into(),

@@ -27,4 +27,5 @@ mod outputs;
 mod postgres;
 mod queries;
 mod records;
+mod searches;
 mod streams;
