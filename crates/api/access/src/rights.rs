@@ -19,6 +19,8 @@ pub enum Intent<'a> {
     /// Pause, resume or restart it.
     Operate,
     Delete,
+    /// Pass records to a function, as a rule or a connector does.
+    Call,
     /// Change its progress or its author, read its state, or let others call it.
     Control,
     /// Create it with this spec, or replace its spec.
@@ -64,6 +66,7 @@ impl Caller {
             }
             Intent::Operate => needs.push(on_name(Right::Alter(&own))),
             Intent::Delete => needs.push(on_name(Right::Delete(&own))),
+            Intent::Call => needs.push(Need::new(Right::Write(&own), true)),
             Intent::Control => {
                 needs.push(on_name(Right::Alter(&own)));
                 needs.extend(current.into_iter().flat_map(|one| to_run(noun, one)));

@@ -26,7 +26,7 @@ mod v1;
 
 pub use hosts::Hosts;
 pub use middleware::authentication::{ClientConnection, Peer};
-pub use middleware::forwarding::{Connection, Destination, Forwarding, NodeLog};
+pub use middleware::forwarding::{Connection, Destination, Forwarding, LogRequest, NodeLog};
 pub use ports::{Catalog, DevNode, Node, Sql, TableVersion};
 pub use v1::demo;
 pub use v1::oidc::{OIDC_CALLBACK, Oidc, OidcConfig};

@@ -2,6 +2,7 @@
 
 mod alerts;
 pub mod buses;
+mod changes;
 mod cluster;
 mod connections;
 mod connectors;
@@ -14,6 +15,7 @@ pub mod functions;
 mod groups;
 mod lake;
 mod links;
+mod logs;
 mod objects;
 pub mod oidc;
 mod permissions;

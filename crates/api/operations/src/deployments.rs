@@ -1,10 +1,14 @@
 //! Ports to the parts that deployments use: event buses and Wasm components.
 
+use crate::DecoderFunction;
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_record::{Columns, Outcome};
 use millstream_task::{Deployment, Error};
 use millstream_types::TimestampMs;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
 
 #[async_trait]
 pub trait Buses: Send + Sync + 'static {
@@ -31,6 +35,14 @@ pub trait Components: Send + Sync + 'static {
     async fn get(&self, hash: &str) -> Result<Bytes, Error>;
     /// Last log lines of a function, each with time, level and message.
     fn logs(&self, function: &str) -> Vec<serde_json::Value>;
+    /// Returns the usage of a function's current code and settings on this node.
+    fn usage(&self, function: &Deployment) -> CpuUsage;
+    /// Opens a deployed function for one reader of `topic`, without HTTP or state.
+    async fn decoder(
+        &self,
+        function: &Deployment,
+        topic: &str,
+    ) -> Result<Arc<dyn DecoderFunction>, Error>;
     /// Returns the committed state of one key of a function.
     async fn state(
         &self,
@@ -44,6 +56,13 @@ pub trait Components: Send + Sync + 'static {
         topic: &str,
         records: &Columns,
     ) -> Result<DryRun, Error>;
+}
+
+/// CPU time of a function's code, and the number of records and timers that it was used for.
+#[derive(Default, Serialize, Deserialize)]
+pub struct CpuUsage {
+    pub cpu: Duration,
+    pub records: u64,
 }
 
 /// Results of a function that is not deployed.

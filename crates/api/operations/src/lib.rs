@@ -25,7 +25,7 @@ pub use cluster::{
     AlterTopic, BrokerRow, Cluster, ComputedGauges, MoveStatus, NewTopic, NodeStatus,
     PartitionDetail, TopicDetail, TopicLink, TopicRow, TopicTotals, UncleanElection,
 };
-pub use deployments::{Buses, Components, DryRun, FunctionState};
+pub use deployments::{Buses, Components, CpuUsage, DryRun, FunctionState};
 pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupOptions, GroupRow, Groups};
 pub use links::{
     AclCopy, AclState, LinkAcl, LinkGroup, LinkGroupCause, LinkGroupState, LinkReport, LinkTopic,
@@ -44,13 +44,13 @@ pub use queues::{
     Queues, Receipt, Receive, Received, Redrive, Settle, Settled,
 };
 pub use records::{
-    Appended, Consume, Decode, Decoder, Headers, MessageCopier, Produce, ReadPosition, Reader,
-    Records, RequestContent, Resend, ResendHistory, ResendOutcome, Sender, SentRanges,
-    bytes_to_json, parse_time,
+    Appended, Consume, Decode, Decoder, DecoderFunction, Headers, MessageCopier, Produce,
+    ReadPosition, Reader, Records, RequestContent, Resend, ResendHistory, ResendOutcome, Sender,
+    SentRanges, bytes_to_json, parse_time,
 };
 pub use reset::{Reset, ResetOutcome, check_group_empty};
 pub use schemas::{Schemas, SchemasError};
-pub use staleness::with_staleness_warnings;
+pub use staleness::{JsonLines, with_staleness_warnings};
 pub use tier::{
     BackupStatus, OldTopic, RestorePlan, RestoreRequest, RestoredTopic, TierFailure, TierRow,
     Tiering,

@@ -4,6 +4,7 @@ mod append;
 mod codec;
 mod content;
 mod dead_letter;
+mod function;
 mod infer;
 mod reader;
 mod resend;
@@ -16,6 +17,7 @@ mod time;
 pub use self::append::{Appended, Produce};
 pub use self::codec::{Decode, Decoder};
 pub use self::content::{Headers, RequestContent, bytes_to_json};
+pub use self::function::DecoderFunction;
 pub use self::reader::Reader;
 pub use self::resend::{MessageCopier, Resend, ResendHistory, ResendOutcome, Sender, SentRanges};
 pub use self::resume::ReadPosition;
@@ -93,6 +95,7 @@ pub struct Consume {
     #[serde(rename = "where")]
     pub condition: Option<String>,
     pub text: Option<String>,
+    pub function: Option<String>,
     pub limit: Option<u64>,
     pub last: Option<u64>,
     #[serde(default)]
@@ -117,7 +120,7 @@ impl Records {
         })
     }
 
-    /// Opens a reader. `condition` is the compiled condition of the query.
+    /// Opens a reader. `condition` and `function` are those that the query names.
     ///
     /// # Errors
     /// The topic or a partition does not exist, the query is invalid, or the log fails.
@@ -126,6 +129,7 @@ impl Records {
         name: &str,
         query: &Consume,
         condition: Option<Arc<dyn Condition>>,
+        function: Option<Arc<dyn DecoderFunction>>,
     ) -> Result<Reader, Error> {
         let topic = self.topic(name)?;
         let partitions = partitions(&topic, query.partition.as_deref())?;
@@ -138,8 +142,10 @@ impl Records {
             ));
         }
         let key = query.key.as_ref().map(|key| key.clone().into_bytes());
+        // The topic's schema does not describe the outputs of a function.
+        let schema_of = if function.is_some() { "" } else { name };
         let condition = match &query.text {
-            Some(text) => Some(self.search(name, text, condition)),
+            Some(text) => Some(self.search(schema_of, text, condition, function.clone())),
             None => condition,
         };
         let selection = Selection {
@@ -178,7 +184,8 @@ impl Records {
                 .into_iter()
                 .map(|(partition, start, end)| Cursor::new(partition, start, end))
                 .collect(),
-            decoder: Decoder::new(name, query.decode, self.lookup.clone()),
+            decoder: Decoder::new(schema_of, query.decode, self.lookup.clone()),
+            function,
             sent: None,
             remaining: query.limit.unwrap_or(u64::MAX),
             follow: query.follow,
@@ -258,6 +265,7 @@ impl Records {
         name: &str,
         text: &str,
         other: Option<Arc<dyn Condition>>,
+        function: Option<Arc<dyn DecoderFunction>>,
     ) -> Arc<dyn Condition> {
         let decoder = Decoder::new(name, Decode::Text, self.lookup.clone());
         Arc::new(TextSearch::new(
@@ -265,6 +273,7 @@ impl Records {
             decoder,
             self.runtime.compute.clone(),
             other,
+            function,
         ))
     }
 }

@@ -1,10 +1,9 @@
 //! Warnings in a response of JSON lines, while the node's records can be old.
 
-use crate::Body;
 use bytes::Bytes;
-use futures::stream::{self, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt};
 use millstream_runtime::Clock;
-use millstream_task::Topics;
+use millstream_task::{Error, Topics};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +11,16 @@ use std::time::Duration;
 /// Interval of the checks while no lines come.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Adds a line `{"warning": TEXT}` to chunks of whole lines, each time that
+/// Chunks of whole lines.
+pub type JsonLines = BoxStream<'static, Result<Bytes, Error>>;
+
+/// Adds a line `{"warning": TEXT}` each time that
 /// [`Topics::staleness_warning`] begins. No line follows an error.
 pub fn with_staleness_warnings(
-    chunks: Body,
+    chunks: JsonLines,
     topics: Arc<dyn Topics>,
     clock: Arc<dyn Clock>,
-) -> Body {
+) -> JsonLines {
     // `None` stands for an idle interval, and for the end.
     let steps = stream::unfold((chunks.fuse(), clock), |(mut chunks, clock)| async move {
         if chunks.is_done() {

@@ -127,13 +127,16 @@ impl Backend {
                 let cut_off = move |error: reqwest::Error| Error::Unavailable(format!("the records were cut off ({error}), because a node has stopped or the connection was lost{advice}"));
                 Ok(client.send_retriable(request).await?.bytes_stream().map(move |piece| piece.map_err(cut_off)).boxed_local())
             }
+            Self::Kafka(_) if query.function.is_some() => Err(Error::Usage(
+                "--function runs on a Millstream node: name one with --http".to_owned(),
+            )),
             Self::Kafka(_) if query.condition.is_some() => Err(Error::Usage(
                 "--where needs the SQL engine of a Millstream node: name one with --http, or select with --key, --since and --until, or pipe `-o json --decode` to jq".to_owned(),
             )),
             Self::Kafka(client) => {
                 let failed = |error: millstream_kafka_client::Error| Error::of_kind(error.kind, error.message);
                 let log = open(client, name).await.map_err(failed)?;
-                let reader = records(log).read(name, query, None).await.map_err(failed)?;
+                let reader = records(log).read(name, query, None, None).await.map_err(failed)?;
                 let pieces = futures::stream::try_unfold(reader, move |mut reader| async move {
                     let lines = reader.next().await.map_err(failed)?;
                     Ok::<_, Error>(lines.map(|lines| (lines, reader)))

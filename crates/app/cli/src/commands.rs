@@ -20,6 +20,7 @@ pub mod group;
 pub mod lake;
 pub mod link;
 pub mod log;
+mod logs;
 pub mod profile;
 pub mod project;
 pub mod queue;

@@ -5,6 +5,7 @@
 
 mod args;
 mod backend;
+mod change;
 mod commands;
 mod help;
 mod prompt;

@@ -143,7 +143,13 @@ impl<'a> Url<'a> {
                 .get(at)
                 .filter(|(_, known)| known == value)
                 .copied(),
-            (name, Some(MASK)) => known()?.iter().find(|(known, _)| *known == name).copied(),
+            (name, Some(MASK)) => {
+                // A name can occur several times.
+                let earlier = self.query.iter().flatten().take(at);
+                let repeat = earlier.filter(|(other, _)| *other == name).count();
+                let mut same = known()?.iter().filter(|(known, _)| *known == name);
+                same.nth(repeat).copied()
+            }
             pair => Some(pair),
         };
         let query = self.query.as_ref().map(|query| {

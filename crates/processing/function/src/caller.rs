@@ -92,7 +92,7 @@ impl Caller {
         let script = compiled.script().map(str::as_bytes).and_then(Script::parse);
         Ok(Self {
             script_name: script.map(|script| script.name.to_owned()),
-            pool: Pool::new(ports, compiled, config, secrets.clone(), http.is_some()),
+            pool: Pool::new(ports, compiled, config, secrets.clone(), spec),
             secrets,
             validators,
             registry: ports.schemas.clone(),

@@ -24,6 +24,8 @@ use std::time::Duration;
 const DRY_RUN_CPU_MAX: Duration = Duration::from_secs(5);
 /// Size of the outputs after which a dry run takes no further record.
 const DRY_RUN_BYTES_MAX: usize = 16 << 20;
+/// Stands for the output topic of a decoder that has none.
+const DECODER_OUTPUT: &str = "(reader)";
 
 /// Deployment kind whose operators are Wasm components.
 pub struct Functions(Ports);
@@ -65,22 +67,8 @@ impl Functions {
         let function = &draft.key.name;
         let mut spec = checked_spec(draft, self.0.engine.limits())?;
         spec.limits.cpu_ms = spec.limits.cpu_ms.min(DRY_RUN_CPU_MAX.as_secs() * 1000);
-        // A dry run has no effects.
-        spec.http.clear();
         spec.on_error = ErrorPolicy::Skip;
-        let logs = self.0.logs.separate();
-        let ports = Ports {
-            logs: logs.clone(),
-            metrics: Metrics::new(),
-            ..self.0.clone()
-        };
-        spec.schema_ids = latest_ids(ports.schemas.as_ref(), &spec);
-        let mut caller = Caller::open(&ports, function, &spec, None).await?;
-        if let Some(codec) = &mut caller.codec {
-            codec.is_preview = true;
-        }
-        let caller = Arc::new(caller);
-        caller.prepare().await?;
+        let (ports, caller) = self.open_without_effects(function, &mut spec).await?;
         spec.inputs = vec![topic.to_owned()];
         spec.shards = None;
         let mut operator = StatefulFunction::new(&ports, draft, spec, caller.clone());
@@ -121,7 +109,63 @@ impl Functions {
                 .sum::<usize>();
             outcomes.push(outcome);
         }
-        Ok((outcomes, logs.lines(function)))
+        Ok((outcomes, ports.logs.lines(function)))
+    }
+
+    /// Opens a deployed function to show the records of `topic` to one reader.
+    ///
+    /// # Errors
+    /// `Invalid` if it has state or tables, or an error of its start.
+    pub async fn decoder(&self, function: &Deployment, topic: &str) -> Result<Arc<Caller>, Error> {
+        let name = &function.key.name;
+        let mut spec = checked_spec(function, self.0.engine.limits())?;
+        if spec.is_stateful() {
+            return Err(Error::Use {
+                function: name.clone(),
+                need: if spec.has_state() { "state" } else { "tables" },
+                used_for: "a decoder",
+            });
+        }
+        spec.inputs = vec![topic.to_owned()];
+        spec.check_input_schema = false;
+        if spec.outputs.is_empty() {
+            spec.outputs.push(DECODER_OUTPUT.to_owned());
+        }
+        let (_, caller) = self.open_without_effects(name, &mut spec).await?;
+        let runtime = self.0.engine.runtime();
+        let clock = runtime.clock.clone();
+        let open = Arc::downgrade(&caller);
+        // A reader that waits for records or for its client must not keep an instance.
+        runtime
+            .tasks
+            .spawn_until_stopped("open decoder", async move {
+                while open.upgrade().inspect(|caller| caller.tick()).is_some() {
+                    clock.sleep(crate::runner::TICK).await;
+                }
+            });
+        Ok(caller)
+    }
+
+    /// Opens a function without HTTP, and with instances, a log and metrics of its own. So no record
+    /// reaches the function's owner or another caller.
+    async fn open_without_effects(
+        &self,
+        function: &str,
+        spec: &mut FunctionSpec,
+    ) -> Result<(Ports, Arc<Caller>), Error> {
+        let ports = Ports {
+            logs: self.0.logs.separate(),
+            metrics: Metrics::new(),
+            ..self.0.clone()
+        };
+        spec.http.clear();
+        spec.schema_ids = latest_ids(ports.schemas.as_ref(), spec);
+        let mut caller = Caller::open(&ports, function, spec, None).await?;
+        if let Some(codec) = &mut caller.codec {
+            codec.is_preview = true;
+        }
+        caller.prepare().await?;
+        Ok((ports, Arc::new(caller)))
     }
 
     /// Returns the committed state of one key, with the expiry that applies to it.

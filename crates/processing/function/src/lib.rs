@@ -31,7 +31,7 @@ pub use error::Error;
 pub use functions::Functions;
 pub use http::{Answers, HttpClient, Session};
 pub use input::Input;
-pub use logs::{LogLine, Logs};
+pub use logs::{LogLine, Logs, Usage};
 pub use millstream_task::function_spec::{
     FunctionSpec, LimitsSpec, OutputSchema, Start, StateSpec, Time, Values,
 };

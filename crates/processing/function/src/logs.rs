@@ -1,13 +1,17 @@
-//! Last log lines of each function, in bounded memory.
+//! Last log lines and the CPU usage of each function, in bounded memory.
 
+use crate::FunctionSpec;
 use millstream_runtime::Clock;
 use millstream_secret::Secrets;
+use millstream_task::Deployment;
 use millstream_types::{PartitionIndex, TimestampMs};
 use millstream_wasm::{LogLevel, LogSink};
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Maximum number of lines per function.
 const LINES_MAX: usize = 1_000;
@@ -24,6 +28,16 @@ pub struct LogLine {
     /// Input partition of that task.
     pub partition: PartitionIndex,
     pub message: String,
+    /// Position among the function's lines on this node, from 1.
+    #[serde(skip)]
+    pub number: u64,
+}
+
+/// Totals of the calls that have returned an outcome.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Usage {
+    pub cpu: Duration,
+    pub records: u64,
 }
 
 /// Logs of all functions on this node. Clones share their state.
@@ -37,6 +51,9 @@ pub struct Logs {
 struct Ring {
     lines: VecDeque<LogLine>,
     bytes: usize,
+    last_number: u64,
+    /// Usage by the hash of code and settings. The one that was opened last is first.
+    usages: VecDeque<(u64, Arc<Mutex<Usage>>)>,
 }
 
 impl Logs {
@@ -56,6 +73,24 @@ impl Logs {
             .get(function)
             .map(|ring| ring.lines.iter().cloned().collect())
             .unwrap_or_default()
+    }
+
+    /// Returns the usage of a function with the code and the settings of `spec`, in all its uses.
+    #[must_use]
+    pub fn usage(&self, function: &str, spec: &FunctionSpec) -> Usage {
+        *self.shared_usage(function, spec).lock()
+    }
+
+    pub(crate) fn shared_usage(&self, function: &str, spec: &FunctionSpec) -> Arc<Mutex<Usage>> {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let hash = hasher.hash_one((&spec.component, &spec.settings));
+        let mut rings = self.rings.lock();
+        let usages = &mut rings.entry(function.to_owned()).or_default().usages;
+        let at = usages.iter().position(|(known, _)| *known == hash);
+        let (_, usage) = at.and_then(|at| usages.remove(at)).unwrap_or_default();
+        usages.truncate(Deployment::HISTORY_MAX);
+        usages.push_front((hash, usage.clone()));
+        usage
     }
 
     /// Deletes the lines of all functions for which `exists` returns false.
@@ -83,9 +118,18 @@ impl Logs {
         })
     }
 
-    fn push(&self, function: &str, line: LogLine) {
+    fn push(&self, from: &Sink, level: LogLevel, message: &str) {
         let mut rings = self.rings.lock();
-        let ring = rings.entry(function.to_owned()).or_default();
+        let ring = rings.entry(from.function.clone()).or_default();
+        ring.last_number += 1;
+        let line = LogLine {
+            at: self.clock.now(),
+            level,
+            topic: from.topic.clone(),
+            partition: from.partition,
+            message: message.to_owned(),
+            number: ring.last_number,
+        };
         ring.bytes += line.message.len();
         ring.lines.push_back(line);
         while ring.lines.len() > LINES_MAX || ring.bytes > BYTES_MAX {
@@ -118,14 +162,7 @@ struct Sink {
 
 impl LogSink for Sink {
     fn line(&self, level: LogLevel, message: &str) {
-        let line = LogLine {
-            at: self.logs.clock.now(),
-            level,
-            topic: self.topic.clone(),
-            partition: self.partition,
-            message: message.to_owned(),
-        };
-        self.logs.push(&self.function, line);
+        self.logs.push(self, level, message);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Instances of one function, which its calls share, with their logs and metrics.
 
 use crate::logs::MaskedSink;
-use crate::{Logs, Ports};
+use crate::{FunctionSpec, Logs, Ports, Usage};
 use millstream_record::Columns;
 use millstream_runtime::Clock;
 use millstream_secret::Secrets;
@@ -34,6 +34,7 @@ pub struct Pool {
     /// Unused instances with the time of their last call, latest last.
     idle: Mutex<Vec<(PooledInstance, Duration)>>,
     cpu: Mutex<Duration>,
+    usage: Arc<Mutex<Usage>>,
     cpu_ms: Counter,
     memory: Gauge,
 }
@@ -62,11 +63,16 @@ impl Pool {
         compiled: Compiled,
         config: InstanceConfig,
         secrets: Secrets,
-        has_http: bool,
+        spec: &FunctionSpec,
     ) -> Self {
-        let waiting = if has_http { WAITING_INSTANCES } else { 0 };
+        let waiting = if spec.http.is_empty() {
+            0
+        } else {
+            WAITING_INSTANCES
+        };
         let labels = [config.function.as_str()];
         Self {
+            usage: ports.logs.shared_usage(&config.function, spec),
             cpu_ms: ports.metrics.counter(&catalogue::GUEST_CPU, &labels),
             memory: ports.metrics.gauge(&catalogue::GUEST_MEMORY, &labels),
             compiled,
@@ -110,7 +116,13 @@ impl Pool {
         pooled.instance.set_inline(is_inline);
         let before = pooled.instance.cpu();
         let result = pooled.instance.call(records, call).await;
-        self.count_cpu(pooled.instance.cpu().saturating_sub(before));
+        let used = pooled.instance.cpu().saturating_sub(before);
+        self.count_cpu(used);
+        if result.is_ok() {
+            let mut usage = self.usage.lock();
+            usage.cpu += used;
+            usage.records += records.len() as u64;
+        }
         pooled.report_memory();
         let permit = pooled.instance.take_permit();
         if let Mode::Task(retained) = mode {

@@ -23,7 +23,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 /// Interval at which an open function frees instances, and time for which a failure is remembered.
-const TICK: Duration = Duration::from_secs(1);
+pub(crate) const TICK: Duration = Duration::from_secs(1);
 /// Interval at which a blocked thread checks for its cancellation.
 const CANCEL_CHECK: Duration = Duration::from_millis(10);
 

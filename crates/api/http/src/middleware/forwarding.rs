@@ -15,7 +15,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use millstream_access::Caller;
 use millstream_events::Webhook;
-use millstream_operations::Components;
+use millstream_operations::{Components, CpuUsage};
 use millstream_task::{DeploymentKey, DeploymentKind, DeploymentSpec, Error, Host, LoggedError};
 use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
@@ -33,24 +33,36 @@ pub enum Destination {
     Leader(String),
 }
 
-/// The log of a deployment on one node.
-#[derive(Serialize, Deserialize)]
+/// Request for a [`NodeLog`].
+#[derive(Clone, Serialize, Deserialize)]
+pub struct LogRequest {
+    pub(crate) key: DeploymentKey,
+    /// Unset if only the usage is needed.
+    pub(crate) has_lines: bool,
+}
+
+/// The log and the CPU usage of a deployment on one node.
+#[derive(Default, Serialize, Deserialize)]
 pub struct NodeLog {
     pub(crate) guest: Vec<serde_json::Value>,
     pub(crate) errors: Vec<LoggedError>,
+    pub(crate) usage: Option<CpuUsage>,
 }
 
 impl NodeLog {
     /// Returns the log on this node.
     #[must_use]
-    pub fn of(host: &Host, components: Option<&dyn Components>, key: &DeploymentKey) -> Self {
+    pub fn of(host: &Host, components: Option<&dyn Components>, request: &LogRequest) -> Self {
+        let key = &request.key;
         let components = components.filter(|_| key.kind == DeploymentKind::Function);
-        Self {
-            guest: components
-                .map(|all| all.logs(&key.name))
-                .unwrap_or_default(),
-            errors: host.errors(key),
+        let mut log = Self::default();
+        if request.has_lines {
+            log.guest = components.map_or_else(Vec::new, |all| all.logs(&key.name));
+            log.errors = host.errors(key);
+        } else {
+            log.usage = components.and_then(|all| Some(all.usage(&host.deployment(key)?)));
         }
+        log
     }
 }
 
@@ -60,11 +72,14 @@ pub trait Forwarding: Send + Sync + 'static {
     /// Waits until this node knows the changes that a client may have made through other nodes.
     async fn catch_up(&self);
 
-    /// Returns the log of a deployment's shards on another node.
+    /// Returns the id of this node.
+    fn node(&self) -> BrokerId;
+
+    /// Returns the log of a deployment on another node.
     ///
     /// # Errors
     /// The node does not answer.
-    async fn log(&self, node: BrokerId, key: &DeploymentKey) -> Result<NodeLog, Error>;
+    async fn log(&self, node: BrokerId, request: &LogRequest) -> Result<NodeLog, Error>;
 
     /// Connects to the destination, and waits during a failover. Returns `None` for this node.
     ///

@@ -57,6 +57,11 @@ async fn create(
     Extension(peer): Extension<Peer>,
     JsonBody(request): JsonBody<Create>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
+    if request.only.is_some() {
+        return Err(invalid(
+            "a queue takes no `only`: send its whole spec, or use `millstream queue alter`",
+        ));
+    }
     let name = request.name;
     let attributes = attributes_of(&complete(&name, &request.spec)?);
     let operation = match request.replace && Queue::find(&node, &name).is_some() {

@@ -1,6 +1,7 @@
 //! Creation of alerts. Their other routes are those of all deployments.
 
 use super::buses::create_bus;
+use super::changes::whole_spec;
 use super::deployments::{Deploy, add_defaults, deploy, deploy_doc};
 use crate::api::Api;
 use crate::ports::Node;
@@ -38,13 +39,14 @@ pub fn extend_row(node: &Node, stored: &Deployment, status: &DeploymentStatus, r
 async fn create(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    mut body: JsonBody<Deploy>,
+    body: JsonBody<Deploy>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
     let key = AlertSpec::key(&body.0.name);
-    add_defaults(&node, &key, &key.name, &mut body.0.spec);
-    caller.require_for(Intent::Store(&body.0.spec), &key)?;
-    node.host.validate(&key, body.0.spec.clone()).await?;
-    let spec = AlertSpec::parse(&key.name, &body.0.spec).map_err(Error::from)?;
+    let mut spec = whole_spec(&node, &caller, node.host.deployment(&key).as_ref(), &body.0)?;
+    add_defaults(&node, &key, &key.name, &mut spec);
+    caller.require_for(Intent::Store(&spec), &key)?;
+    node.host.validate(&key, spec.clone()).await?;
+    let spec = AlertSpec::parse(&key.name, &spec).map_err(Error::from)?;
     if let Some(sql) = &node.sql {
         // Planning finds unknown tables and columns. The rows are not read.
         let planned = sql.query(&caller, spec.query(), Vec::new(), Format::Json);

@@ -79,10 +79,25 @@ struct Connector {
     /// default is `true`.
     #[serde(default)]
     replace: Option<bool>,
+    /// JSON pointers, such as `/settings/url`. If the name exists, only these fields change, and
+    /// those that the request lacks are removed. Without `only`, the whole spec is replaced.
+    #[serde(default)]
+    only: Option<Vec<String>>,
     /// Spec: the connector's type, topics, settings and other fields.
     #[serde(flatten)]
     #[schema(value_type = Object)]
     spec: Map<String, Value>,
+}
+
+impl From<Connector> for Deploy {
+    fn from(connector: Connector) -> Self {
+        Self {
+            name: connector.name,
+            spec: Value::Object(connector.spec),
+            replace: connector.replace,
+            only: connector.only,
+        }
+    }
 }
 
 async fn types(State(node): State<Arc<Node>>) -> Json<Value> {
@@ -113,22 +128,7 @@ async fn create(
     Extension(caller): Extension<Caller>,
     JsonBody(connector): JsonBody<Connector>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
-    let Connector {
-        name,
-        replace,
-        spec,
-    } = connector;
-    deploy(
-        &node,
-        &caller,
-        Spec::KIND,
-        JsonBody(Deploy {
-            name,
-            spec: Value::Object(spec),
-            replace,
-        }),
-    )
-    .await
+    deploy(&node, &caller, Spec::KIND, JsonBody(connector.into())).await
 }
 
 async fn validate(
@@ -185,7 +185,8 @@ fn authorized_spec(
     connector: Connector,
 ) -> ApiResult<(DeploymentKey, Value)> {
     let key = Spec::key(&connector.name);
-    let spec = Value::Object(connector.spec);
+    let stored = node.host.deployment(&key);
+    let spec = super::changes::whole_spec(node, caller, stored.as_ref(), &connector.into())?;
     caller.require_for(Intent::Store(&spec), &key)?;
     let spec = node.host.with_stored_secrets(&key, spec)?;
     Ok((key, spec))

@@ -6,7 +6,9 @@ use crate::ports::Node;
 use crate::query::Query;
 use crate::response::{ApiResult, JsonBody, not_found};
 use crate::route_doc::RouteDoc;
+use crate::v1::changes;
 use crate::v1::functions::uses;
+use crate::v1::logs::{cpu_per_record_us, logs};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -18,7 +20,7 @@ use millstream_schema::value_subject;
 use millstream_task::function_spec::FunctionSpec;
 use millstream_task::object::{Object, RepeatFlow, skip_notice};
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, DeploymentStatus, Error, LoggedError,
+    Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, DeploymentStatus, Error,
 };
 use millstream_types::{ErrorKind, TimestampMs};
 use serde::Deserialize;
@@ -144,6 +146,7 @@ impl KindDocs {
         described["status"] = json!({});
         described["history"] = json!([]);
         if self.kind == DeploymentKind::Function.as_str() {
+            described["cpu_per_record_us"] = Value::Null;
             described["uses"] = json!([{"kind": "topic", "name": "users", "outdated": false}]);
         }
         RouteDoc::new(format!(
@@ -206,7 +209,7 @@ pub fn with_article(kind: &str) -> String {
 /// Describes the route that deploys a `kind`.
 pub fn deploy_doc(kind: &str, name: &str, spec: Value) -> RouteDoc {
     RouteDoc::new(format!(
-        "Deploy {}, or the next generation of an existing one.",
+        "Deploy {}, or the next generation of an existing one. For a next generation, the response also has the `changes` of the spec, and in `inherits` the origins, tables and secrets that new code keeps.",
         with_article(kind)
     ))
     .needs(Permission::Login)
@@ -516,6 +519,9 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
     if key.kind == DeploymentKind::Delay {
         super::delays::extend_row(node, &mut described).await;
     }
+    if key.kind == DeploymentKind::Function {
+        described["cpu_per_record_us"] = json!(cpu_per_record_us(node, key).await);
+    }
     described["spec"] = uses::shown_spec(node, caller, key.kind, &stored.spec);
     described["last_error"] = json!(status.last_error.as_ref().map(
         |last| json!({"time": format_time(last.at), "kind": last.kind, "message": last.message})
@@ -583,49 +589,6 @@ fn cycle_warning(node: &Node, caller: &Caller, key: &DeploymentKey) -> Option<St
     ))
 }
 
-/// Returns the recent log lines and errors of a deployment.
-async fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec<Value>>> {
-    let missing = || {
-        not_found(format!(
-            "{} {:?} does not exist",
-            key.kind.as_str(),
-            key.name
-        ))
-    };
-    caller.require_for(Intent::Inspect, key)?;
-    let stored = node
-        .host
-        .deployment(key)
-        .filter(|stored| caller.may_see(stored))
-        .ok_or_else(missing)?;
-    let status = node.host.cluster_status_of(key).await.ok_or_else(missing)?;
-    let mut log = crate::NodeLog::of(&node.host, node.components.as_deref(), key);
-    let mut others = std::collections::BTreeSet::from_iter(status.shards);
-    others.remove(&status.node);
-    let mut lines = Vec::new();
-    for other in others {
-        match node.forwarding.log(other, key).await {
-            Ok(more) => {
-                log.guest.extend(more.guest);
-                log.errors.extend(more.errors);
-            }
-            Err(error) => lines.push(json!({"level": "warning", "message": error.message})),
-        }
-    }
-    uses::retain_readable(node, caller, &stored, &mut log.guest);
-    lines.extend(log.guest);
-    lines.extend(log.errors.into_iter().map(|LoggedError { since, error, .. }| {
-        json!({"time": format_time(error.at), "since": format_time(since), "level": "error", "message": error.message})
-    }));
-    let notices = status.tasks.into_iter().flat_map(|task| task.notices);
-    lines.extend(
-        notices.map(|notice| json!({"time": format_time(notice.at), "level": "warning", "message": notice.message})),
-    );
-    // All times have the same text format, so text order is time order.
-    lines.sort_by(|a, b| a["time"].as_str().cmp(&b["time"].as_str()));
-    Ok(Json(lines))
-}
-
 pub fn format_time(at: TimestampMs) -> Option<String> {
     chrono::DateTime::from_timestamp_millis(at.0)
         .map(|time| time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true))
@@ -644,6 +607,10 @@ pub struct Deploy {
     /// default is `true`.
     #[serde(default)]
     pub replace: Option<bool>,
+    /// JSON pointers, such as `/limits/cpu_ms`. If the name exists, only these fields change, and
+    /// those that the request lacks are removed. Without `only`, the whole spec is replaced.
+    #[serde(default)]
+    pub only: Option<Vec<String>>,
 }
 
 /// Stores the next generation of a deployment and returns its number.
@@ -655,16 +622,17 @@ pub async fn deploy(
 ) -> ApiResult<(StatusCode, Json<Value>)> {
     let key = DeploymentKey {
         kind,
-        name: deploy.name,
+        name: deploy.name.clone(),
     };
+    let current = node.host.deployment(&key);
+    deploy.spec = changes::whole_spec(node, caller, current.as_ref(), &deploy)?;
     add_defaults(node, &key, &key.name, &mut deploy.spec);
     let target = caller.target_of(Intent::Store(&deploy.spec), &key);
     caller.check(&target)?;
     uses::check_generation(node, caller, &key, &deploy.spec)?;
     if deploy.replace == Some(false)
-        && node
-            .host
-            .deployment(&key)
+        && current
+            .as_ref()
             .is_some_and(|stored| stored.spec != deploy.spec)
     {
         let kind = key.kind.as_str();
@@ -684,11 +652,19 @@ pub async fn deploy(
     let losses = caller.harm_of(&node.host, id, flow, effects).await;
     let host = node.host.clone();
     let author = caller.author();
-    let work = async move { host.deploy_as(key, deploy.spec, author).await };
+    let base = current.clone();
+    let work = async move {
+        host.deploy_after(base.as_ref(), key, deploy.spec, author)
+            .await
+    };
     let stored = caller.perform("deploy", target, work).await?;
     let mut answer = json!({"name": stored.key.name, "generation": stored.generation});
     if !losses.is_empty() {
         answer["losses"] = json!(losses);
+    }
+    if let Some(old) = &current {
+        answer["changes"] = changes::between(node, kind.as_str(), [&old.spec, &stored.spec]);
+        answer["inherits"] = json!(changes::inherited(node, old, &stored).unwrap_or_default());
     }
     uses::extend_answer(node, caller, &stored, &mut answer);
     Ok((StatusCode::CREATED, Json(answer)))

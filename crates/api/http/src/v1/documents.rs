@@ -5,6 +5,7 @@ use crate::middleware::authorization::Permission;
 use crate::ports::Node;
 use crate::response::{ApiResult, JsonBody, invalid};
 use crate::route_doc::RouteDoc;
+use crate::v1::changes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -42,6 +43,10 @@ pub struct Create {
     /// `true` replaces the settings if the name exists.
     #[serde(default)]
     pub replace: bool,
+    /// JSON pointers, such as `/url`. If the name exists, only these fields change, and
+    /// those that the request lacks are removed. Without `only`, the whole spec is replaced.
+    #[serde(default)]
+    pub only: Option<Vec<String>>,
 }
 
 /// Routes of one kind, described with the example `spec`.
@@ -148,11 +153,20 @@ async fn create<T: Resource>(
     Extension(caller): Extension<Caller>,
     JsonBody(create): JsonBody<Create>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
-    let spec: T = parse(&create.spec)?;
+    if create.only.is_some() {
+        require::<T>(&caller, Intent::List, &create.name)?;
+    }
+    let mut old = None;
     let mut document = match node.access.document::<T>(&create.name) {
-        Err(_) => Document::new(&create.name, spec),
+        Err(_) => Document::new(&create.name, parse::<T>(&create.spec)?),
         Ok(mut stored) => {
-            require::<T>(&caller, Intent::Store(&json!(spec)), &create.name)?;
+            let old = old.insert(json!(stored.spec));
+            let spec = match &create.only {
+                Some(only) => changes::merge(old.clone(), &create.spec, only)?,
+                None => create.spec,
+            };
+            stored.spec = parse(&spec)?;
+            require::<T>(&caller, Intent::Store(&spec), &create.name)?;
             if !create.replace {
                 let message = format!(
                     "{} {:?} already exists: choose another name, or change it with --replace (\"replace\": true)",
@@ -161,13 +175,16 @@ async fn create<T: Resource>(
                 );
                 return Err(Error::new(ErrorKind::Conflict, message).into());
             }
-            stored.spec = spec;
             stored.labels = Value::Null;
             stored
         }
     };
     store(&node, &caller, &mut document).await?;
-    Ok((StatusCode::CREATED, Json(row(&document))))
+    let mut answer = row(&document);
+    if let Some(old) = &old {
+        answer["changes"] = changes::between(&node, T::NOUN, [old, &json!(document.spec)]);
+    }
+    Ok((StatusCode::CREATED, Json(answer)))
 }
 
 async fn delete<T: Resource>(

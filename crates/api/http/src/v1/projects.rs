@@ -3,8 +3,8 @@
 
 mod dry_run;
 mod export;
-mod fields;
-mod objects;
+pub mod fields;
+pub mod objects;
 mod rights;
 
 use super::documents::check_name;

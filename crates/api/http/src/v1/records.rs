@@ -4,7 +4,7 @@ use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
 use crate::query::Query;
-use crate::response::{ApiResult, JsonBody};
+use crate::response::{ApiResult, JsonBody, not_found};
 use crate::route_doc::RouteDoc;
 use crate::v1::sql::engine;
 use axum::body::Body as Stream;
@@ -14,9 +14,13 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use bytes::Bytes;
 use futures::StreamExt;
-use millstream_access::{Caller, Right, Transfer};
-use millstream_operations::{Appended, Body, Consume, Produce, Reader, with_staleness_warnings};
+use millstream_access::{Caller, Intent, Right, Transfer};
+use millstream_operations::{
+    Appended, Consume, JsonLines, Produce, Reader, with_staleness_warnings,
+};
 use millstream_schema::Inferred;
+use millstream_task::DeploymentSpec;
+use millstream_task::function_spec::FunctionSpec;
 use millstream_types::Offset;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -84,6 +88,7 @@ fn consume_doc() -> RouteDoc {
     .query("key", "Return only records with this key.")
     .query("where", "Return only records that meet this SQL condition over the columns of the topic's table, such as amount > 100.")
     .query("text", "Return only records with this text, in any case, in their decoded key, decoded value or headers.")
+    .query("function", "Return the outputs of this deployed function in place of each record, and store nothing. `more` marks each output of a record but the last. A record without outputs is returned as stored, with `function_error`.")
     .query("dead_letters", "`true` adds the field dead_letter to each dead letter: its cause, its origin, and when it was sent again.")
     .query("limit", "Maximum number of records.")
     .query("last", "Return only the last N records of all partitions by time.")
@@ -153,14 +158,26 @@ async fn consume(
         Some(text) => Some(engine(&node)?.condition(&caller, &name, text).await?),
         None => None,
     };
+    let mut function = None;
+    if let Some(key) = query.function.as_deref().map(FunctionSpec::key) {
+        caller.require_for(Intent::Call, &key)?;
+        let stored = node.host.deployment(&key).ok_or_else(|| {
+            not_found(format!(
+                "function {:?} does not exist; `millstream function list` shows all",
+                key.name
+            ))
+        })?;
+        let components = super::functions::components(&node)?;
+        function = Some(components.decoder(&stored, &name).await?);
+    }
     if !query.follow {
         super::wait::before_read(&node, &name).await;
     }
-    let mut reader = records.read(&name, &query, condition).await?;
+    let mut reader = records.read(&name, &query, condition, function).await?;
     if query.dead_letters {
         reader.describe_dead_letters(node.resends.sent(&records, &topic).await?);
     }
-    let lines = lines(reader, caller, name, query.follow);
+    let lines = lines(reader, caller, name, query);
     let clock = node.runtime.clock.clone();
     Ok(respond(with_staleness_warnings(
         lines,
@@ -170,20 +187,24 @@ async fn consume(
 }
 
 /// Returns the lines of the records. They end when the caller's login or its right does.
-fn lines(reader: Reader, caller: Caller, topic: String, is_endless: bool) -> Body {
-    let lines = futures::stream::try_unfold((reader, caller, topic), move |state| async move {
-        let (mut reader, caller, topic) = state;
-        let mut next = caller.while_readable(&topic, reader.next()).await.flatten();
-        if is_endless {
-            next = caller.require_valid_credentials().and(next);
-        }
-        next.map(|next| next.map(|lines| (lines, (reader, caller, topic))))
-    });
+fn lines(reader: Reader, caller: Caller, topic: String, query: Consume) -> JsonLines {
+    let lines =
+        futures::stream::try_unfold((reader, caller, topic, query), move |state| async move {
+            let (mut reader, caller, topic, query) = state;
+            let mut next = caller.while_readable(&topic, reader.next()).await.flatten();
+            if query.follow {
+                next = caller.require_valid_credentials().and(next);
+                if let Some(key) = query.function.as_deref().map(FunctionSpec::key) {
+                    next = caller.require_for(Intent::Call, &key).and(next);
+                }
+            }
+            next.map(|next| next.map(|lines| (lines, (reader, caller, topic, query))))
+        });
     lines.boxed()
 }
 
 /// Returns the lines as a response. An error is its last line.
-fn respond(lines: Body) -> Response {
+fn respond(lines: JsonLines) -> Response {
     let lines = lines.map(|next| {
         Ok::<_, std::convert::Infallible>(next.unwrap_or_else(|error| {
             let last = json!({"error": {"kind": error.kind, "message": error.message}});

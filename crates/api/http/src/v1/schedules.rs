@@ -64,7 +64,9 @@ async fn create(
     Extension(caller): Extension<Caller>,
     body: JsonBody<Deploy>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
-    let schedule = Schedule::parse(&body.0.name, &body.0.spec);
+    let stored = node.host.deployment(&ScheduleSpec::key(&body.0.name));
+    let spec = super::changes::whole_spec(&node, &caller, stored.as_ref(), &body.0)?;
+    let schedule = Schedule::parse(&body.0.name, &spec);
     let (status, Json(mut answer)) = deploy(&node, &caller, ScheduleSpec::KIND, body).await?;
     if let Ok(schedule) = schedule {
         let now = node.runtime.clock.now();

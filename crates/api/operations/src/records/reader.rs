@@ -3,6 +3,7 @@
 use super::codec::Decoder;
 use super::content::ResponseContent;
 use super::dead_letter::DeadLetter;
+use super::function::{Decoded, DecoderFunction};
 use super::resend::{Sent, SentRanges};
 use super::resume::ReadPosition;
 use super::select::{Chunk, Source};
@@ -53,6 +54,53 @@ impl Cursor {
         let index = *self.chunk.selected.get(self.returned)? as usize;
         self.chunk.records.timestamps.get(index).copied()
     }
+
+    /// Returns the index of the next record, which must have a [`Self::time`].
+    fn index(&self) -> usize {
+        self.chunk.selected[self.returned] as usize
+    }
+
+    /// Writes the lines of the next record. `letters` has the name of the topic and its history, if
+    /// dead letters are described.
+    fn write(
+        &self,
+        decoded: Option<&Decoded>,
+        decoder: &mut Decoder,
+        letters: Option<(&str, &SentRanges)>,
+        lines: &mut Vec<u8>,
+    ) {
+        let index = self.index();
+        let stored = self.chunk.records.as_ref();
+        let (shown, rows) = match decoded {
+            Some(decoded) => (&decoded.records, 0..decoded.records.len()),
+            None => (stored, index..index + 1),
+        };
+        for at in rows.clone() {
+            let line = Line {
+                partition: self.partition.partition.0,
+                offset: stored.offsets[index],
+                timestamp: stored.timestamps[index],
+                key: decoder.key(shown, at),
+                value: decoder.value(shown, at),
+                headers: shown
+                    .headers
+                    .get(at)
+                    .map(|(name, value)| (name, ResponseContent::Exact(value)))
+                    .collect(),
+                dead_letter: letters.and_then(|(topic, sent)| {
+                    Some(DeadLetterField {
+                        letter: DeadLetter::of(topic, stored, index)?,
+                        sent: sent.get(self.partition, stored.offsets[index]),
+                    })
+                }),
+                function_error: decoded.and_then(|decoded| decoded.error.as_deref()),
+                more: at + 1 < rows.end,
+            };
+            // Serializing these types to memory does not fail.
+            let _ = serde_json::to_writer(&mut *lines, &line);
+            lines.push(b'\n');
+        }
+    }
 }
 
 /// Reads records until the end of the ranges, or until the client disconnects.
@@ -62,6 +110,7 @@ pub struct Reader {
     pub(super) source: Source,
     pub(super) cursors: Vec<Cursor>,
     pub(super) decoder: Decoder,
+    pub(super) function: Option<Arc<dyn DecoderFunction>>,
     /// Set if dead letters are described.
     pub(super) sent: Option<SentRanges>,
     /// Maximum number of records still to return.
@@ -87,6 +136,11 @@ struct Line<'a> {
     headers: Vec<(&'a str, ResponseContent<'a>)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     dead_letter: Option<DeadLetterField<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    function_error: Option<&'a str>,
+    /// Set if the function has another output for this offset.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    more: bool,
 }
 
 #[derive(Serialize)]
@@ -112,7 +166,7 @@ impl Reader {
         }
         loop {
             self.fill().await?;
-            let lines = self.merge();
+            let lines = self.merge().await?;
             if !lines.is_empty() {
                 return Ok(Some(lines.into()));
             }
@@ -153,28 +207,31 @@ impl Reader {
 
     /// Merges the records that were read, oldest first, until a partition needs another read. The
     /// order within a partition does not change.
-    fn merge(&mut self) -> Vec<u8> {
+    async fn merge(&mut self) -> Result<Vec<u8>, Error> {
         let mut lines = Vec::new();
         while self.remaining > 0 && lines.len() < CHUNK_BYTES {
-            let heads = self
-                .cursors
-                .iter_mut()
-                .filter_map(|cursor| Some((cursor.time()?, cursor)));
-            let Some((_, cursor)) = heads.min_by_key(|(time, _)| *time) else {
+            let Some(cursor) = oldest(&mut self.cursors) else {
                 break;
             };
             let letters = self
                 .sent
                 .as_ref()
                 .map(|sent| (self.source.name.as_str(), sent));
-            write_line(cursor, &mut self.decoder, letters, &mut lines);
+            let mut decoded = None;
+            if let Some(function) = &self.function {
+                let partition = cursor.partition.partition.0;
+                let records = &cursor.chunk.records;
+                decoded = Some(function.decode(partition, records, cursor.index()).await?);
+            }
+            cursor.write(decoded.as_ref(), &mut self.decoder, letters, &mut lines);
             cursor.returned += 1;
             self.remaining -= 1;
-            if cursor.time().is_none() && cursor.next < cursor.end {
+            // A function can be slow, so its reader gets each record at once.
+            if decoded.is_some() || cursor.time().is_none() && cursor.next < cursor.end {
                 break;
             }
         }
-        lines
+        Ok(lines)
     }
 
     fn quarantine_notice(&mut self) -> Bytes {
@@ -231,43 +288,10 @@ impl Reader {
     }
 }
 
-/// `letters` has the name of the topic and its history, if dead letters are described.
-fn write_line(
-    cursor: &Cursor,
-    decoder: &mut Decoder,
-    letters: Option<(&str, &SentRanges)>,
-    lines: &mut Vec<u8>,
-) {
-    let Some(index) = cursor
-        .chunk
-        .selected
-        .get(cursor.returned)
-        .map(|index| *index as usize)
-    else {
-        return;
-    };
-    let records = &cursor.chunk.records;
-    let line = Line {
-        partition: cursor.partition.partition.0,
-        offset: records.offsets[index],
-        timestamp: records.timestamps[index],
-        key: decoder.key(records, index),
-        value: decoder.value(records, index),
-        headers: records
-            .headers
-            .get(index)
-            .map(|(name, value)| (name, ResponseContent::Exact(value)))
-            .collect(),
-        dead_letter: letters.and_then(|(topic, sent)| {
-            Some(DeadLetterField {
-                letter: DeadLetter::of(topic, records, index)?,
-                sent: sent.get(cursor.partition, records.offsets[index]),
-            })
-        }),
-    };
-    // Serializing these types to memory does not fail.
-    let _ = serde_json::to_writer(&mut *lines, &line);
-    lines.push(b'\n');
+/// Returns the cursor whose next record is the oldest.
+fn oldest(cursors: &mut [Cursor]) -> Option<&mut Cursor> {
+    let heads = cursors.iter_mut().filter(|cursor| cursor.time().is_some());
+    heads.min_by_key(|cursor| cursor.time())
 }
 
 #[cfg(test)]

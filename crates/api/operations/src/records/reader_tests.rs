@@ -37,6 +37,7 @@ async fn reader(topics: &Arc<MemoryTopics>, selection: Selection) -> Reader {
         source,
         cursors,
         decoder,
+        function: None,
         sent: None,
         remaining: u64::MAX,
         follow: false,

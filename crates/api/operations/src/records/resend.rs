@@ -172,7 +172,7 @@ impl Records {
         let condition = request
             .text
             .as_ref()
-            .map(|text| self.search(name, text, None));
+            .map(|text| self.search(name, text, None, None));
         let mut job = Job {
             log: self,
             history,

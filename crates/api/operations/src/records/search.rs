@@ -2,6 +2,7 @@
 
 use super::codec::Decoder;
 use super::content::{ResponseContent, compact};
+use super::function::DecoderFunction;
 use crate::query::{Condition, Matches};
 use async_trait::async_trait;
 use base64::Engine as _;
@@ -20,6 +21,7 @@ pub struct TextSearch {
     decoder: Arc<Mutex<Decoder>>,
     compute: Compute,
     other: Option<Arc<dyn Condition>>,
+    function: Option<Arc<dyn DecoderFunction>>,
 }
 
 /// The text in lower case, and its forms without the white space of formatted JSON.
@@ -31,12 +33,14 @@ impl TextSearch {
         decoder: Decoder,
         compute: Compute,
         other: Option<Arc<dyn Condition>>,
+        function: Option<Arc<dyn DecoderFunction>>,
     ) -> Self {
         Self {
             needle: Arc::new(Needle::new(text)),
             decoder: Arc::new(Mutex::new(decoder)),
             compute,
             other,
+            function,
         }
     }
 }
@@ -53,6 +57,18 @@ impl Condition for TextSearch {
         };
         let needle = self.needle.clone();
         let mut decoder = self.decoder.clone().lock_owned().await;
+        if let Some(function) = &self.function {
+            for row in std::mem::take(&mut matches.rows) {
+                let shown = function
+                    .decode(partition, &records, row as usize)
+                    .await?
+                    .records;
+                if (0..shown.len()).any(|at| needle.is_in_record(&shown, at, &mut decoder)) {
+                    matches.rows.push(row);
+                }
+            }
+            return Ok(matches);
+        }
         let search = async move {
             matches
                 .rows

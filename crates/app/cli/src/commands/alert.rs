@@ -1,6 +1,7 @@
 //! `millstream alert`: messages when a problem appears and when it ends.
 
 use crate::args::Node;
+use crate::change::{Change, Fields, Options};
 use crate::commands::deployments;
 use crate::commands::documents::{self, NewName};
 use clap::{Args, Subcommand};
@@ -35,7 +36,7 @@ pub struct Alert {
 enum Verb {
     /// Create an alert on the problems of the cluster, or on the rows of a query.
     #[command(after_help = CREATE_EXAMPLES)]
-    Create(Create),
+    Create(Change<Create>),
     #[command(flatten)]
     Shared(documents::Verb),
     #[command(flatten)]
@@ -74,6 +75,16 @@ struct Create {
     resolve_after: Option<u32>,
 }
 
+impl Options for Create {
+    const FIELDS: Fields = &[
+        ("to", "to destination"),
+        ("destination", "destination to"),
+        ("every", "every_seconds"),
+        ("fire_after", "for_seconds"),
+        ("resolve_after", "resolve_after_seconds"),
+    ];
+}
+
 /// Runs the command.
 pub async fn run(command: Alert) -> Result<(), Error> {
     let node = &command.node;
@@ -84,7 +95,7 @@ pub async fn run(command: Alert) -> Result<(), Error> {
     }
 }
 
-async fn create(node: &Node, options: Create) -> Result<(), Error> {
+async fn create(node: &Node, Change { options, only }: Change<Create>) -> Result<(), Error> {
     let spec = AlertSpec {
         sql: options.sql,
         to: options.to,
@@ -95,7 +106,7 @@ async fn create(node: &Node, options: Create) -> Result<(), Error> {
         for_seconds: options.fire_after,
         resolve_after_seconds: options.resolve_after,
     };
-    let answer = options.new.create(node, PATH, spec).await?;
+    let answer = options.new.create(node, PATH, spec, only).await?;
     let sentence = format!(
         "{}: created; its events go to the bus {}",
         options.new.name,

@@ -264,13 +264,6 @@ impl<'a> StatusLine<'a> {
     }
 }
 
-/// Prints the harm to other objects that the answer to a deploy names.
-pub fn warn_of_losses(answer: &Value) {
-    for loss in millstream_task::object::texts(&answer["losses"]) {
-        eprintln!("warning: {loss}");
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

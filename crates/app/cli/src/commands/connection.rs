@@ -1,6 +1,7 @@
 //! `millstream connection`: credentials for HTTP targets, sinks and `read_parquet`.
 
 use crate::args::Node;
+use crate::change::{Change, Fields, Options};
 use crate::commands::documents::{self, NewName};
 use crate::prompt::secret;
 use clap::{Args, Subcommand};
@@ -29,7 +30,7 @@ pub struct Connection {
 enum Verb {
     /// Create a connection. The password, key or client secret is read from standard input.
     #[command(after_help = CREATE_EXAMPLES)]
-    Create(Box<Create>),
+    Create(Box<Change<Create>>),
     #[command(flatten)]
     Shared(documents::Verb),
 }
@@ -68,6 +69,24 @@ struct Create {
     endpoint: Option<String>,
 }
 
+impl Options for Create {
+    const FIELDS: Fields = &[
+        ("basic", "basic api_key oauth s3"),
+        ("api_key", "api_key basic oauth s3"),
+        (
+            "oauth",
+            "oauth/token_url oauth/client_secret basic api_key s3",
+        ),
+        ("client_id", "oauth/client_id"),
+        ("scope", "oauth/parameters/body/scope"),
+        ("s3", "s3/url s3/secret_access_key basic api_key oauth"),
+        ("access_key_id", "s3/access_key_id"),
+        ("region", "s3/region"),
+        ("endpoint", "s3/endpoint"),
+    ];
+    const ROOT: &'static str = "/authorization";
+}
+
 /// Runs the command.
 pub async fn run(command: Connection) -> Result<(), Error> {
     let node = &command.node;
@@ -77,7 +96,7 @@ pub async fn run(command: Connection) -> Result<(), Error> {
     }
 }
 
-async fn create(node: &Node, options: Create) -> Result<(), Error> {
+async fn create(node: &Node, Change { options, only }: Change<Create>) -> Result<(), Error> {
     let authorization = if let Some(username) = options.basic {
         let password = secret("password")?;
         Authorization::Basic { username, password }
@@ -109,7 +128,7 @@ async fn create(node: &Node, options: Create) -> Result<(), Error> {
         authorization,
         parameters: Parameters::default(),
     };
-    let answer = options.new.create(node, PATH, spec).await?;
+    let answer = options.new.create(node, PATH, spec, only).await?;
     print_result(
         node.output,
         &format!("{}: created", options.new.name),

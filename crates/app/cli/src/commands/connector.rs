@@ -5,7 +5,8 @@ mod import;
 mod settings;
 
 use crate::args::Node;
-use crate::commands::backlog::{Deployed, Wait, warn_of_losses};
+use crate::change::{Change, Fields, Options, store};
+use crate::commands::backlog::{Deployed, Wait};
 use crate::commands::deployments;
 use clap::{Args, Subcommand};
 use millstream_command::Error;
@@ -65,17 +66,7 @@ enum Verb {
     },
     /// Create a connector, or change its settings with --replace.
     #[command(after_help = CREATE_EXAMPLES)]
-    Create {
-        #[command(flatten)]
-        settings: Settings,
-        #[command(flatten)]
-        routing: Routing,
-        /// Replace the settings of an existing connector. It keeps its progress.
-        #[arg(long)]
-        replace: bool,
-        #[command(flatten)]
-        wait: Wait,
-    },
+    Create(Change<Create>),
     /// Copy tables of a database source again, while its changes keep arriving. A sink deletes all
     /// rows of its tables, indexes or prefixes, and writes them again from their topics.
     Snapshot {
@@ -101,6 +92,20 @@ enum Verb {
     },
     #[command(flatten)]
     Shared(deployments::Verb<Delete>),
+}
+
+#[derive(Args)]
+struct Create {
+    #[command(flatten)]
+    settings: Settings,
+    #[command(flatten)]
+    routing: Routing,
+    /// Change an existing connector. It keeps its progress, and without --file also the options and
+    /// settings that are not named. --unset takes settings too.
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    wait: Wait,
 }
 
 #[derive(Args)]
@@ -167,6 +172,17 @@ struct Routing {
     transform: Option<String>,
 }
 
+impl Options for Create {
+    const FIELDS: Fields = &[("kind", "type"), ("set", "")];
+
+    /// Each setting counts as an option. The prefix is for one with the name of another option.
+    fn other_field(name: &str) -> Option<String> {
+        Some(setting_field(
+            name.strip_prefix("settings.").unwrap_or(name),
+        ))
+    }
+}
+
 /// Runs the command.
 pub async fn run(command: Connector) -> Result<(), Error> {
     let node = &command.node;
@@ -193,24 +209,7 @@ pub async fn run(command: Connector) -> Result<(), Error> {
         Verb::Validate { settings, routing } => validate(node, &client, &settings, &routing).await,
         Verb::Discover(settings) => discover(node, &client, &settings).await,
         Verb::Import { file } => import::run(&file, node.output),
-        Verb::Create {
-            settings,
-            routing,
-            replace,
-            wait,
-        } => {
-            let mut request = body(&client, &settings, &routing).await?;
-            request["replace"] = json!(replace);
-            check_prerequisites(&client, &settings.name, &request).await?;
-            let answer = client
-                .call(Method::POST, "/v1/connectors", &request)
-                .await?;
-            warn_of_losses(&answer);
-            let name = &settings.name;
-            let sentence = format!("{name}: created, generation {}", answer["generation"]);
-            print_result(node.output, &sentence, &answer)?;
-            wait.run(&client, &deployed(name, &answer)).await
-        }
+        Verb::Create(change) => create(node, &client, change).await,
         Verb::Snapshot {
             name,
             tables,
@@ -236,6 +235,44 @@ pub async fn run(command: Connector) -> Result<(), Error> {
     }
 }
 
+async fn create(node: &Node, client: &Client, mut change: Change<Create>) -> Result<(), Error> {
+    let name = &change.options.settings.name.clone();
+    let kept = change.kept(client, "/v1/connectors", name).await?["spec"].take();
+    let settings = &mut change.options.settings;
+    let kept_type = kept["type"].as_str().map(str::to_owned);
+    settings.kind = settings.kind.take().or(kept_type);
+    if let Some(only) = &mut change.only {
+        for field in only.iter().filter(|field| kept.pointer(field).is_none()) {
+            if let Some(setting) = field.strip_prefix("/settings/") {
+                eprintln!("warning: connector {name:?} has no setting {setting:?} to unset");
+            }
+        }
+        let named = settings.set.iter().filter_map(|text| text.split_once('='));
+        only.extend(named.map(|(setting, _)| setting_field(setting)));
+        if kept["type"].as_str() != settings.kind.as_deref() {
+            only.push("/settings".to_owned());
+        }
+    }
+    let mut request = body(client, settings, &change.options.routing).await?;
+    request["replace"] = json!(change.options.replace);
+    request["only"] = json!(change.only);
+    check_prerequisites(client, name, &request).await?;
+    let answer = store(client, "/v1/connectors", &request).await?;
+    let sentence = format!("{name}: created, generation {}", answer["generation"]);
+    print_result(node.output, &sentence, &answer)?;
+    change
+        .options
+        .wait
+        .run(client, &deployed(name, &answer))
+        .await
+}
+
+/// Returns the JSON pointer of a setting such as `timestamp.column`.
+fn setting_field(name: &str) -> String {
+    let escaped = name.replace('~', "~0").replace('/', "~1");
+    format!("/settings/{}", escaped.replace('.', "/"))
+}
+
 /// Prints missing prerequisites. They do not prevent a deploy, because the database may only be
 /// down, unless it would stop a connector that runs.
 async fn check_prerequisites(client: &Client, name: &str, request: &Value) -> Result<(), Error> {
@@ -253,7 +290,7 @@ async fn check_prerequisites(client: &Client, name: &str, request: &Value) -> Re
         )));
     }
     eprintln!(
-        "note: if the connector stops, repeat this whole command with corrected settings and --replace, or repair the other system and run `millstream connector resume {name}`"
+        "note: if the connector stops, correct its settings with --replace, or repair the other system and run `millstream connector resume {name}`"
     );
     Ok(())
 }

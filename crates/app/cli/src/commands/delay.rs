@@ -1,6 +1,7 @@
 //! `millstream delay`: records that reach a topic when they are due.
 
 use crate::args::Node;
+use crate::change::{Change, Fields, Options, store};
 use crate::commands::deployments::{self, Deletion, NameArgument, Reset};
 use crate::commands::documents;
 use clap::{Args, Subcommand};
@@ -40,7 +41,7 @@ enum Verb {
     /// Create the topic TOPIC.delayed, and a delay that moves its records to TOPIC when they are
     /// due.
     #[command(after_help = CREATE_EXAMPLES)]
-    Create(Create),
+    Create(Change<Create>),
     /// List the delays, with their waiting records and the next due time.
     List,
     /// Show the settings, the waiting records and the last error.
@@ -80,7 +81,7 @@ struct Create {
     /// delivered.
     #[arg(long, value_name = "TIME")]
     from: Option<String>,
-    /// Replace the settings if the delay exists. The records keep waiting.
+    /// Change the named options if the delay exists. The records keep waiting.
     #[arg(long)]
     replace: bool,
 }
@@ -104,6 +105,10 @@ impl Deletion for Delete {
     }
 }
 
+impl Options for Create {
+    const FIELDS: Fields = &[("topic", "")];
+}
+
 /// Runs the command.
 pub async fn run(command: Delay) -> Result<(), Error> {
     let node = &command.node;
@@ -119,7 +124,7 @@ pub async fn run(command: Delay) -> Result<(), Error> {
     deployments::run(node, "delays", shared).await
 }
 
-async fn create(node: &Node, options: Create) -> Result<(), Error> {
+async fn create(node: &Node, Change { options, only }: Change<Create>) -> Result<(), Error> {
     let topic = &options.topic;
     let spec = DelaySpec {
         dead_letter_topic: options.dead_letter_topic,
@@ -127,9 +132,9 @@ async fn create(node: &Node, options: Create) -> Result<(), Error> {
         waiting_bytes: options.waiting_bytes,
         from: options.from,
     };
-    let body = json!({"name": topic, "spec": spec, "replace": options.replace});
+    let body = json!({"name": topic, "spec": spec, "replace": options.replace, "only": only});
     let client = Client::new(&node.http);
-    let answer = client.call(Method::POST, PATH, &body).await?;
+    let answer = store(&client, PATH, &body).await?;
     let sentence = format!("{topic}: created; write delayed records to {topic}.delayed");
     print_result(node.output, &sentence, &answer)
 }

@@ -59,7 +59,7 @@ pub enum Operation<R: ClapArgs = Restart> {
     /// for its inputs and outputs.
     TakeOver(NameArgument),
     /// Print the latest log lines.
-    Logs(NameArgument),
+    Logs(super::logs::Logs),
 }
 
 /// Arguments of `delete`, which differ by kind.
@@ -218,10 +218,7 @@ pub async fn operate(
             let sentence = format!("{name}: rolled back, now generation {generation}");
             return print_result(node.output, &sentence, &answer);
         }
-        Operation::Logs(named) => {
-            let lines = rows(client.get(&(at(&named.name) + "/logs")).await?);
-            return print(node.output, &["time", "level", "message"], &lines);
-        }
+        Operation::Logs(logs) => return logs.run(&client, node.output, path).await,
     };
     post_action(&client, node, &name, &at(&name), verb).await
 }

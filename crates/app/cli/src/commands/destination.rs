@@ -1,6 +1,7 @@
 //! `millstream destination`: HTTP endpoints that rules share.
 
 use crate::args::Node;
+use crate::change::{Change, Fields, Options};
 use crate::commands::documents::{self, NewName};
 use clap::{Args, Subcommand};
 use millstream_command::Error;
@@ -24,7 +25,7 @@ pub struct Destination {
 enum Verb {
     /// Create a destination: an HTTP endpoint that rules and alerts refer to by name.
     #[command(after_help = CREATE_EXAMPLES)]
-    Create(Create),
+    Create(Change<Create>),
     #[command(flatten)]
     Shared(documents::Verb),
 }
@@ -34,7 +35,8 @@ struct Create {
     #[command(flatten)]
     new: NewName,
     /// The URL. Each * in its path stands for a path value of the rule's target.
-    url: String,
+    #[arg(required_unless_present = "replace")]
+    url: Option<String>,
     /// The HTTP method.
     #[arg(long, default_value = "POST")]
     method: String,
@@ -46,6 +48,10 @@ struct Create {
     rate: Option<u32>,
 }
 
+impl Options for Create {
+    const FIELDS: Fields = &[("rate", "rate_per_second")];
+}
+
 /// Runs the command.
 pub async fn run(command: Destination) -> Result<(), Error> {
     let node = &command.node;
@@ -55,14 +61,14 @@ pub async fn run(command: Destination) -> Result<(), Error> {
     }
 }
 
-async fn create(node: &Node, options: Create) -> Result<(), Error> {
+async fn create(node: &Node, Change { options, only }: Change<Create>) -> Result<(), Error> {
     let spec = millstream_events::Destination {
-        url: options.url,
+        url: options.url.unwrap_or_default(),
         method: options.method.to_uppercase(),
         connection: options.connection,
         rate_per_second: options.rate,
     };
-    let answer = options.new.create(node, PATH, spec).await?;
+    let answer = options.new.create(node, PATH, spec, only).await?;
     print_result(
         node.output,
         &format!("{}: created", options.new.name),

@@ -6,7 +6,6 @@ use clap::{Args, Subcommand};
 use millstream_command::Error;
 use millstream_command::http::{Client, rows, segment};
 use millstream_command::output::{print, print_result};
-use reqwest::Method;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -31,7 +30,7 @@ pub enum Verb {
 pub struct NewName {
     /// The name.
     pub name: String,
-    /// Replace the settings if the name exists.
+    /// Change the named options if the name exists, and keep the others.
     #[arg(long)]
     replace: bool,
 }
@@ -43,11 +42,10 @@ impl NewName {
         node: &Node,
         path: &str,
         spec: impl Serialize,
+        only: Option<Vec<String>>,
     ) -> Result<Value, Error> {
-        let body = json!({"name": self.name, "spec": spec, "replace": self.replace});
-        Client::new(&node.http)
-            .call(Method::POST, path, &body)
-            .await
+        let body = json!({"name": self.name, "spec": spec, "replace": self.replace, "only": only});
+        crate::change::store(&Client::new(&node.http), path, &body).await
     }
 }
 

@@ -6,7 +6,8 @@ mod settings;
 pub use project::{Language, scaffold};
 
 use crate::args::{Node, one_of};
-use crate::commands::backlog::{Deployed, Wait, warn_of_losses};
+use crate::change::{Change, Fields, Options, store};
+use crate::commands::backlog::{Deployed, Wait};
 use crate::commands::deployments;
 use crate::spec::without_defaults;
 use clap::{Args, Subcommand, ValueEnum};
@@ -55,9 +56,10 @@ enum OnError {
 enum Verb {
     #[command(flatten)]
     Project(project::Verb),
-    /// Deploy a script or a component: a new function, or a new generation of an existing one.
+    /// Deploy a script or a component: a new function, or a new generation of an existing one,
+    /// which keeps the options that are not named.
     #[command(after_help = DEPLOY_EXAMPLES, visible_alias = "create")]
-    Deploy(Box<Deploy>),
+    Deploy(Box<Change<Deploy>>),
     /// Print the source of a deployed script.
     Source {
         /// The function's name.
@@ -94,7 +96,7 @@ struct Deploy {
     #[arg(long = "table", value_name = "NAME")]
     tables: Vec<String>,
     /// Look up the newest rows of the tables, instead of those at each record's timestamp.
-    #[arg(long, requires = "tables")]
+    #[arg(long)]
     current_tables: bool,
     /// An origin to which the function may send requests, such as `https://api.example.com`. Can be
     /// repeated.
@@ -124,16 +126,8 @@ struct Deploy {
     /// state, it must divide the partition count of each input [default: 1].
     #[arg(long, value_name = "N")]
     shards: Option<u32>,
-    /// CPU time limit for one batch, in milliseconds [default: 2000].
-    #[arg(long, value_name = "MS")]
-    cpu_ms: Option<u64>,
-    /// Memory limit in bytes [default: 64 MiB].
-    #[arg(long, value_name = "BYTES")]
-    memory_bytes: Option<u64>,
-    /// Memory for state and tables together, in bytes. Beyond it they move to disk [default: 256
-    /// MiB].
-    #[arg(long, value_name = "BYTES")]
-    state_bytes: Option<u64>,
+    #[command(flatten)]
+    limits: LimitOptions,
     /// Start with the latest records instead of the earliest, if the function has no committed
     /// offsets.
     #[arg(long)]
@@ -153,6 +147,20 @@ struct Deploy {
 }
 
 #[derive(Args)]
+struct LimitOptions {
+    /// CPU time limit for one batch, in milliseconds [default: 2000].
+    #[arg(long, value_name = "MS")]
+    cpu_ms: Option<u64>,
+    /// Memory limit in bytes [default: 64 MiB].
+    #[arg(long, value_name = "BYTES")]
+    memory_bytes: Option<u64>,
+    /// Memory for state and tables together, in bytes. Beyond it they move to disk [default: 256
+    /// MiB].
+    #[arg(long, value_name = "BYTES")]
+    state_bytes: Option<u64>,
+}
+
+#[derive(Args)]
 struct StateOptions {
     /// Keep a state and a timer for each record key.
     #[arg(long)]
@@ -166,7 +174,7 @@ struct StateOptions {
     event_time: bool,
     /// The time by which records may be out of order. The watermark, which fires the timers, stays
     /// this far behind [default: 5000].
-    #[arg(long, value_name = "MS", requires = "event_time")]
+    #[arg(long, value_name = "MS")]
     watermark_delay_ms: Option<u64>,
     /// Delete a state this long after its last change. Implies --state.
     #[arg(long, value_name = "MS")]
@@ -174,9 +182,26 @@ struct StateOptions {
 }
 
 impl Deploy {
-    /// Returns the spec without its component.
-    fn spec(&self) -> Result<FunctionSpec, Error> {
-        let limits = LimitsSpec::default();
+    /// Returns whether the meaning of an option depends on the stored ones.
+    fn needs_kept(&self) -> bool {
+        self.state.state
+            || self.state.watermark_delay_ms.is_some()
+            || self.current_tables
+            || !self.values.output_schema.is_empty()
+    }
+
+    /// Returns the spec without its component. Some options depend on others, which `kept` can have.
+    fn spec(&self, kept: &FunctionSpec) -> Result<FunctionSpec, Error> {
+        let has_event_time =
+            self.state.event_time || matches!(kept.keying(), Some((_, Time::Event)));
+        if self.state.watermark_delay_ms.is_some() && !has_event_time {
+            return Err(Error::Usage(
+                "--watermark-delay-ms needs --event-time".to_owned(),
+            ));
+        }
+        if self.current_tables && self.tables.is_empty() && kept.tables.is_empty() {
+            return Err(Error::Usage("--current-tables needs --table".to_owned()));
+        }
         let mut spec = FunctionSpec {
             inputs: self.input.clone(),
             outputs: self.outputs.clone(),
@@ -197,20 +222,27 @@ impl Deploy {
             },
             commit_interval_ms: self.commit_interval_ms,
             shards: self.shards,
-            limits: LimitsSpec {
-                cpu_ms: self.cpu_ms.unwrap_or(limits.cpu_ms),
-                memory_bytes: self.memory_bytes.unwrap_or(limits.memory_bytes),
-                state_bytes: self.state_bytes.unwrap_or(limits.state_bytes),
-                ..limits
-            },
+            limits: self.limits.spec(),
             state: self.state.spec(),
             tables: self.tables.clone(),
             current_tables: self.current_tables,
             http: self.allow_http.clone(),
             ..FunctionSpec::default()
         };
-        self.values.add_to(&mut spec)?;
+        self.values.add_to(&mut spec, &kept.outputs)?;
         Ok(spec)
+    }
+}
+
+impl LimitOptions {
+    fn spec(&self) -> LimitsSpec {
+        let limits = LimitsSpec::default();
+        LimitsSpec {
+            cpu_ms: self.cpu_ms.unwrap_or(limits.cpu_ms),
+            memory_bytes: self.memory_bytes.unwrap_or(limits.memory_bytes),
+            state_bytes: self.state_bytes.unwrap_or(limits.state_bytes),
+            ..limits
+        }
     }
 }
 
@@ -226,9 +258,30 @@ impl StateOptions {
             watermark_delay_ms: self.watermark_delay_ms.unwrap_or(delay_ms),
             ttl_ms: self.state_ttl_ms,
         };
-        (self.state || self.event_time || self.key_by.is_some() || self.state_ttl_ms.is_some())
-            .then_some(spec)
+        (self.state || spec != StateSpec::default()).then_some(spec)
     }
+}
+
+impl Options for Deploy {
+    const FIELDS: Fields = &[
+        ("file", "component schema_ids"),
+        ("input", "inputs"),
+        ("allow_http", "http"),
+        ("at_least_once", "processing_guarantee"),
+        ("cpu_ms", "limits/cpu_ms"),
+        ("memory_bytes", "limits/memory_bytes"),
+        ("state_bytes", "limits/state_bytes"),
+        ("from_latest", "from"),
+        ("from_earliest", "from"),
+        ("from_history", "from"),
+        ("key_by", "state/key_by"),
+        ("event_time", "state/time"),
+        ("watermark_delay_ms", "state/watermark_delay_ms"),
+        ("state_ttl_ms", "state/ttl_ms"),
+        ("decode", "values"),
+        ("output_schema", "output_schemas values"),
+        ("same_schema", "same_schema values"),
+    ];
 }
 
 /// Runs the command.
@@ -243,9 +296,21 @@ pub async fn run(command: Function) -> Result<(), Error> {
     }
 }
 
-async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
+async fn deploy(node: &Node, change: Change<Deploy>) -> Result<(), Error> {
     let client = Client::new(&node.http);
-    let mut spec = deploy.spec()?;
+    let deploy = &change.options;
+    let mut kept = FunctionSpec::default();
+    if deploy.needs_kept() {
+        let mut described = change.kept(&client, "/v1/functions", &deploy.name).await?;
+        kept = serde_json::from_value(described["spec"].take()).unwrap_or_default();
+    }
+    let mut spec = deploy.spec(&kept)?;
+    let mut only = change.only.unwrap_or_default();
+    // `--state` must not reset the key and the time of an existing state.
+    only.retain(|field| !(field == "/state" && deploy.state.state && kept.state.is_some()));
+    if only.iter().any(|field| field == "/on_error") && spec.on_error != ErrorPolicy::DeadLetter {
+        only.push("/dead_letter_topic".to_owned());
+    }
     let component = read_code(&deploy.file)?;
     if Script::parse(&component).is_none() {
         announce_upload(&deploy.name);
@@ -267,9 +332,8 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
         .map_err(|error| Error::Node(format!("the response is not JSON: {error}")))?;
     spec.component = uploaded["hash"].as_str().unwrap_or_default().to_owned();
     let spec = without_defaults(&spec, &FunctionSpec::default());
-    let body = json!({"name": deploy.name, "spec": spec});
-    let answer = client.call(Method::POST, "/v1/functions", &body).await?;
-    warn_of_losses(&answer);
+    let body = json!({"name": deploy.name, "spec": spec, "only": only});
+    let answer = store(&client, "/v1/functions", &body).await?;
     print_result(node.output, &deployed_text(&deploy.name, &answer), &answer)?;
     let deployed = Deployed {
         path: "functions",

@@ -3,11 +3,12 @@
 mod status;
 
 use crate::args::Node;
+use crate::change::{Change, Fields, Options, store};
 use crate::commands::backlog::{Deployed, Wait};
 use crate::commands::{connector::findings, deployments};
 use crate::prompt;
 use crate::spec::without_defaults;
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use millstream_command::Error;
 use millstream_command::http::{Client, rows, segment};
 use millstream_command::output::{Format, counted, print, print_result};
@@ -57,7 +58,7 @@ enum Verb {
     /// Start copying topics, group offsets and schemas. The copies are read-only, and the link
     /// writes nothing to the source.
     #[command(after_help = CREATE_EXAMPLES)]
-    Create(Box<Create>),
+    Create(Box<Change<Create>>),
     /// List the links, with state and lag.
     List,
     /// Show the lag of each topic, and the groups that are ready to move.
@@ -90,14 +91,25 @@ struct Name {
 }
 
 #[derive(Args)]
+#[command(group = ArgGroup::new("authority").args(["ca_file", "replace"]).multiple(true))]
+#[command(group = ArgGroup::new("login").args(["user", "replace"]).multiple(true))]
 struct Create {
     /// The link's name.
     name: String,
     /// Brokers of the source, as the nodes reach them.
-    #[arg(long, value_name = "HOST:PORT,...")]
-    url: String,
+    #[arg(
+        long,
+        value_name = "HOST:PORT,...",
+        required_unless_present = "replace"
+    )]
+    url: Option<String>,
     /// The topics to copy, including later ones that match. `*` matches any characters.
-    #[arg(long, required = true, value_delimiter = ',', value_name = "TOPIC,...")]
+    #[arg(
+        long,
+        required_unless_present = "replace",
+        value_delimiter = ',',
+        value_name = "TOPIC,..."
+    )]
     topics: Vec<String>,
     /// Topics to leave out.
     #[arg(long, value_delimiter = ',', value_name = "TOPIC,...")]
@@ -121,7 +133,7 @@ struct Create {
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
     /// The name that the brokers' certificates must have in place of their hosts.
-    #[arg(long, requires = "ca_file", value_name = "NAME")]
+    #[arg(long, requires = "authority", value_name = "NAME")]
     server_name: Option<String>,
     /// Use TLS, and accept only the certificates in this PEM file on the nodes, whatever their
     /// versions, names and dates are.
@@ -136,13 +148,13 @@ struct Create {
     user: Option<String>,
     /// A reference to the password, which is then not stored: `${env:MILLSTREAM_SECRET_NAME}` or
     /// `${file:PATH}` on the nodes.
-    #[arg(long, requires = "user", value_name = "REFERENCE")]
+    #[arg(long, requires = "login", value_name = "REFERENCE")]
     password: Option<String>,
     /// SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, or AWS_MSK_IAM with the nodes' AWS credentials
     /// [default: SCRAM, then PLAIN if there is TLS].
     #[arg(long, value_name = "NAME")]
     sasl_mechanism: Option<String>,
-    /// Replace all settings of an existing link, for example to add topics. Its copies continue.
+    /// Change the named options of an existing link, such as its topics. Its copies continue.
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
@@ -163,6 +175,15 @@ struct Promote {
     /// The longest wait for the source, up to 600. After it, nothing is promoted.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     timeout: u64,
+}
+
+impl Options for Create {
+    const FIELDS: Fields = &[
+        ("user", "user password"),
+        ("ca_file", "ca_file pinned_file"),
+        ("pinned_file", "pinned_file ca_file server_name"),
+    ];
+    const ROOT: &'static str = "/settings";
 }
 
 /// Runs the command.
@@ -233,11 +254,14 @@ impl Create {
     }
 }
 
-async fn create(client: &Client, output: Format, options: &Create) -> Result<(), Error> {
+async fn create(client: &Client, output: Format, change: &Change<Create>) -> Result<(), Error> {
+    let options = &change.options;
     let name = &options.name;
+    let kept = change.kept(client, "/v1/connectors", name).await?["spec"].take();
     let mut request = without_defaults(&options.spec()?, &Spec::new(""));
     request["name"] = json!(name);
     request["replace"] = json!(options.replace);
+    request["only"] = json!(change.only.as_ref().filter(|_| kept["type"] == "link"));
     let checked = client
         .call(Method::POST, "/v1/connectors/validate", &request)
         .await?;
@@ -247,10 +271,9 @@ async fn create(client: &Client, output: Format, options: &Create) -> Result<(),
             "nothing was changed, because link {name:?} could not run; correct the errors and repeat the command"
         )));
     }
-    let answer = client
-        .call(Method::POST, "/v1/connectors", &request)
-        .await?;
-    let sentence = format!("{name}: copies from {}", options.url);
+    let answer = store(client, "/v1/connectors", &request).await?;
+    let url = options.url.as_deref().or(kept["settings"]["url"].as_str());
+    let sentence = format!("{name}: copies from {}", url.unwrap_or_default());
     print_result(output, &sentence, &answer)?;
     let deployed = Deployed {
         path: "links",

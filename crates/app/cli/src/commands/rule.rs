@@ -1,7 +1,8 @@
 //! `millstream rule`: rules that match events by a pattern and forward them to a target.
 
 use crate::args::{Node, one_of};
-use crate::commands::backlog::{Deployed, Wait, warn_of_losses};
+use crate::change::{Change, Fields, Options, store};
+use crate::commands::backlog::{Deployed, Wait};
 use crate::commands::connector::read_object;
 use crate::commands::deployments;
 use clap::{Args, Subcommand};
@@ -33,7 +34,7 @@ enum Verb {
     /// Create a rule, which forwards the events that match a pattern to topics, buses, queues and
     /// HTTP endpoints.
     #[command(after_help = CREATE_EXAMPLES)]
-    Create(Box<Create>),
+    Create(Box<Change<Create>>),
     /// Show which rules match an event, and for each field why the others do not.
     Test {
         /// A file with the event in JSON.
@@ -131,11 +132,30 @@ struct Create {
     /// signatures. Options override the file.
     #[arg(long, short)]
     file: Option<PathBuf>,
-    /// Replace the settings of an existing rule. It keeps its progress.
+    /// Change an existing rule. It keeps its progress, and without --file also the options that are
+    /// not named.
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
     wait: Wait,
+}
+
+impl Options for Create {
+    const FIELDS: Fields = &[
+        ("bus", "input/bus input"),
+        ("topic", "input/topic input"),
+        ("to_topic", "target/topic target"),
+        ("to_bus", "target/bus target"),
+        ("to_queue", "target/queue target"),
+        (
+            "to_url",
+            "target/http/url target/topic target/bus target/queue target/destination",
+        ),
+        (
+            "to_destination",
+            "target/destination/name target/topic target/bus target/queue target/http",
+        ),
+    ];
 }
 
 /// Runs the command.
@@ -143,26 +163,7 @@ pub async fn run(command: Rule) -> Result<(), Error> {
     let node = &command.node;
     let client = Client::new(&command.node.http);
     match command.verb {
-        Verb::Create(create) => {
-            let body =
-                json!({"name": create.name, "spec": spec(&create)?, "replace": create.replace});
-            let answer = client.call(Method::POST, "/v1/rules", &body).await?;
-            warn_of_losses(&answer);
-            print_result(
-                node.output,
-                &format!(
-                    "{}: created, generation {}",
-                    create.name, answer["generation"]
-                ),
-                &answer,
-            )?;
-            let deployed = Deployed {
-                path: "rules",
-                name: &create.name,
-                generation: &answer["generation"],
-            };
-            create.wait.run(&client, &deployed).await
-        }
+        Verb::Create(change) => create(node, &client, &change).await,
         Verb::Test {
             event,
             rule,
@@ -205,6 +206,28 @@ pub async fn run(command: Rule) -> Result<(), Error> {
         }
         Verb::Shared(verb) => deployments::run(node, "rules", verb).await,
     }
+}
+
+async fn create(node: &Node, client: &Client, change: &Change<Create>) -> Result<(), Error> {
+    let create = &change.options;
+    let name = &create.name;
+    let kept = change.kept(client, "/v1/rules", name).await?["spec"].take();
+    if !kept["targets"][0].is_null() && (target(create).is_some() || create.same_schema) {
+        return Err(Error::Usage(format!(
+            "rule {name:?} has a list of targets, which options can't change: use --file or the console"
+        )));
+    }
+    let body = json!({"name": name, "spec": spec(create, &kept)?, "replace": create.replace, "only": change.only});
+    let answer = store(client, "/v1/rules", &body).await?;
+    let generation = &answer["generation"];
+    let sentence = format!("{name}: created, generation {generation}");
+    print_result(node.output, &sentence, &answer)?;
+    let deployed = Deployed {
+        path: "rules",
+        name,
+        generation,
+    };
+    create.wait.run(client, &deployed).await
 }
 
 impl Repeat {
@@ -272,10 +295,16 @@ fn parse_pattern(text: &str) -> Result<Map<String, Value>, Error> {
 }
 
 /// Returns the file as it is written, with the fields that the options change.
-fn spec(create: &Create) -> Result<Map<String, Value>, Error> {
+fn spec(create: &Create, kept: &Value) -> Result<Map<String, Value>, Error> {
     let file = create.file.as_deref().map(read_object);
     let mut file = file.transpose()?.unwrap_or_default();
     // The file is no spec before it has the two required fields.
+    for field in ["input", "pattern"] {
+        file.extend(
+            kept.get(field)
+                .map(|value| (field.to_owned(), value.clone())),
+        );
+    }
     let bus = create.bus.clone().map(Input::Bus);
     if let Some(input) = create.topic.clone().map(Input::Topic).or(bus) {
         file.insert("input".into(), json!(input));
@@ -292,7 +321,7 @@ fn spec(create: &Create) -> Result<Map<String, Value>, Error> {
     spec.repeats = create.repeats.or(spec.repeats);
     spec.dead_letter_topic = create.dead_letter_topic.clone().or(spec.dead_letter_topic);
     spec.from = create.from.or(spec.from);
-    if spec.target.is_none() && !lists_targets {
+    if spec.target.is_none() && !lists_targets && kept.is_null() {
         let message = "the rule has no target: add --to-topic, --to-bus, --to-queue, --to-url or --to-destination, or list targets in a --file";
         return Err(Error::Usage(message.to_owned()));
     }

@@ -1,6 +1,7 @@
 //! `millstream schedule`: events at fixed times.
 
 use crate::args::Node;
+use crate::change::{Change, Fields, Options};
 use crate::commands::deployments;
 use crate::commands::documents::{self, NewName};
 use clap::{Args, Subcommand};
@@ -35,7 +36,7 @@ pub struct Schedule {
 enum Verb {
     /// Create a schedule.
     #[command(after_help = CREATE_EXAMPLES)]
-    Create(Create),
+    Create(Change<Create>),
     #[command(flatten)]
     Shared(documents::Verb),
     #[command(flatten)]
@@ -48,10 +49,11 @@ struct Create {
     new: NewName,
     /// `rate(5 minutes)`, the five fields of a crontab, EventBridge's `cron(0 6 ? * 2-6 *)`, or
     /// `at(2027-03-01T09:00:00)` for one event.
-    expression: String,
+    #[arg(required_unless_present = "replace")]
+    expression: Option<String>,
     /// The bus that gets the events.
-    #[arg(long)]
-    bus: String,
+    #[arg(long, required_unless_present = "replace")]
+    bus: Option<String>,
     /// The time zone of a cron expression or of `at`, such as Europe/Berlin.
     #[arg(long, default_value = "UTC")]
     time_zone: String,
@@ -61,6 +63,10 @@ struct Create {
     /// The data of the events.
     #[arg(long, value_name = "JSON", default_value = "{}")]
     data: String,
+}
+
+impl Options for Create {
+    const FIELDS: Fields = &[("kind", "type")];
 }
 
 /// Runs the command.
@@ -73,18 +79,18 @@ pub async fn run(command: Schedule) -> Result<(), Error> {
     }
 }
 
-async fn create(node: &Node, options: Create) -> Result<(), Error> {
+async fn create(node: &Node, Change { options, only }: Change<Create>) -> Result<(), Error> {
     let data: serde_json::Value = serde_json::from_str(&options.data)
         .map_err(|error| Error::Usage(format!("--data is not JSON: {error}")))?;
     let spec = ScheduleSpec {
-        bus: options.bus,
-        expression: options.expression,
+        bus: options.bus.unwrap_or_default(),
+        expression: options.expression.unwrap_or_default(),
         time_zone: Some(options.time_zone),
         r#type: options.kind,
         data: Some(data),
         ..ScheduleSpec::default()
     };
-    let answer = options.new.create(node, PATH, spec).await?;
+    let answer = options.new.create(node, PATH, spec, only).await?;
     for warning in answer["warnings"].as_array().into_iter().flatten() {
         eprintln!("warning: {}", warning.as_str().unwrap_or_default());
     }

@@ -9,11 +9,11 @@ use axum::http::{Uri, header};
 use axum::response::Response;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
-use millstream_http::{Connection, Destination, Forwarding, NodeLog};
+use millstream_http::{Connection, Destination, Forwarding, LogRequest, NodeLog};
 use millstream_metadata::Image;
 use millstream_peer::{Channel, Stream};
 use millstream_runtime::Runtime;
-use millstream_task::{DeploymentKey, Error};
+use millstream_task::Error;
 use millstream_types::{BrokerId, ErrorKind, PartitionIndex};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,8 +35,12 @@ impl Forwarding for Forwarder {
         self.calls.catch_up().await;
     }
 
-    async fn log(&self, node: BrokerId, key: &DeploymentKey) -> Result<NodeLog, Error> {
-        self.calls.call(node, &DeploymentLog(key.clone())).await
+    fn node(&self) -> BrokerId {
+        self.calls.quorum.node_id()
+    }
+
+    async fn log(&self, node: BrokerId, request: &LogRequest) -> Result<NodeLog, Error> {
+        self.calls.call(node, &DeploymentLog(request.clone())).await
     }
 
     async fn connect(&self, to: &Destination) -> Result<Option<Box<dyn Connection>>, Error> {

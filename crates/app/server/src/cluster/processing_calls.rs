@@ -1,11 +1,11 @@
 //! Calls between the task hosts and the SQL engines of the nodes.
 
 use crate::adapters::deployments::QuorumDeployments;
-use millstream_http::NodeLog;
+use millstream_http::{LogRequest, NodeLog};
 use millstream_operations::Components;
 use millstream_peer::{Api, Call, Handlers, Links, Outcome, Service};
 use millstream_quorum::Handle as Quorum;
-use millstream_task::{DeploymentKey, DeploymentStatus, Error, Host, OwnerRequest};
+use millstream_task::{DeploymentStatus, Error, Host, OwnerRequest};
 use millstream_types::{BrokerId, ErrorKind};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -163,7 +163,7 @@ impl Call for DeleteDeployment {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct DeploymentLog(pub DeploymentKey);
+pub struct DeploymentLog(pub LogRequest);
 
 impl Call for DeploymentLog {
     const API: Api = Api::DeploymentLog;

@@ -6,19 +6,20 @@ use crate::{Error, Settings, Testing};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_function::{
-    Functions, LogLine, Logs, Ports, Runner, TopicComponents, compile_ahead, delete_unused,
+    Caller, Functions, LogLine, Logs, Ports, Runner, TopicComponents, compile_ahead, delete_unused,
 };
-use millstream_operations::{Components, DryRun, FunctionState};
+use millstream_operations::{Components, CpuUsage, DecoderFunction, DryRun, FunctionState};
 use millstream_quorum::Handle as Quorum;
-use millstream_record::Columns;
+use millstream_record::{Columns, Outcome};
 use millstream_runtime::Runtime;
 use millstream_secret::Environment;
 use millstream_task::{
-    Deployment, DeploymentKind, DeploymentStore, Error as TaskError, FunctionRunner, Host, Topics,
+    Deployment, DeploymentKind, DeploymentSpec, DeploymentStore, Error as TaskError,
+    FunctionRunner, Host, Topics,
 };
 use millstream_telemetry::Metrics;
 use millstream_types::{ErrorKind, TimestampMs};
-use millstream_wasm::{Engine, EngineLimits};
+use millstream_wasm::{Call, Engine, EngineLimits};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -153,6 +154,26 @@ impl Components for NodeComponents {
         self.logs.lines(function).into_iter().map(log_row).collect()
     }
 
+    fn usage(&self, function: &Deployment) -> CpuUsage {
+        let spec = millstream_function::FunctionSpec::of(function).unwrap_or_default();
+        let usage = self.logs.usage(&function.key.name, &spec);
+        CpuUsage {
+            cpu: usage.cpu,
+            records: usage.records,
+        }
+    }
+
+    async fn decoder(
+        &self,
+        function: &Deployment,
+        topic: &str,
+    ) -> Result<Arc<dyn DecoderFunction>, TaskError> {
+        Ok(Arc::new(OpenDecoder {
+            caller: self.functions.decoder(function, topic).await?,
+            topic: topic.to_owned(),
+        }))
+    }
+
     async fn state(
         &self,
         function: &Deployment,
@@ -180,9 +201,26 @@ impl Components for NodeComponents {
     }
 }
 
+struct OpenDecoder {
+    caller: Arc<Caller>,
+    topic: String,
+}
+
+#[async_trait]
+impl DecoderFunction for OpenDecoder {
+    async fn call(&self, partition: i32, records: &Columns) -> Result<Outcome, TaskError> {
+        let call = Call {
+            topic: &self.topic,
+            partition,
+            ..Call::default()
+        };
+        Ok(self.caller.process(records, &call).await?.outcome)
+    }
+}
+
 fn log_row(line: LogLine) -> Value {
     json!({
         "time": chrono::DateTime::from_timestamp_millis(line.at.0).map(|time| time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true)),
-        "level": line.level, "topic": line.topic, "partition": line.partition, "message": line.message,
+        "level": line.level, "topic": line.topic, "partition": line.partition, "message": line.message, "number": line.number,
     })
 }

@@ -6,7 +6,9 @@
 use super::trial_row::{TrialRow, rows_of};
 use crate::spec::checked_spec;
 use crate::stateful::StatefulFunction;
-use crate::{Caller, Error, FunctionSpec, LogLine, Logs, MemoryComponents, Ports, StateSpec};
+use crate::{
+    Caller, Error, FunctionSpec, LimitsSpec, LogLine, Logs, MemoryComponents, Ports, StateSpec,
+};
 use bytes::Bytes;
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
@@ -50,6 +52,7 @@ pub struct Trial {
     /// Names of the output topics.
     pub outputs: Vec<String>,
     pub state: Option<StateSpec>,
+    pub limits: LimitsSpec,
     /// Tables by name. They are complete before the first record.
     pub tables: Vec<(String, Columns)>,
     /// Origins that the function may send requests to.
@@ -144,6 +147,7 @@ fn deployment(trial: &Trial, component: &str) -> Deployment {
         outputs,
         tables: trial.tables.iter().map(|(name, _)| name.clone()).collect(),
         state: trial.state.clone(),
+        limits: trial.limits,
         http: trial.http.clone(),
         ..FunctionSpec::default()
     };

@@ -22,7 +22,7 @@ pub enum Verb {
         folder: PathBuf,
     },
     /// Run a function without a node, on one record per line, and print each outcome.
-    Test(Test),
+    Test(Box<Test>),
 }
 
 #[derive(Args)]
@@ -65,7 +65,7 @@ enum Template {
 }
 
 #[derive(Args)]
-#[allow(clippy::struct_excessive_bools, reason = "these are flags")]
+#[command(mut_arg("watermark_delay_ms", |option| option.requires("event_time")))]
 pub struct Test {
     /// A script in JavaScript or TypeScript, or the file that `function build` writes.
     file: PathBuf,
@@ -85,15 +85,10 @@ pub struct Test {
     /// The name of an output. Can be repeated.
     #[arg(long = "to", short = 't', value_name = "TOPIC")]
     outputs: Vec<String>,
-    /// Keep a state and a timer for each record key.
-    #[arg(long)]
-    state: bool,
-    /// Key the state and the timers by this JSON field instead of the record key.
-    #[arg(long, value_name = "FIELD")]
-    key_by: Option<String>,
-    /// Fire timers by the watermark instead of the clock.
-    #[arg(long)]
-    event_time: bool,
+    #[command(flatten)]
+    state: super::StateOptions,
+    #[command(flatten)]
+    limits: super::LimitOptions,
     /// Move the simulated clock on after the last record, so that timers fire.
     #[arg(long, value_name = "MS", default_value_t = 0)]
     advance_ms: u64,

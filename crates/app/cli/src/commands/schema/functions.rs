@@ -18,15 +18,15 @@ pub struct ValueArgs {
     /// Register this schema (.avsc, .proto or .json) for one output or for all, and encode with it.
     /// Implies --decode. Can be repeated.
     #[arg(long, value_name = "[TOPIC=]FILE")]
-    output_schema: Vec<String>,
+    pub output_schema: Vec<String>,
     /// Give outputs without --output-schema the schemas of the input. Implies --decode.
     #[arg(long)]
     same_schema: bool,
 }
 
 impl ValueArgs {
-    /// Adds the options to a spec that has its outputs.
-    pub fn add_to(&self, spec: &mut FunctionSpec) -> Result<(), Error> {
+    /// Adds the options to a spec that has its outputs, or keeps the outputs `kept`.
+    pub fn add_to(&self, spec: &mut FunctionSpec, kept: &[String]) -> Result<(), Error> {
         if self.decode || self.same_schema || !self.output_schema.is_empty() {
             spec.values = Values::Decoded;
             spec.same_schema = self.same_schema;
@@ -34,6 +34,7 @@ impl ValueArgs {
         for option in &self.output_schema {
             let (topics, file) = match option.split_once('=') {
                 Some((topic, file)) => (vec![topic.to_owned()], file),
+                None if spec.outputs.is_empty() => (kept.to_vec(), option.as_str()),
                 None => (spec.outputs.clone(), option.as_str()),
             };
             if topics.is_empty() {

@@ -92,6 +92,10 @@ pub struct Consume {
     /// Only records with this text, in any case, in their key, value or headers.
     #[arg(long, allow_hyphen_values = true)]
     text: Option<String>,
+    /// Print the outputs of this deployed function in place of each record, and store nothing. --text
+    /// searches the outputs, and the other options select stored records.
+    #[arg(long, value_name = "NAME")]
+    function: Option<String>,
     /// Print each record with a format string, such as `%k %v %h`. --help lists the tokens.
     #[arg(long, short, value_name = "FORMAT", allow_hyphen_values = true)]
     format: Option<String>,
@@ -117,11 +121,15 @@ enum Message {
     Start(ReadPosition),
 }
 
-/// The fields of a record's line that identify it.
+/// The fields of a record's line besides its content.
 #[derive(Deserialize)]
 struct RecordId {
     partition: i32,
     offset: i64,
+    function_error: Option<String>,
+    /// Set if another line has the same offset.
+    #[serde(default)]
+    more: bool,
 }
 
 /// Prints the records. With `--follow`, continues after an interruption at the first record that
@@ -203,6 +211,7 @@ impl Consume {
             key: self.key.clone(),
             condition: self.condition.clone(),
             text: self.text.clone(),
+            function: self.function.clone(),
             limit: self.limit.filter(|_| !is_last),
             last: self.limit.filter(|_| is_last),
             follow: self.follow,
@@ -232,6 +241,7 @@ struct Writer {
     template: Option<Template>,
     is_terminal: bool,
     has_heading: bool,
+    has_function: bool,
     /// Position after the printed records, and their number. Kept with `--follow` only.
     position: Option<ReadPosition>,
     records: u64,
@@ -257,6 +267,7 @@ impl Writer {
             template,
             is_terminal,
             has_heading: false,
+            has_function: consume.function.is_some(),
             position: None,
             records: 0,
             started_at: None,
@@ -298,10 +309,20 @@ impl Writer {
                 }
                 continue;
             }
-            if let Some(position) = &mut self.position {
-                let RecordId { partition, offset } = parse(line)?;
-                position.advance(partition, offset);
-                self.records += 1;
+            if self.position.is_some() || self.has_function {
+                let id: RecordId = parse(line)?;
+                if let Some(position) = self.position.as_mut().filter(|_| !id.more) {
+                    position.advance(id.partition, id.offset);
+                    self.records += 1;
+                }
+                if let Some(error) = id.function_error.filter(|_| self.output != Format::Json) {
+                    std::io::stdout().write_all(&std::mem::take(&mut out))?;
+                    eprintln!(
+                        "warning: partition {}, offset {}: {error}",
+                        id.partition, id.offset
+                    );
+                    continue;
+                }
             }
             match &self.template {
                 None if self.output == Format::Json => {

@@ -7,7 +7,7 @@ use crate::commands::schema::latest_of_topic;
 use crate::commands::topic::record::NewRecord;
 use millstream_command::Error;
 use millstream_command::http::Client;
-use millstream_function::{StateSpec, Time, project};
+use millstream_function::project;
 use millstream_operations::RequestContent;
 use millstream_project::function_build::{build, cache};
 use millstream_record::Columns;
@@ -22,7 +22,7 @@ pub async fn run(node: &Node, verb: Verb) -> Result<(), Error> {
     match verb {
         Verb::New(command) => new(node, command).await,
         Verb::Build { folder } => print_build(&folder),
-        Verb::Test(command) => test(command).await,
+        Verb::Test(command) => test(*command).await,
     }
 }
 
@@ -124,16 +124,6 @@ async fn test(command: Test) -> Result<(), Error> {
             read_records(Some(Path::new(file)), true, now)?,
         ))
     };
-    let has_state = command.state || command.event_time || command.key_by.is_some();
-    let state = StateSpec {
-        key_by: command.key_by,
-        time: if command.event_time {
-            Time::Event
-        } else {
-            Time::WallClock
-        },
-        ..StateSpec::default()
-    };
     let trial = project::Trial {
         component: read_code(&command.file)?.into(),
         settings: settings::parse(&command.settings)?,
@@ -142,7 +132,8 @@ async fn test(command: Test) -> Result<(), Error> {
             .then(|| read_records(command.input.as_deref(), command.json, now))
             .transpose()?,
         outputs: command.outputs,
-        state: has_state.then_some(state),
+        state: command.state.spec(),
+        limits: command.limits.spec(),
         http: command.allow_http,
         advance_ms: command.advance_ms,
         cache: cache().map(|cache| cache.join("compiled")),
