@@ -149,6 +149,7 @@ commands! {
     ReleaseDeployment: crate::owners::Release => () = |image, it| Ok(crate::owners::release(image, it));
     SetShards: crate::owners::shards::SetShards => bool = |image, it| Ok(crate::owners::shards::set(image, it));
     DeleteDeployment: deployments::Delete => () = |image, it| deployments::delete(image, &it.kind, &it.name);
+    Batch: crate::Batch => bool = crate::batch::decide;
     RegisterSchema: schemas::Register => schemas::Registered = schemas::register;
     ImportSchema: schemas::Import => schemas::Registered = schemas::import;
     SetSchemaMode: schemas::SetMode => () = schemas::set_mode;

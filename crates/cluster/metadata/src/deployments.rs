@@ -45,6 +45,7 @@ pub struct Delete {
 
 /// Stores a deployment. A new deploy must have the stored generation + 1, or 1 if there is none. A
 /// change of state (pause, resume, restart) must have the stored generation and the stored `spec`.
+/// Both must be based on the stored `pending` command, each change of which raises `revision`.
 ///
 /// # Errors
 /// [`Error::DeploymentConflict`] after a concurrent deploy, [`Error::InvalidRequest`] for an empty
@@ -68,7 +69,7 @@ pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Erro
     let is_same = previous.as_ref().is_some_and(|previous| {
         record.generation == generation && previous["spec"] == value["spec"]
     });
-    if !is_next && !is_same {
+    if !(is_next || is_same) || !knows_pending(previous.as_ref(), &value) {
         let DeploymentRecord {
             kind,
             name,
@@ -124,6 +125,15 @@ pub fn delete(image: &Image, kind: &str, name: &str) -> Result<Decision<()>, Err
     }
     records.push(Record::RemoveDeployment { kind, name });
     Ok(Decision::new(records, ()))
+}
+
+/// Returns whether the writer of `next` has seen the last command begin or end. Otherwise it could
+/// erase an unfinished command, or bring back a finished one.
+fn knows_pending(stored: Option<&Value>, next: &Value) -> bool {
+    let stored = stored.unwrap_or(&Value::Null);
+    let revision = |value: &Value| value["revision"].as_u64().unwrap_or(0);
+    let is_changed = !stored.is_null() && stored["pending"] != next["pending"];
+    revision(next) == revision(stored) + u64::from(is_changed)
 }
 
 fn check_limits(record: &DeploymentRecord, value: &Value) -> Result<(), String> {

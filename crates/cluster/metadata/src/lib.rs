@@ -9,6 +9,7 @@
 
 pub mod access;
 pub mod balancer;
+mod batch;
 pub mod brokers;
 pub mod bucket;
 pub mod client_metrics;
@@ -49,6 +50,7 @@ mod tests;
 pub mod throttles;
 pub mod topics;
 
+pub use batch::Batch;
 pub use command::{Answer, Command, Request};
 pub use decision::Decision;
 pub use error::Error;

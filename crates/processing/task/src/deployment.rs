@@ -1,10 +1,11 @@
 //! Stored deployments and the port to their store.
 
 pub(crate) mod lifecycle;
+pub(crate) mod pending;
 pub(crate) mod shards;
 
 use crate::object::parse_spec;
-use crate::{Error, Span};
+use crate::{Error, Owner, Pending, Span};
 use async_trait::async_trait;
 use millstream_types::BrokerId;
 use serde::de::DeserializeOwned;
@@ -185,6 +186,12 @@ pub struct Deployment {
     /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub spans: Vec<Span>,
+    /// The command that its owner must finish before a task runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending: Option<Pending>,
+    /// Number of changes of `pending`. The controller refuses a write that has missed one.
+    #[serde(default)]
+    pub revision: u64,
 }
 
 /// The user who last deployed, rolled back or took over a deployment.
@@ -219,6 +226,8 @@ impl Deployment {
             failure: None,
             preferred_node: None,
             spans: Vec::new(),
+            pending: None,
+            revision: 0,
         }
     }
 }
@@ -232,6 +241,23 @@ pub trait DeploymentStore: Send + Sync + 'static {
     /// Stores a deployment under its key. Returns `Conflict` if the stored generation is not the
     /// previous one, which means that a concurrent deploy won.
     async fn put(&self, deployment: Deployment) -> Result<(), Error>;
+
+    /// Stores a deployment, or deletes it without `next`, unless `owner` has been replaced.
+    async fn replace_as(
+        &self,
+        owner: Owner,
+        key: &DeploymentKey,
+        next: Option<Deployment>,
+    ) -> Result<(), Error> {
+        let _ = owner;
+        match next {
+            Some(next) => self.put(next).await,
+            None => self.delete(key).await,
+        }
+    }
+
+    /// Publishes at once the changes that this node has made without this port.
+    fn refresh(&self) {}
 
     /// Returns the error with which [`Self::delete`] would refuse, before any state is removed.
     fn check_deletable(&self, key: &DeploymentKey) -> Result<(), Error> {

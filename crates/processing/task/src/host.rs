@@ -3,6 +3,7 @@
 
 mod authors;
 mod cluster;
+mod commands;
 mod dry_run;
 mod entry;
 mod lag;
@@ -285,7 +286,7 @@ impl Host {
         if let Some(entry) = entry {
             entry.show_measurement(deployment, &mut status);
         }
-        Some(status)
+        Some(deployment.show_pending(status))
     }
 
     /// Follows the store until the host stops. Each deployment follows it on its own, so that one
@@ -406,6 +407,7 @@ impl Host {
             .map(|stored| self.shard_entry(&key, &stored))
         {
             Box::pin(self.inner.reconcile(&entry)).await;
+            Box::pin(self.keep_finishing(&entry)).await;
         }
         key
     }

@@ -77,6 +77,7 @@ impl LakeSpec {
     pub fn after(&self, current: &Deployment) -> Deployment {
         Deployment {
             generation: current.generation + 1,
+            revision: current.revision,
             ..Deployment::new(current.key.clone(), serde_json::json!(self))
         }
     }

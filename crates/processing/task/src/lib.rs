@@ -22,6 +22,7 @@ mod fan_out;
 pub mod function_spec;
 mod host;
 mod input;
+mod interruption;
 pub mod keyed;
 mod lake;
 mod notes;
@@ -44,6 +45,7 @@ mod topic_copy;
 pub use bisection::Bisection;
 pub use config::Config;
 pub use copies::{Copies, CopySource, PartitionCopy};
+pub use deployment::pending::Pending;
 pub use deployment::shards::{SHARDS_MAX, ShardCounts, check_partitions};
 pub use deployment::{
     Author, Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, DeploymentState,
@@ -56,6 +58,7 @@ pub use input::backfill::{Backfill, History, HistoryOf, Starts};
 pub use input::pattern::{is_pattern, matches_pattern};
 pub use input::start::{ResetTo, after_next_record};
 pub use input::tombstones::TombstoneWatch;
+pub use interruption::between_steps;
 pub use lake::object::LakeObjects;
 pub use lake::status::{LakeContent, LakeStatus, LakeTable};
 pub use lake::{LakeErasure, LakeRead, LakeRebuild, LakeSpec, LakeTask, LakeWriter};

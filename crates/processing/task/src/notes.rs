@@ -100,14 +100,18 @@ impl Notes {
         self.store(name, stored).await
     }
 
+    /// Returns the names that `is_chosen` accepts. The deployment must be stopped.
+    pub async fn names(&self, is_chosen: impl Fn(&str) -> bool) -> Result<Vec<String>, Error> {
+        if !self.exist() {
+            return Ok(Vec::new());
+        }
+        let all = self.positions.fence(&self.owner).await?;
+        Ok(all.into_keys().filter(|name| is_chosen(name)).collect())
+    }
+
     /// Deletes the notes whose names `is_chosen` accepts. The deployment must be stopped.
     pub async fn forget(&self, is_chosen: impl Fn(&str) -> bool) -> Result<(), Error> {
-        if !self.exist() {
-            return Ok(());
-        }
-        let mut chosen = self.positions.fence(&self.owner).await?;
-        chosen.retain(|name, _| is_chosen(name));
-        for name in chosen.keys() {
+        for name in &self.names(is_chosen).await? {
             let now = self.context.runtime.clock.now();
             self.positions.store(&self.owner, name, None, now).await?;
         }

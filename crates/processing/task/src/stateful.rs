@@ -35,7 +35,7 @@ pub use changelog::{MissingRows, committed_state, stored_shards};
 pub use column_names::ColumnNames;
 pub use horizon::Horizon;
 pub use merged::{MergedBatch, MergedResult, MergedStop, WithTimers};
-pub(crate) use skip::{accept_loss, skip_records};
+pub(crate) use skip::{accept_loss, move_checkpoint, plan_skip};
 pub use waiting::{Waiting, committed_waiting};
 
 use crate::commit::pending::{ErrorScope, error_scope};

@@ -36,10 +36,14 @@ pub enum State {
     Failed,
     /// The task has read all of its input, and there will be no more.
     Finished,
+    /// A command that changes its positions or its state is unfinished. No task runs.
+    Resetting,
+    /// Its deletion is unfinished. No task runs.
+    Deleting,
 }
 
 impl State {
-    /// All states, for a metric with one series per state.
+    /// All states of tasks, for a metric with one series per state.
     pub const ALL: [Self; 6] = [
         Self::Starting,
         Self::Running,
@@ -59,6 +63,8 @@ impl State {
             Self::Retrying => "retrying",
             Self::Failed => "failed",
             Self::Finished => "finished",
+            Self::Resetting => "resetting",
+            Self::Deleting => "deleting",
         }
     }
 
@@ -703,6 +709,7 @@ pub(crate) fn most_severe(states: impl Iterator<Item = State>) -> Option<State> 
         State::Starting => 3,
         State::Retrying => 4,
         State::Failed => 5,
+        State::Resetting | State::Deleting => 6,
     })
 }
 

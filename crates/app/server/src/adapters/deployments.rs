@@ -2,10 +2,11 @@
 
 use async_trait::async_trait;
 use millstream_metadata::deployments::{Delete, Put, has_tasks};
-use millstream_metadata::{DeploymentKey as StoredKey, DeploymentRecord, Image, links};
-use millstream_quorum::{Error as QuorumError, Handle as Quorum};
+use millstream_metadata::owners::{self, Ownership};
+use millstream_metadata::{Batch, Command, DeploymentKey as StoredKey, DeploymentRecord, Image};
+use millstream_quorum::Handle as Quorum;
 use millstream_runtime::{Publish, Tasks};
-use millstream_task::{Deployment, DeploymentKey, DeploymentStore, Error};
+use millstream_task::{Deployment, DeploymentKey, DeploymentStore, Error, Owner};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -60,6 +61,12 @@ impl QuorumDeployments {
         }
         *known = image;
     }
+
+    async fn ask<C: Command>(&self, command: C) -> Result<C::Answer, Error> {
+        let answer = self.quorum.ask(command).await;
+        self.refresh();
+        answer.map_err(|error| Error::new(error.kind(), error.to_string()))
+    }
 }
 
 fn stored_deployments(image: &Image) -> Vec<Deployment> {
@@ -83,8 +90,20 @@ fn stored_deployment(image: &Image, key: &StoredKey) -> Option<Deployment> {
     deployment.ok()
 }
 
-fn quorum_error(error: &QuorumError) -> Error {
-    Error::new(error.kind(), error.to_string())
+fn put_request(deployment: &Deployment) -> Put {
+    Put(DeploymentRecord {
+        kind: deployment.key.kind.as_str().to_owned(),
+        name: deployment.key.name.clone(),
+        generation: deployment.generation,
+        value: serde_json::json!(deployment).into(),
+    })
+}
+
+fn delete_request(key: &DeploymentKey) -> Delete {
+    Delete {
+        kind: key.kind.as_str().to_owned(),
+        name: key.name.clone(),
+    }
 }
 
 #[async_trait]
@@ -94,37 +113,46 @@ impl DeploymentStore for QuorumDeployments {
     }
 
     async fn put(&self, deployment: Deployment) -> Result<(), Error> {
-        let value = serde_json::to_value(&deployment)
-            .map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
-        let record = DeploymentRecord {
-            kind: deployment.key.kind.as_str().to_owned(),
-            name: deployment.key.name.clone(),
-            generation: deployment.generation,
-            value: value.into(),
+        self.ask(put_request(&deployment)).await
+    }
+
+    async fn replace_as(
+        &self,
+        owner: Owner,
+        key: &DeploymentKey,
+        next: Option<Deployment>,
+    ) -> Result<(), Error> {
+        let Owner { node, epoch } = owner;
+        let Delete { kind, name } = delete_request(key);
+        let message = format!("{kind} {name:?} has moved to another node: try again");
+        let batch = Batch {
+            sender: Some(Ownership {
+                key: StoredKey { kind, name },
+                owner: owners::Owner { node, epoch },
+            }),
+            requests: vec![match next {
+                Some(next) => put_request(&next).into_request(),
+                None => delete_request(key).into_request(),
+            }],
         };
-        self.quorum
-            .ask(Put(record))
-            .await
-            .map_err(|error| quorum_error(&error))?;
-        self.refresh();
-        Ok(())
+        match self.ask(batch).await? {
+            true => Ok(()),
+            false => Err(Error::new(ErrorKind::Unavailable, message)),
+        }
+    }
+
+    fn refresh(&self) {
+        Self::refresh(self);
     }
 
     fn check_deletable(&self, key: &DeploymentKey) -> Result<(), Error> {
-        links::check_deletable(&self.quorum.image(), key.kind.as_str(), &key.name)
+        let decided = delete_request(key).decide(&self.quorum.image());
+        decided
+            .map(drop)
             .map_err(|error| Error::new(error.kind(), error.to_string()))
     }
 
     async fn delete(&self, key: &DeploymentKey) -> Result<(), Error> {
-        let delete = Delete {
-            kind: key.kind.as_str().to_owned(),
-            name: key.name.clone(),
-        };
-        self.quorum
-            .ask(delete)
-            .await
-            .map_err(|error| quorum_error(&error))?;
-        self.refresh();
-        Ok(())
+        self.ask(delete_request(key)).await
     }
 }

@@ -224,7 +224,7 @@ impl Owners for NodeOwners {
     ) -> Result<Vec<DeploymentStatus>, Error> {
         if matches!(
             request,
-            OwnerRequest::Delete { .. } | OwnerRequest::Purge { .. }
+            OwnerRequest::Delete { .. } | OwnerRequest::Purge { .. } | OwnerRequest::Finish { .. }
         ) {
             return self.calls.call(node, &DeleteDeployment(request)).await;
         }

@@ -273,7 +273,7 @@ system_tables! {
         name: String,
         /// Running generation (version) of the settings.
         generation: u32,
-        /// `starting`, `running`, `paused`, `retrying`, `failed` or `finished`.
+        /// `starting`, `running`, `paused`, `retrying`, `failed`, `finished`, `resetting` or `deleting`.
         state: State,
         /// Input topics.
         inputs: Vec<String>,
@@ -306,7 +306,7 @@ system_tables! {
         r#type: Option<String>,
         /// `source` or `sink`.
         direction: Option<String>,
-        /// `starting`, `running`, `paused`, `retrying`, `failed` or `finished`.
+        /// `starting`, `running`, `paused`, `retrying`, `failed`, `finished`, `resetting` or `deleting`.
         state: State,
         /// Number of tasks.
         tasks: usize,
@@ -357,7 +357,7 @@ system_tables! {
         name: String,
         /// Running generation (version) of the settings.
         generation: u32,
-        /// `starting`, `running`, `paused`, `retrying`, `failed` or `finished`.
+        /// `starting`, `running`, `paused`, `retrying`, `failed`, `finished`, `resetting` or `deleting`.
         state: State,
         /// Statement that defines the stream.
         sql: Option<String>,
@@ -386,7 +386,7 @@ system_tables! {
     MaterializedViews "materialized_views" MaterializedViewRow {
         /// Name of the view.
         name: String,
-        /// `starting`, `running`, `paused`, `retrying`, `failed` or `finished`.
+        /// `starting`, `running`, `paused`, `retrying`, `failed`, `finished`, `resetting` or `deleting`.
         state: State,
         /// Statement that defines the view.
         sql: String,
@@ -464,7 +464,7 @@ system_tables! {
         name: String,
         /// Bus with the events. NULL for a rule that reads a topic.
         bus: Option<String>,
-        /// `starting`, `running`, `paused`, `retrying`, `failed` or `finished`.
+        /// `starting`, `running`, `paused`, `retrying`, `failed`, `finished`, `resetting` or `deleting`.
         state: State,
         /// Event pattern as JSON.
         pattern: Option<String>,

@@ -183,6 +183,9 @@ impl Context {
         spec: &StreamSpec,
         warnings: &mut Vec<String>,
     ) -> Result<Option<Staleness>, Failure> {
+        if stored.deletes_topic(&spec.output) {
+            return Err(Failure::Partial);
+        }
         if stored.state == DeploymentState::Paused {
             return Ok(Some(Staleness::Paused));
         }
@@ -197,7 +200,8 @@ impl Context {
         }
         let is_old = status.generation != stored.generation;
         if (is_old && status.partial)
-            || ((is_old || status.state == State::Starting) && self.has_outdated_topic(spec))
+            || ((is_old || matches!(status.state, State::Starting | State::Resetting))
+                && self.has_outdated_topic(spec))
         {
             return Err(Failure::Partial);
         }
@@ -218,7 +222,7 @@ impl Context {
                 Err(Failure::OldNames)
             }
             _ if missing.failed > 0 => Err(Failure::Rows(missing.failed)),
-            _ if status.recomputing => Ok(Some(Staleness::Recomputing)),
+            _ if status.recomputing || stored.pending.is_some() => Ok(Some(Staleness::Recomputing)),
             State::Retrying => Ok(Some(Staleness::Retrying)),
             _ => {
                 let warnings = Vec::from_iter(status.task_warnings()).join("; ");

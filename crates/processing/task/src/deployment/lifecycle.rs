@@ -84,15 +84,15 @@ pub(crate) fn with_state(current: &Deployment, state: DeploymentState) -> Option
     })
 }
 
-/// Returns the deployment with an author whose rights were just checked. That ends a pause for the
-/// rights of the previous author, but not one that a user has requested.
-pub(crate) fn with_author(mut deployment: Deployment, author: Option<Author>) -> Deployment {
-    if deployment.pause_reason.take().is_some() && deployment.restore_hold.is_none() {
-        deployment.state = DeploymentState::Running;
-    }
-    Deployment {
-        author,
-        ..deployment
+impl Deployment {
+    /// Returns it with an author whose rights were just checked. That ends a pause for the rights
+    /// of the previous author, but not one that a user has requested.
+    #[must_use]
+    pub fn with_author(mut self, author: Option<Author>) -> Self {
+        if self.pause_reason.take().is_some() && self.restore_hold.is_none() {
+            self.state = DeploymentState::Running;
+        }
+        Self { author, ..self }
     }
 }
 

@@ -2,10 +2,11 @@
 
 use super::feed::{Filters, RunningFeed};
 use super::outlet::Outlet;
-use super::store::{self, Change, Store};
+use super::store::{self, Store};
 use super::{FanOutPlan, Lane, NO_END};
 use crate::commit::pending::InputPosition;
 use crate::context::Context;
+use crate::deployment::pending::LaneMove;
 use crate::input::Input;
 use crate::input::start;
 use crate::input::tombstones::TombstoneWatch;
@@ -104,16 +105,16 @@ impl Lanes {
         store.write(&self.context, changes).await
     }
 
-    /// Moves the stopped lanes to a position, or without one past the next record, in all
-    /// partitions or in one. Lanes with an end move to it.
-    pub async fn reset(
+    /// Returns the moves of stopped lanes to a position, or without one past the next record, in
+    /// all partitions or in one. Lanes with an end move to it.
+    pub async fn plan_reset(
         &self,
         plan: &FanOutPlan,
         only: Option<(&str, i32)>,
         to: Option<ResetTo>,
-    ) -> Result<(), Error> {
+    ) -> Result<Vec<LaneMove>, Error> {
         let topics = self.context.topics.as_ref();
-        let mut changes: Vec<Change> = Vec::new();
+        let mut moves = Vec::new();
         for lane in &plan.lanes {
             let topic = self.input(lane)?;
             for partition in topic.topic_partitions() {
@@ -128,22 +129,22 @@ impl Lanes {
                     NO_END => start::moved(&self.context, input, position, to).await?,
                     end => end,
                 };
-                changes.extend(store::reset(&self.cursor(lane, partition), offset, epoch));
+                moves.push((self.cursor(lane, partition), offset, epoch));
             }
         }
-        if let (Some((topic, index)), true) = (only, changes.is_empty()) {
+        if let (Some((topic, index)), true) = (only, moves.is_empty()) {
             let message = format!(
                 "{:?} does not read partition {index} of {topic:?}: its input is {:?}",
                 self.key.name, plan.input
             );
             return Err(Error::new(ErrorKind::Invalid, message));
         }
-        self.shared.store.write(&self.context, changes).await
+        Ok(moves)
     }
 
-    /// Moves the stored offsets past deleted records, and forgets their tombstone watches.
-    pub async fn accept_loss(&self, plan: &FanOutPlan) -> Result<(), Error> {
-        let mut changes: Vec<Change> = Vec::new();
+    /// Returns the moves of the stored offsets past deleted records.
+    pub async fn plan_loss(&self, plan: &FanOutPlan) -> Result<Vec<LaneMove>, Error> {
+        let mut moves = Vec::new();
         for lane in &plan.lanes {
             let topic = self.input(lane)?;
             for partition in topic.topic_partitions() {
@@ -155,11 +156,21 @@ impl Lanes {
                     } else {
                         at.epoch
                     };
-                    changes.extend(store::reset(&self.cursor(lane, partition), offset, epoch));
+                    moves.push((self.cursor(lane, partition), offset, epoch));
                 }
             }
         }
-        self.shared.store.write(&self.context, changes).await
+        Ok(moves)
+    }
+
+    /// Moves stopped lanes, and forgets their tombstone watches.
+    pub async fn apply(&self, moves: &[LaneMove]) -> Result<(), Error> {
+        let store = &self.shared.store;
+        // This waits for the last transactions of an earlier owner.
+        drop(store.load(&self.context, self.owner.epoch).await?);
+        let reset = |(cursor, offset, epoch): &LaneMove| store::reset(cursor, *offset, *epoch);
+        let changes = moves.iter().flat_map(reset).collect();
+        store.write(&self.context, changes).await
     }
 
     /// Counts the records after the stored offsets.

@@ -90,6 +90,7 @@ impl Host {
             OwnerRequest::Barrier { key, id, is_urgent } => {
                 Ok(Vec::from_iter(self.answer_barrier(&key, id, is_urgent)))
             }
+            OwnerRequest::Finish { key } => self.finish_here(&key).await.map(|()| Vec::new()),
             OwnerRequest::Purge { key } => self.purge_here(&key).await.map(|()| Vec::new()),
             OwnerRequest::Delete { key, is_forced } => {
                 self.remove(&key, is_forced).await.map(|()| Vec::new())
@@ -182,7 +183,7 @@ impl Host {
                     self.inner.context.runtime.clock.now(),
                 );
             }
-            board.status()
+            deployment.show_pending(board.status())
         };
         let mut missing: BTreeSet<_> = owned.into_iter().collect();
         all.retain(|status| missing.remove(&status.key));

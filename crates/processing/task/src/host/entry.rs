@@ -155,6 +155,7 @@ impl Inner {
         runs && owner == Some(entry.owner)
             && deployment.state == DeploymentState::Running
             && deployment.failure.is_none()
+            && deployment.pending.is_none()
             && self.require_author(deployment).is_ok()
     }
 
@@ -173,6 +174,7 @@ impl Inner {
         };
         let runs = slot.as_ref().is_some_and(|run| run.is_of(&deployment));
         match (deployment.state, self.check_membership()) {
+            _ if deployment.pending.is_some() => self.stop_run(slot.take()).await,
             (DeploymentState::Running, _) if deployment.failure.is_some() => {
                 self.stop_run(slot.take()).await;
                 self.show_failure(entry, &deployment);

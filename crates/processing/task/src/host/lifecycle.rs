@@ -5,10 +5,11 @@
 use super::entry::Entry;
 use super::{Host, cluster};
 use crate::deployment::lifecycle;
+use crate::deployment::pending::{Action, Command};
 use crate::input::pattern::Subscription;
 use crate::input::start;
 use crate::notes::Note;
-use crate::stateful::skip_records;
+use crate::stateful::plan_skip;
 use crate::{
     Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, OwnerRequest,
     ResetTo, Span, State, StatefulMode, TopicView, Work,
@@ -61,6 +62,9 @@ impl Host {
         spec: Value,
         author: Option<Author>,
     ) -> Result<Deployment, Error> {
+        if self.deployment(&key).is_some_and(|old| old.is_deleting()) {
+            Box::pin(self.finish(&key)).await?;
+        }
         let current = self.deployment(&key);
         self.deploy_after(current.as_ref(), key, spec, author).await
     }
@@ -127,8 +131,7 @@ impl Host {
         let entry = self.entry(&self.existing(key)?)?;
         // A pause that is being stored would restore the previous author.
         let _slot = entry.slot.lock().await;
-        self.put(lifecycle::with_author(self.existing(key)?, author))
-            .await
+        self.put(self.existing(key)?.with_author(author)).await
     }
 
     /// Stops the deployment's tasks and keeps its progress.
@@ -274,9 +277,11 @@ impl Host {
         let topics = context.topics.as_ref();
         let invalid = |why: String| Error::new(ErrorKind::Invalid, format!("{:?} {why}", key.name));
         let work = self.kind(key.kind)?.work(&current).await?;
+        let command = to.map_or_else(|| Command::Skip(topic.to_owned(), index), |_| Command::Move);
         if let Work::FanOut(plan) = &work {
-            let reset = entry.lanes.reset(plan, Some((topic, index)), to);
-            return self.restart_after(&current, reset).await;
+            let moves = entry.lanes.plan_reset(plan, Some((topic, index)), to);
+            let steps = async { Ok(vec![Action::MoveLanes(moves.await?)]) };
+            return self.run_command(&current, command, steps).await;
         }
         let find = |inputs: &[TopicView], names: &[String]| {
             let of_topic = inputs.iter().filter(|input| input.name == topic);
@@ -294,8 +299,14 @@ impl Host {
                 plan.inputs.retain(|input| !input.is_table);
                 let names = plan.input_topics();
                 let partition = find(&start::inputs(topics, &names)?, &names)?;
-                let skip = skip_records(&context, key, (topic, partition), to);
-                return self.restart_after(&current, skip).await;
+                let steps = async {
+                    let to = plan_skip(&context, key, (topic, partition), to).await?;
+                    Ok(vec![
+                        Action::MoveCheckpoint(to.clone()),
+                        Action::Commit(vec![to]),
+                    ])
+                };
+                return self.run_command(&current, command, steps).await;
             }
             _ => {
                 let why = "has state or is a source, so one partition can't be moved: set its error policy (on_error) to skip or dead-letter, or reset all of it";
@@ -305,22 +316,21 @@ impl Host {
         let inputs = Subscription::of(&plan, self.kind(key.kind)?.as_ref()).topics(topics)?;
         let partition = find(&inputs, &plan.inputs)?;
         let group = key.group();
-        self.restart_after(&current, async {
-            topics.abort(&group).await?;
+        self.run_command(&current, command, async {
             start::adopt_target_offsets(topics, &group, &plan, &inputs).await?;
             let committed = topics.committed(&group, &[partition]).await?.pop();
             let offset =
                 start::moved(&context, (topic, partition), committed.flatten(), to).await?;
             let epoch = topics.bounds(partition).await?.leader_epoch;
-            let offsets = [start::progress(partition, offset, epoch)];
-            topics.commit(&group, &offsets).await?;
-            // Offsets in a sink's target have priority over those of the group.
-            self.kind(key.kind)?.release(&current).await?;
+            let offsets = vec![start::progress(partition, offset, epoch)];
             let watch = Note::Tombstones(partition).name(topic);
             let is_outdated =
                 |name: &str| name == watch || (Note::is_fact(name) && !Note::outlasts_reset(name));
-            entry.notes().forget(is_outdated).await?;
-            entry.notes().watch_from(&inputs, &offsets).await
+            Ok(Action::moving(
+                offsets.clone(),
+                entry.notes().names(is_outdated).await?,
+                offsets,
+            ))
         })
         .await
     }
@@ -335,11 +345,13 @@ impl Host {
         let entry = self.entry(&current)?;
         let context = entry.context_of(self.kind(key.kind)?.as_ref(), &current);
         let topics = context.topics.as_ref();
-        let mut watched = Vec::new();
+        let mut is_watched = false;
         let offsets = match self.kind(key.kind)?.work(&current).await? {
             Work::Operator(plan) => {
-                watched = Subscription::of(&plan, self.kind(key.kind)?.as_ref()).topics(topics)?;
-                Some(start::reset(&context, &watched, to).await?)
+                is_watched = true;
+                let inputs =
+                    Subscription::of(&plan, self.kind(key.kind)?.as_ref()).topics(topics)?;
+                Some(start::reset(&context, &inputs, to).await?)
             }
             Work::Stateful(plan) if plan.mode == StatefulMode::View && to != ResetTo::Earliest => {
                 let message = format!(
@@ -361,10 +373,10 @@ impl Host {
             Work::Source(_) if to == ResetTo::Earliest => None,
             Work::FanOut(plan) => {
                 let reset = async {
-                    entry.lanes.reset(&plan, None, Some(to)).await?;
-                    self.inner.forget_state(&entry).await
+                    let moves = entry.lanes.plan_reset(&plan, None, Some(to)).await?;
+                    Ok(vec![Action::MoveLanes(moves), Action::ForgetState])
                 };
-                return self.restart_after(&current, reset).await;
+                return self.run_command(&current, Command::Reset, reset).await;
             }
             Work::OnDemand | Work::Lake(_) => Some(Vec::new()),
             Work::Source(_) | Work::Stateful(_) => {
@@ -377,24 +389,22 @@ impl Host {
         };
         let kind = self.kind(key.kind)?;
         kind.check_rewind(&current, None).await?;
-        self.restart_after(&current, async {
+        self.run_command(&current, Command::Reset, async {
             let Some(offsets) = offsets else {
-                kind.release(&current).await?;
-                let now = self.inner.context.runtime.clock.now();
-                return entry.positions.forget(key, now).await;
+                return Ok(vec![Action::Release, Action::ForgetPositions]);
             };
-            // An open transaction is aborted first: otherwise its offsets could be committed after
-            // the reset.
-            topics.abort(&key.group()).await?;
-            self.inner.forget_state(&entry).await?;
-            if !offsets.is_empty() {
-                topics.commit(&key.group(), &offsets).await?;
-            }
-            // Offsets in a sink's target have priority, so the reset takes effect with this call.
-            kind.release(&current).await?;
-            let is_outdated = |name: &str| !Note::outlasts_reset(name);
-            entry.notes().forget(is_outdated).await?;
-            entry.notes().watch_from(&watched, &offsets).await
+            let outdated = entry
+                .notes()
+                .names(|name| !Note::outlasts_reset(name))
+                .await?;
+            let watched = if is_watched {
+                offsets.clone()
+            } else {
+                Vec::new()
+            };
+            let mut steps = vec![Action::ForgetState];
+            steps.extend(Action::moving(offsets, outdated, watched));
+            Ok(steps)
         })
         .await
     }
@@ -411,8 +421,8 @@ impl Host {
     ) -> Result<Deployment, Error> {
         let current = self.existing(key)?;
         let positions = self.entry(&current)?.positions.clone();
-        self.restart_after(&current, async {
-            let stored = positions.fence(key).await?;
+        self.run_command(&current, Command::Move, async {
+            let mut stored = positions.fence(key).await?;
             if stored.is_empty() {
                 let name = &key.name;
                 let message = format!(
@@ -420,11 +430,13 @@ impl Host {
                 );
                 return Err(Error::new(ErrorKind::Conflict, message));
             }
-            for (task, position) in stored {
-                let now = self.inner.context.runtime.clock.now();
-                positions.store(key, &task, Some(&edit(position)?), now).await?;
+            for position in stored.values_mut() {
+                *position = edit(position.take())?;
             }
-            Ok(())
+            // One append needs no pending command, for which positions can be too large.
+            let now = self.inner.context.runtime.clock.now();
+            positions.store_all(key, stored, now).await?;
+            Ok(Vec::new())
         })
         .await
     }
@@ -433,8 +445,8 @@ impl Host {
     /// systems. Its topics remain, except for an input of its own.
     ///
     /// # Errors
-    /// `NotFound`, or an error of an external system, the log or the store. After an error, the
-    /// deployment still exists.
+    /// `NotFound`, or an error of an external system, the log or the store. The deployment then
+    /// is unchanged, or its deletion is pending.
     pub async fn delete(&self, key: &DeploymentKey) -> Result<(), Error> {
         self.delete_on_owner(key.clone(), false).await
     }
@@ -464,42 +476,31 @@ impl Host {
 
     pub(super) async fn remove(&self, key: &DeploymentKey, is_forced: bool) -> Result<(), Error> {
         let current = self.existing(key)?;
+        let mut steps = Vec::new();
         self.check_unused(key)?;
         self.inner.store.check_deletable(key)?;
-        let behavior = self.kind(key.kind).ok();
-        if !is_forced && let Some(kind) = &behavior {
-            kind.check_deletion(&current).await?;
-        }
-        let entry = self.entry(&current)?;
-        let mut slot = self.inner.lock_owned(&entry).await?;
-        self.inner.stop_locked(&mut slot).await;
-        let deleted = async {
-entry.shard.stop_others(&current).await?;
-            if !is_forced && let Some(kind) = &behavior {
-                kind.release(&current).await.map_err(|error| {
-                    let kind = key.kind.as_str();
-                    let name = &key.name;
-                    let message = format!(
-                        "{kind} {name:?} was not deleted, because its cleanup failed: {error}\n`millstream {kind} delete {name} --force` deletes it without the cleanup"
-                    );
-                    Error::new(ErrorKind::Conflict, message)
-                })?;
+        if !is_forced && let Ok(kind) = self.kind(key.kind) {
+            if !current.is_deleting() {
+                kind.check_deletion(&current).await?;
             }
-            // Before the progress, without which the records would be processed again.
-            if let Some(input) = self.own_input(&current) {
-                entry.context.topics.delete(&input).await?;
-            }
-            // A new deployment with this name can take over the entry, and must not appear to have
-            // caught up. Its author may lack the right to read the records that the errors quote.
-            entry.board().state(State::Starting);
-            entry.errors.clear();
-            self.inner.forget_progress(&entry).await?;
-            self.inner.store.delete(key).await
+            steps.push(Action::Release);
         }
-        .await;
-        drop(slot);
-        self.inner.reconcile_needed.notify_one();
-        deleted
+        steps.extend(
+            self.own_input(&current)
+                .map(|it| Action::DeleteTopic(it.name)),
+        );
+        steps.push(Action::ForgetProgress);
+        let command = match is_forced {
+            true => Command::ForcedDelete,
+            false => Command::Delete,
+        };
+        // The tasks may have added a reason to refuse before they stopped.
+        let plan = async { self.inner.store.check_deletable(key).map(|()| steps) };
+        match self.run_command(&current, command, plan).await {
+            // An earlier deletion has finished.
+            Err(_) if self.deployment(key).is_none() => Ok(()),
+            result => result.map(drop),
+        }
     }
 
     /// Refuses the deletion of a function that another deployment calls.
@@ -520,33 +521,6 @@ entry.shard.stop_others(&current).await?;
             user.name
         );
         Err(Error::new(ErrorKind::Conflict, message))
-    }
-
-    /// Runs `change` while the deployment's tasks are stopped, and then restarts them unless the
-    /// deployment is paused.
-    pub(super) async fn restart_after(
-        &self,
-        current: &Deployment,
-        change: impl Future<Output = Result<(), Error>>,
-    ) -> Result<Deployment, Error> {
-        let entry = self.entry(current)?;
-        let mut slot = self.inner.lock_owned(&entry).await?;
-        self.inner.stop_locked(&mut slot).await;
-        if current.state == DeploymentState::Running {
-            // Until its next run starts, the deployment must not appear to have caught up.
-            entry.board().state(State::Starting);
-        }
-        let stored = async {
-            entry.shard.stop_others(current).await?;
-            change.await?;
-            // Read again, because there may have been a concurrent deploy.
-            self.put(lifecycle::restart(&self.existing(&current.key)?))
-                .await
-        }
-        .await;
-        drop(slot);
-        self.inner.reconcile_needed.notify_one();
-        stored
     }
 
     fn secret_fields(&self, kind: DeploymentKind, spec: &Value) -> &'static [&'static str] {
@@ -621,7 +595,7 @@ entry.shard.stop_others(&current).await?;
             .filter(|_| self.is_local(&next));
         let had_lanes = !next.spans.is_empty();
         next.spans = self.kind(next.key.kind)?.spans(&next).await?;
-        let stored = self.put(lifecycle::with_author(next, author)).await?;
+        let stored = self.put(next.with_author(author)).await?;
         if had_lanes {
             self.replaced(&stored).await;
         }
@@ -647,6 +621,14 @@ entry.shard.stop_others(&current).await?;
     }
 
     async fn put(&self, deployment: Deployment) -> Result<Deployment, Error> {
+        if deployment.is_deleting() {
+            let DeploymentKey { kind, name } = &deployment.key;
+            let message = format!(
+                "{} {name:?} is being deleted: create it again afterwards",
+                kind.as_str()
+            );
+            return Err(Error::new(ErrorKind::Conflict, message));
+        }
         self.inner.store.put(deployment.clone()).await?;
         Ok(deployment)
     }

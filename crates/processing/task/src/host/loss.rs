@@ -4,10 +4,11 @@
 
 use super::Host;
 use crate::context::Context;
+use crate::deployment::pending::{Action, Command};
 use crate::input::pattern::Subscription;
 use crate::input::start;
 use crate::notes::Note;
-use crate::stateful::{accept_loss, changelog};
+use crate::stateful::changelog;
 use crate::{
     CommittedOffset, Deployment, DeploymentKey, DeploymentKind, Error, ResetTo, TopicView, Work,
 };
@@ -39,44 +40,42 @@ impl Host {
         let topics = context.topics.as_ref();
         let group = key.group();
         let work = kind.work(&current).await?;
-        self.restart_after(&current, async {
-            if !key.kind.is_external() {
-                entry.notes().forget(Note::is_warnings).await?;
-            }
-            match &work {
-                Work::FanOut(plan) => entry.lanes.accept_loss(plan).await,
+        self.run_command(&current, Command::Move, async {
+            let is_outdated = |name: &str| match Note::is_warnings(name) {
+                true => !key.kind.is_external(),
+                false => matches!(work, Work::Operator(_)) && !Note::outlasts_reset(name),
+            };
+            let outdated = entry.notes().names(is_outdated).await?;
+            let mut steps = match &work {
+                Work::FanOut(plan) => vec![Action::MoveLanes(entry.lanes.plan_loss(plan).await?)],
                 Work::Stateful(plan) => {
                     let inputs = start::inputs(topics, &plan.input_topics())?;
-                    topics.abort(&group).await?;
-                    pass_gaps(&context, &group, &inputs).await?;
-                    accept_loss(&context, key, &inputs).await
+                    let (moved, _) = pass_gaps(&context, &group, &inputs).await?;
+                    vec![Action::Commit(moved), Action::PassGaps]
                 }
                 Work::Operator(plan) => {
                     let inputs = Subscription::of(plan, kind.as_ref()).topics(topics)?;
-                    topics.abort(&group).await?;
                     start::adopt_target_offsets(topics, &group, plan, &inputs).await?;
-                    let offsets = pass_gaps(&context, &group, &inputs).await?;
-                    // Offsets in a sink's target have priority over those of the group.
-                    kind.release(&current).await?;
-                    let is_outdated =
-                        |name: &str| !Note::is_warnings(name) && !Note::outlasts_reset(name);
-                    entry.notes().forget(is_outdated).await?;
-                    entry.notes().watch_from(&inputs, &offsets).await
+                    let (moved, kept) = pass_gaps(&context, &group, &inputs).await?;
+                    return Ok(Action::moving(moved, outdated, kept));
                 }
-                Work::Source(_) | Work::OnDemand | Work::Lake(_) => Ok(()),
-            }
+                Work::Source(_) | Work::OnDemand | Work::Lake(_) => Vec::new(),
+            };
+            steps.push(Action::ForgetNotes(outdated));
+            Ok(steps)
         })
         .await
     }
 }
 
-/// Raises the offsets of a group to the earliest records. Returns those that have not moved.
+/// Returns the new offsets of a group where its records are deleted, and the offsets that stay.
 async fn pass_gaps(
     context: &Context,
     group: &str,
     inputs: &[TopicView],
-) -> Result<Vec<CommittedOffset>, Error> {
+) -> Result<(Vec<CommittedOffset>, Vec<CommittedOffset>), Error> {
     let topics = &context.topics;
+    let mut moved = Vec::new();
     let mut offsets = Vec::new();
     for start in start::reset(context, inputs, ResetTo::Earliest).await? {
         match topics
@@ -88,9 +87,9 @@ async fn pass_gaps(
             Some(offset) if offset >= start.offset => {
                 offsets.push(CommittedOffset { offset, ..start })
             }
-            Some(_) => topics.commit(group, &[start]).await?,
+            Some(_) => moved.push(start),
             None => {}
         }
     }
-    Ok(offsets)
+    Ok((moved, offsets))
 }

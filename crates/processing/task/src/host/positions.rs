@@ -22,6 +22,9 @@ impl Host {
         let deployment = self.deployment(key).ok_or_else(starting)?;
         let stored = if let Some(spec) = LakeSpec::of(&deployment) {
             self.table_position(&deployment, &spec, input).await?
+        } else if deployment.pending.is_some() && !deployment.is_deleting() {
+            // The command can move it back.
+            None
         } else if !deployment.spans.is_empty() {
             Some(self.inner.fan_out.position(&deployment, input).await?)
         } else {

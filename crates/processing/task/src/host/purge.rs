@@ -2,8 +2,9 @@
 //! input topic of its own, in which its records wait.
 
 use super::Host;
+use crate::deployment::pending::{Action, Command};
 use crate::input::start;
-use crate::{Deployment, DeploymentKey, Error, OwnerRequest, TopicView, Waiting};
+use crate::{Deployment, DeploymentKey, Error, OwnerRequest, TopicView};
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 
 impl Host {
@@ -11,7 +12,7 @@ impl Host {
     /// waits for the open transactions of the delay's topic.
     ///
     /// # Errors
-    /// `NotFound`, or an error of the log or the store. Some records may then be dropped.
+    /// `NotFound`, or an error of the log or the store.
     pub async fn purge(&self, key: &DeploymentKey) -> Result<(), Error> {
         let node = self.inner.node_of(key);
         let key = key.clone();
@@ -35,18 +36,14 @@ impl Host {
         let partition = TopicPartition::new(input.id, PartitionIndex(0));
         let written = topics.settled_offsets(partition).await?.end;
         let purge = async {
-            let group = key.group();
-            topics.abort(&group).await?;
             // The task has stopped, so it has delivered nothing beyond these bounds.
             let bounds = topics.bounds(partition).await?;
             let end = bounds.high_watermark.max(written);
             let end = start::progress(partition, end, bounds.leader_epoch);
-            topics.commit(&group, &[end]).await?;
-            self.inner.forget_state(&entry).await?;
-            let board = entry.board();
-            board.update(|head| head.waiting = Some(Waiting::default()));
-            Ok::<(), Error>(())
+            Ok(vec![Action::Commit(vec![end]), Action::ForgetState])
         };
-        self.restart_after(&current, purge).await.map(drop)
+        self.run_command(&current, Command::Reset, purge)
+            .await
+            .map(drop)
     }
 }

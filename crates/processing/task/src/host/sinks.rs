@@ -3,9 +3,10 @@
 //! it is.
 
 use super::Host;
+use crate::deployment::pending::{Action, Command};
 use crate::input::start;
 use crate::notes::Note;
-use crate::{Deployment, DeploymentKey, Emptying, Error, Report, ResetTo};
+use crate::{Deployment, DeploymentKey, Emptying, Error, Report, ResetTo, between_steps};
 use millstream_types::{PartitionIndex, TopicPartition};
 
 impl Host {
@@ -20,39 +21,66 @@ impl Host {
         may_drop: bool,
     ) -> Result<Deployment, Error> {
         let current = self.existing(key)?;
-        let entry = self.entry(&current)?;
-        let kind = self.kind(key.kind)?;
-        let topics = entry.context.topics.as_ref();
-        let deployments = self.deployments();
-        let request = |is_dry_run| Emptying {
+        let request = Emptying {
             tables,
             may_drop,
-            is_dry_run,
+            is_dry_run: true,
             key: &[],
-            deployments: &deployments,
+            deployments: &self.deployments(),
         };
-        let names = kind.empty_target(&current, request(true)).await?;
-        self.restart_after(&current, async {
-            // This warning remains only if a later step fails, or the node does.
+        let steps = vec![Action::Refill {
+            topics: self.kind(key.kind)?.empty_target(&current, request).await?,
+            tables: tables.to_vec(),
+            may_drop,
+        }];
+        self.run_command(&current, Command::Rebuild, async { Ok(steps) })
+            .await
+    }
+
+    /// Runs [`Action::Refill`]. If the target refuses for good, the command ends with a lasting
+    /// warning for each of the `inputs`, because some tables may be empty.
+    pub(super) async fn refill_now(
+        &self,
+        sink: &Deployment,
+        tables: &[String],
+        inputs: &[String],
+        may_drop: bool,
+    ) -> Result<(), Error> {
+        let key = &sink.key;
+        let entry = self.entry(sink)?;
+        let topics = entry.context.topics.as_ref();
+        let request = Emptying {
+            tables,
+            may_drop,
+            is_dry_run: false,
+            key: &[],
+            deployments: &self.deployments(),
+        };
+        let emptied = self.kind(key.kind)?.empty_target(sink, request).await;
+        if emptied.as_ref().is_err_and(|it| !it.kind.is_retriable()) {
             let warning = format!(
                 "a snapshot did not finish, so the target may lack rows; run `millstream connector snapshot {}` again",
                 key.name
             );
-            for topic in start::inputs(topics, &names)? {
+            for topic in Vec::from_iter(inputs.iter().filter_map(|name| topics.topic(name))) {
                 let first = TopicPartition::new(topic.id, PartitionIndex(0));
                 let name = Note::Warnings(first).name(&topic.name);
                 entry.notes().add_warning(&name, &warning).await?;
             }
-            let names = kind.empty_target(&current, request(false)).await?;
-            let inputs = start::inputs(topics, &names)?;
-            let offsets = start::reset(&entry.context, &inputs, ResetTo::Earliest).await?;
-            if !offsets.is_empty() {
-                topics.commit(&key.group(), &offsets).await?;
-            }
-            let is_refilled = |note: &str| !note.contains(Report::PERMANENT) && names.iter().any(|name| name == Note::topic(note));
-            entry.notes().forget(is_refilled).await
-        })
-        .await
+            self.store_as_owner(&entry, Some(self.existing(key)?.with_pending(None)))
+                .await?;
+        }
+        let names = emptied?;
+        between_steps(&key.name)?;
+        let inputs = start::inputs(topics, &names)?;
+        let offsets = start::reset(&entry.context, &inputs, ResetTo::Earliest).await?;
+        if !offsets.is_empty() {
+            topics.commit(&key.group(), &offsets).await?;
+        }
+        let is_refilled = |note: &str| {
+            !note.contains(Report::PERMANENT) && names.iter().any(|name| name == Note::topic(note))
+        };
+        entry.notes().forget(is_refilled).await
     }
 
     /// Checks that [`Self::refill`] could fill these tables with rows that have these key columns.
@@ -87,7 +115,11 @@ impl Host {
     pub async fn accept_warnings(&self, key: &DeploymentKey) -> Result<Deployment, Error> {
         let current = self.existing(key)?;
         let notes = self.entry(&current)?.notes();
-        self.restart_after(&current, notes.forget(Note::is_warnings))
-            .await
+        let steps = async {
+            Ok(vec![Action::ForgetNotes(
+                notes.names(Note::is_warnings).await?,
+            )])
+        };
+        self.run_command(&current, Command::Move, steps).await
     }
 }

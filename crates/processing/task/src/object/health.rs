@@ -113,7 +113,7 @@ impl Finding {
             State::Failed => "has failed",
             State::Retrying => "is retrying",
             State::Paused => error.and(Some("is stopped"))?,
-            State::Starting | State::Running | State::Finished => error.and(Some("is blocked"))?,
+            _ => error.and(Some("is blocked"))?,
         };
         let cause = error.unwrap_or("see its log");
         Some(FindingKind::Blocked.with(format!(" {state}: {cause}")))

@@ -364,7 +364,7 @@ pub trait Kind: Send + Sync + 'static {
     }
 
     /// Removes what a stopped deployment keeps in an external system, such as a replication slot.
-    /// Called when the deployment is reset or deleted; an error fails that operation.
+    /// Called when the deployment is reset or deleted, and again if that was interrupted.
     async fn release(&self, deployment: &Deployment) -> Result<(), Error> {
         let _ = deployment;
         Ok(())

@@ -47,6 +47,11 @@ pub enum OwnerRequest {
         /// The deployment.
         key: DeploymentKey,
     },
+    /// Finishes the pending command of a deployment.
+    Finish {
+        /// The deployment.
+        key: DeploymentKey,
+    },
     /// Deletes a deployment.
     Delete {
         /// The deployment.

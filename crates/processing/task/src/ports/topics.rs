@@ -185,7 +185,7 @@ pub struct Fork {
 }
 
 /// Committed offset of a group in one partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct CommittedOffset {
     /// Partition.
     pub partition: TopicPartition,

@@ -219,6 +219,19 @@ impl Positions {
             .await
     }
 
+    /// Stores the positions of several tasks in one append.
+    pub async fn store_all(
+        &self,
+        key: &DeploymentKey,
+        positions: BTreeMap<String, Value>,
+        now: TimestampMs,
+    ) -> Result<(), Error> {
+        let named = |(task, position): (String, Value)| (name(key, &task), Some(position));
+        let entries = Vec::from_iter(positions.into_iter().map(named));
+        self.append(&mut *self.cache.lock().await, &entries, now)
+            .await
+    }
+
     /// Deletes all positions of a deployment, which is stopped. Its open transactions are aborted
     /// first: otherwise they could commit a position afterwards.
     pub async fn forget(&self, key: &DeploymentKey, now: TimestampMs) -> Result<(), Error> {

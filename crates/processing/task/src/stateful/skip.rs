@@ -4,16 +4,16 @@ use super::changelog::{self, CHECKPOINT, Changes, Checkpoint};
 use super::shards::Assignment;
 use crate::context::Context;
 use crate::input::start::{self, ResetTo};
-use crate::{DeploymentKey, Error, TopicView};
-use millstream_types::{ErrorKind, TopicPartition};
+use crate::{CommittedOffset, DeploymentKey, Error, TopicView};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 
-/// Moves the position in the checkpoint to `to`, or without one past the next record.
-pub(crate) async fn skip_records(
+/// Returns the next position for the checkpoint: `to`, or without it that after the next record.
+pub(crate) async fn plan_skip(
     context: &Context,
     key: &DeploymentKey,
     (topic, partition): (&str, TopicPartition),
     to: Option<ResetTo>,
-) -> Result<(), Error> {
+) -> Result<CommittedOffset, Error> {
     let topics = context.topics.as_ref();
     let kind = key.kind.as_str();
     let name = &key.name;
@@ -24,26 +24,13 @@ pub(crate) async fn skip_records(
         );
         Error::new(ErrorKind::Conflict, message)
     };
-    let count = changelog::stored_shards(topics, key);
-    let reader = (0..count).find_map(|index| {
-        let slot = Assignment { index, count }.slot(partition.partition.0, false)?;
-        Some((key.shard(index), slot))
-    });
-    let (shard, index) = reader.ok_or_else(unread)?;
-    topics.abort(&shard.group()).await?;
-    let (changelog, mut checkpoint) = changelog::last_checkpoint(context, &shard).await?;
+    let (shard, index) = reader(context, key, partition).ok_or_else(unread)?;
+    let (_, mut checkpoint) = changelog::last_checkpoint(context, &shard).await?;
     // A held record that is read again replaces itself.
     let may_go_back = checkpoint
         .as_ref()
         .is_some_and(|last| last.waiting.is_some());
-    let stored = checkpoint.as_mut().and_then(|checkpoint| {
-        let input = (0..checkpoint.inputs.len()).find(|at| {
-            checkpoint.inputs[*at].0 == partition.topic && !checkpoint.tables.contains(at)
-        })?;
-        let offset = checkpoint.inputs[input].1.get_mut(index)?;
-        Some((offset, checkpoint.epochs.get_mut(input)?.get_mut(index)?))
-    });
-    let (position, epoch) = stored.ok_or_else(unread)?;
+    let (position, _) = position_in(&mut checkpoint, partition, index).ok_or_else(unread)?;
     let offset = start::moved(context, (topic, partition), Some(*position), to).await?;
     if offset < *position && !may_go_back {
         let message = format!(
@@ -51,11 +38,26 @@ pub(crate) async fn skip_records(
         );
         return Err(Error::new(ErrorKind::Invalid, message));
     }
-    *position = offset;
-    *epoch = topics.bounds(partition).await?.leader_epoch;
-    let progress = [start::progress(partition, offset, *epoch)];
-    store(context, changelog, checkpoint).await?;
-    topics.commit(&key.group(), &progress).await
+    let epoch = topics.bounds(partition).await?.leader_epoch;
+    Ok(start::progress(partition, offset, epoch))
+}
+
+/// Stores the position that [`plan_skip`] has returned.
+pub(crate) async fn move_checkpoint(
+    context: &Context,
+    key: &DeploymentKey,
+    to: &CommittedOffset,
+) -> Result<(), Error> {
+    let Some((shard, index)) = reader(context, key, to.partition) else {
+        return Ok(());
+    };
+    let (changelog, mut checkpoint) = changelog::last_checkpoint(context, &shard).await?;
+    if let Some((position, epoch)) = position_in(&mut checkpoint, to.partition, index) {
+        *position = to.offset;
+        *epoch = to.leader_epoch;
+        store(context, changelog, checkpoint).await?;
+    }
+    Ok(())
 }
 
 /// Moves the positions in the checkpoints past deleted records, and forgets their tombstone watches
@@ -92,6 +94,32 @@ pub(crate) async fn accept_loss(
         store(context, changelog, Some(checkpoint)).await?;
     }
     Ok(())
+}
+
+/// Returns the shard that reads a partition, and the index of the partition in its checkpoint.
+fn reader(
+    context: &Context,
+    key: &DeploymentKey,
+    partition: TopicPartition,
+) -> Option<(DeploymentKey, usize)> {
+    let count = changelog::stored_shards(context.topics.as_ref(), key);
+    (0..count).find_map(|index| {
+        let slot = Assignment { index, count }.slot(partition.partition.0, false)?;
+        Some((key.shard(index), slot))
+    })
+}
+
+fn position_in(
+    checkpoint: &mut Option<Checkpoint>,
+    partition: TopicPartition,
+    index: usize,
+) -> Option<(&mut Offset, &mut LeaderEpoch)> {
+    let checkpoint = checkpoint.as_mut()?;
+    let input = (0..checkpoint.inputs.len()).find(|at| {
+        checkpoint.inputs[*at].0 == partition.topic && !checkpoint.tables.contains(at)
+    })?;
+    let offset = checkpoint.inputs[input].1.get_mut(index)?;
+    Some((offset, checkpoint.epochs.get_mut(input)?.get_mut(index)?))
 }
 
 async fn store(

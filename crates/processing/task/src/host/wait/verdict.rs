@@ -28,7 +28,7 @@ pub(super) fn current<'a>(
         }
         Err(Error::new(ErrorKind::Conflict, message))
     };
-    let Some(stored) = stored else {
+    let Some(stored) = stored.filter(|stored| !stored.is_deleting()) else {
         return stop("was deleted", None);
     };
     if stored.state == DeploymentState::Paused {
@@ -52,7 +52,9 @@ pub(super) fn left(status: &DeploymentStatus, inputs: &[(&str, &[Offset])]) -> O
     let has_started = match status.state {
         State::Running | State::Finished => true,
         State::Retrying => !status.tasks.is_empty(),
-        State::Starting | State::Paused | State::Failed => false,
+        State::Starting | State::Paused | State::Failed | State::Resetting | State::Deleting => {
+            false
+        }
     };
     let tasks = || status.tasks.iter();
     let left = match unread(status, inputs).filter(|_| has_started) {

@@ -1,0 +1,165 @@
+//! A *pending command* is a command with several steps that has begun. One write stores all its
+//! steps with the deployment, before the first of them runs, and another removes them after the
+//! last. In between no task runs, and each new owner runs all steps again. So a step must have the
+//! same result when it is repeated: it names an offset, and never "the next record".
+
+use super::lifecycle;
+use crate::{CommittedOffset, Deployment, DeploymentStatus, State};
+use millstream_types::{LeaderEpoch, Offset};
+use serde::{Deserialize, Serialize};
+
+/// An unfinished command of a deployment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pending {
+    pub(crate) command: Command,
+    pub(crate) steps: Vec<Action>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Command {
+    /// Passes the next record in this partition of a topic.
+    Skip(String, i32),
+    /// Changes only positions and warnings.
+    Move,
+    /// Changes all positions, and deletes the state.
+    Reset,
+    /// Also deletes results.
+    Rebuild,
+    Delete,
+    ForcedDelete,
+}
+
+/// One step of a command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Action {
+    /// Calls [`crate::Kind::release`].
+    Release,
+    Commit(Vec<CommittedOffset>),
+    MoveCheckpoint(CommittedOffset),
+    MoveLanes(Vec<LaneMove>),
+    /// Moves the positions in the checkpoints past deleted records.
+    PassGaps,
+    /// Deletes the notes with these names.
+    ForgetNotes(Vec<String>),
+    /// Stores new tombstone watches.
+    Watch(Vec<CommittedOffset>),
+    ForgetState,
+    ForgetPositions,
+    /// Deletes offsets, positions, notes and state.
+    ForgetProgress,
+    DeleteTopic(String),
+    /// Empties tables of a sink, and moves it to the start of their topics.
+    Refill {
+        tables: Vec<String>,
+        topics: Vec<String>,
+        may_drop: bool,
+    },
+}
+
+/// The key of a lane's cursor, with its new position.
+pub(crate) type LaneMove = (String, Offset, LeaderEpoch);
+
+impl Command {
+    /// Returns whether it leaves no trace of `earlier`, which then need not finish.
+    pub const fn supersedes(&self, earlier: &Self) -> bool {
+        match self {
+            Self::ForcedDelete => true,
+            Self::Delete => !earlier.deletes(),
+            Self::Reset => matches!(earlier, Self::Skip(..) | Self::Move),
+            Self::Skip(..) | Self::Move | Self::Rebuild => false,
+        }
+    }
+
+    pub const fn deletes(&self) -> bool {
+        matches!(self, Self::Delete | Self::ForcedDelete)
+    }
+}
+
+impl Action {
+    /// Returns the steps that move a deployment to `offsets`, and delete the `outdated` notes.
+    pub fn moving(
+        offsets: Vec<CommittedOffset>,
+        outdated: Vec<String>,
+        watched: Vec<CommittedOffset>,
+    ) -> Vec<Self> {
+        vec![
+            Self::Commit(offsets),
+            // Offsets in a sink's target have priority over those of the group.
+            Self::Release,
+            Self::ForgetNotes(outdated),
+            Self::Watch(watched),
+        ]
+    }
+}
+
+impl Deployment {
+    /// Returns it with a pending deletion of itself and of these topics.
+    #[must_use]
+    pub fn deleted_with(&self, topics: &[String]) -> Self {
+        let mut steps = deletions(topics);
+        steps.push(Action::ForgetProgress);
+        lifecycle::restart(self).with_steps(Command::Delete, steps)
+    }
+
+    /// Returns this new generation with a pending deletion of these topics. If it `starts_over`, it
+    /// also keeps nothing of the earlier generations.
+    #[must_use]
+    pub fn after_deleting(mut self, topics: &[String], starts_over: bool) -> Self {
+        let mut steps = deletions(topics);
+        if starts_over {
+            steps.push(Action::ForgetProgress);
+            self = Self {
+                generation: self.generation,
+                revision: self.revision,
+                author: self.author,
+                ..Self::new(self.key, self.spec)
+            };
+        }
+        self.with_steps(Command::Rebuild, steps)
+    }
+
+    /// Returns whether its deletion has begun.
+    #[must_use]
+    pub fn is_deleting(&self) -> bool {
+        self.pending.iter().any(|it| it.command.deletes())
+    }
+
+    /// Returns whether its pending command deletes this topic.
+    #[must_use]
+    pub fn deletes_topic(&self, topic: &str) -> bool {
+        let mut steps = self.pending.iter().flat_map(|pending| &pending.steps);
+        steps.any(|step| matches!(step, Action::DeleteTopic(name) if name == topic))
+    }
+
+    pub(crate) fn with_steps(self, command: Command, steps: Vec<Action>) -> Self {
+        match steps.is_empty() {
+            true => self,
+            false => self.with_pending(Some(Pending { command, steps })),
+        }
+    }
+
+    pub(crate) fn with_pending(self, pending: Option<Pending>) -> Self {
+        Self {
+            revision: self.revision + u64::from(self.pending != pending),
+            pending,
+            ..self
+        }
+    }
+
+    /// Replaces the state of the last run while a command is pending.
+    pub(crate) fn show_pending(&self, mut status: DeploymentStatus) -> DeploymentStatus {
+        if self.pending.is_some() {
+            status.state = match self.is_deleting() {
+                true => State::Deleting,
+                false => State::Resetting,
+            };
+            status.caught_up = false;
+            status.tasks.clear();
+        }
+        status
+    }
+}
+
+fn deletions(topics: &[String]) -> Vec<Action> {
+    topics.iter().cloned().map(Action::DeleteTopic).collect()
+}
