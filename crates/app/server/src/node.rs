@@ -16,6 +16,9 @@ mod postgres;
 mod processing;
 #[cfg(test)]
 mod router_tests;
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod simulation;
 mod testing;
 
 pub(crate) use self::core::Core;
@@ -127,14 +130,8 @@ impl Node {
         let addresses = addresses(&listeners);
         let (http, routers) = http::serve(&runtime, http, files);
         let links = open_links(&runtime, &mut settings).await?;
-        let core = Core::start(
-            &runtime,
-            &machine,
-            &metrics,
-            &settings,
-            (&addresses, &links),
-        )
-        .await?;
+        let endpoints = (&addresses[..], &links);
+        let core = Core::start(&runtime, &machine, &metrics, &settings, endpoints).await?;
         let broker = Arc::new(core.broker(&runtime, &metrics, &settings, &dynamic)?);
         serve_kafka_to_nodes(&runtime, &metrics, &settings, &links, broker.clone())?;
         let reconfigurer = Reconfigurer {

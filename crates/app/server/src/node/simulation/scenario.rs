@@ -1,0 +1,189 @@
+//! The phases of a seed.
+
+use super::bucket::Bucket;
+use super::cluster::{Cluster, Shape};
+use super::faults::{Fault, Faults};
+use super::workloads::{self, Workload};
+use super::world::{self, Host, eventually, one_in, pause, within};
+use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt};
+use millstream_runtime::Publish;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::sync::watch;
+
+const FAULTS_DURATION: Duration = Duration::from_secs(20);
+/// Time for the failover from a node that is gone. It is less than `replica.lag.time.max.ms`, whose
+/// change of the metadata would wake a task that has missed its wake-up.
+const FAILOVER_SECONDS: u64 = 15;
+/// Time in which a connected majority promises to serve.
+const SERVICE_SECONDS: u64 = 30;
+const RECOVERY_SECONDS: u64 = 60;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Faults,
+    /// One fault lasts. The clients begin nothing, because traffic hides a missed wake-up.
+    Failover,
+    Service,
+}
+
+pub async fn run(seed: u64) {
+    // These cycles give every few seeds all shapes.
+    let shape = Shape {
+        nodes: if seed % 8 == 6 { 1 } else { 3 },
+        is_durable: seed.is_multiple_of(3),
+        has_backup: seed % 5 < 2,
+    };
+    let is_quiet = seed % 4 == 3;
+    tracing::info!(seed, ?shape, is_quiet);
+    let cluster = Cluster::start(shape, Bucket::default());
+    let (mut workloads, bucket) = tokio::select! {
+        biased;
+        () = cluster.watch_deployments() => unreachable!(),
+        outcome = live(cluster, seed, is_quiet) => outcome,
+    };
+    if shape.has_backup {
+        cluster.hosts().for_each(|host| cluster.kill(host));
+        let restored = Cluster::start(Shape { nodes: 1, ..shape }, bucket);
+        within(
+            RECOVERY_SECONDS,
+            "the restore",
+            restore(restored, &mut workloads),
+        )
+        .await;
+    }
+}
+
+/// Returns the workloads, and the bucket as it was amid the faults.
+async fn live(
+    cluster: &'static Cluster,
+    seed: u64,
+    is_quiet: bool,
+) -> (Vec<Box<dyn Workload>>, Bucket) {
+    let mut workloads = within(RECOVERY_SECONDS, "the start", prepare(cluster, seed)).await;
+    let mut faults = Faults::draw(cluster);
+    let phase = watch::Sender::new(Phase::Faults);
+    let clients = workloads
+        .iter_mut()
+        .map(|one| drive(one.as_mut(), phase.subscribe(), is_quiet));
+    let (_, bucket) = tokio::join!(
+        clients.collect::<FuturesUnordered<_>>().count(),
+        disturb(cluster, &mut faults, &phase)
+    );
+    faults.recover().await;
+    let checks = workloads.iter_mut().map(async |workload| {
+        workload.step().await;
+        workload.check().await;
+        workload.check_history().await;
+    });
+    within(RECOVERY_SECONDS, "the last checks", join_all(checks)).await;
+    let calm = eventually(async || cluster.has_no_problems().await);
+    within(RECOVERY_SECONDS, "no problem is left", calm).await;
+    tokio::task::unconstrained(cluster.compare_replicas()).await;
+    (workloads, bucket)
+}
+
+async fn prepare(cluster: &'static Cluster, seed: u64) -> Vec<Box<dyn Workload>> {
+    eventually(async || cluster.is_whole()).await;
+    eventually(async || cluster.has_sound_disks().await).await;
+    // The seed of the first set has all workloads.
+    let mut workloads = workloads::create(cluster, || seed == 0 || one_in(3)).await;
+    join_all(workloads.iter_mut().map(async |workload| {
+        workload.step().await;
+        workload.check().await;
+    }))
+    .await;
+    if cluster.shape.has_backup {
+        cluster.post("/v1/tier/backup", Value::Null).await;
+    }
+    workloads
+}
+
+async fn drive(workload: &mut dyn Workload, mut phase: watch::Receiver<Phase>, is_quiet: bool) {
+    while !is_quiet && *phase.borrow() == Phase::Faults {
+        workload.step().await;
+        pause(1_000).await;
+    }
+    drop(phase.wait_for(|phase| *phase == Phase::Service).await);
+    workload.step().await;
+    workload.check().await;
+}
+
+/// Injects faults, and keeps the last one until all workloads have been served.
+async fn disturb(
+    cluster: &'static Cluster,
+    faults: &mut Faults,
+    phase: &watch::Sender<Phase>,
+) -> Bucket {
+    let end = world::elapsed() + FAULTS_DURATION;
+    while world::elapsed() < end {
+        faults.round().await;
+    }
+    let bucket = cluster.bucket.copy();
+    let lasting = if cluster.shape.nodes > 1 {
+        Some(faults.begin_lasting().await)
+    } else {
+        faults.recover().await;
+        None
+    };
+    phase.publish(Phase::Failover);
+    let served = async {
+        if let Some((fault, host)) = lasting {
+            fail_over(cluster, fault, host).await;
+        }
+        phase.publish(Phase::Service);
+        phase.closed().await;
+    };
+    within(
+        SERVICE_SECONDS,
+        &format!("service during {lasting:?}"),
+        served,
+    )
+    .await;
+    bucket
+}
+
+async fn fail_over(cluster: &'static Cluster, fault: Fault, host: Host) {
+    let others = cluster.others(host);
+    if fault.is_partial_cut() {
+        let is_served = |fenced| cluster.is_served_by(&cluster.others(fenced)).is_ok();
+        let fenced = eventually(async || {
+            cluster.hosts().for_each(|host| cluster.run(host));
+            cluster
+                .hosts()
+                .find(|host| is_served(*host))
+                .ok_or("no two nodes have all partitions".to_owned())
+        });
+        // The promise is the service, so the clients go on even if no node is fenced.
+        let _ = tokio::time::timeout(Duration::from_secs(SERVICE_SECONDS * 2 / 3), fenced).await;
+        return;
+    }
+    let fenced = eventually(async || {
+        others.iter().for_each(|other| cluster.run(*other));
+        cluster.is_served_by(&others)
+    });
+    within(
+        FAILOVER_SECONDS,
+        &format!("failover after {fault:?}"),
+        fenced,
+    )
+    .await;
+    if fault == Fault::Isolation {
+        // A deletion that a majority has confirmed can still be on its way.
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        cluster.bucket.faults.lock().isolated = Some(host);
+    }
+}
+
+async fn restore(cluster: &'static Cluster, workloads: &mut [Box<dyn Workload>]) {
+    let plan = cluster.post("/v1/tier/restore/plan", json!({})).await;
+    let lines = cluster.post("/v1/tier/restore", json!({})).await;
+    assert!(!lines.to_string().contains("error"), "{lines}");
+    tracing::info!(%plan, "restored");
+    // A checkpoint with an old copy of an offline partition promises no consistency.
+    if plan["warnings"] == json!([]) {
+        world::count("restore");
+        join_all(workloads.iter_mut().map(|one| one.check_restored(cluster))).await;
+    }
+}
