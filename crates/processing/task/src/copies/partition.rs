@@ -94,6 +94,12 @@ impl PartitionCopy {
         Ok(state.copy.as_ref().ok_or_else(not_built)?.snapshot())
     }
 
+    /// Returns whether its files are missing, or were found damaged.
+    #[must_use]
+    pub fn is_damaged(&self) -> bool {
+        !local_copy::exists(&self.folder)
+    }
+
     /// Returns the offset below which the copy has all committed records.
     #[must_use]
     pub const fn next_offset(&self) -> Offset {
@@ -199,7 +205,7 @@ impl PartitionCopy {
             let state = self.state.read().await;
             (state.place, state.copy.is_some())
         };
-        if !is_open || !local_copy::exists(&self.folder) {
+        if !is_open || self.is_damaged() {
             return Ok(Some("its files are missing or damaged"));
         }
         let started = context.runtime.clock.now();
