@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"strings"
 	"sync"
 )
 
@@ -157,7 +158,7 @@ func (c *call) handle(index int) {
 func invoke(record *Record) (err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
-			err = fmt.Errorf("panic: %v", cause)
+			err = fmt.Errorf("panic: %v%s", cause, panicStack())
 		}
 	}()
 	isTimer := record.batch.isTimer(record.index)
@@ -171,4 +172,22 @@ func invoke(record *Record) (err error) {
 	default:
 		return onRecord(record, Output{record: record})
 	}
+}
+
+// panicStack returns the innermost line of package main, and then the frames of the handler. Only
+// the deferred function of invoke calls it, while the stack of the panic still exists.
+func panicStack() string {
+	var place, stack string
+	callers := make([]uintptr, 32)
+	frames := runtime.CallersFrames(callers[:runtime.Callers(1, callers)])
+	for frame, _ := frames.Next(); frame.PC != 0; frame, _ = frames.Next() {
+		owner, _, _ := strings.Cut(frame.Function, ".")
+		if owner == "main" && place == "" {
+			place = fmt.Sprintf(" (%s:%d)", frame.File[strings.LastIndex(frame.File, "/")+1:], frame.Line)
+		}
+		if owner != "runtime" && owner != "millstream" {
+			stack += fmt.Sprintf("\n    at %s (%s:%d)", frame.Function, frame.File, frame.Line)
+		}
+	}
+	return place + stack
 }

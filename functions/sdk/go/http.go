@@ -7,12 +7,14 @@ package millstream
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 )
 
 func init() {
@@ -20,8 +22,15 @@ func init() {
 	hasHTTP = true
 }
 
-// transport sends requests through the host, which owns timeouts and retries.
+// transport sends requests through the host, which repeats them until their deadline.
 type transport struct{}
+
+// timeoutError is the host's message for a request that has reached its deadline.
+type timeoutError string
+
+func (e timeoutError) Error() string { return string(e) }
+func (timeoutError) Timeout() bool   { return true }
+func (timeoutError) Unwrap() error   { return context.DeadlineExceeded }
 
 func (transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	var headers, body bytes.Buffer
@@ -39,12 +48,25 @@ func (transport) RoundTrip(request *http.Request) (*http.Response, error) {
 			headers.WriteString(strings.ToLower(name) + ":" + value + "\n")
 		}
 	}
+	// As with Go's own transport, a caller that chooses the encoding also unpacks it.
+	if request.Header.Get("Accept-Encoding") == "" && request.Header.Get("Range") == "" {
+		headers.WriteString("@gunzip:\n")
+	}
+	if deadline, ok := request.Context().Deadline(); ok {
+		fmt.Fprintf(&headers, "@timeout:%d\n", max(time.Until(deadline).Milliseconds()+1, 0))
+	}
+	if err := request.Context().Err(); err != nil {
+		return nil, err
+	}
 	if running == nil {
 		return nil, errNotRunning
 	}
 	method := cmp.Or(request.Method, http.MethodGet)
 	reply := running.request([]byte(method), []byte(request.URL.String()), headers.Bytes(), body.Bytes())
 	status, _ := strconv.Atoi(string(reply.status))
+	if status == 0 && bytes.HasPrefix(reply.body, []byte("timed out")) {
+		return nil, timeoutError(reply.body)
+	}
 	if status == 0 {
 		return nil, errors.New(string(reply.body))
 	}

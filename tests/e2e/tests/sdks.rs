@@ -6,6 +6,7 @@ mod javascript;
 mod locks;
 mod server;
 mod templates;
+mod web;
 
 use millstream_e2e::{binary, run_program};
 use serde_json::Value;

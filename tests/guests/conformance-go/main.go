@@ -32,6 +32,7 @@ var settings = struct {
 	SizeMs                         int64  `json:"size_ms"`
 	GapMs                          int64  `json:"gap_ms"`
 	IntervalMs                     int64  `json:"interval_ms"`
+	TimeoutMs                      int64  `json:"timeout_ms"`
 }{Mode: "keep", SizeMs: 60000, GapMs: 60000, IntervalMs: 100}
 
 var (
@@ -94,6 +95,10 @@ func process(record *ms.Record, out ms.Output) error {
 		return errors.New("rejected on request")
 	case has("!trap"):
 		os.Exit(1)
+	case has("!panic"):
+		_ = strings.Repeat("panics", -1)
+	case has("!nil"):
+		object(nil)["panics"] = nil
 	case has("!loop"):
 		for {
 		}
@@ -406,7 +411,11 @@ func post(record *ms.Record) ([]byte, error) {
 	if settings.Token != "" {
 		request.Header.Set("Authorization", "Bearer "+settings.Token)
 	}
-	return read((&http.Client{Timeout: time.Minute}).Do(request))
+	response, err := (&http.Client{Timeout: time.Duration(settings.TimeoutMs) * time.Millisecond}).Do(request)
+	if os.IsTimeout(err) {
+		return []byte("fallback"), nil
+	}
+	return read(response, err)
 }
 
 func read(response *http.Response, err error) ([]byte, error) {

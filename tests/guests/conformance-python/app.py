@@ -11,7 +11,7 @@ from datetime import date, timedelta
 from http import HTTPStatus
 from urllib.request import urlopen
 
-from millstream import Table, context, fetch
+from millstream import Response, Table, context, fetch
 
 settings = {}
 
@@ -187,7 +187,13 @@ def poll(due, out):
 async def post(record):
     token = settings.get("token")
     headers = {"Idempotency-Key": record.idempotency_key, "Authorization": token and f"Bearer {token}"}
-    response = await fetch(settings["url"], method="POST", headers=headers, body=record.value)
+    timeout = settings["timeout_ms"] / 1000 if "timeout_ms" in settings else None
+    try:
+        if record.value == b"silent":
+            urlopen(settings["url"], record.value, timeout)
+        response = await fetch(settings["url"], method="POST", headers=headers, body=record.value, timeout=timeout)
+    except TimeoutError:
+        return Response(200, {}, b"fallback")
     if response.status >= 400:
         response.raise_for_status()
     return response

@@ -5,12 +5,14 @@ mod session;
 pub use session::Session;
 
 use crate::Error;
-use millstream_runtime::{Clock, Runtime};
+use flate2::read::MultiGzDecoder;
+use millstream_runtime::{Backoff, Clock, Runtime};
 use millstream_sender::{Blame, Error as SendError, Grant, Method, Request, Response, Sender, Url};
 use millstream_wasm::{HttpRequest, HttpResponse};
 use parking_lot::Mutex;
 use session::History;
 use std::collections::HashMap;
+use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -26,6 +28,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// The same after a status 429; it outlasts a quota per minute. A repeated batch can spend the next
 /// quota on requests that were already answered, and never end.
 const THROTTLED_PATIENCE: Duration = Duration::from_secs(70);
+/// Pauses before failed requests are repeated, while none succeeds.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_secs(10));
 /// Maximum wait for a `Retry-After`.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// Headers that only the client sets. With them a guest could reach another virtual host, or hide a
@@ -47,8 +51,8 @@ pub struct HttpClient {
     pub(crate) answers: Option<Answers>,
     in_flight: Semaphore,
     clock: Arc<dyn Clock>,
-    /// Elapsed time of the clock at which the last `Retry-After` ends.
-    resume_at: Mutex<Duration>,
+    /// Elapsed time of the clock at which the last `Retry-After` of each origin ends.
+    resume_at: Mutex<HashMap<String, Duration>>,
     /// History of the call that was given up last, by topic and partition.
     given_up: Mutex<HashMap<(String, i32), History>>,
 }
@@ -83,9 +87,37 @@ impl HttpClient {
         })
     }
 
-    /// Sends one request. An error means that another attempt may succeed. Messages name only the
-    /// origin, because path and query may be secret.
+    /// Sends one request. An error means that another attempt may succeed.
+    ///
+    /// A request with a timeout is repeated here instead, so it never gives its batch up. Its time
+    /// starts with its turn, or the last requests of a large batch would fail at a healthy server.
     async fn attempt(&self, request: &HttpRequest) -> Result<HttpResponse, Retriable> {
+        // The semaphore is never closed.
+        let _permit = self.in_flight.acquire().await.ok();
+        let Some(timeout) = request.timeout else {
+            return self.send(request).await;
+        };
+        let mut reason = "the server did not answer".to_owned();
+        let attempts = async {
+            let mut backoff = BACKOFF;
+            loop {
+                match self.send(request).await {
+                    Ok(response) => return response,
+                    Err(error) => reason = error.reason,
+                }
+                self.clock.sleep(backoff.next_delay()).await;
+            }
+        };
+        let response = tokio::select! {
+            biased;
+            response = attempts, if !timeout.is_zero() => Some(response),
+            () = self.clock.sleep(timeout) => None,
+        };
+        Ok(response.unwrap_or_else(|| HttpResponse::timed_out(timeout, &reason)))
+    }
+
+    /// Sends a request once. Messages name only the origin, because path and query may be secret.
+    async fn send(&self, request: &HttpRequest) -> Result<HttpResponse, Retriable> {
         let url = match Url::parse(&request.url) {
             Ok(url) => url,
             Err(error) => {
@@ -102,9 +134,10 @@ impl HttpClient {
         if let Some(answers) = &self.answers {
             return Ok(answers(request));
         }
-        // The semaphore is never closed.
-        let _permit = self.in_flight.acquire().await.ok();
-        let pause = self.resume_at.lock().saturating_sub(self.clock.elapsed());
+        let resume_at = self.resume_at.lock().get(&origin).copied();
+        let pause = resume_at
+            .unwrap_or_default()
+            .saturating_sub(self.clock.elapsed());
         if !pause.is_zero() {
             self.clock.sleep(pause).await;
         }
@@ -115,7 +148,10 @@ impl HttpClient {
         let status = response.status();
         if response.is_temporary() {
             if let Some(pause) = response.retry_after(RETRY_AFTER_MAX) {
-                *self.resume_at.lock() = self.clock.elapsed() + pause;
+                let now = self.clock.elapsed();
+                let mut origins = self.resume_at.lock();
+                origins.retain(|_, at| *at > now);
+                origins.insert(origin.clone(), now + pause);
             }
             return Err(Retriable {
                 reason: format!("{origin} answered {status}"),
@@ -129,6 +165,13 @@ impl HttpClient {
         }
         read(&origin, response)
             .await
+            .map(|read| {
+                if request.gunzip {
+                    gunzip(&origin, read)
+                } else {
+                    read
+                }
+            })
             .or_else(|error| explain(&origin, error))
     }
 
@@ -160,9 +203,7 @@ impl HttpClient {
 
 async fn read(origin: &str, mut response: Response) -> Result<HttpResponse, SendError> {
     let Some(body) = response.body(BODY_BYTES_MAX).await? else {
-        return Ok(HttpResponse::refused(format!(
-            "the response of {origin} is larger than {BODY_BYTES_MAX} bytes; ask for smaller pages"
-        )));
+        return Ok(too_large(origin));
     };
     let headers = response.headers().iter().map(|(name, value)| {
         (
@@ -175,6 +216,40 @@ async fn read(origin: &str, mut response: Response) -> Result<HttpResponse, Send
         headers: headers.collect(),
         body,
     })
+}
+
+/// Unpacks a body in gzip, and removes the headers that describe the packed one.
+fn gunzip(origin: &str, mut response: HttpResponse) -> HttpResponse {
+    let is_gzip = |(name, value): &(String, String)| {
+        name == "content-encoding" && matches!(&*value.to_ascii_lowercase(), "gzip" | "x-gzip")
+    };
+    if response.body.is_empty() || !response.headers.iter().any(is_gzip) {
+        return response;
+    }
+    let mut body = Vec::new();
+    let limit = BODY_BYTES_MAX as u64 + 1;
+    let unpacked = MultiGzDecoder::new(&response.body[..])
+        .take(limit)
+        .read_to_end(&mut body);
+    match unpacked {
+        Ok(bytes) if bytes > BODY_BYTES_MAX => too_large(origin),
+        Ok(_) => {
+            response
+                .headers
+                .retain(|one| !is_gzip(one) && one.0 != "content-length");
+            response.body = body.into();
+            response
+        }
+        Err(error) => HttpResponse::refused(format!(
+            "the response of {origin} is not valid gzip: {error}"
+        )),
+    }
+}
+
+fn too_large(origin: &str) -> HttpResponse {
+    HttpResponse::refused(format!(
+        "the response of {origin} is larger than {BODY_BYTES_MAX} bytes; ask for smaller pages"
+    ))
 }
 
 fn size(response: &HttpResponse) -> usize {

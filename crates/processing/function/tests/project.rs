@@ -467,6 +467,50 @@ async fn each_group_of_web_globals_loads_alone() {
     }
 }
 
+/// Builds a function with these sources, and returns its log for one record.
+async fn log_of(language: Language, files: &[(&str, &str)]) -> Vec<String> {
+    let folder = tempfile::tempdir().unwrap();
+    let project = folder.path().join("logs");
+    scaffold(&project, language, Template::Transform, "logs").unwrap();
+    for (name, text) in files {
+        std::fs::write(project.join("src").join(name), text).unwrap();
+    }
+    let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
+    let report = test(&Runtime::real(), trial(&built.path, "{}", ["a"]))
+        .await
+        .unwrap();
+    report.log.into_iter().map(|line| line.message).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bundle_imports_and_requires_buffer_and_crypto() {
+    let index = "import { createHash } from 'crypto'; import buffer from 'node:buffer'; import old from './old.cjs';
+        export const process = () => console.log(old.map((it) => it === buffer || it.createHash === createHash).join());";
+    let old = "module.exports = [require('crypto'), require('node:crypto'), require('buffer'), require('buffer/')];";
+    let log = log_of(
+        Language::JavaScript,
+        &[("index.js", index), ("old.cjs", old)],
+    )
+    .await;
+    assert_eq!(log, ["true,true,true,true"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rust_prints_to_the_log() {
+    let source = r#"struct Print;
+        impl millstream::Transform for Print {
+            fn configure(_: &str) -> Result<Self, String> { Ok(Self) }
+            fn process(&mut self, record: &millstream::Record, _: &mut millstream::Output) -> Result<(), String> {
+                println!("got {} at {}", record.text()?, record.offset());
+                eprintln!("odd {} at {}", record.text()?, record.offset());
+                Ok(())
+            }
+        }
+        millstream::export!(Print);"#;
+    let log = log_of(Language::Rust, &[("lib.rs", source)]).await;
+    assert_eq!(log, ["got a at 0", "odd a at 0"]);
+}
+
 #[test]
 fn a_missing_package_is_reported_with_a_hint() {
     let folder = tempfile::tempdir().unwrap();

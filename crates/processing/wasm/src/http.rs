@@ -6,14 +6,22 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_runtime::Compute;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Start of the message by which SDKs recognize a timeout.
+const TIMED_OUT: &str = "timed out";
 
 /// Request of a guest. Nothing in it is validated.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HttpRequest {
     pub method: String,
     pub url: String,
     pub headers: Vec<(String, String)>,
     pub body: Bytes,
+    /// Time limit of all attempts together.
+    pub timeout: Option<Duration>,
+    /// Set if the guest wants gzip unpacked. Older components do that themselves.
+    pub gunzip: bool,
 }
 
 /// Response for a guest.
@@ -35,6 +43,20 @@ impl HttpResponse {
             headers: Vec::new(),
             body: Bytes::from(message.into()),
         }
+    }
+
+    /// Creates the answer to a request that has reached its timeout.
+    #[must_use]
+    pub fn timed_out(timeout: Duration, reason: &str) -> Self {
+        Self::refused(format!(
+            "{TIMED_OUT} after {} ms: {reason}",
+            timeout.as_millis()
+        ))
+    }
+
+    #[must_use]
+    pub fn is_timed_out(&self) -> bool {
+        self.status == 0 && self.body.starts_with(TIMED_OUT.as_bytes())
     }
 }
 
@@ -110,16 +132,26 @@ fn read_requests(mut list: &[u8], count_max: usize) -> wasmtime::Result<Vec<Http
         if lines.lines().count() > HEADERS_MAX {
             return Err(LimitExceeded::Headers(HEADERS_MAX).into());
         }
-        let headers = lines.lines().map(|line| {
-            let (name, value) = line.split_once(':').unwrap_or((line, ""));
-            (name.to_owned(), value.trim().to_owned())
-        });
-        requests.push(HttpRequest {
+        let mut request = HttpRequest {
             method,
             url,
-            headers: headers.collect(),
             body: Bytes::copy_from_slice(fields::take(&mut list)?.unwrap_or_default()),
-        });
+            ..HttpRequest::default()
+        };
+        for line in lines.lines() {
+            match line.split_once(':').unwrap_or((line, "")) {
+                // More than 49 days count as no limit.
+                ("@timeout", ms) => {
+                    request.timeout = ms
+                        .parse()
+                        .ok()
+                        .map(|ms: u32| Duration::from_millis(ms.into()));
+                }
+                ("@gunzip", _) => request.gunzip = true,
+                (name, value) => request.headers.push((name.into(), value.trim().into())),
+            }
+        }
+        requests.push(request);
     }
     Ok(requests)
 }

@@ -102,7 +102,7 @@ pub const FULL_NEEDS: &[Need] = &[
     // Only an attempt shows whether rustup can add the targets, which needs no root.
     Need(
         "Rust for WebAssembly",
-        r#"test -d "$(rustc --print target-libdir --target wasm32-unknown-unknown)" ||
+        r#"test -d "$(rustc --print target-libdir --target wasm32-wasip2)" ||
            { has /usr/bin/rustc /usr/bin/cargo && dpkg -s rust-web-src; } ||
            rustup target add wasm32-unknown-unknown wasm32-wasip2"#,
         DebianPackages(

@@ -40,6 +40,8 @@ export CFLAGS_wasm32_unknown_unknown="-O2 -mnontrapping-fptoint -mbulk-memory -D
 cargo fetch --locked
 # The messages of panics must not contain the paths of this machine.
 flags=(-Clinker=wasm-component-ld -Clink-arg=--component-type=wasi.wit "--remap-path-prefix=$(cd ../.. && pwd -P)=sdk")
+# Each node compiles the engine, so small code matters more than unrolled loops.
+flags+=('--cfg=sha2_backend_soft="compact"' '--cfg=aes_backend_soft="compact"')
 for folder in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/* "$(rustc --print sysroot)"; do
   flags+=("--remap-path-prefix=$folder=crates")
 done

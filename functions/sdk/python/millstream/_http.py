@@ -1,5 +1,6 @@
 """HTTP through the host: `fetch`, and the exchange that `urllib.request` shares with it."""
 
+import math
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlencode
@@ -14,6 +15,10 @@ loop = None
 
 class HTTPError(OSError):
     """The node refused a request, or `raise_for_status` found an error."""
+
+
+class HTTPTimeout(HTTPError, TimeoutError):
+    """A request has reached its timeout."""
 
 
 @dataclass
@@ -39,11 +44,12 @@ class Response:
         return self
 
 
-async def fetch(url: str, *, method=None, params=None, headers=None, body=None, json=None) -> Response:
+async def fetch(url: str, *, method=None, params=None, headers=None, body=None, json=None, timeout=None) -> Response:
     """Sends a request together with those of the other records in the batch.
 
     `params` is added to the query. `body` is text or bytes, and `json` is data to send as JSON. The
     method is POST with one of them, and otherwise GET. A header whose value is None is left out.
+    After `timeout` seconds, the node ends its retries, and this raises `TimeoutError`.
     """
     headers = {name.lower(): value for name, value in dict(headers or {}).items()}
     if json is not None:
@@ -52,16 +58,16 @@ async def fetch(url: str, *, method=None, params=None, headers=None, body=None, 
     if params:
         url += ("&" if "?" in url else "?") + urlencode(params, doseq=True)
     method = method or ("GET" if body is None else "POST")
-    status, pairs, body = checked(await loop.request(request(method, url, headers.items(), body)))
+    status, pairs, body = checked(await loop.request(request(method, url, [*headers.items(), ("@gunzip", "")], body, timeout)))
     headers = {}
     for name, value in pairs:
         headers[name] = f"{headers[name]}, {value}" if name in headers else value
     return Response(status, headers, body)
 
 
-def request(method, url, headers, body):
+def request(method, url, headers, body, timeout):
     """Returns a packed request."""
-    lines = b""
+    lines = b"" if timeout is None else b"@timeout:%d\n" % max(math.ceil(timeout * 1000), 0)
     for name, value in headers:
         if value is None:
             continue
@@ -82,5 +88,5 @@ def checked(response):
     """Returns status, header pairs and body. Raises `HTTPError` if the node refused the request."""
     status, lines, body = response
     if status == b"0":
-        raise HTTPError(body.decode())
+        raise (HTTPTimeout if body.startswith(b"timed out") else HTTPError)(body.decode())
     return int(status), [line.split(":", 1) for line in lines.decode().split("\n")[:-1]], body

@@ -9,6 +9,10 @@ from urllib.request import HTTPHandler
 from . import _http
 
 
+class URLTimeout(urllib.error.URLError, TimeoutError):
+    """CPython raises either of these, depending on the moment of the timeout."""
+
+
 def install():
     """Replaces the connections of every opener, also of those from `build_opener`."""
     HTTPHandler.http_open = HTTPHandler.https_open = _open
@@ -20,9 +24,12 @@ def _open(_handler, request):
     framing = ("host", "content-length", "transfer-encoding")
     headers = [pair for pair in request.header_items() if pair[0].lower() not in framing]
     body = request.data.read() if hasattr(request.data, "read") else request.data
-    packed = _http.request(request.get_method(), request.full_url, headers, body)
+    timeout = request.timeout if isinstance(request.timeout, (int, float)) else None
+    packed = _http.request(request.get_method(), request.full_url, headers, body, timeout)
     try:
         status, pairs, body = _http.checked(_http.send([packed])[0])
+    except TimeoutError as error:
+        raise URLTimeout(error) from None
     except _http.HTTPError as error:
         raise urllib.error.URLError(error) from None
     message = http.client.HTTPMessage()

@@ -5,7 +5,7 @@ use crate::layout::{self, bit_at, i64_at, input, u32_at};
 use crate::state::{Change, States};
 use crate::{Output, State};
 use serde::Deserialize;
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 
 /// A column of byte strings in the batch.
@@ -57,6 +57,8 @@ pub struct Batch<'a> {
     pub(crate) states: States<'a>,
     /// Results of `Transform::request`, by index of the record.
     responses: RefCell<BTreeMap<usize, Result<Response, String>>>,
+    /// Index of the record whose response the function has read last.
+    last_read: Cell<Option<usize>>,
 }
 
 impl<'a> Batch<'a> {
@@ -122,6 +124,7 @@ impl<'a> Batch<'a> {
                 scratch: RefCell::default(),
             },
             responses: RefCell::default(),
+            last_read: Cell::default(),
         })
     }
 
@@ -340,8 +343,9 @@ impl<'a> Record<'a> {
     /// Returns the response to the record's [`crate::Transform::request`].
     ///
     /// # Errors
-    /// Returns an error if the record had no request.
+    /// Returns an error if the record had no request, or the request has timed out.
     pub fn response(&self) -> Result<Response, String> {
+        self.batch.last_read.set(Some(self.index));
         let response = self.batch.responses.borrow().get(&self.index).cloned();
         response.ok_or("Transform::request returned no request for this record")?
     }
@@ -398,12 +402,23 @@ impl<'a> Record<'a> {
         state.map_or(self.key(), |at| self.batch.states.keys.get(at))
     }
 
+    /// Runs `process`, unless the request was refused. A timeout fails the record only if `process`
+    /// has not looked at it.
     #[inline]
-    pub(crate) fn check_request(&self) -> Result<(), String> {
-        match self.batch.responses.borrow().get(&self.index) {
-            Some(Err(message)) => Err(message.clone()),
-            _ => Ok(()),
-        }
+    pub(crate) fn after_request(
+        &self,
+        process: impl FnOnce() -> Result<(), String>,
+    ) -> Result<(), String> {
+        let timeout = match self.batch.responses.borrow().get(&self.index) {
+            Some(Err(message)) if message.starts_with(crate::http::TIMED_OUT) => {
+                Some(message.clone())
+            }
+            Some(Err(message)) => return Err(message.clone()),
+            _ => None,
+        };
+        process()?;
+        let unread = timeout.filter(|_| self.batch.last_read.get() != Some(self.index));
+        unread.map_or(Ok(()), Err)
     }
 
     #[inline]

@@ -1,13 +1,17 @@
 //! HTTP requests to the origins that the deployment allows.
 //!
 //! [`crate::Transform::request`] sends the requests of all records of a batch concurrently, and
-//! [`Request::send`] sends one and waits. The host repeats a request after a timeout or a status
-//! 408, 429 or 5xx, so the function never sees those. A server can get a request more than once;
+//! [`Request::send`] sends one and waits. The host repeats a request after a failed connection or a
+//! status 408, 429 or 5xx, until its [`Request::timeout`]. A server can get a request more than once;
 //! see [`crate::Record::idempotency_key`].
 
 use crate::abi;
 use crate::layout::{push_field, take_field};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Start of the error of a request that has reached its [`Request::timeout`].
+pub const TIMED_OUT: &str = "timed out";
 
 /// An HTTP request.
 #[derive(Debug, Clone)]
@@ -17,6 +21,7 @@ pub struct Request {
     url: String,
     headers: String,
     body: Vec<u8>,
+    timeout: Option<Duration>,
 }
 
 impl Request {
@@ -27,6 +32,7 @@ impl Request {
             url: url.into(),
             headers: String::new(),
             body: Vec::new(),
+            timeout: None,
         }
     }
 
@@ -45,6 +51,13 @@ impl Request {
         // A line break would start another header. The host refuses a NUL.
         self.headers += &format!("{name}:{}", value.as_ref()).replace('\n', "\0");
         self.headers.push('\n');
+        self
+    }
+
+    /// Limits the time for all attempts together. By default, a request waits as long as its server
+    /// is down.
+    pub fn timeout(mut self, timeout: impl Into<Option<Duration>>) -> Self {
+        self.timeout = timeout.into();
         self
     }
 
@@ -68,7 +81,7 @@ impl Request {
     /// Sends the request and waits for its response.
     ///
     /// # Errors
-    /// Returns an error if the request is invalid or not allowed, or the response is too large.
+    /// Returns an error if the request is invalid, not allowed or timed out, or the response is too large.
     pub fn send(self) -> Result<Response, String> {
         send_all(&[self]).remove(0)
     }
@@ -82,7 +95,11 @@ pub fn send_all(requests: &[Request]) -> Vec<Result<Response, String>> {
     }
     let mut list = Vec::new();
     for request in requests {
-        for text in [&request.method, &request.url, &request.headers] {
+        let mut lines = format!("{}@gunzip:\n", request.headers);
+        if let Some(timeout) = request.timeout {
+            lines += &format!("@timeout:{}\n", timeout.as_nanos().div_ceil(1_000_000));
+        }
+        for text in [&request.method, &request.url, &lines] {
             push_field(&mut list, text.as_bytes());
         }
         push_field(&mut list, &request.body);
@@ -92,7 +109,7 @@ pub fn send_all(requests: &[Request]) -> Vec<Result<Response, String>> {
     requests.iter().map(|_| Response::take(&mut rest)).collect()
 }
 
-/// An HTTP response. Redirects are not followed.
+/// An HTTP response. Redirects are not followed, and gzip is unpacked.
 #[derive(Debug, Clone)]
 pub struct Response {
     /// Status code.

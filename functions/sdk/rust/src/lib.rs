@@ -99,8 +99,7 @@ pub trait Transform: Sized {
                 if record.is_timer() {
                     return self.timer(&record, out);
                 }
-                record.check_request()?;
-                self.process(&record, out)
+                record.after_request(|| self.process(&record, out))
             });
         }
         Ok(())

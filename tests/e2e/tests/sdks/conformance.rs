@@ -24,12 +24,25 @@ fn python_conforms() {
 #[test]
 fn go_conforms() {
     suite("go");
+    let source = include_str!("../../../guests/conformance-go/main.go");
+    let panics = (1..)
+        .zip(source.lines())
+        .filter(|(_, line)| line.contains("\"panics\""));
+    let places =
+        Vec::from_iter(panics.map(|(number, _)| format!("failed: (main.go:{number})\n    at ")));
+    test(
+        &guest::conformance("go"),
+        &json!({"faults": true}),
+        "",
+        &["!panic", "!nil"],
+    )
+    .are(&lines(&places));
 }
 
 fn suite(language: &str) {
     let guest = guest::conformance(language);
     for part in [
-        context, values, outputs, state, timers, order, tables, http, faults,
+        context, values, outputs, state, timers, order, tables, http, timeouts, faults,
     ] {
         part(&guest);
     }
@@ -308,6 +321,23 @@ fn http(guest: &Path) {
         &count("b", 1),
         &count("a", 2),
         &count("b", 2),
+    ]);
+}
+
+/// The short timeout outlasts the patience after which the node gives up a batch without one.
+fn timeouts(guest: &Path) {
+    let origin = server::start();
+    let run = |timeout_ms: u64, input: &[&str]| {
+        let settings =
+            json!({"mode": "http", "url": format!("{origin}/ordered"), "timeout_ms": timeout_ms});
+        test(guest, &settings, &format!("--allow-http {origin}"), input)
+    };
+    run(2000, &["down", "silent", "paused"]).are(&["fallback"; 3]);
+    run(600_000, &["a1", "gzip 3", "gzip 8388609", "gzip?"]).are(&[
+        "a1",
+        "zzz",
+        "failed: larger than 8388608",
+        "failed: not valid gzip",
     ]);
 }
 

@@ -1,5 +1,7 @@
 //! An HTTP server for guests.
 
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -9,7 +11,8 @@ use std::sync::{Arc, Barrier, Mutex};
 /// Bodies for `/ordered`: a key and its version.
 pub const VERSIONS: [&str; 5] = ["a1", "a2", "b1", "a3", "b2"];
 
-/// Starts the server and returns its origin. It answers the body `missing` with 404, and otherwise:
+/// Starts the server and returns its origin. It answers the body `missing` with 404, `down` and
+/// `paused` with 503, `silent` never, and `gzip N` with N packed bytes. Otherwise it answers:
 ///
 /// - `/echo` with the body;
 /// - `/three` with the body, but only when three such requests wait;
@@ -54,10 +57,14 @@ fn answer(mut stream: &TcpStream, three: &Barrier, versions: &Versions) -> Optio
         .filter_map(|line| line.split_once(": "))
         .collect();
     let length: u64 = headers.get("content-length").unwrap_or(&"0").parse().ok()?;
-    let body = std::io::read_to_string(reader.take(length)).ok()?;
+    let body = std::io::read_to_string(reader.by_ref().take(length)).ok()?;
     let path = head.first()?.split(' ').nth(1)?;
     let status = match (path, body.as_bytes()) {
         (_, b"missing") => "404 Not Found",
+        (_, b"down") => "503 Service Unavailable",
+        (_, b"paused") => "503 Service Unavailable\r\nretry-after: 60",
+        (_, b"silent") => return reader.fill_buf().ok().map(drop),
+        _ if body.starts_with("gzip") => "200 OK\r\ncontent-encoding: gzip",
         ("/ordered", &[key, version]) => ordered(versions, key, version),
         _ => "200 OK",
     };
@@ -76,9 +83,17 @@ fn answer(mut stream: &TcpStream, three: &Barrier, versions: &Versions) -> Optio
         "/items?after=3" => json!({"items": [], "next": 3}).to_string(),
         _ => body,
     };
-    let response = format!(
-        "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+    let body = match body.strip_prefix("gzip ") {
+        Some(bytes) => {
+            let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
+            packed.write_all(&vec![b'z'; bytes.parse().ok()?]).ok()?;
+            packed.finish().ok()?
+        }
+        None => body.into_bytes(),
+    };
+    let head = format!(
+        "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );
-    stream.write_all(response.as_bytes()).ok()
+    stream.write_all(&[head.into_bytes(), body].concat()).ok()
 }

@@ -144,7 +144,9 @@ async function post(record) {
   const headers = new Headers();
   if (record.idempotencyKey) headers.set("Idempotency-Key", record.idempotencyKey);
   if (settings.token) headers.set("Authorization", `Bearer ${settings.token}`);
-  const response = await fetch(settings.url, { method: "POST", headers, body: record.value });
+  const signal = settings.timeout_ms && AbortSignal.timeout(settings.timeout_ms);
+  const fallback = (error) => (error.name === "TimeoutError" ? new Response("fallback") : Promise.reject(error));
+  const response = await fetch(settings.url, { method: "POST", headers, body: record.value, signal }).catch(fallback);
   if (response.status >= 400) throw new Error(`status ${response.status}`);
   return response;
 }

@@ -4,12 +4,13 @@
 mod exact;
 mod keyed;
 
-use millstream::http::Request;
-use millstream::{context, log, Level, Output, Record, Table, Transform};
+use millstream::http::{Request, TIMED_OUT};
+use millstream::{Level, Output, Record, Table, Transform, context, log};
 use serde::{Deserialize, Serialize};
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use std::hint::black_box;
+use std::time::Duration;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -23,6 +24,7 @@ struct Settings {
     size_ms: Option<i64>,
     gap_ms: Option<i64>,
     interval_ms: Option<u64>,
+    timeout_ms: Option<u64>,
     table: Option<String>,
     url: String,
     token: Option<String>,
@@ -241,7 +243,13 @@ impl Guest {
     }
 
     fn http(&mut self, record: &Record, out: &mut Output) -> Done {
-        let response = record.response()?;
+        let response = match record.response() {
+            Err(error) if error.starts_with(TIMED_OUT) => {
+                out.value("fallback");
+                return Ok(());
+            }
+            other => other?,
+        };
         if response.status >= 400 {
             return Err(format!("status {}", response.status));
         }
@@ -260,7 +268,7 @@ impl Guest {
         if let Some(token) = &self.settings.token {
             request = request.header("authorization", format!("Bearer {token}"));
         }
-        request
+        request.timeout(self.settings.timeout_ms.map(Duration::from_millis))
     }
 
     fn has(&self, record: &Record, marker: &str) -> bool {

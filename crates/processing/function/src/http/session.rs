@@ -1,12 +1,11 @@
 //! The HTTP requests of one call of a guest: their retries, and the history that the next attempt
 //! of the same records gets if the call is given up.
 
-use super::{HttpClient, IN_FLIGHT_MAX, Retriable, size};
+use super::{BACKOFF, HttpClient, IN_FLIGHT_MAX, Retriable, size};
 use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use millstream_record::Columns;
-use millstream_runtime::Backoff;
 use millstream_sender::{Blame, Failures, FirstAttempt, Ticket, Url, Verdict};
 use millstream_wasm::{Call, Http, HttpRequest, HttpResponse};
 use parking_lot::Mutex;
@@ -17,8 +16,6 @@ use std::time::Duration;
 
 /// Maximum size of all responses to one list of requests.
 const RESPONSES_BYTES_MAX: usize = 32 << 20;
-/// Pauses before failed requests are repeated, while none succeeds.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_secs(10));
 /// Time without progress after which a call is given up, while its server answers other requests.
 const SUSPECT_PATIENCE: Duration = Duration::from_secs(10);
 /// Limits of the responses that a partition keeps for its next attempt. Beyond them all requests are
@@ -332,6 +329,13 @@ impl Http for Session {
     async fn send(&self, requests: Vec<HttpRequest>) -> Result<Vec<HttpResponse>, String> {
         let clock = &self.client.clock;
         let mut exchange = self.state.lock().begin(&requests);
+        // A timeout of an earlier attempt takes its time again, because the guest has a timer for it.
+        let known = exchange.responses.iter().zip(&requests);
+        let timed_out =
+            known.filter(|(one, _)| one.as_ref().is_some_and(HttpResponse::is_timed_out));
+        if let Some(timeout) = timed_out.filter_map(|(_, request)| request.timeout).max() {
+            clock.sleep(timeout).await;
+        }
         let mut backoff = BACKOFF;
         let mut advanced_at = clock.elapsed();
         loop {
@@ -439,5 +443,13 @@ impl Attempt {
 }
 
 fn hash(request: &HttpRequest) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(request)
+    // The time that is left until a deadline differs in each attempt.
+    let options = (request.timeout.is_some(), request.gunzip);
+    let content = (
+        &request.method,
+        &request.url,
+        &request.headers,
+        &request.body,
+    );
+    BuildHasherDefault::<DefaultHasher>::default().hash_one((content, options))
 }

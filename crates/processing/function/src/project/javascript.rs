@@ -9,11 +9,16 @@ use std::process::Command;
 
 /// Options of esbuild. The script is not minified, so that stacks have the names of the source. It
 /// goes to standard output, which makes the paths in its source map relative to the project.
-const BUNDLE: [&str; 7] = [
+const BUNDLE: [&str; 12] = [
     "--bundle",
     "--format=esm",
     "--target=es2023",
     "--external:millstream",
+    "--external:buffer",
+    "--external:crypto",
+    "--external:node:buffer",
+    "--external:node:crypto",
+    "--banner:js=const require = globalThis[Symbol.for('millstream.require')];",
     "--sourcemap=inline",
     "--sources-content=false",
     "--log-level=error",
@@ -84,7 +89,7 @@ fn with_advice(error: Error) -> Error {
     };
     if output.contains("is built into node") {
         output.push_str(
-            "\n\nA function does not run in Node.js and has no files, sockets or processes: remove this import.",
+            "\n\nA function does not run in Node.js and has no files, sockets, streams or processes: remove this import, or import a part of the package without it, such as csv-parse/sync.",
         );
     } else if output.contains("Could not resolve") {
         output.push_str(

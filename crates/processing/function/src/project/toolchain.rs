@@ -9,7 +9,7 @@ use std::process::Command;
 const SYSROOT_SCRIPT: &str = include_str!("../../../../../functions/sysroot.sh");
 
 /// Instructions for installing a toolchain.
-const INSTALL_HINT: &str = "Run: rustup target add wasm32-unknown-unknown (or wasm32-wasip2). \
+const INSTALL_HINT: &str = "Run: rustup target add wasm32-wasip2. \
      On Debian without rustup's targets: apt-get install rustc-web cargo-web rust-web-src, and cargo install wasm-component-ld";
 
 pub const PYTHON_HINT: &str =
@@ -38,6 +38,15 @@ pub fn find(cache: &Path) -> Result<Toolchain, Error> {
         command_output("rustc", &["--print", "target-libdir", "--target", target])
             .is_some_and(|folder| Path::new(&folder).is_dir())
     };
+    // Only this target has a standard output, a clock and random numbers.
+    if has("wasm32-wasip2") {
+        return Ok(Toolchain {
+            name: "rustup, wasm32-wasip2",
+            cargo: "cargo".into(),
+            target: "wasm32-wasip2",
+            environment: Vec::new(),
+        });
+    }
     if has("wasm32-unknown-unknown")
         && let Some(linker) = component_linker()
     {
@@ -45,20 +54,13 @@ pub fn find(cache: &Path) -> Result<Toolchain, Error> {
             "CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_LINKER",
             linker.display().to_string(),
         )];
-        let name = "rustup, wasm32-unknown-unknown";
+        let name =
+            "rustup, wasm32-unknown-unknown; println! needs `rustup target add wasm32-wasip2`";
         return Ok(Toolchain {
             name,
             cargo: "cargo".into(),
             target: "wasm32-unknown-unknown",
             environment,
-        });
-    }
-    if has("wasm32-wasip2") {
-        return Ok(Toolchain {
-            name: "rustup, wasm32-wasip2",
-            cargo: "cargo".into(),
-            target: "wasm32-wasip2",
-            environment: Vec::new(),
         });
     }
     debian(cache)
@@ -99,7 +101,7 @@ fn debian(cache: &Path) -> Result<Toolchain, Error> {
         ),
     ];
     Ok(Toolchain {
-        name: "Debian's rustc-web",
+        name: "Debian's rustc-web, which discards println!",
         cargo: "/usr/bin/cargo".into(),
         target: "wasm32-unknown-unknown",
         environment,

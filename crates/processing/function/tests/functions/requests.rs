@@ -197,6 +197,7 @@ async fn requests_stay_within_the_grant_and_the_limits() {
             url: url.into(),
             headers: vec![("Host".into(), "other".into())],
             body: vec![b'x'; bytes].into(),
+            ..HttpRequest::default()
         };
         let response = client.send(vec![request]).await.unwrap().remove(0);
         let body = String::from_utf8_lossy(&response.body);

@@ -1,8 +1,15 @@
 /** `crypto`. */
-import { randomBytes } from "host";
+import { randomBytes, unit } from "host";
 
 export class Crypto {
+  get subtle() {
+    return unit("./subtle.js").subtle;
+  }
+
   getRandomValues(array) {
+    if (!/int\d/i.test(array?.[Symbol.toStringTag])) {
+      throw new DOMException("getRandomValues fills only typed arrays of integers, such as a Uint8Array", "TypeMismatchError");
+    }
     new Uint8Array(array.buffer, array.byteOffset, array.byteLength).set(randomBytes(array.byteLength));
     return array;
   }

@@ -56,7 +56,6 @@ export const ABSENT = {
   require: "functions are ES modules; write `import name from \"package\"`",
   module: "functions are ES modules; write `export function process(record, out)`",
   exports: "functions are ES modules; write `export function process(record, out)`",
-  Buffer: `${NODE}, and Uint8Array for bytes`,
   global: `${NODE}, and globalThis`,
   __dirname: NODE,
   __filename: NODE,

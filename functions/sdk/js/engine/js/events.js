@@ -1,5 +1,6 @@
 /** `EventTarget` and `Event`, and the small classes that extend them. */
 import { Event, EventTarget, defineEventAttribute, setErrorHandler, setWarningHandler } from "event-target-shim";
+import { nowMs } from "host";
 
 // An unhandled rejection fails the record.
 setErrorHandler((error) => void Promise.reject(error));
@@ -34,6 +35,9 @@ function abort(signal, reason = new DOMException("the operation was aborted", "A
 class AbortSignal extends EventTarget {
   aborted = false;
   reason = undefined;
+  /** For `fetch`: the time of the signal's timeout, and whether code can abort it earlier. */
+  _dueMs = Infinity;
+  _hasController = true;
 
   throwIfAborted() {
     if (this.aborted) {
@@ -52,16 +56,18 @@ class AbortSignal extends EventTarget {
   static timeout(ms) {
     const signal = new AbortSignal();
     setTimeout(() => abort(signal, new DOMException(`the operation timed out after ${ms} ms`, "TimeoutError")), ms).unref();
-    return signal;
+    return Object.assign(signal, { _dueMs: nowMs() + (Number(ms) || 0), _hasController: false });
   }
 
   static any(signals) {
-    const any = new AbortSignal();
+    const any = Object.assign(new AbortSignal(), { _hasController: false });
     for (const signal of signals) {
       if (signal.aborted) {
         return abort(any, signal.reason);
       }
       signal.addEventListener("abort", () => abort(any, signal.reason));
+      any._dueMs = Math.min(any._dueMs, signal._dueMs ?? Infinity);
+      any._hasController ||= signal._hasController ?? true;
     }
     return any;
   }

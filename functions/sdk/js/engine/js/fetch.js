@@ -1,5 +1,5 @@
 /** `fetch` over the import `http`, with `Headers`, `Request` and `Response`. */
-import { send, stringify } from "host";
+import { cancel, send, stringify } from "host";
 import { Body, encodeBody } from "./body.js";
 
 const HEADER_NAME = /^[\w!#$%&'*+.^`|~-]+$/;
@@ -96,16 +96,9 @@ export class Request extends Body {
     return new Request(this);
   }
 
-  /** Calls `reject` when the request is aborted. Returns a function that ends the watch. */
-  _watch(reject) {
-    const signal = this.#signal;
-    if (signal === undefined) {
-      return undefined;
-    }
-    signal.throwIfAborted();
-    const listener = () => reject(signal.reason);
-    signal.addEventListener("abort", listener);
-    return () => signal.removeEventListener("abort", listener);
+  /** Like `signal`, but creates none. */
+  get _signal() {
+    return this.#signal;
   }
 }
 
@@ -157,18 +150,28 @@ for (const [name, type] of Object.entries({ Headers, Request, Response })) {
 export const fetch = (input, options) =>
   new Promise((resolve, reject) => {
     const request = new Request(input, options);
-    const unwatch = request._watch(reject);
+    const signal = request._signal;
+    const abort = () => {
+      cancel(receive);
+      reject(signal.reason);
+    };
     // An error that is created now has the line of this call.
     const error = new TypeError();
     const receive = (status, body, lines) => {
-      unwatch?.();
+      signal?.removeEventListener("abort", abort);
       if (status === 0) {
         reject(Object.assign(error, { message: body }));
       } else {
         resolve(Response._received(request.url, status, lines, body));
       }
     };
-    const queue = (content) => send([request.method, request.url, [...request.headers], content ?? ""], receive);
+    const queue = (content) => {
+      if (signal?.aborted) {
+        return abort();
+      }
+      send([request.method, request.url, [...request.headers], content ?? ""], receive, signal?._dueMs, signal && (signal._hasController ?? true));
+      signal?.addEventListener("abort", abort);
+    };
     if (request._content instanceof Promise) {
       request._content.then(queue).catch(reject);
     } else {

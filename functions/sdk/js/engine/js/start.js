@@ -4,26 +4,33 @@ import { random, unit } from "host";
 /** The globals that each unit exports. The first use of one loads its unit. */
 const GLOBALS = {
   "./blob.js": ["Blob", "File", "FormData"],
+  "./buffer.js": ["Buffer"],
   "./clone.js": ["structuredClone"],
   "./console.js": ["console", "reportError"],
   "./crypto.js": ["Crypto", "crypto"],
   "./events.js": ["AbortController", "AbortSignal", "CustomEvent", "ErrorEvent", "Event", "EventTarget", "MessageChannel", "MessageEvent", "MessagePort", "PromiseRejectionEvent"],
   "./fetch.js": ["Headers", "Request", "Response", "fetch"],
   "./pattern.js": ["URLPattern"],
+  "./subtle.js": ["CryptoKey", "SubtleCrypto"],
   "./text.js": ["TextDecoder", "TextEncoder"],
   "./timeouts.js": ["Performance", "clearInterval", "clearTimeout", "performance", "setInterval", "setTimeout"],
   "./url.js": ["URL", "URLSearchParams"],
 };
 
 /** The unit of each module that a script can import. */
-const MODULES = { millstream: "./millstream.js" };
+const MODULES = { millstream: "./millstream.js", "node:buffer": "./buffer.js", "node:crypto": "./node-crypto.js" };
 
 export function exportsOf(name) {
-  if (!Object.hasOwn(MODULES, name)) {
+  // Packages also write "buffer" and "buffer/".
+  const known = [name, `node:${name.replace("/", "")}`].find((one) => Object.hasOwn(MODULES, one));
+  if (known === undefined) {
     throw unit("./errors.js").unknownImport(name, Object.keys(MODULES));
   }
-  return unit(MODULES[name]);
+  return unit(MODULES[known]);
 }
+
+// `function build` makes this the `require` of the CommonJS packages in a bundle.
+globalThis[Symbol.for("millstream.require")] = (name) => exportsOf(name).default ?? exportsOf(name);
 
 function define(object, name, value) {
   Reflect.defineProperty(object, name, { value, writable: true, configurable: true });

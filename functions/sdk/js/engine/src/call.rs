@@ -3,10 +3,9 @@
 //! other.
 
 use crate::quickjs::{self, Atom, Error, Kind, Result, Value};
-use crate::task::{Hold, OwnedBatch, Shared, Task};
+use crate::task::{OwnedBatch, Shared, Task};
 use crate::units::{message_of, refusal};
-use crate::{output, record, timeouts, wasi};
-use millstream::http::{self, Request, Response};
+use crate::{output, record, requests, timeouts, wasi};
 use millstream::{Batch, Output};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -22,18 +21,6 @@ const RETAINED_BYTES_MAX: usize = 4 << 20;
 
 thread_local! {
     static RETAINED_BYTES: Cell<usize> = const { Cell::new(0) };
-    static REQUESTS: RefCell<Vec<(Request, Receiver)>> = const { RefCell::new(Vec::new()) };
-}
-
-/// The end of a `fetch`.
-pub struct Receiver {
-    pub hold: Hold,
-    /// Gets status, body and headers, or 0 and the message of an error.
-    pub callback: Value,
-}
-
-pub fn queue_request(request: Request, receiver: Receiver) {
-    REQUESTS.with_borrow_mut(|requests| requests.push((request, receiver)));
 }
 
 pub struct Call {
@@ -76,7 +63,7 @@ impl Call {
         let shared = self.shared.clone();
         let batch = shared.batch.borrow_dependent();
         for record in batch.iter() {
-            while REQUESTS.with_borrow(Vec::len) >= REQUESTS_MAX {
+            while requests::count() >= REQUESTS_MAX {
                 self.advance();
             }
             if self.waiting.is_empty() {
@@ -146,8 +133,8 @@ impl Call {
 
     /// Sends the requests or waits for a timeout, and completes the records that are done.
     fn advance(&mut self) {
-        if REQUESTS.with_borrow(Vec::len) > 0 {
-            exchange();
+        if requests::count() > 0 {
+            self.run_timeouts(requests::exchange());
         } else if !self.waiting.iter_mut().any(Waiting::poll) && !self.release_garbage() {
             self.sleep();
         }
@@ -190,7 +177,11 @@ impl Call {
         for waiting in &mut self.waiting {
             waiting.slept += slept;
         }
-        for id in timeouts::due() {
+        self.run_timeouts(timeouts::due());
+    }
+
+    fn run_timeouts(&self, ids: Vec<u64>) {
+        for id in ids {
             let owner = timeouts::owner(id);
             owner
                 .as_ref()
@@ -227,9 +218,7 @@ impl Waiting {
     fn may_continue(&self) -> bool {
         Rc::strong_count(&self.task) > 1
             && !self.has_given_up
-            && (REQUESTS.with_borrow(Vec::len) > 0
-                || timeouts::any_holds()
-                || self.task.has_callbacks())
+            && (requests::count() > 0 || timeouts::any_holds() || self.task.has_callbacks())
     }
 
     fn give_up(&mut self) {
@@ -260,34 +249,5 @@ fn count_retained(bytes: usize) {
     if RETAINED_BYTES.get() > RETAINED_BYTES_MAX {
         RETAINED_BYTES.set(0);
         quickjs::collect_garbage();
-    }
-}
-
-/// Sends the queued requests together, and continues their tasks.
-fn exchange() {
-    let (requests, receivers): (Vec<_>, Vec<_>) = REQUESTS.take().into_iter().unzip();
-    for (response, receiver) in http::send_all(&requests).into_iter().zip(receivers) {
-        let arguments = match response {
-            Ok(Response {
-                status,
-                headers,
-                body,
-                ..
-            }) => {
-                let lines = headers
-                    .iter()
-                    .flat_map(|(name, value)| [name, ":", value, "\n"]);
-                [
-                    f64::from(status).into(),
-                    body[..].into(),
-                    String::from_iter(lines)[..].into(),
-                ]
-            }
-            Err(message) => [0.0.into(), message[..].into(), Value::UNDEFINED],
-        };
-        receiver
-            .hold
-            .task()
-            .resume(|| receiver.callback.call(&arguments));
     }
 }

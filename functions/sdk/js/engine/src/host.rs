@@ -1,11 +1,9 @@
 //! The functions that units import from `host`. Scripts cannot import them.
 
-use crate::call::{Receiver, queue_request};
 use crate::json::{self, Source, Target};
 use crate::quickjs::{Arguments, Error, Native, Result, Value};
-use crate::task::{Hold, Task};
-use crate::{record, script, timeouts, units, wasi};
-use millstream::http::Request;
+use crate::task::Task;
+use crate::{crypto, record, requests, script, timeouts, units, wasi};
 use millstream::{Level, Table};
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,7 +30,16 @@ pub const FUNCTIONS: &[(&str, Native)] = &[
         Ok(Table::open(&call[0].to_text()?).map(drop)?.into())
     }),
     ("lookUp", look_up),
-    ("send", send),
+    ("send", requests::queue),
+    ("cancel", requests::cancel),
+    ("digest", crypto::digest),
+    ("hmac", crypto::hmac),
+    ("areEqual", crypto::are_equal),
+    ("aesGcm", crypto::aes_gcm),
+    ("rsaKey", crypto::rsa_key),
+    ("rsaVerify", crypto::rsa_verify),
+    ("p256Key", crypto::p256_key),
+    ("p256Verify", crypto::p256_verify),
     ("setTimeout", set_timeout),
     ("clearTimeout", |call| {
         call[0]
@@ -100,29 +107,13 @@ fn look_up(call: &Arguments) -> Result<Value> {
     }
 }
 
-/// `send([method, url, headers, body], callback)`, with the headers as an array of pairs.
-fn send(call: &Arguments) -> Result<Value> {
-    let hold = Hold::new(running("fetch")?);
-    let part = |index| call[0].element(index);
-    let mut request =
-        Request::new(&part(0)?.to_text()?, part(1)?.to_text()?).body(part(3)?.to_bytes()?);
-    let headers = part(2)?;
-    for index in 0..headers.length()? {
-        let pair = headers.element(index)?;
-        request = request.header(&pair.element(0)?.to_text()?, pair.element(1)?.to_text()?);
-    }
-    let callback = call[1].clone();
-    queue_request(request, Receiver { hold, callback });
-    Ok(Value::UNDEFINED)
-}
-
 /// `setTimeout(callback, milliseconds, repeats)`.
 fn set_timeout(call: &Arguments) -> Result<Value> {
     let delay = Duration::from_nanos((call[1].to_number()? * 1e6) as u64);
     Ok((timeouts::set(call[0].clone(), delay, call[2].is_true()) as f64).into())
 }
 
-fn running(feature: &str) -> Result<Rc<Task>, String> {
+pub fn running(feature: &str) -> Result<Rc<Task>, String> {
     Task::running().ok_or_else(|| {
         format!("{feature} is not available while the function starts; use it in process or timer")
     })

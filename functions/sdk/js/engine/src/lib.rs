@@ -1,12 +1,14 @@
 //! The component that runs scripts. README.md has the map of its files.
 
 mod call;
+mod crypto;
 mod host;
 mod json;
 mod output;
 #[expect(unsafe_code, reason = "the safe wrapper of QuickJS")]
 mod quickjs;
 mod record;
+mod requests;
 mod script;
 mod source_map;
 mod state;

@@ -38,7 +38,7 @@ pub struct Task {
     pub shared: Rc<Shared>,
     pub index: usize,
     pub digits: RefCell<Digits>,
-    id: Owner,
+    pub id: Owner,
     holds: Cell<usize>,
     failure: OnceCell<String>,
     /// `None` once the task is complete.

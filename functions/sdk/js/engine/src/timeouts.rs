@@ -1,7 +1,7 @@
 //! The queue of `setTimeout` and `setInterval`. As in Node.js, a timeout holds its task until it has
 //! run or is cleared. One without a task runs in the *background*, with any later record.
 
-use crate::quickjs::{Result, Value};
+use crate::quickjs::{Owner, Result, Value};
 use crate::task::{Hold, Task};
 use crate::wasi;
 use std::cell::{Cell, RefCell};
@@ -20,6 +20,7 @@ struct Timeout {
     due: Duration,
     interval: Option<Duration>,
     hold: Option<Hold>,
+    creator: Option<Owner>,
 }
 
 /// Adds a timeout and returns its id.
@@ -31,6 +32,7 @@ pub fn set(callback: Value, delay: Duration, repeats: bool) -> u64 {
         hold: Task::running()
             .filter(|_| !IS_IN_BACKGROUND.get())
             .map(Hold::new),
+        creator: Task::running().map(|task| task.id),
     };
     let id = LAST_ID.get() + 1;
     LAST_ID.set(id);
@@ -62,6 +64,16 @@ pub fn any_holds() -> bool {
 pub fn until_next() -> Duration {
     let next = PENDING.with_borrow(|pending| pending.values().map(|timeout| timeout.due).min());
     next.map_or(Duration::MAX, |due| due.saturating_sub(wasi::now()))
+}
+
+/// Returns the time of the next timeout that a task has set.
+pub fn next_of(task: &Task) -> Option<Duration> {
+    PENDING.with_borrow(|pending| {
+        let own = pending
+            .values()
+            .filter(|timeout| timeout.creator == Some(task.id));
+        own.map(|timeout| timeout.due).min()
+    })
 }
 
 /// Returns the ids of the timeouts that are due, the earliest first.
