@@ -370,7 +370,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-faults",
-        "MILLSTREAM_SCALE=31 cargo test --workspace --test e2e cluster::faults::",
+        "MILLSTREAM_SCALE=31 cargo test --workspace --test e2e cluster::faults:: -- --include-ignored",
     ),
     Check(
         "all-rules",

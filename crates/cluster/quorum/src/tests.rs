@@ -5,6 +5,7 @@ mod cluster;
 mod commit_index;
 mod concurrent;
 mod copies;
+mod cuts;
 mod faults;
 mod log_model;
 mod membership;

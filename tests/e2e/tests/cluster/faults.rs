@@ -4,6 +4,8 @@
 //! The first round hits the controller with each fault until the others have taken over.
 //! `MILLSTREAM_SCALE` adds rounds with random victims and durations.
 
+mod lasting;
+
 use crate::cluster::PATIENCE;
 use crate::cluster::history::{History, PARTITIONS};
 use crate::cluster::hosts::{CLIENTS, Hosts, address};
@@ -30,6 +32,8 @@ enum Fault {
     Pause(usize),
     /// Loss of all packets from the first host of each pair to the second.
     Cut(Vec<(usize, usize)>),
+    /// Loss of all packets to the cluster port of a host. Its own calls still work.
+    Firewall(usize),
 }
 
 impl Fault {
@@ -67,7 +71,7 @@ struct Testbed {
 #[test]
 fn histories_of_four_client_families_are_clean() {
     let seed = millstream_testing::seed(1);
-    let mut testbed = Testbed::start();
+    let mut testbed = Testbed::start(&FAMILIES);
     let receiver = Receiver::start(testbed.hosts.command(CLIENTS, "env"), &address(CLIENTS));
     let pipeline = Pipeline::start(&|| testbed.cli(0), receiver);
     let member = testbed.start_share_member();
@@ -138,7 +142,7 @@ fn start_node(hosts: &Hosts, host: usize, token: &str) -> Node {
 }
 
 impl Testbed {
-    fn start() -> Self {
+    fn start(families: &[(Family, &'static str)]) -> Self {
         let hosts = Hosts::create();
         let token = run_program(
             Command::new(binary()).args(["cluster", "join-token", "--new"]),
@@ -157,7 +161,7 @@ impl Testbed {
             hosts,
         };
         let controller = testbed.until_recovered();
-        for (family, topic) in FAMILIES {
+        for &(family, topic) in families {
             run_program(
                 testbed.cli(controller).args([
                     "topic",
@@ -219,7 +223,7 @@ impl Testbed {
         ))
     }
 
-    fn inject(&mut self, fault: &Fault, meanwhile: impl FnOnce(&Self)) {
+    fn inject(&mut self, fault: &Fault, meanwhile: impl FnOnce(&mut Self)) {
         eprintln!("{fault:?}");
         for workload in &mut self.workloads {
             workload.observe();
@@ -245,6 +249,11 @@ impl Testbed {
                 self.nodes[*victim].signal("STOP");
                 meanwhile(self);
                 self.nodes[*victim].signal("CONT");
+            }
+            Fault::Firewall(victim) => {
+                self.hosts.block_port(*victim, 9093, true);
+                meanwhile(self);
+                self.hosts.block_port(*victim, 9093, false);
             }
             Fault::Cut(links) => {
                 links
@@ -284,7 +293,7 @@ impl Testbed {
     }
 
     fn check_replicas(&self) {
-        for (_, topic) in FAMILIES {
+        for Workload { topic, .. } in &self.workloads {
             for partition in 0..PARTITIONS {
                 let segment = format!("{topic}-{partition}/{:020}.log", 0);
                 let content =

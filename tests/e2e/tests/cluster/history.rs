@@ -92,6 +92,15 @@ impl History {
         ]
     }
 
+    /// Returns the last round of each producer that the consumer has read, for each partition.
+    pub fn rounds_read(&self) -> BTreeMap<(String, i64), u64> {
+        let rounds = self.read.iter().map(|((partition, _), value)| {
+            let (mode, round) = value.split_once(' ').unwrap();
+            ((mode.to_owned(), *partition), round.parse().unwrap())
+        });
+        rounds.collect()
+    }
+
     /// Returns whether the producers have ended and the consumer has passed their last records.
     pub fn is_complete(&self) -> bool {
         let is_passed =

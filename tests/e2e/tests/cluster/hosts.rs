@@ -70,6 +70,21 @@ impl Hosts {
         self.route(from, to, &hardware_address(to));
     }
 
+    /// Drops, or passes again, the packets of the other nodes to one port of a host. They go to a
+    /// gateway that does not exist.
+    pub fn block_port(&self, host: usize, port: u16, is_blocked: bool) {
+        let verb = if is_blocked { "add" } else { "delete" };
+        let lines = format!(
+            "route {verb} default via {} table 7\nrule {verb} to {} ipproto tcp dport {port} table 7\n",
+            address(99),
+            address(host)
+        );
+        for from in (0..CLIENTS).filter(|from| *from != host) {
+            self.cut(from, 99);
+            self.ip(from, &lines);
+        }
+    }
+
     fn route(&self, from: usize, to: usize, hardware: &str) {
         self.ip(
             from,

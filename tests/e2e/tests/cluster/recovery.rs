@@ -572,6 +572,30 @@ fn lag_eligible_leaders_and_a_missing_majority_are_shown() {
     check_missing_majority_is_shown(&mut cluster);
 }
 
+fn check_reads_warn(node: &Node) {
+    for args in [
+        ["topic", "consume", "numbers"],
+        ["sql", "-c", "SELECT count(*) FROM numbers"],
+    ] {
+        let mut command = Command::new(binary());
+        let output = command
+            .env("MILLSTREAM_HTTP", &node.http)
+            .args(args)
+            .output()
+            .unwrap();
+        let warnings = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.success() && !output.stdout.is_empty(),
+            "{output:?}"
+        );
+        assert_eq!(
+            warnings.matches("its records can be old").count(),
+            1,
+            "{output:?}"
+        );
+    }
+}
+
 /// Takes the majority from a cluster whose third node is paused.
 fn check_missing_majority_is_shown(cluster: &mut Cluster) {
     let first = &cluster.nodes[0];
@@ -610,6 +634,7 @@ fn check_missing_majority_is_shown(cluster: &mut Cluster) {
     );
     assert!(probe(&first.http, "/healthz").contains(" 200 "));
     until_records(first, 3);
+    check_reads_warn(first);
     assert!(!first.log().contains("openraft"), "{}", first.log());
 
     // The last node describes the cluster although the others are gone.

@@ -72,7 +72,7 @@ pub fn routes() -> Api {
 
 fn consume_doc() -> RouteDoc {
     RouteDoc::new(
-        "Read committed records as JSON lines. Partitions are merged by time. Bytes that are not text are written as {\"base64\": \"...\"}.",
+        "Read committed records as JSON lines. Partitions are merged by time. Bytes that are not text are written as {\"base64\": \"...\"}. A line {\"warning\": \"...\"} says that the records can be old.",
     ).needs(Permission::OnResource(|name| Right::Read(name)))
     .charged(Transfer::Fetch)
     .query(

@@ -18,6 +18,8 @@ use std::time::Duration;
 pub struct Net {
     nodes: Mutex<BTreeMap<String, Inbound>>,
     pub cut: Mutex<BTreeSet<String>>,
+    /// Delays of the calls from one address to another. A call is lost if that exceeds its limit.
+    pub delays: Mutex<BTreeMap<(String, String), Duration>>,
     /// Number of processes so far, the latest process of each address, and the killed ones.
     processes: Mutex<(u64, BTreeMap<String, u64>, BTreeSet<u64>)>,
     /// Calls whose answers get lost.
@@ -103,6 +105,23 @@ impl Peers for Endpoint {
         let Self { net, own, process } = self;
         if net.is_cut([own, to]) || net.processes.lock().2.contains(process) {
             return late.await;
+        }
+        let delay = net
+            .delays
+            .lock()
+            .get(&(own.clone(), to.to_owned()))
+            .copied();
+        match delay {
+            Some(delay) if delay >= limit => {
+                // A real client gives up connecting after five seconds.
+                tokio::time::sleep(limit.min(Duration::from_secs(5))).await;
+                return Err(CallError::Unreachable {
+                    address: to.to_owned(),
+                    reason: "time ran out".to_owned(),
+                });
+            }
+            Some(delay) => tokio::time::sleep(delay).await,
+            None => {}
         }
         let node = net.nodes.lock().get(to).cloned();
         let node = node.ok_or_else(|| CallError::Unreachable {
