@@ -1,6 +1,7 @@
 //! Functions as `.js` and `.ts` files, deployed by a command line that finds no other program.
 
 mod hostile;
+mod like_node;
 
 use crate::bad_input::harness::{assert_contains, file};
 use crate::views::shop::Shop;

@@ -363,8 +363,8 @@ const CASES: [(&str, Result<&str, &str>); 46] = [
         Err("WebSocket is not defined: a function has no sockets"),
     ),
     (
-        "out.value((1.5).toLocaleString('de'))",
-        Err("toLocaleString can't follow a locale or options: functions have no Intl"),
+        "out.value((1.5).toLocaleString('ja'))",
+        Err("functions do not support the locale \"ja\" in Intl.NumberFormat"),
     ),
     ("globalThis.before = record; out.json(1)", Ok("1")),
     ("out.json(record.index - before.index)", Ok("1")),

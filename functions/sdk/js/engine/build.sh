@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")"
 
 checksums() {
-  find ../engine.wasm ../../rust/Cargo.toml ../../rust/src Cargo.* ./*.{c,js,json,sed,sh,wit} js src -type f ! -name '.*' |
+  find ../engine.wasm ../../rust/Cargo.toml ../../rust/src Cargo.* ./*.{c,js,json,sed,sh,txt,wit} js src -type f ! -name '.*' |
     LC_ALL=C sort | xargs cksum
 }
 

@@ -6,3 +6,9 @@ s/e->job_func = job_func;/& e->owner = ms_owner;/
 s/rd->handler = js_dup(handler);/& rd->owner = ms_owner; list_add(\&rd->ms_link, \&ms_reactions);/
 s/JS_FreeValueRT(rt, rd->handler);/& list_del(\&rd->ms_link);/
 s/JS_EnqueueJob(ctx, promise_reaction_job, 5, args);/uint32_t outer = ms_owner; ms_owner = rd->owner; & ms_owner = outer;/
+# Dates are read by src/date.rs, and printed with the name of their zone, both as in Node.js.
+s|/\* convert the string as a byte array \*/|double ms_parse_date(JSValue); return js_number(ms_parse_date(s));|
+/^static JSValue get_date_string(/,/^}/ {
+  s/char buf\[64\]/char buf[96]/
+  s/"%02d%02d", tz/"%02d%02d (Coordinated Universal Time)", tz/
+}

@@ -13,12 +13,13 @@ from componentize_py_types import Err
 from wit_world import exports, imports
 from wit_world.imports import http, logger, sink, tables  # noqa: F401
 
-from millstream import _files, _host, _http
+from millstream import _files, _host, _http, _no_ssl
 from millstream._batch import Batch, Record
 from millstream._output import Output, pack
 
 # Packages may keep references to `open` and the functions of `os`.
 _files.install()
+_no_ssl.install()
 
 import app  # noqa: E402
 

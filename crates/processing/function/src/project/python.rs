@@ -12,16 +12,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const COMPONENTIZE_VERSION: &str = "0.25.1";
+const PYTHON_VERSION: &str = "--python-version=3.14";
 const LOCK: &str = "requirements.lock";
 /// Maximum depth of requirements files that include others.
 const INCLUDES_MAX: usize = 8;
 
 /// Selects wheels without native code for the interpreter of componentize-py.
-const PURE_WHEELS: [&str; 3] = [
-    "--only-binary=:all:",
-    "--platform=any",
-    "--python-version=3.14",
-];
+const PURE_WHEELS: [&str; 3] = ["--only-binary=:all:", "--platform=any", PYTHON_VERSION];
 
 /// Builds the function in `folder`, which contains an `app.py`.
 pub(super) fn python(folder: &Path, cache: &Path) -> Result<Built, Error> {
@@ -96,6 +93,10 @@ fn install_packages(folder: &Path) -> Result<(), Error> {
         .args(["-r", "requirements.txt"])
         .args(lock.iter().flat_map(|_| ["-c", LOCK])))
     .map_err(with_advice)?;
+    if lock.is_none() || has_path {
+        let locked = lock.iter().flat_map(|lock| lock.lines().map(str::to_owned));
+        refuse_fallbacks(folder, wanted.into_iter().chain(locked))?;
+    }
     let entries = std::fs::read_dir(&packages).into_iter().flatten().flatten();
     let pins = entries.filter_map(|entry| {
         let name = entry.file_name().into_string().ok()?;
@@ -106,6 +107,28 @@ fn install_packages(folder: &Path) -> Result<(), Error> {
     let lock = format!("{head}\n{}", String::from_iter(BTreeSet::from_iter(pins)));
     write(&folder.join(LOCK), &lock)?;
     write(&packages.join(LOCK), lock)
+}
+
+/// Fails if pip has installed an older version of a package than the requirements allow.
+fn refuse_fallbacks(
+    folder: &Path,
+    requirements: impl Iterator<Item = String>,
+) -> Result<(), Error> {
+    let script = "target/fallbacks.py";
+    write(&folder.join(script), include_str!("fallbacks.py"))?;
+    let fallbacks = run(Command::new("python3")
+        .current_dir(folder)
+        .args([script, "target/packages", PYTHON_VERSION])
+        .args(requirements))?;
+    if fallbacks.is_empty() {
+        return Ok(());
+    }
+    let reason = format!(
+        "pip would use old versions, which may behave differently:\n{fallbacks}\
+         The newer ones need native code, have no wheel, or conflict with another package. \
+         To accept an old version, add its NAME==VERSION to this file"
+    );
+    Err(invalid(&folder.join("requirements.txt"), reason))
 }
 
 /// Returns the lines of a requirements file and of those that it includes, without comments.

@@ -45,6 +45,7 @@ const PYTHON: Files = files!["python/millstream":
     "_http.py",
     "_json.py",
     "_loop.py",
+    "_no_ssl.py",
     "_output.py",
     "_state.py",
     "_urllib.py",

@@ -3,15 +3,33 @@
 use super::{cache, trial};
 use millstream_function::project::{Language, Template, TrialRow, build, scaffold, test};
 use millstream_runtime::Runtime;
+use std::path::Path;
 
 /// Each record is an expression, so that the build touches none of the modules.
 const APP: &str = r#"from importlib import import_module as m
+def is_missing(name):
+    try:
+        m(name)
+    except ImportError:
+        return True
 def process(record, out):
     out.value(str(eval(record.text())))
 "#;
 
 /// Expression with its value, or with the start of its error message.
-const CASES: [(&str, Result<&str, &str>); 14] = [
+const CASES: [(&str, Result<&str, &str>); 17] = [
+    (
+        "m('jwt').encode({'a': 1}, 'k' * 32)[-43:]",
+        Ok("my-kOB7MF3Vt_fMXjZM0xnd7Y6NrppxjuGoEnT7vu6g"),
+    ),
+    (
+        "m('jwt').decode(m('jwt').encode({'a': 1}, 'k' * 32), 'k' * 32, ['HS256'])",
+        Ok("{'a': 1}"),
+    ),
+    (
+        "exec('import ssl; ssl.create_default_context()')",
+        Err("NotImplementedError"),
+    ),
     (
         "m('datetime').datetime(2024, 7, 1, tzinfo=m('zoneinfo').ZoneInfo('Asia/Kathmandu'))",
         Ok("2024-07-01 00:00:00+05:45"),
@@ -64,7 +82,7 @@ async fn packages_stay_readable_and_other_files_do_not() {
     std::fs::create_dir(project.join("rates")).unwrap();
     for (path, content) in [
         ("app.py", APP),
-        ("requirements.txt", "phonenumbers\npytz\ntzdata\n"),
+        ("requirements.txt", "phonenumbers\npyjwt\npytz\ntzdata\n"),
         ("rates/__init__.py", ""),
         ("rates/today.csv", "EUR,1"),
         ("token.txt", "secret"),
@@ -86,5 +104,28 @@ async fn packages_stay_readable_and_other_files_do_not() {
     assert!(
         report.log.iter().any(|line| line.message == "late"),
         "{report:?}"
+    );
+    guide_lists_the_missing_modules(&built.path).await;
+}
+
+async fn guide_lists_the_missing_modules(component: &Path) {
+    let missing = "', '.join(f'`{name}`' for name in sorted(m('sys').stdlib_module_names) \
+                   if name[0] != '_' and name != 'antigravity' and is_missing(name))";
+    let mut trial = trial(component, "{}", [missing]);
+    trial.limits.cpu_ms = 60_000;
+    trial.limits.memory_bytes = 256 << 20;
+    let report = test(&Runtime::real(), trial).await.unwrap();
+    let TrialRow::Written {
+        value: Some(list), ..
+    } = &report.rows[0]
+    else {
+        panic!("{report:?}");
+    };
+    let path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/guides/functions-python.md");
+    let guide = std::fs::read_to_string(path).unwrap().replace("\n  ", " ");
+    assert!(
+        guide.contains(&format!("cannot be imported: {list}.")),
+        "{list}"
     );
 }

@@ -4,6 +4,9 @@ import * as refusals from "./refusals.js";
 
 export const { isArray } = Array;
 
+/** Also recognizes the dates of packages such as luxon and dayjs. */
+export const isInvalidDate = (value) => Number.isNaN(value.valueOf?.());
+
 export function unboxed(box) {
   return box instanceof String ? String(box) : box instanceof Number ? Number(box) : box instanceof BigInt ? BigInt(box) : Boolean.prototype.valueOf.call(box);
 }

@@ -45,8 +45,7 @@ const NODE = "functions do not run in Node.js; use a package that works in brows
 const BROWSER = "functions do not run in a browser; use a package that works in web workers";
 
 /** Explanations for missing globals of browsers and Node.js. */
-export const ABSENT = {
-  Intl: "functions have no Intl; format it in code or by an npm package",
+const ABSENT = {
   setImmediate: `${NODE}, and setTimeout`,
   requestAnimationFrame: BROWSER,
   XMLHttpRequest: NETWORK,

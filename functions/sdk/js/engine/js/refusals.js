@@ -10,6 +10,7 @@ export const content = (value) => new TypeError(`expected text, bytes (a Uint8Ar
 export const header = (value) => new TypeError(`a header is ${short(value)}; expected a pair [name, value]`);
 export const timestamp = (value) => new TypeError(`the timestamp is ${inspect(value)}; expected whole milliseconds since 1970`);
 export const number = (value, key) => new RangeError(`${value}${within(key)} has no JSON form; expected a finite number or null: ${FORGOTTEN}`);
+export const date = (key) => new RangeError(`an invalid date${within(key)} has no JSON form; expected a valid date or null: check its text and time zone`);
 
 export function row(value, fields) {
   return new TypeError(`out.row got ${short(value)}; expected an object with some of ${fields.join(", ")}. out.json(..) writes an object as the value`);

@@ -10,6 +10,7 @@ const GLOBALS = {
   "./crypto.js": ["Crypto", "crypto"],
   "./events.js": ["AbortController", "AbortSignal", "CustomEvent", "ErrorEvent", "Event", "EventTarget", "MessageChannel", "MessageEvent", "MessagePort", "PromiseRejectionEvent"],
   "./fetch.js": ["Headers", "Request", "Response", "fetch"],
+  "./intl.js": ["Intl"],
   "./pattern.js": ["URLPattern"],
   "./subtle.js": ["CryptoKey", "SubtleCrypto"],
   "./text.js": ["TextDecoder", "TextEncoder"],
@@ -75,19 +76,22 @@ define(Promise.prototype, "toJSON", () => {
   throw new TypeError("a Promise has no JSON form: await it first");
 });
 
-// Without Intl, these functions would silently ignore their arguments.
-for (const [type, names] of [
-  [Number, ["toLocaleString"]],
-  [BigInt, ["toLocaleString"]],
-  [Date, ["toLocaleString", "toLocaleDateString", "toLocaleTimeString"]],
+// QuickJS has these methods, but they ignore locales and options.
+let localeMethods;
+for (const [type, method, name = "toLocaleString"] of [
+  [Number, "number"],
+  [BigInt, "number"],
+  [Array, "list"],
+  [Object.getPrototypeOf(Uint8Array), "list"],
+  [Date, "dateAndTime"],
+  [Date, "date", "toLocaleDateString"],
+  [Date, "time", "toLocaleTimeString"],
+  [String, "compare", "localeCompare"],
+  [String, "lower", "toLocaleLowerCase"],
+  [String, "upper", "toLocaleUpperCase"],
 ]) {
-  for (const name of names) {
-    const plain = type.prototype[name];
-    type.prototype[name] = function (locales, options) {
-      if (locales !== undefined || options !== undefined) {
-        throw new RangeError(`${name} can't follow a locale or options: ${unit("./errors.js").ABSENT.Intl}`);
-      }
-      return plain.call(this);
-    };
-  }
+  define(type.prototype, name, function (first, second, third) {
+    localeMethods ??= unit("./intl.js").methods;
+    return localeMethods[method](this, first, second, third);
+  });
 }

@@ -3,10 +3,16 @@
 use crate::json::{self, Source, Target};
 use crate::quickjs::{Arguments, Error, Native, Result, Value};
 use crate::task::Task;
-use crate::{crypto, record, requests, script, timeouts, units, wasi};
+use crate::{crypto, intl, record, requests, script, timeouts, units, wasi};
 use millstream::{Level, Table};
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
+
+thread_local! {
+    /// The message of a call of `unsupported` while the script starts.
+    pub static START_FAILURE: Cell<Option<String>> = const { Cell::new(None) };
+}
 
 pub const FUNCTIONS: &[(&str, Native)] = &[
     ("unit", |call| units::require(&call[0].to_text()?)),
@@ -53,6 +59,11 @@ pub const FUNCTIONS: &[(&str, Native)] = &[
             .map(|id| timeouts::unref(id as u64))
             .map(Value::from)
     }),
+    ("unsupported", unsupported),
+    ("isStarting", |_| Ok(Task::running().is_none().into())),
+    ("localeData", intl::locale_data),
+    ("zoneName", intl::zone_name),
+    ("zoneOffset", intl::zone_offset),
     ("scriptName", |_| Ok(script::name().into())),
     ("scriptText", |_| Ok(script::text().into())),
     ("sourceLine", |call| {
@@ -72,6 +83,19 @@ pub fn parse(text: &[u8], subject: &str) -> Result<Value> {
 fn stringify(call: &Arguments) -> Result<Value> {
     let text = Task::with_digits(|digits| json::write(&call[0], Target::Output, digits))?;
     Ok(text.map_or(Value::UNDEFINED, |text| Value::wtf8(&text)))
+}
+
+/// `unsupported(message)` fails the record or the start, for a feature that Node.js has and we lack.
+/// No `catch` block runs, because it could store a fallback that later records would use.
+fn unsupported(call: &Arguments) -> Result<Value> {
+    let error = Error::Plain(call[0].to_text()?).into_value();
+    // The constructor of `Promise` swallows even an uncatchable error.
+    let message = units::message_of(Error::Thrown(error.clone()));
+    match Task::running() {
+        Some(task) => task.fail(message),
+        None => START_FAILURE.set(Some(message)),
+    }
+    Err(Error::uncatchable(error))
 }
 
 /// `log(level, text)`.

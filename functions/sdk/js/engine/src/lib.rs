@@ -2,7 +2,9 @@
 
 mod call;
 mod crypto;
+mod date;
 mod host;
+mod intl;
 mod json;
 mod output;
 #[expect(unsafe_code, reason = "the safe wrapper of QuickJS")]
@@ -29,7 +31,8 @@ struct Engine {
 
 impl Transform for Engine {
     fn configure(settings: &str) -> Result<Self, String> {
-        let exports = script::start(settings).map_err(units::message_of)?;
+        let exports = script::start(settings).map_err(units::message_of);
+        let exports = host::START_FAILURE.take().map_or(exports, Err)?;
         Ok(Self { exports })
     }
 

@@ -64,6 +64,12 @@ impl Error {
         defined.map_or_else(Self::into_value, |()| error)
     }
 
+    /// Returns an exception that skips all `catch` and `finally` blocks.
+    pub fn uncatchable(error: Value) -> Self {
+        unsafe { JS_SetUncatchableError(context(), error.0) };
+        Self::Thrown(error)
+    }
+
     #[cold]
     fn pending() -> Self {
         Self::Thrown(Value(unsafe { JS_GetException(context()) }))
@@ -220,6 +226,12 @@ fn module_of(name: &str, exports: Value) -> Result<*mut JSModuleDef> {
     let meta = Value::checked(unsafe { JS_GetImportMeta(context(), module) })?;
     meta.define_hidden("all", exports)?;
     Ok(module)
+}
+
+/// Replaces the parser of `Date`; see `quickjs.sed`. It takes the string.
+#[unsafe(no_mangle)]
+extern "C" fn ms_parse_date(text: Value) -> f64 {
+    crate::date::parse(&text.to_text().unwrap_or_default()).unwrap_or(f64::NAN)
 }
 
 unsafe extern "C" fn same_name(

@@ -78,6 +78,11 @@ impl Writer<'_> {
             let convert = TO_JSON.with(|name| value.get(name))?;
             if convert.is_function() {
                 let converted = convert.call_on(value, &[key_of(place)])?;
+                if converted.kind() == Kind::Null
+                    && check("isInvalidDate", std::slice::from_ref(value))?.is_true()
+                {
+                    return Err(refusal("date", &[key_of(place)]));
+                }
                 return self.converted(&converted, converted.kind(), place);
             }
         }
