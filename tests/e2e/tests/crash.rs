@@ -6,6 +6,7 @@
 //!
 //! By default there is one kill per phase. `--nocapture` shows each round.
 
+mod commands;
 pub mod driver;
 mod evidence;
 mod file_source;

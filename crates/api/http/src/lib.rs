@@ -28,6 +28,7 @@ pub use hosts::Hosts;
 pub use middleware::authentication::{ClientConnection, Peer};
 pub use middleware::forwarding::{Connection, Destination, Forwarding, LogRequest, NodeLog};
 pub use ports::{Catalog, DevNode, Node, Sql, TableVersion};
+pub use sqs::finish_queue_deletions;
 pub use v1::demo;
 pub use v1::oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
 pub use v1::traffic::{Subject as TrafficSubject, Traffic, TrafficSources};

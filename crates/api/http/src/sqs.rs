@@ -16,6 +16,7 @@ mod settle;
 mod tags;
 
 pub use error::{error_response, refuse_xml_protocol};
+pub use management::finish_queue_deletions;
 
 use crate::aws::{Answer, AwsError, Call, Service, TARGET_HEADER, header_text};
 use crate::v1::queues::Queue;

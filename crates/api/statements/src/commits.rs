@@ -5,13 +5,17 @@
 //! open Kafka transaction makes the others wait. All commits take partitions in the same order, so
 //! they do not deadlock.
 
+use crate::catalog::CatalogChange;
 use crate::records::{Batch, batch_bytes_max, concatenate};
+use crate::remainders::{Remainders, Work};
 use crate::transaction::{Changes, PartitionChanges};
 use millstream_record::{Columns, Limits as RecordLimits, split};
 use millstream_runtime::{Backoff, Runtime};
 use millstream_sql::Error;
-use millstream_task::{Fetched, Producer, Topics};
-use millstream_types::{BrokerId, ErrorKind, Offset, TopicPartition};
+use millstream_task::{
+    CommittedOffset, Error as TaskError, Fetched, Producer, Topics, between_steps,
+};
+use millstream_types::{BrokerId, ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
@@ -39,6 +43,7 @@ pub(crate) struct Commits {
     /// Held during a Kafka transaction, because all commits of a node share one transactional id.
     transaction: Mutex<()>,
     transactional_id: String,
+    remainders: Arc<Remainders>,
     table_locks: parking_lot::Mutex<BTreeMap<String, Arc<Mutex<()>>>>,
 }
 
@@ -50,7 +55,7 @@ impl Commits {
         runtime: Runtime,
         topics: Arc<dyn Topics>,
         time_max: Duration,
-        node: BrokerId,
+        remainders: Arc<Remainders>,
     ) -> Self {
         Self {
             runtime,
@@ -58,7 +63,8 @@ impl Commits {
             time_max,
             transaction: Mutex::default(),
             table_locks: parking_lot::Mutex::default(),
-            transactional_id: format!("{ID_PREFIX}-{node}"),
+            transactional_id: transactional_id(remainders.quorum.node_id()),
+            remainders,
         }
     }
 
@@ -68,13 +74,21 @@ impl Commits {
         let clock = &self.runtime.clock;
         let deadline = clock.elapsed() + TRANSACTION_TIME_MAX;
         while clock.elapsed() < deadline {
-            let guard = self.transaction.lock().await;
-            if self.topics.abort(&self.transactional_id).await.is_ok() {
+            if self
+                .abort_of(self.remainders.quorum.node_id())
+                .await
+                .is_ok()
+            {
                 return;
             }
-            drop(guard);
             clock.sleep(ABORT_RETRY_INTERVAL).await;
         }
+    }
+
+    /// Aborts the transaction that a node has left open.
+    pub(crate) async fn abort_of(&self, node: BrokerId) -> Result<(), TaskError> {
+        let _guard = self.transaction.lock().await;
+        self.topics.abort(&transactional_id(node)).await
     }
 
     /// Makes this node's single statements on a table take turns, which saves them conflicts.
@@ -145,10 +159,7 @@ impl Commits {
         let (sender, written) = oneshot::channel();
         let tasks = &self.runtime.tasks;
         tasks.spawn_until_stopped("write the rows of a transaction", async move {
-            let result = match commits.write(&changes, &checked).await {
-                Ok(()) => commits.truncate(&changes).await,
-                Err(error) => Err(error),
-            };
+            let result = commits.write_and_truncate(&changes, &checked).await;
             // The caller's next statement needs the memory.
             drop(changes);
             // The caller may have gone.
@@ -160,14 +171,54 @@ impl Commits {
         })?
     }
 
-    async fn write(&self, changes: &Changes, checked: &Checked) -> Result<(), Error> {
+    /// Deletes the old rows of tables without a key last, because that can't be undone.
+    async fn write_and_truncate(&self, changes: &Changes, checked: &Checked) -> Result<(), Error> {
+        let ends = truncated_ends(changes);
+        let Some(first) = changes
+            .0
+            .values()
+            .find(|one| ends.iter().any(|end| end.0 == one.partition))
+        else {
+            return self.write(changes, checked, None).await;
+        };
+        let table = &first.target().topic.name;
+        let has_rows = changes.0.values().any(|one| !one.batches().is_empty());
+        if !has_rows && ends.len() == 1 {
+            return Ok(self.truncate(table, &ends, None).await?);
+        }
+        let id = format!("{ID_PREFIX}-{:x}", self.runtime.random.next_u64());
+        let mut change = CatalogChange::new(&self.remainders.quorum);
+        let work = Work::Truncation {
+            ends: ends.clone(),
+            has_rows,
+        };
+        let remainder = self.remainders.add(&mut change, id.clone(), table, work);
+        change.commit().await?;
+        between_steps(table)?;
+        let witness = has_rows.then_some(id.as_str());
+        self.write(changes, checked, witness).await?;
+        self.truncate(table, &ends, witness).await.map_err(|error| Error::Service {
+            kind: error.kind,
+            message: format!("the transaction has committed, but TRUNCATE has not yet deleted all old rows of {table:?}: {error}"),
+        })?;
+        Ok(remainder.end().await?)
+    }
+
+    /// The `witness` is a group that gets offsets in the same transaction. After a crash, they show
+    /// whether it has committed.
+    async fn write(
+        &self,
+        changes: &Changes,
+        checked: &Checked,
+        witness: Option<&str>,
+    ) -> Result<(), Error> {
         let appends: usize = changes.0.values().map(|one| groups(one).len()).sum();
-        if appends == 0 || (appends == 1 && changes.0.len() == 1) {
+        if appends == 0 || (appends == 1 && changes.0.len() == 1 && witness.is_none()) {
             return self.append_all(changes, checked, None).await;
         }
         let id = &self.transactional_id;
         let _guard = self.transaction.lock().await;
-        let written = self.transact(changes, checked).await;
+        let written = self.transact(changes, checked, witness).await;
         if written.is_err()
             && let Err(error) = self.topics.abort(id).await
         {
@@ -176,7 +227,12 @@ impl Commits {
         written
     }
 
-    async fn transact(&self, changes: &Changes, checked: &Checked) -> Result<(), Error> {
+    async fn transact(
+        &self,
+        changes: &Changes,
+        checked: &Checked,
+        witness: Option<&str>,
+    ) -> Result<(), Error> {
         let id = &self.transactional_id;
         let producer = self.topics.producer(id, TRANSACTION_TIME_MAX).await?;
         self.append_all(changes, checked, Some(&producer)).await?;
@@ -189,7 +245,14 @@ impl Commits {
                 return Err(conflict(one));
             }
         }
-        Ok(producer.commit(id, &[]).await?)
+        let offset = |(partition, offset)| CommittedOffset {
+            partition,
+            offset,
+            leader_epoch: LeaderEpoch::NONE,
+            metadata: String::new(),
+        };
+        let offsets = Vec::from_iter(truncated_ends(changes).into_iter().map(offset));
+        Ok(producer.commit(witness.unwrap_or(id), &offsets).await?)
     }
 
     async fn append_all(
@@ -243,23 +306,42 @@ impl Commits {
         })
     }
 
-    /// Deletes the old rows of tables without a key. It comes last, because it can't be undone.
-    async fn truncate(&self, changes: &Changes) -> Result<(), Error> {
-        for one in changes.0.values() {
-            if let Some(offsets) = one.truncated().filter(|offsets| !offsets.is_empty())
-                && let Err(error) = self.topics.delete_records(one.partition, offsets.end).await
-            {
-                let message = format!(
-                    "the transaction has written its rows, but TRUNCATE may have left old rows in {:?}: {error}",
-                    one.target().topic.name
-                );
-                return Err(Error::Service {
-                    kind: error.kind,
-                    message,
-                });
+    /// Finishes a `TRUNCATE` of `node`, unless its transaction has not committed.
+    pub(crate) async fn resume_truncation(
+        &self,
+        node: BrokerId,
+        table: &str,
+        ends: &[(TopicPartition, Offset)],
+        witness: Option<&str>,
+    ) -> Result<(), TaskError> {
+        let image = self.remainders.quorum.image();
+        let mut ends = ends.to_vec();
+        ends.retain(|(partition, _)| image.topic(partition.topic).is_some());
+        if let Some(group) = witness {
+            self.abort_of(node).await?;
+            let partitions = Vec::from_iter(ends.iter().map(|(partition, _)| *partition));
+            let committed = self.topics.committed(group, &partitions).await?;
+            if committed.iter().all(Option::is_none) {
+                ends.clear();
             }
         }
-        Ok(())
+        self.truncate(table, &ends, witness).await
+    }
+
+    async fn truncate(
+        &self,
+        table: &str,
+        ends: &[(TopicPartition, Offset)],
+        witness: Option<&str>,
+    ) -> Result<(), TaskError> {
+        for (partition, end) in ends {
+            between_steps(table)?;
+            self.topics.delete_records(*partition, *end).await?;
+        }
+        match witness {
+            Some(group) => self.topics.delete_group(group).await,
+            None => Ok(()),
+        }
     }
 
     /// Checks the records of a partition from `checked` on, and returns their end.
@@ -331,6 +413,19 @@ impl Commits {
         }
         Ok(changed)
     }
+}
+
+fn transactional_id(node: BrokerId) -> String {
+    format!("{ID_PREFIX}-{node}")
+}
+
+/// Returns the end of the old rows in each partition that `TRUNCATE` empties.
+fn truncated_ends(changes: &Changes) -> Vec<(TopicPartition, Offset)> {
+    let end = |one: &PartitionChanges| {
+        let offsets = one.truncated().filter(|offsets| !offsets.is_empty())?;
+        Some((one.partition, offsets.end))
+    };
+    changes.0.values().filter_map(end).collect()
 }
 
 /// Groups the batches of a partition into appends, so that many small statements need few.

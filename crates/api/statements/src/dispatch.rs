@@ -6,6 +6,7 @@ use crate::metrics::QueryMetrics;
 use crate::permissions::{CallerAccess, Client};
 use crate::queries::{Destination, Queries};
 use crate::records::RecordMemory;
+use crate::remainders::Remainders;
 use crate::saved_views::QuorumViews;
 use crate::streams::{Created, Streams};
 use crate::system::System;
@@ -65,7 +66,11 @@ impl Statements {
         let views = Arc::new(QuorumViews(ports.quorum.clone()));
         let streams = Streams {
             topics: topics.clone(),
-            schemas: ports.schemas.clone(),
+            runtime: runtime.clone(),
+            remainders: Arc::new(Remainders {
+                quorum: ports.quorum.clone(),
+                running: Default::default(),
+            }),
             lookup: ports.lookup.clone(),
             host: host.clone(),
             clock: runtime.clock.clone(),
@@ -90,7 +95,7 @@ impl Statements {
             runtime.clone(),
             topics.clone(),
             limits.time_max,
-            ports.quorum.node_id(),
+            streams.remainders.clone(),
         ));
         runtime.tasks.spawn_until_stopped(
             "abort an unfinished INSERT",
@@ -266,14 +271,14 @@ impl Statements {
         let user = client.clone();
         let sql = request.sql.clone();
         let created = client.caller.perform_steps(|steps| async move {
-            let created = streams.create(&user, &sql, spec).await?;
+            let mut created = streams.create(&user, &sql, spec).await?;
             if !created.existed {
                 steps.done(
                     &stream_tag("CREATE", created.is_view),
                     &format!("stream:{}", created.name),
                 );
             }
-            streams.rebuild_readers(&user, &created, &steps).await?;
+            streams.rebuild_readers(&user, &mut created, &steps).await?;
             Ok(created)
         });
         Ok(created.await?)

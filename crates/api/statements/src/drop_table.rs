@@ -58,12 +58,14 @@ impl Statements {
         let caller = client.caller.clone();
         let dropped = client.caller.perform_steps(|steps| async move {
             let _guard = guard;
+            streams.host.commit_before_deletion(&topic.name).await;
+            let mut change = streams.change();
+            change.delete_topic(topic.id);
+            change.delete_schemas(&topic.name);
+            streams.drop_views(&caller, &views, change).await?;
             for view in &views {
-                streams.drop_view(&caller, view).await?;
                 steps.done("DROP MATERIALIZED VIEW", &format!("stream:{}", view.name));
             }
-            streams.host.commit_before_deletion(&topic.name).await;
-            streams.delete_topic(&topic.name).await?;
             steps.done(tag, &format!("topic:{}", topic.name));
             Ok(())
         });

@@ -5,6 +5,7 @@
 //! views and deployments, and fills the system tables. The HTTP API calls [`Statements`], and
 //! PostgreSQL's protocol a [`Connection`].
 
+mod catalog;
 mod commits;
 mod connection;
 mod diamonds;
@@ -21,6 +22,7 @@ mod permissions;
 mod ports;
 mod queries;
 mod records;
+mod remainders;
 mod requests;
 mod saved_views;
 mod streams;

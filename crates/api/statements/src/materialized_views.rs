@@ -1,9 +1,9 @@
 //! Creation and deletion of materialized views with their topics and schemas.
 
+use crate::catalog::CatalogChange;
 use crate::permissions::Client;
-use crate::streams::{Created, Streams, describe_for, schemas_error};
+use crate::streams::{Created, Rollout, Streams, describe_for};
 use millstream_access::Caller;
-use millstream_schema::{key_subject, value_subject};
 use millstream_sql::system_rows::MaterializedViewRow;
 use millstream_sql::{ExistingNames, StreamSpec, ViewCreation, decide_view, refuse_if_read};
 use millstream_task::object::Effect;
@@ -107,8 +107,9 @@ impl Streams {
             let old = existing_names.stream.as_ref();
             warnings.extend(spec.choose_starts(old, &self.host).await?);
         }
+        let mut rollout = self.rollout(&spec);
         match &existing_names.stream {
-            None => self.adopt_topic(&mut spec).await?,
+            None => self.adopt_topic(&mut spec, &mut rollout.change),
             Some(_) if creation == ViewCreation::Continue => {}
             Some(old) => {
                 readers = self.followers(client, (old, &spec), &mut warnings).await?;
@@ -116,26 +117,21 @@ impl Streams {
                     .topic
                     .as_ref()
                     .is_some_and(|one| one.has_records);
-                self.retire(client, old, &mut spec, (creation, has_rows))
-                    .await?;
+                rollout = self.retire(client, old, &mut spec, (creation, has_rows));
             }
         }
         warnings.extend(diamond);
         let unused = existing_names
             .stream
             .and_then(|old| old.late_topic)
-            .filter(|_| spec.late_topic.is_none());
-        let checked = self
-            .lookup
-            .latest(&spec.subject())
-            .map(|latest| latest.version);
-        let created = self.deploy(caller, spec, checked).await?;
-        if let Some(topic) = unused {
-            self.delete_topic(&topic).await?;
-        }
+            .filter(|_| spec.late_topic.is_none() && !rollout.starts_over);
+        rollout.deleted_topics.extend(unused);
+        let remainder = self.note_readers(&mut rollout.change, &spec.name, &readers);
+        let created = self.deploy(caller, spec, rollout).await?;
         Ok(Created {
             warning: (!warnings.is_empty()).then(|| warnings.join("; ")),
             readers,
+            remainder,
             ..created
         })
     }
@@ -170,28 +166,31 @@ impl Streams {
             .await)
     }
 
-    /// Deletes the parts of `old` that `spec` cannot take over.
-    async fn retire(
+    /// Plans the deletion of the parts of `old` that `spec` cannot take over.
+    fn retire(
         &self,
         client: &Client,
         old: &StreamSpec,
         spec: &mut StreamSpec,
         (creation, has_rows): (ViewCreation, bool),
-    ) -> Result<(), Error> {
+    ) -> Rollout {
         let stored = self.host.deployment(&StreamSpec::key(&old.name));
         let stays = spec.renews_own_topic(old)
             && stored.is_some_and(|stored| stored.state == DeploymentState::Running);
         if let Some(view) = spec.view.as_mut().filter(|_| stays && has_rows) {
             view.outdated_topic = self.topics.topic(&old.output).map(|topic| topic.id);
         }
+        let mut rollout = self.rollout(spec);
         match creation {
-            ViewCreation::Recreate if stays => self.delete_schemas(&old.output).await,
+            ViewCreation::Recreate if stays => rollout.change.delete_schemas(&old.output),
             ViewCreation::Recreate => {
                 self.warn_of_lost_table(client, &old.output);
-                self.delete_view(old).await
+                rollout.deleted_topics = own_topics(old);
+                rollout.starts_over = true;
             }
-            _ => Ok(()),
+            _ => {}
         }
+        rollout
     }
 
     /// The new topic of a view does not inherit `lake.enable`, because only an administrator may
@@ -275,54 +274,47 @@ impl Streams {
         readers
     }
 
-    /// Deletes a view with its state, results and late rows. Its dead letters remain.
-    pub(crate) async fn drop_view(&self, caller: &Caller, view: &StreamSpec) -> Result<(), Error> {
-        self.check_no_readers(caller, view, "be dropped", &[])
-            .await?;
-        self.delete_view(view).await
-    }
-
-    async fn delete_view(&self, view: &StreamSpec) -> Result<(), Error> {
-        self.host.delete(&StreamSpec::key(&view.name)).await?;
-        for topic in std::iter::once(&view.output).chain(&view.late_topic) {
-            self.delete_topic(topic).await?;
+    /// Deletes views with their state, results and late rows, as a part of `change`. Their dead
+    /// letters remain.
+    pub(crate) async fn drop_views(
+        &self,
+        caller: &Caller,
+        views: &[StreamSpec],
+        mut change: CatalogChange,
+    ) -> Result<(), Error> {
+        for view in views {
+            self.check_no_readers(caller, view, "be dropped", views)
+                .await?;
+            if let Some(stored) = self.host.deployment(&StreamSpec::key(&view.name)) {
+                let topics = own_topics(view);
+                topics.iter().for_each(|topic| change.delete_schemas(topic));
+                change.put(&stored.deleted_with(&topics));
+            }
+        }
+        change.commit().await?;
+        for view in views {
+            self.host.finish(&StreamSpec::key(&view.name)).await?;
         }
         Ok(())
     }
 
     /// Recreates an unused topic that has the view's name, with the cleanup policy that the view
     /// needs.
-    async fn adopt_topic(&self, spec: &mut StreamSpec) -> Result<(), Error> {
-        let Some(mut topic) = self.topics.topic(&spec.output) else {
-            return Ok(());
-        };
-        let partitions = *spec.partitions.get_or_insert(topic.partitions);
-        topic.configs.extend(spec.output_topic().configs);
-        self.topics.delete(&topic).await?;
-        self.topics
-            .create(&topic.name, partitions, &topic.configs)
-            .await
-            .map(drop)
-    }
-
-    pub(crate) async fn delete_topic(&self, name: &str) -> Result<(), Error> {
-        if let Some(topic) = self.topics.topic(name) {
-            self.topics.delete(&topic).await?;
+    fn adopt_topic(&self, spec: &mut StreamSpec, change: &mut CatalogChange) {
+        if let Some(mut topic) = self.topics.topic(&spec.output) {
+            let partitions = *spec.partitions.get_or_insert(topic.partitions);
+            topic.configs.extend(spec.output_topic().configs);
+            change.delete_topic(topic.id);
+            change.create_topic(&self.runtime, &topic.name, partitions, &topic.configs);
         }
-        self.delete_schemas(name).await
     }
+}
 
-    async fn delete_schemas(&self, name: &str) -> Result<(), Error> {
-        for subject in [key_subject(name), value_subject(name)] {
-            if self.lookup.latest(&subject).is_some() {
-                self.schemas
-                    .delete_subject(&subject, false)
-                    .await
-                    .map_err(schemas_error)?;
-            }
-        }
-        Ok(())
-    }
+fn own_topics(view: &StreamSpec) -> Vec<String> {
+    std::iter::once(&view.output)
+        .chain(&view.late_topic)
+        .cloned()
+        .collect()
 }
 
 fn zone_warning(old: &StreamSpec, new: &StreamSpec) -> Option<String> {

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use millstream_access::Objects;
 use millstream_connect::ConnectorTypes;
-use millstream_operations::{Cluster, Groups, Problems, Schemas};
+use millstream_operations::{Cluster, Groups, Problems};
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::{Runtime, Tasks};
 use millstream_schema::SchemaLookup;
@@ -21,11 +21,9 @@ pub struct Ports {
     /// Stopping these tasks cancels all queries.
     pub query_tasks: Tasks,
     pub metrics: Metrics,
-    /// Metadata log, which stores the views of `CREATE VIEW`.
+    /// Metadata log, which stores topics, schemas and views.
     pub quorum: Quorum,
     pub topics: Arc<dyn Topics>,
-    /// Changes the schema registry.
-    pub schemas: Arc<dyn Schemas>,
     /// Reads the schema registry.
     pub lookup: Arc<dyn SchemaLookup>,
     /// Task host that runs streams and materialized views.

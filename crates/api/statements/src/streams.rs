@@ -1,12 +1,12 @@
-//! Creation and deletion of streams. The schemas of the output are registered before the stream is
-//! deployed.
+//! Creation and deletion of streams. The schemas of the output are registered in the write that
+//! stores the stream.
 
+use crate::catalog::CatalogChange;
 use crate::permissions::Client;
+use crate::remainders::{Remainder, Remainders};
 use millstream_access::{Caller, Right, Steps};
-use millstream_metadata::schemas::Register;
 use millstream_metadata::{Schema as Content, SchemaType};
-use millstream_operations::{Schemas, SchemasError};
-use millstream_runtime::Clock;
+use millstream_runtime::{Clock, Runtime};
 use millstream_schema::{SchemaLookup, keyword};
 use millstream_sql::{
     Creation, ExistingNames, ExistingTopic, OwnedSchema, StreamSpec, decide_stream,
@@ -17,18 +17,19 @@ use millstream_task::{
     check_not_internal,
 };
 use millstream_types::ErrorKind;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Poll interval for the progress of a new stream.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Longest wait for the topic of a new stream. The status of the stream reports a longer delay.
 const TOPIC_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) struct Streams {
     pub(crate) topics: Arc<dyn Topics>,
-    pub(crate) schemas: Arc<dyn Schemas>,
+    pub(crate) runtime: Runtime,
+    pub(crate) remainders: Arc<Remainders>,
     pub(crate) lookup: Arc<dyn SchemaLookup>,
     /// Task host that runs the streams.
     pub(crate) host: Host,
@@ -49,6 +50,19 @@ pub(crate) struct Created {
     pub(crate) warning: Option<String>,
     /// Views that must be computed again, because this view has a new topic.
     pub(crate) readers: Vec<StreamSpec>,
+    /// Set while there are such views.
+    pub(crate) remainder: Option<Remainder>,
+}
+
+/// The changes that come with a new generation.
+pub(crate) struct Rollout {
+    pub(crate) change: CatalogChange,
+    /// Topics that the owner deletes before the generation starts.
+    pub(crate) deleted_topics: Vec<String>,
+    /// Set if the generation keeps no state and no offset.
+    pub(crate) starts_over: bool,
+    /// Version of the output's schema that the spec is based on.
+    checked: Option<i32>,
 }
 
 impl Created {
@@ -80,13 +94,6 @@ pub(crate) fn describe_for(caller: &Caller, noun: &str, deployment: &Deployment)
     }
 }
 
-pub(crate) fn schemas_error(error: SchemasError) -> TaskError {
-    match error {
-        SchemasError::Metadata(error) => TaskError::new(error.kind(), error.to_string()),
-        SchemasError::Other(error) => error,
-    }
-}
-
 impl Streams {
     /// Runs one `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement.
     pub(crate) async fn create(
@@ -100,6 +107,7 @@ impl Streams {
             &spec,
             self.host.deployment(&StreamSpec::key(&spec.name)).as_ref(),
         )?;
+        self.host.finish(&StreamSpec::key(&spec.name)).await?;
         client.warnings.lock().extend(spec.schema.contains(keyword::SAMPLED).then(|| {
             format!("objects in {:?} get only the members of the inferred schema; select _value->'FIELD' to keep the others", spec.name)
         }));
@@ -121,10 +129,7 @@ impl Streams {
             }
             return self.create_view(client, spec).await;
         }
-        let checked = self
-            .lookup
-            .latest(&spec.subject())
-            .map(|latest| latest.version);
+        let rollout = self.rollout(&spec);
         let existing_names = self
             .existing_names(&client.caller, &StreamSpec::key(&spec.name), &spec.output)
             .await?;
@@ -153,7 +158,7 @@ impl Streams {
             .caller
             .harm_of(&self.host, id, spec.flow(), effects)
             .await;
-        let mut created = self.deploy(&client.caller, *spec, checked).await?;
+        let mut created = self.deploy(&client.caller, *spec, rollout).await?;
         created.warning = (!harm.is_empty()).then(|| harm.join("; "));
         Ok(created)
     }
@@ -192,7 +197,10 @@ impl Streams {
                 );
                 return Err(TaskError::new(ErrorKind::Invalid, message));
             }
-            Some(spec) if spec.view.is_some() => self.drop_view(&client.caller, &spec).await?,
+            Some(spec) if spec.view.is_some() => {
+                self.drop_views(&client.caller, &[spec], self.change())
+                    .await?
+            }
             Some(_) => self.host.delete(&StreamSpec::key(&name)).await?,
         }
         if stored.is_some() {
@@ -224,6 +232,7 @@ impl Streams {
             existed: true,
             warning: None,
             readers: Vec::new(),
+            remainder: None,
             is_view: spec.view.is_some(),
         }
     }
@@ -262,14 +271,31 @@ impl Streams {
             .await
     }
 
-    /// Registers the schemas and deploys. `checked` is the version of the output's schema that the
-    /// spec is based on.
+    pub(crate) fn change(&self) -> CatalogChange {
+        CatalogChange::new(&self.remainders.quorum)
+    }
+
+    pub(crate) fn rollout(&self, spec: &StreamSpec) -> Rollout {
+        Rollout {
+            change: self.change(),
+            deleted_topics: Vec::new(),
+            starts_over: false,
+            checked: self.lookup.latest(&spec.subject()).map(|it| it.version),
+        }
+    }
+
+    /// Stores a spec that has passed [`Self::check`], together with its schemas.
     pub(crate) async fn deploy(
         &self,
         caller: &Caller,
-        mut spec: StreamSpec,
-        checked: Option<i32>,
+        spec: StreamSpec,
+        rollout: Rollout,
     ) -> Result<Created, TaskError> {
+        let mut change = rollout.change;
+        for topic in &rollout.deleted_topics {
+            change.delete_schemas(topic);
+        }
+        let mut value = json!(spec);
         for OwnedSchema {
             subject,
             schema_type,
@@ -287,41 +313,34 @@ impl Streams {
                 text,
                 references: Vec::new(),
             };
-            let checked_against = (subject == spec.subject()).then_some(checked);
-            let register = Register {
-                subject: subject.clone(),
-                schema,
-                checked_against,
-            };
-            let first = self.schemas.register(register.clone()).await;
-            let mut registered = first.map_err(schemas_error)?;
-            // Sinks read with the latest version, so the schema of a reverted statement must become it.
-            if Some(registered.version) < checked_against.flatten() {
-                let deleted =
-                    self.schemas
-                        .delete_version(&subject, Some(registered.version), false);
-                deleted.await.map_err(schemas_error)?;
-                registered = self
-                    .schemas
-                    .register(register)
-                    .await
-                    .map_err(schemas_error)?;
-            }
-            if let Some(view) = &mut spec.view {
-                view.schema_ids.insert(subject, registered.id);
+            let checked = (subject == spec.subject()).then_some(rollout.checked);
+            change.register(&subject, schema, checked);
+            if spec.view.is_some() {
+                // The controller fills it in.
+                value["view"]["schema_ids"][subject] = Value::Null;
             }
         }
-        let generation = self
+        let key = StreamSpec::key(&spec.name);
+        let current = self.host.deployment(&key);
+        if current.as_ref().is_some_and(|it| it.pending.is_some()) {
+            let message = format!("another command is changing {:?}: try again", spec.name);
+            return Err(TaskError::new(ErrorKind::Unavailable, message));
+        }
+        let next = self
             .host
-            .deploy_as(StreamSpec::key(&spec.name), json!(spec), caller.author())
-            .await?
-            .generation;
+            .next_generation(current.as_ref(), key.clone(), value);
+        let next = next.await?.with_author(caller.author());
+        let generation = next.generation;
+        change.put(&next.after_deleting(&rollout.deleted_topics, rollout.starts_over));
+        change.commit().await?;
+        self.host.finish(&key).await?;
         Ok(Created {
             name: spec.name,
             generation,
             existed: false,
             warning: None,
             readers: Vec::new(),
+            remainder: None,
             is_view: spec.view.is_some(),
         })
     }
@@ -357,7 +376,7 @@ impl Streams {
                 .host
                 .cluster_status_of(&key)
                 .await
-                .filter(|status| status.generation == generation);
+                .filter(|status| status.generation >= generation);
             match status {
                 Some(status) if status.state == State::Failed => {
                     let error = status

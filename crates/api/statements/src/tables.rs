@@ -5,17 +5,21 @@ use crate::dispatch::done;
 use crate::permissions::Client;
 use crate::queries::Destination;
 use crate::records::Usage;
-use crate::streams::{Streams, schemas_error};
+use crate::remainders::{Remainder, Work};
+use crate::streams::POLL_INTERVAL;
 use crate::transaction::{Change, Changes, Target};
 use millstream_access::Right;
-use millstream_metadata::schemas::Register;
 use millstream_metadata::{Schema, SchemaType as StoredType};
 use millstream_schema::{MemorySchemas, SchemaType, value_subject};
 use millstream_sql::{
-    AddColumns, CreateTable, Error, Insert, Outcome, Purpose, RecordWriter, Request, is_sql_table,
-    table_schema,
+    AddColumns, CreateTable, Error, Insert, Outcome, Purpose, RecordWriter, Request, StreamSpec,
+    is_sql_table, table_schema,
 };
-use millstream_task::{TopicView, check_not_internal};
+use millstream_task::{
+    DeploymentSpec, Error as TaskError, TopicView, after_next_record, between_steps,
+    check_not_internal,
+};
+use millstream_types::{ErrorKind, TopicId};
 use std::sync::Arc;
 
 const CREATE_TABLE: &str = "CREATE TABLE";
@@ -51,7 +55,9 @@ impl Statements {
         })?;
         if let Some(text) = columns.schema(&latest, &types, lookup)? {
             draft_registry(name, Some(&text))?;
-            let work = register_schema(self.streams.clone(), subject, text, Some(latest.version));
+            let mut change = self.streams.change();
+            change.register(&subject, json_schema(text), Some(Some(latest.version)));
+            let work = change.commit();
             client
                 .caller
                 .perform(TAG, millstream_access::Target::new("topic", name), work)
@@ -88,6 +94,7 @@ impl Statements {
         if millstream_types::ADMIN_OPTIONS.iter().any(is_set) {
             client.caller.require(Right::Admin)?;
         }
+        self.await_name(name).await?;
         if self.streams.topics.topic(name).is_some() {
             let reason =
                 format!("topic {name:?} already exists; choose another name, or use INSERT INTO");
@@ -119,8 +126,10 @@ impl Statements {
             )
             .await?;
         let count = records.count;
+        let (topic, remainder) = self.create_topic(client, table, schema, count > 0).await?;
+        between_steps(name)?;
         let target = Target {
-            topic: self.create_topic(client, table, schema).await?,
+            topic,
             has_key: false,
             offsets: Vec::new(),
         };
@@ -131,9 +140,12 @@ impl Statements {
             .map_err(|error| Error::Service {
                 kind: error.kind(),
                 message: format!(
-                    "the topic {name:?} was created, but writing its rows failed: {error}"
+                    "the table {name:?} is dropped again unless all its rows were written: {error}"
                 ),
             })?;
+        if let Some(remainder) = remainder {
+            remainder.end().await?;
+        }
         let tag = if count == 0 {
             CREATE_TABLE.to_owned()
         } else {
@@ -152,7 +164,8 @@ impl Statements {
         client: &Client,
         table: &CreateTable,
         schema: Option<String>,
-    ) -> Result<TopicView, Error> {
+        has_rows: bool,
+    ) -> Result<(TopicView, Option<Remainder>), Error> {
         let _guard = self.streams.ddl_lock.lock().await;
         client.check_no_view(&table.name)?;
         let subject = value_subject(&table.name);
@@ -167,20 +180,78 @@ impl Statements {
             );
             return Err(Error::AlreadyExists { reason });
         }
-        let streams = self.streams.clone();
-        let table = table.clone();
-        let created = client.caller.perform_steps(|steps| async move {
-            let topic = streams
-                .topics
-                .create(&table.name, table.partitions, &table.configs)
-                .await?;
-            steps.done(CREATE_TABLE, &format!("topic:{}", table.name));
-            if let Some(text) = schema.filter(|_| registered.is_none()) {
-                register_schema(streams, subject, text, None).await?;
-            }
-            Ok(topic)
+        let streams = &self.streams;
+        let name = &table.name;
+        let mut change = streams.change();
+        let id = change.create_topic(&streams.runtime, name, table.partitions, &table.configs);
+        let schema = schema.filter(|_| registered.is_none());
+        let owns_schema = schema.is_some();
+        if let Some(text) = schema {
+            change.register(&subject, json_schema(text), Some(None));
+        }
+        let work = Work::NewTable { id, owns_schema };
+        let remainder = has_rows.then(|| {
+            streams
+                .remainders
+                .add(&mut change, id.to_string(), name, work)
         });
-        Ok(created.await?)
+        let target = millstream_access::Target::new("topic", name);
+        client
+            .caller
+            .perform(CREATE_TABLE, target, change.commit())
+            .await?;
+        let topic = streams.topics.topic(name).filter(|topic| topic.id == id);
+        let topic = topic.ok_or_else(|| Error::UnknownTable {
+            table: name.clone(),
+            hint: "it was dropped immediately after its creation".to_owned(),
+        })?;
+        Ok((topic, remainder))
+    }
+
+    /// Waits for an unfinished statement that may still delete the topic with this name.
+    async fn await_name(&self, name: &str) -> Result<(), Error> {
+        let streams = &self.streams;
+        let key = StreamSpec::key(name);
+        if streams
+            .host
+            .deployment(&key)
+            .is_some_and(|view| view.deletes_topic(name))
+        {
+            streams.host.finish(&key).await?;
+        }
+        let deadline = streams.clock.elapsed() + streams.results_timeout;
+        while self.check_created(name).is_err() && streams.clock.elapsed() < deadline {
+            streams.clock.sleep(POLL_INTERVAL).await;
+        }
+        self.check_created(name)
+    }
+
+    fn check_created(&self, name: &str) -> Result<(), Error> {
+        match self.streams.topics.topic(name) {
+            Some(topic) if self.streams.remainders.contains(&topic.id.to_string()) => {
+                Err(Error::Service {
+                    kind: ErrorKind::Unavailable,
+                    message: format!("the table {name:?} is still being created: try again"),
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether the table exists with this id, and has no committed record.
+    pub(crate) async fn is_empty_table(&self, name: &str, id: TopicId) -> Result<bool, TaskError> {
+        let topics = self.streams.topics.as_ref();
+        let Some(topic) = topics.topic(name).filter(|topic| topic.id == id) else {
+            return Ok(false);
+        };
+        for partition in topic.topic_partitions() {
+            topics.settled_offsets(partition).await?;
+            match after_next_record(topics, (name, partition), None).await {
+                Err(error) if error.kind == ErrorKind::Invalid => {}
+                found => return found.map(|_| false),
+            }
+        }
+        Ok(true)
     }
 
     pub(crate) fn writable_topic(&self, name: &str) -> Result<TopicView, Error> {
@@ -197,6 +268,7 @@ impl Statements {
                 ),
             });
         }
+        self.check_created(name)?;
         if let Some(topic) = self.streams.topics.topic(name) {
             return Ok(topic);
         }
@@ -209,24 +281,12 @@ impl Statements {
     }
 }
 
-/// Registers a JSON Schema, unless the subject's newest version differs from `latest`.
-async fn register_schema(
-    streams: Arc<Streams>,
-    subject: String,
-    text: String,
-    latest: Option<i32>,
-) -> Result<(), millstream_task::Error> {
-    let register = Register {
-        subject,
-        schema: Schema {
-            schema_type: StoredType::Json,
-            text,
-            references: Vec::new(),
-        },
-        checked_against: Some(latest),
-    };
-    let registered = streams.schemas.register(register).await;
-    registered.map(drop).map_err(schemas_error)
+const fn json_schema(text: String) -> Schema {
+    Schema {
+        schema_type: StoredType::Json,
+        text,
+        references: Vec::new(),
+    }
 }
 
 /// Returns a registry with only the schema of a topic that does not exist yet.

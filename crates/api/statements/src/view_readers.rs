@@ -1,12 +1,17 @@
 //! Computes the materialized views above a view again after that view got a new topic.
 
+use crate::Statements;
+use crate::catalog::CatalogChange;
 use crate::drop_table::take_readers;
 use crate::permissions::Client;
+use crate::remainders::{Remainder, Work};
 use crate::streams::{Created, Streams};
-use millstream_access::Steps;
+use millstream_access::{Access, Steps};
 use millstream_sql::{Request, StreamSpec};
-use millstream_task::{Deployment, DeploymentSpec, DeploymentState, Error};
+use millstream_task::{Deployment, DeploymentSpec, DeploymentState, Error, between_steps};
 use millstream_types::ErrorKind;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 impl Streams {
     /// Returns the views above `old`, each before its own readers. `change` says why `spec` needs a
@@ -87,24 +92,43 @@ impl Streams {
         own.iter().filter_map(StreamSpec::of).collect()
     }
 
-    /// Runs the statements of the readers again, each when its inputs have caught up. A reader that
-    /// is not reached keeps its statement and fails, because its input was deleted.
+    /// Stores with the replacement of a view that its `readers` must follow.
+    pub(crate) fn note_readers(
+        &self,
+        change: &mut CatalogChange,
+        view: &str,
+        readers: &[StreamSpec],
+    ) -> Option<Remainder> {
+        let stored = readers
+            .iter()
+            .filter_map(|it| self.host.deployment(&StreamSpec::key(&it.name)));
+        let work = Work::Readers(stored.map(|it| (it.key.name, it.generation)).collect());
+        let id = self.runtime.random.next_u64().to_string();
+        (!readers.is_empty()).then(|| self.remainders.add(change, id, view, work))
+    }
+
+    /// Runs the statements of the readers again, each when its inputs have caught up.
     pub(crate) async fn rebuild_readers(
         &self,
         client: &Client,
-        view: &Created,
+        view: &mut Created,
         steps: &Steps,
     ) -> Result<(), Error> {
-        if view.readers.is_empty() {
+        let Some(remainder) = view.remainder.take() else {
             return Ok(());
-        }
+        };
         // The readers also follow a view that is slow or has failed.
         let mut result = self.wait_for_results(&view.name, view.generation).await;
         for reader in &view.readers {
+            between_steps(&view.name)?;
             result = result.and(match self.rebuild(client, reader).await {
                 Ok(new) => {
                     steps.done("CREATE MATERIALIZED VIEW", &format!("stream:{}", new.name));
                     self.wait_for_results(&new.name, new.generation).await
+                }
+                Err(error) if is_outage(&error) => {
+                    let message = format!("{:?} was replaced, and its readers follow as soon as they can: {error}", view.name);
+                    return Err(Error::new(error.kind, message));
                 }
                 Err(error) => {
                     let message = format!(
@@ -115,7 +139,7 @@ impl Streams {
                 }
             });
         }
-        result
+        result.and(remainder.end().await)
     }
 
     async fn rebuild(&self, client: &Client, old: &StreamSpec) -> Result<Created, Error> {
@@ -140,12 +164,67 @@ impl Streams {
         }
         client.require_new_stream(&spec, stored.as_ref())?;
         self.check(&spec, Some(old)).await?;
-        self.host.delete(&key).await?;
+        let mut rollout = self.rollout(&spec);
+        rollout.starts_over = true;
         if spec.needs_new_topic(old).is_some() {
             self.warn_of_lost_table(client, &old.output);
-            self.delete_topic(&old.output).await?;
+            rollout.deleted_topics.push(old.output.clone());
         }
-        let checked = self.lookup.latest(&spec.subject()).map(|one| one.version);
-        self.deploy(&client.caller, spec, checked).await
+        self.deploy(&client.caller, spec, rollout).await
     }
+
+    /// Waits until a view has caught up, has failed or is slow.
+    async fn settle(&self, name: &str) -> Result<(), Error> {
+        let key = StreamSpec::key(name);
+        self.host.finish(&key).await?;
+        if let Some(stored) = self.host.deployment(&key) {
+            // Its readers follow in each of these cases.
+            let _ = self.wait_for_results(name, stored.generation).await;
+        }
+        Ok(())
+    }
+}
+
+impl Statements {
+    /// Continues an interrupted [`Streams::rebuild_readers`] with the rights of the readers' author.
+    pub(crate) async fn resume_readers(
+        &self,
+        access: &Arc<Access>,
+        view: &str,
+        readers: &[(String, u32)],
+    ) -> Result<(), Error> {
+        let host = &self.streams.host;
+        let mut input = view;
+        for (name, generation) in readers {
+            self.streams.settle(input).await?;
+            input = name;
+            let stored = host.deployment(&StreamSpec::key(name));
+            let Some(stored) = stored.filter(|it| it.generation == *generation) else {
+                continue;
+            };
+            let rebuilt = async {
+                let caller = match &stored.author {
+                    Some(author) => access.on_behalf_of(author)?,
+                    None => access.anonymous(Ipv4Addr::LOCALHOST.into()),
+                };
+                let old = StreamSpec::from_value(&stored.spec)?;
+                self.streams.rebuild(&self.client(caller), &old).await
+            };
+            match rebuilt.await {
+                Ok(_) => {}
+                Err(error) if is_outage(&error) => return Err(error),
+                Err(error) => {
+                    let message = format!(
+                        "it can't follow the replacement of {view:?}, so correct it with OR REPLACE: {error}"
+                    );
+                    host.fail(&stored, message).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_outage(error: &Error) -> bool {
+    error.kind.is_retriable() && error.kind != ErrorKind::Exhausted
 }

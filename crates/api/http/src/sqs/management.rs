@@ -3,17 +3,19 @@
 //!
 //! A creation stores the document before the topic, and a deletion marks the document first and
 //! removes it last. So an interrupted change leaves no queue, and its repetition completes it.
+//! The controller also completes an interrupted deletion.
 
 use super::attributes::{self, COUNT_PREFIX, RETENTION};
 use super::error::{missing, no_fifo, unknown_operation};
 use super::move_tasks::MoveTasks;
 use super::{Answer, AwsError, Call, DESCRIBE, is_identifier, name_in};
 use crate::aws::paging::Listing;
+use crate::ports::Node;
 use crate::v1::queues::{Counts, Queue};
 use millstream_access::{Document, Right, Target, random_text};
 use millstream_events::{Delay, WorkQueue};
 use millstream_operations::{AlterTopic, NewTopic};
-use millstream_task::Error;
+use millstream_task::{Error, between_steps};
 use millstream_types::ErrorKind;
 use millstream_types::internal_topics::is_internal;
 use serde::Deserialize;
@@ -83,12 +85,12 @@ impl Call {
                 if self.node.access.now_ms() - queue.document.modified_ms < DELETION_MS_MAX {
                     return Err(AwsError::new("QueueDeletedRecently", message));
                 }
-                self.remove_queue(&queue).await?;
+                remove_queue(&self.node, &queue).await?;
                 // A conflict repeats the operation.
                 return Err(Error::new(ErrorKind::Conflict, message).into());
             }
             (Some(queue), _) => {
-                self.remove_delay(&queue).await?;
+                remove_delay(&self.node, &queue).await?;
                 self.build_queue(queue.document, input).await?;
             }
             (None, Some(topic)) if !input.attributes.contains_key("Topic") => {
@@ -260,32 +262,8 @@ impl Call {
                 .perform("delete", Target::new("queue", name), mark)
                 .await?;
         }
-        self.remove_queue(&queue).await?;
+        remove_queue(&self.node, &queue).await?;
         Ok(json!({}))
-    }
-
-    async fn remove_delay(&self, queue: &Queue) -> Answer<()> {
-        let node = &self.node;
-        if let Some(delay) = queue.delay(node) {
-            unless_gone(node.host.force_delete(&delay).await)?;
-            if let Some(dead) = node.topics.topic(&Delay::dead_letter_topic(&queue.topic)) {
-                unless_gone(node.topics.delete(&dead).await)?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn remove_queue(&self, queue: &Queue) -> Answer<()> {
-        let node = &self.node;
-        self.remove_delay(queue).await?;
-        node.queues.delete(&queue.reference()).await?;
-        if let Ok(tasks) = node.access.document::<MoveTasks>(&queue.document.name) {
-            unless_gone(node.access.finish_deletion(&tasks).await)?;
-        }
-        if let Some(topic) = queue.own_topic() {
-            unless_gone(node.topics.delete(topic).await)?;
-        }
-        unless_gone(node.access.finish_deletion(&queue.document).await)
     }
 
     fn list_queues(&self) -> Answer {
@@ -354,6 +332,49 @@ impl Call {
             ))),
         }
     }
+}
+
+/// Removes what interrupted deletions have left of their queues.
+pub async fn finish_queue_deletions(node: &Node) {
+    for name in node.access.document_names::<WorkQueue>() {
+        if let Some(queue) = Queue::stored(node, &name)
+            && queue.document.spec.is_deleted
+            && node.access.now_ms() - queue.document.modified_ms >= DELETION_MS_MAX
+            && let Err(error) = remove_queue(node, &queue).await
+        {
+            tracing::warn!(
+                name,
+                error.message,
+                "the deletion of a queue is not finished yet"
+            );
+        }
+    }
+}
+
+async fn remove_delay(node: &Node, queue: &Queue) -> Answer<()> {
+    if let Some(delay) = queue.delay(node) {
+        unless_gone(node.host.force_delete(&delay).await)?;
+        if let Some(dead) = node.topics.topic(&Delay::dead_letter_topic(&queue.topic)) {
+            unless_gone(node.topics.delete(&dead).await)?;
+        }
+    }
+    Ok(())
+}
+
+async fn remove_queue(node: &Node, queue: &Queue) -> Answer<()> {
+    between_steps(&queue.document.name)?;
+    remove_delay(node, queue).await?;
+    between_steps(&queue.document.name)?;
+    node.queues.delete(&queue.reference()).await?;
+    if let Ok(tasks) = node.access.document::<MoveTasks>(&queue.document.name) {
+        unless_gone(node.access.finish_deletion(&tasks).await)?;
+    }
+    between_steps(&queue.document.name)?;
+    if let Some(topic) = queue.own_topic() {
+        unless_gone(node.topics.delete(topic).await)?;
+    }
+    between_steps(&queue.document.name)?;
+    unless_gone(node.access.finish_deletion(&queue.document).await)
 }
 
 pub(super) fn check_name(name: &str) -> Answer<()> {

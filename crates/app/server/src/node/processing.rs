@@ -28,6 +28,9 @@ use millstream_sender::Sender;
 use millstream_task::{Config as TaskConfig, FunctionRunner, Host, Ports, Topics};
 use millstream_telemetry::Metrics;
 use std::sync::Arc;
+use std::time::Duration;
+
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Tasks, queries and HTTP API of this node.
 pub struct Processing {
@@ -170,7 +173,6 @@ impl Parts {
             metrics: api.metrics.clone(),
             quorum: self.core.quorum.clone(),
             topics: api.topics.clone(),
-            schemas: api.schemas.clone(),
             lookup: api.lookup.clone(),
             host: api.host.clone(),
             cluster: api.cluster.clone(),
@@ -199,6 +201,8 @@ impl Parts {
             access: self.access.clone(),
             environment: self.environment.clone(),
         }));
+        let finishing = statements.clone().finish_interrupted(self.access.clone());
+        queries.spawn_until_stopped("interrupted statements", finishing);
         let postgres = millstream_pgwire::Server::new(
             Runtime {
                 tasks: queries.clone(),
@@ -299,6 +303,22 @@ impl Parts {
         self.core.router.partitions.set_readers(Some(readers));
     }
 
+    /// Creates the routes of the API, and lets the controller finish their deletions of queues.
+    fn routers(&self, api: Arc<Api>) -> Routers {
+        let routers = Routers::new(&api);
+        let quorum = self.core.quorum.clone();
+        let tasks = api.runtime.tasks.clone();
+        tasks.spawn_until_stopped("deleted queues", async move {
+            loop {
+                api.runtime.clock.sleep(QUEUE_CHECK_INTERVAL).await;
+                if quorum.controller() == Some(quorum.node_id()) && quorum.reaches_majority() {
+                    millstream_http::finish_queue_deletions(&api).await;
+                }
+            }
+        });
+        routers
+    }
+
     fn dev(&self) -> Option<Arc<dyn DevNode>> {
         let dev: Arc<dyn DevNode> = Arc::new(QuorumDevNode(self.core.quorum.clone()));
         self.settings.is_dev.then_some(dev)
@@ -384,7 +404,7 @@ pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Processi
     let processing = Processing {
         components: api.components.clone(),
         host,
-        routers: Routers::new(&Arc::new(api)),
+        routers: parts.routers(Arc::new(api)),
         queries,
         #[cfg(feature = "sql")]
         postgres,
