@@ -24,6 +24,7 @@ mod dataflow;
 mod distributed;
 mod engine;
 mod files;
+mod index;
 mod limits;
 mod log;
 mod memory_pool;

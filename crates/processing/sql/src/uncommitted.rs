@@ -37,7 +37,7 @@ pub struct Tail {
 /// The open transaction of one query.
 pub(crate) struct Overlay {
     tails: HashMap<TopicPartition, Tail>,
-    source: Arc<dyn Uncommitted>,
+    pub(crate) source: Arc<dyn Uncommitted>,
 }
 
 impl Overlay {

@@ -26,4 +26,5 @@ pub(crate) mod table;
 pub use consistency::Lineage;
 pub use follow::Follower;
 pub use ownership::{ViewCreation, decide, refuse_if_read};
+pub(crate) use spec::PinnedSchemas;
 pub use spec::{OwnedSchema, StateSpec, ViewSpec};

@@ -29,7 +29,7 @@ pub(crate) mod statement;
 
 pub(crate) use columns::{decode_columns, encode_columns};
 pub(crate) use link::{Channel, Link};
-pub(crate) use message::Message;
+pub(crate) use message::{Message, put, take};
 pub(crate) use pool::{Worker, Workers};
 pub use process::WORKER_COMMAND;
 pub(crate) use proxy::Proxy;

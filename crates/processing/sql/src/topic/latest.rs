@@ -5,15 +5,18 @@
 //! timestamps of its last records there decide, and then the higher partition.
 //!
 //! Keys that do not fit in memory together are split by their hashes into several passes over the
-//! same offsets.
+//! same offsets. A query for few keys of a compacted topic reads [`crate::index`] instead.
 
 mod newest;
 mod wanted;
 
 use super::key_identity::KeyIdentity;
-use super::layout::Part;
+use super::layout::{KEY, Part, Rows, TYPED_KEY};
+use super::primary_key::{is_sql_table, primary_key};
 use super::table::TopicTable;
 use crate::Error;
+use crate::index::{IndexScan, IndexedTable};
+use crate::query::Context;
 use arrow::array::{ArrayRef, AsArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::SchemaRef;
@@ -28,11 +31,11 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use futures::{TryFutureExt, TryStreamExt, stream};
+use millstream_task::TopicView;
 use millstream_types::ErrorKind;
 use newest::{HASHES, NewestRows};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use wanted::Identities;
 
 /// Columns that the scan reads before those of the query.
@@ -44,6 +47,46 @@ const LARGE_ROW_BYTES: usize = 1 << 10;
 #[derive(Debug)]
 pub(crate) struct LatestTable {
     pub(crate) table: TopicTable,
+}
+
+impl LatestTable {
+    /// Returns `None` unless the topic is compacted. That of a view has the view's index.
+    pub(crate) fn indexed(&self) -> Option<IndexedTable> {
+        let TopicTable {
+            context,
+            topic,
+            layout,
+        } = &self.table;
+        let is_compacted = topic.is_compacted() || is_sql_table(topic);
+        if !is_compacted
+            || layout.rows != Rows::Valid
+            || context.materialized.spec(&topic.name).is_some()
+        {
+            return None;
+        }
+        let fields = layout.keys.iter().flat_map(|keys| keys.fields());
+        let keys = [
+            primary_key(&topic.name, context.schemas.as_ref()),
+            fields.map(|field| field.name.clone()).collect(),
+            vec![TYPED_KEY.to_owned()],
+            vec![KEY.to_owned()],
+        ];
+        let mut tables = keys
+            .iter()
+            .map(|key| IndexedTable::new(&self.table, key, None));
+        tables.find(|table| !table.columns.is_empty())
+    }
+
+    /// Fails or warns if rows can be missing.
+    pub(crate) async fn check(context: &Context, topic: &TopicView) -> Result<(), Error> {
+        context.check_if_view(topic).await?;
+        for partition in topic.topic_partitions() {
+            if context.log.bounds(partition).await?.is_truncated() {
+                context.counters.warn(vec![topic.truncation_warning()]);
+            }
+        }
+        Ok(())
+    }
 }
 
 #[async_trait]
@@ -60,15 +103,7 @@ impl TableProvider for LatestTable {
         &self,
         filters: &[&Expr],
     ) -> Result<Vec<TableProviderFilterPushDown>, DataFusionError> {
-        // A view would keep separate state for scans that differ only in their filters.
-        let bindings = &self.table.context.bindings;
-        let is_query = !bindings.is_continuous.load(Ordering::Relaxed);
-        let columns = wanted::key_columns(&self.table);
-        let answer = |filter: &&Expr| match is_query && wanted::selects_keys(filter, &columns) {
-            true => TableProviderFilterPushDown::Inexact,
-            false => TableProviderFilterPushDown::Unsupported,
-        };
-        Ok(filters.iter().map(answer).collect())
+        Ok(self.table.context.key_filter_pushdown(filters))
     }
 
     async fn scan(
@@ -79,12 +114,7 @@ impl TableProvider for LatestTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
         let TopicTable { context, topic, .. } = &self.table;
-        context.check_if_view(topic).await?;
-        for partition in topic.topic_partitions() {
-            if context.log.bounds(partition).await?.is_truncated() {
-                context.counters.warn(vec![topic.truncation_warning()]);
-            }
-        }
+        Self::check(context, topic).await?;
         let columns = projection
             .cloned()
             .unwrap_or_else(|| (0..self.table.layout.parts.len()).collect());
@@ -102,9 +132,12 @@ impl TableProvider for LatestTable {
         let schema = Arc::new(self.schema().project(&columns)?);
         let records = table.scan(state, Some(&read), &[], None).await?;
         let is_large = is_large(&table).await?;
-        let named = wanted::named(filters, &identity).filter(|_| !identity.needs_headers());
+        let key_columns = wanted::key_columns(&self.table);
+        let mut on_keys = filters.to_vec();
+        on_keys.retain(|filter| wanted::selects_keys(filter, &key_columns));
+        let named = wanted::named(&on_keys, &identity).filter(|_| !identity.needs_headers());
         let condition = match named.is_none() && is_large {
-            true => wanted::condition(filters, state, &schema),
+            true => wanted::condition(&on_keys, state, &schema),
             false => None,
         };
         let scan = LatestScan {
@@ -116,14 +149,14 @@ impl TableProvider for LatestTable {
             condition,
             is_large,
         };
-        Ok(Arc::new(StreamingTableExec::try_new(
-            schema,
-            vec![Arc::new(scan)],
-            None,
-            [],
-            false,
-            limit.filter(|_| filters.is_empty()),
-        )?))
+        let limit = limit.filter(|_| filters.is_empty());
+        let scan =
+            StreamingTableExec::try_new(schema, vec![Arc::new(scan)], None, [], false, limit)?;
+        let Some(table) = self.indexed() else {
+            return Ok(Arc::new(scan));
+        };
+        let scan = IndexScan::new(table, context.clone(), columns, Some(Arc::new(scan))).await?;
+        scan.plan(state, filters)
     }
 }
 

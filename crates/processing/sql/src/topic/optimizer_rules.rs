@@ -2,6 +2,7 @@
 
 use super::exec::TopicExec;
 use crate::files::exec::FileExec;
+use crate::index::IndexRule;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::TreeNode;
 use datafusion::error::DataFusionError;
@@ -21,7 +22,7 @@ const TOP_GROUPS_MAX: usize = 1_024;
 
 type Rule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
-/// Returns DataFusion's physical optimizer rules with the exceptions.
+/// Returns DataFusion's physical optimizer rules with the exceptions, and ours for indexes.
 pub(crate) fn physical_rules() -> Vec<Rule> {
     let rules = PhysicalOptimizer::new().rules.into_iter();
     let except = |rule: Rule| match rule.name() {
@@ -55,7 +56,10 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
     };
     // This rule would merge a filter with its guard. Topics take only the filters of the later one.
     let rules = rules.filter(|rule| rule.name() != "FilterPushdown");
-    rules.map(except).collect()
+    let mut all: Vec<Rule> = vec![Arc::new(IndexRule::Limits)];
+    all.extend(rules.map(except));
+    all.push(Arc::new(IndexRule::Joins));
+    all
 }
 
 /// A rule that is not applied to plans with an operator for which `skips` is true.

@@ -59,15 +59,6 @@ impl RowEncoder {
         }
         self.encode(keys)
     }
-
-    /// Returns the start of all keys whose first columns have the values of `row`.
-    pub(super) fn prefix(self, row: &RecordBatch, is_whole_key: bool) -> Result<Vec<u8>, Error> {
-        let mut prefix = self.encode(row)?.data().to_vec();
-        if let (None, Some(brace), false) = (self.avro_id, prefix.last_mut(), is_whole_key) {
-            *brace = b',';
-        }
-        Ok(prefix)
-    }
 }
 
 fn has_negative_nan(column: &ArrayRef) -> bool {
@@ -137,8 +128,7 @@ pub(super) fn key_rows(key: &Key, changes: &Changes) -> Result<Option<RecordBatc
     rows.map(Some).map_err(encoding_error)
 }
 
-/// Casts columns to the types that a reader of the topic gets, so that a lookup encodes the same
-/// key as the writer.
+/// Casts columns to the types that a reader of the topic gets.
 fn to_stored_types(rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     let mut fields = Vec::new();
     let mut columns = Vec::new();

@@ -10,7 +10,8 @@
 
 use super::encoding::encoding_error;
 use super::health::OnPartial;
-use super::index::{Snapshot, decode};
+use super::table::ViewTable;
+use crate::index::{Selection, decode};
 use crate::query::Context;
 use crate::stream::compile::Program;
 use crate::topic::rows::RowBuilder;
@@ -276,28 +277,38 @@ impl Reader {
         format!("{}\n", json!({"position": position.to_string()}))
     }
 
-    fn current_topic(&self) -> Result<TopicView, Error> {
-        let deleted = || Error::Service {
+    fn deleted(&self) -> Error {
+        Error::Service {
             kind: ErrorKind::NotFound,
             message: format!("{:?} was deleted", self.topic()),
-        };
+        }
+    }
+
+    fn current_topic(&self) -> Result<TopicView, Error> {
         self.topics
             .topic(self.topic())
             .filter(|topic| Some(topic.id) == self.topic_id)
-            .ok_or_else(deleted)
+            .ok_or_else(|| self.deleted())
     }
 
     /// Starts a view with its snapshot, and any other partition at its first record.
     async fn add_partitions(&mut self) -> Result<(), Error> {
         let topic = self.current_topic()?;
         if self.positions.is_empty() && self.delivered.is_some() {
-            let Snapshot { batches, next } = self
+            let spec = self
                 .context
                 .materialized
-                .read(&self.context, &topic, &[], usize::MAX)
-                .await?;
-            self.current = Some(batches);
-            self.positions = topic.topic_partitions().zip(next).collect();
+                .spec(self.topic())
+                .ok_or_else(|| self.deleted())?;
+            let view = ViewTable::new(self.context.clone(), topic.clone(), spec)?;
+            let table = view.indexed().ok_or_else(|| self.deleted())?;
+            let pages = table.records(&self.context, Selection::default()).await?;
+            let pages = pages.ok_or_else(|| self.deleted())?;
+            self.positions = topic
+                .topic_partitions()
+                .zip(pages.first.ends.clone())
+                .collect();
+            self.current = Some(pages.all().map_ok(|page| page.records).boxed());
         }
         self.positions.extend(
             topic

@@ -1,23 +1,11 @@
-//! The stored views, and an index of the current rows of each view that queries read.
-//!
-//! An index has the newest committed record of each key of the view's topic. The first query builds
-//! it, and later ones apply only the records that were committed since. A large one is on disk.
-
-mod cache;
-mod rows;
-mod snapshot;
-
-pub(crate) use snapshot::Snapshot;
+//! The materialized views that an engine knows, and the services that their readers need.
 
 use crate::dataflow::ColumnTimes;
-use crate::query::Context;
+use crate::index::Indexes;
 use crate::worker::Proxy;
-use crate::{Engine, EngineConfig, Error, StreamSpec};
-use cache::{Indexes, Request};
-use millstream_record::{Columns, Limits, split};
+use crate::{Engine, EngineConfig, StreamSpec};
 use millstream_runtime::{Clock, Slots};
-use millstream_task::{Deployment, DeploymentSpec, Fetched, Host, TopicView};
-use millstream_types::{ErrorKind, Offset};
+use millstream_task::{Deployment, DeploymentSpec, Host};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::watch;
 
@@ -52,11 +40,7 @@ impl MaterializedViews {
             node: OnceLock::new(),
             engine: OnceLock::new(),
             followers,
-            indexes: Arc::new(Indexes::new(
-                config.topics.clone(),
-                config.runtime.clone(),
-                config.limits.clone(),
-            )),
+            indexes: Arc::new(Indexes::new(config)),
             clock: config.runtime.clock.clone(),
         }
     }
@@ -87,58 +71,4 @@ impl MaterializedViews {
             .filter(|one| !one.shares_topic && writers.next().is_none())?;
         Some(writer.state?.times).filter(|times| !times.is_empty())
     }
-
-    /// Returns at most `limit` of the current rows whose key starts with `prefix`.
-    pub(crate) async fn read(
-        &self,
-        context: &Context,
-        topic: &TopicView,
-        prefix: &[u8],
-        limit: usize,
-    ) -> Result<Snapshot, Error> {
-        if let Some(node) = self.node.get() {
-            return node.view_rows(context, topic, prefix, limit).await;
-        }
-        let options = self
-            .spec(&topic.name)
-            .and_then(|spec| spec.state)
-            .map(|state| state.options);
-        let request = Request {
-            topic: topic.clone(),
-            prefix: prefix.to_vec(),
-            limit,
-            state_bytes: options.unwrap_or_default().state_bytes,
-            counters: context.counters.clone(),
-        };
-        self.indexes.read(request).await
-    }
-}
-
-/// Decodes a fetch that started at `from`, below the end of the partition. Returns the records and
-/// the next offset.
-pub(super) fn decode(fetched: Fetched, from: Offset) -> Result<(Columns, Offset), Error> {
-    let corrupt = |error: millstream_record::Error| Error::Service {
-        kind: error.kind(),
-        message: error.to_string(),
-    };
-    let mut records = Columns::default();
-    let mut next = from.max(fetched.bounds.log_start);
-    for bytes in fetched.batches {
-        for batch in split(bytes).map_err(corrupt)? {
-            if !batch.is_control() {
-                records
-                    .append_batch(&batch, from, &Limits::default())
-                    .map_err(corrupt)?;
-            }
-            next = next.max(batch.next_offset());
-        }
-    }
-    if next == from {
-        let message = format!("offset {from} is not readable at the moment; run the query again");
-        return Err(Error::Service {
-            kind: ErrorKind::Unavailable,
-            message,
-        });
-    }
-    Ok((records, next))
 }

@@ -190,9 +190,9 @@ impl StreamSpec {
 
 /// A registry in which some subjects stay at one version, so that later versions do not change the
 /// plan of a query.
-pub(super) struct PinnedSchemas {
-    pub(super) registry: Arc<dyn SchemaLookup>,
-    pub(super) ids: BTreeMap<String, Option<i32>>,
+pub(crate) struct PinnedSchemas {
+    pub(crate) registry: Arc<dyn SchemaLookup>,
+    pub(crate) ids: BTreeMap<String, Option<i32>>,
 }
 
 impl SchemaLookup for PinnedSchemas {

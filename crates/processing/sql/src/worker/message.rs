@@ -53,12 +53,12 @@ pub(super) fn malformed(cause: impl std::fmt::Display) -> Error {
     Error::Internal { reason }
 }
 
-pub(super) fn put(out: &mut Vec<u8>, value: Option<&[u8]>) {
+pub(crate) fn put(out: &mut Vec<u8>, value: Option<&[u8]>) {
     out.put_u32_le(value.map_or(NULL, |value| value.len() as u32));
     out.extend_from_slice(value.unwrap_or_default());
 }
 
-pub(super) fn take<'a>(rest: &mut &'a [u8]) -> Result<Option<&'a [u8]>, Error> {
+pub(crate) fn take<'a>(rest: &mut &'a [u8]) -> Result<Option<&'a [u8]>, Error> {
     let length = rest.try_get_u32_le().map_err(malformed)?;
     if length == NULL {
         return Ok(None);

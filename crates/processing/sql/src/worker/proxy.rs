@@ -2,9 +2,8 @@
 
 use super::services::{Lookup, Read};
 use super::{Link, Message, decode_columns};
-use crate::query::Context;
+use crate::index::{Page, Pages, Request};
 use crate::view::health::{Health, OnPartial};
-use crate::view::index::Snapshot;
 use crate::{
     Access, Error, LoadFrontend, Right, SavedViews, SqlFunction, SqlFunctions, StreamSpec,
     SystemTable, SystemTables, Uncommitted,
@@ -100,26 +99,23 @@ impl Proxy {
         self.link.call("view health", request).await?.head()
     }
 
-    pub(crate) async fn view_rows(
-        &self,
-        context: &Context,
-        topic: &TopicView,
-        prefix: &[u8],
-        limit: usize,
-    ) -> Result<Snapshot, Error> {
-        let request = Message::new(&(topic, limit)).with([Bytes::copy_from_slice(prefix)]);
-        let channel = self.link.open("view rows", request);
-        let (next, bytes_read): (Vec<Offset>, usize) = channel.next().await?.head()?;
-        context.counters.add_read(bytes_read);
-        let batches = stream::try_unfold(channel, |channel| async move {
-            let part = channel.next().await?.parts.pop();
-            let records = part.map(decode_columns).transpose()?;
-            Ok::<_, Error>(records.map(|records| (records, channel)))
+    pub(crate) async fn index_rows(&self, request: &Request) -> Result<Option<Pages>, Error> {
+        let channel = self.link.open("index rows", Message::new(request));
+        let pages = stream::try_unfold(Some(channel), |channel| async move {
+            let Some(channel) = channel else {
+                return Ok(None);
+            };
+            let message = channel.next().await?;
+            let Some(mut page) = message.head::<Option<Page>>()? else {
+                return Ok(None);
+            };
+            page.records = decode_columns(message.into_part()?)?;
+            let channel = (!page.is_last).then_some(channel);
+            Ok::<_, Error>(Some((page, channel)))
         });
-        Ok(Snapshot {
-            batches: batches.boxed(),
-            next,
-        })
+        let mut rest = pages.boxed();
+        let first = rest.next().await.transpose()?;
+        Ok(first.map(|first| Pages { first, rest }))
     }
 
     pub(crate) async fn whole_bounds(

@@ -99,7 +99,7 @@ impl Services {
                 let is_outdated = self.has_outdated_view(request.head()?).await;
                 channel.send(Message::new(&is_outdated)).await
             }
-            "view rows" => self.view_rows(request, channel).await,
+            "index rows" => self.index_rows(request, channel).await,
             "uncommitted" => self.uncommitted(request, channel).await,
             "guest" => guest::serve(&self.engine, request, channel).await,
             "placement" => {
@@ -181,23 +181,23 @@ impl Services {
             .await
     }
 
-    /// Sends the position of a snapshot of a view's index, its rows in batches, and a last message
-    /// without rows.
-    async fn view_rows(&self, request: Message, channel: &Channel) -> Result<(), Error> {
-        let (topic, limit): (TopicView, usize) = request.head()?;
-        let prefix = request.part(0)?;
-        let context = self.engine.context();
-        let views = &context.materialized;
-        let mut snapshot = views.read(&context, &topic, &prefix, limit).await?;
-        let head = (&snapshot.next, context.counters.stats().bytes_read);
-        let head = Message::new(&head);
-        channel.send(head).await?;
-        while let Some(records) = snapshot.batches.try_next().await? {
+    /// Sends the pages of a read, or a null if the query must scan its table.
+    async fn index_rows(&self, request: Message, channel: &Channel) -> Result<(), Error> {
+        let transaction = self
+            .session
+            .as_ref()
+            .and_then(|one| one.uncommitted.clone());
+        let indexes = self.engine.context().materialized.indexes.clone();
+        let Some(pages) = indexes.read(request.head()?, transaction).await? else {
+            return channel.send(Message::new(&())).await;
+        };
+        let mut pages = pages.all();
+        while let Some(page) = pages.try_next().await? {
             channel
-                .send(Message::default().with([encode_columns(&records)]))
+                .send(Message::new(&page).with([encode_columns(&page.records)]))
                 .await?;
         }
-        channel.send(Message::default()).await
+        Ok(())
     }
 }
 
