@@ -261,6 +261,7 @@ export interface DeploymentDetail extends Deployment {
   /** The node of each shard, if there are several. */
   shards?: number[]
   uses?: FunctionUse[]
+  cpu_per_record_us?: number | null
   status: { lookups_missed?: number; repeats_skipped?: number; state_bytes?: number; disk_bytes?: number | null; restore_percent?: number | null; recomputing?: boolean; held?: { writer: string | null; reason: string; seconds: number } | null; query?: { watermark: string | null; late_rows: number | null; late_percent?: number | null; late_minutes?: number; failed_rows: number; row_error: string | null }; progress?: Progress | null; tasks: TaskStatus[]; dead_letter_topic: string | null; dead_letters: number; lag: { amount: number; unit: string } | null }
 }
 
@@ -316,6 +317,8 @@ export interface Record_ {
   value: unknown
   headers: [string, unknown][]
   dead_letter?: DeadLetter
+  /** Set if a decoder function has no output for the record, which is then the stored one. */
+  function_error?: string
 }
 
 /** Text of an error in a status, which is a string or an object with a message. */

@@ -16,6 +16,8 @@ export interface Filter {
   since: string
   until: string
   partition: string
+  /** The function whose outputs are shown in place of the records. */
+  function: string
   /** Offset from which records are read forwards. Without it, the newest ones are read. */
   from: string
 }
@@ -42,7 +44,7 @@ export function useRecords(topic: string, filter: Filter, amount: number, live: 
   const [sampledPath, setSampledPath] = useState<string>()
   const [round, setRound] = useState(0)
   const reload = useCallback(() => setRound((now) => now + 1), [])
-  const path = address(topic, filter, { dead_letters: 'true', ...(filter.from ? { limit: String(amount) } : { last: String(amount), follow: live ? 'true' : '' }) })
+  const path = address(topic, filter, { dead_letters: filter.function ? '' : 'true', ...(filter.from ? { limit: String(amount) } : { last: String(amount), follow: live ? 'true' : '' }) })
   useEffect(() => {
     const stop = new AbortController()
     let found: Record_[] = []
@@ -53,8 +55,8 @@ export function useRecords(topic: string, filter: Filter, amount: number, live: 
     const take = (more: unknown[]) => {
       const failed = (more.at(-1) as { error?: { kind: string; message: string } }).error
       if (failed) throw new ApiError(failed.kind, failed.message, 200)
-      const said = (more as { notice?: { message: string } }[]).findLast((line) => line.notice)?.notice
-      if (said) setNotice(said.message)
+      const said = (more as { notice?: { message: string }; warning?: string }[]).map((line) => line.warning ?? line.notice?.message).findLast(Boolean)
+      if (said) setNotice(said)
       const next = (more as Record_[]).filter((line) => 'offset' in line)
       found = bounded(filter.from ? [...found, ...next] : [...next.reverse(), ...found])
       arrived += next.length

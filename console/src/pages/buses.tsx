@@ -4,6 +4,7 @@ import { Button, Code, NativeSelect, PasswordInput, Tabs, Text, TextInput } from
 import { notifications } from '@mantine/notifications'
 import { useState, type ReactNode } from 'react'
 import { ApiError, send, url, useApi } from '../api'
+import { changeOf } from '../change'
 import { Heading, State, attempt, withCode, type Column } from '../components'
 import { count } from '../format'
 import { parse } from '../json'
@@ -67,7 +68,8 @@ const editSchedule = (old?: Schedule) => askFor('schedule', old, (
     <TextInput name="data" label="Data" required defaultValue={JSON.stringify(old?.spec.data ?? {})} />
   </>
 ), async ({ name, data, ...spec }) => {
-  const { warnings } = await send<{ warnings: string[] }>('POST', '/v1/schedules', { name, spec: { ...old?.spec, ...spec, data: parseData(data!) }, replace: Boolean(old) })
+  const next = { ...old?.spec, ...spec, data: parseData(data!) }
+  const { warnings } = await send<{ warnings: string[] }>('POST', '/v1/schedules', { name, spec: next, ...changeOf(old?.spec, next) })
   warnings.forEach((message) => notifications.show({ color: 'orange', message, autoClose: 15_000 }))
 })
 
@@ -146,14 +148,15 @@ type Connection = Named & { type: keyof typeof TYPES; identity: string }
 
 function ConnectionInputs({ old }: { old?: Connection }) {
   const [type, setType] = useState(old?.type ?? 'api_key')
+  const kept = type === old?.type ? 'Empty keeps the stored one.' : undefined
   return (
     <>
       <NameInput of={old} />
       <NativeSelect name="type" label="Type" data={options(TYPES)} value={type} onChange={(event) => setType(event.currentTarget.value as Connection['type'])} />
       <TextInput name="identity" label={LABELS[type][0]} required defaultValue={old?.identity} />
       <SecretInput label={LABELS[type][1]} />
-      {type === 'oauth' && <><TextInput name="token_url" label="Token endpoint" required /><TextInput name="scope" label="Scope" /></>}
-      {type === 's3' && <><TextInput name="url" label="Folder" placeholder="s3://shop/exports" required /><TextInput name="region" label="Region" /><TextInput name="endpoint" label="Endpoint" description="Empty for Amazon S3." /></>}
+      {type === 'oauth' && <><TextInput name="token_url" label="Token endpoint" required /><TextInput name="scope" label="Scope" description={kept} /></>}
+      {type === 's3' && <><TextInput name="url" label="Folder" placeholder="s3://shop/exports" required /><TextInput name="region" label="Region" description={kept} /><TextInput name="endpoint" label="Endpoint" description={kept ?? 'Empty for Amazon S3.'} /></>}
     </>
   )
 }
@@ -165,7 +168,10 @@ const editConnection = (old?: Connection) => askFor('connection', old, <Connecti
     oauth: { token_url, client_id: identity, client_secret: secret, parameters: { body: scope ? { scope } : {} } },
     s3: { url, access_key_id: identity, secret_access_key: secret, region: region || undefined, endpoint: endpoint || undefined },
   }[type as Connection['type']]
-  return send('POST', '/v1/connections', { name, spec: { authorization: { [type!]: credentials } }, replace: Boolean(old) })
+  const spec = { authorization: { [type!]: credentials } }
+  // The form cannot show the stored values, so it changes the fields that are filled in.
+  const blank = old && { authorization: { [old.type]: { parameters: { body: {} } } } }
+  return send('POST', '/v1/connections', { name, spec, ...changeOf(blank, spec) })
 })
 
 const Connections = () => <List<Connection> path="/v1/connections" noun="connection" about="A connection has the credentials for the HTTP targets of rules, for http-sink connectors, or for read_parquet in SQL." add={() => editConnection()} columns={[

@@ -4,7 +4,8 @@ import { Anchor, Autocomplete, Button, Fieldset, Group, JsonInput, PasswordInput
 import { useDebouncedCallback } from '@mantine/hooks'
 import { useEffect, useMemo, useRef, useState } from 'react'
 import { send, useApi, type Topic } from '../api'
-import { Problem, succeeded } from '../components'
+import { changeOf, store } from '../change'
+import { Problem } from '../components'
 import { text } from '../format'
 import { parse } from '../json'
 import { go, link } from '../route'
@@ -136,7 +137,8 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
   // A source with tables names its topics itself.
   const hasTables = chosen?.direction === 'source' && fields.some((one) => one.field === 'tables')
   // Fields that this form does not show, such as the error policy, stay as they are.
-  const body = { ...spec, name: name || type, type, topics: hasTables ? undefined : own, settings, transform: transform ?? undefined, replace: Boolean(edited) }
+  const next = { ...spec, type, topics: hasTables ? undefined : own, settings, transform: transform ?? undefined }
+  const body = { ...next, name: name || type, ...changeOf(spec, next) }
   /** `action` returns its effect on the form, which is dropped if the settings have changed or another action has started since. */
   const run = (what: NonNullable<typeof busy>, title: string, action: () => Promise<() => void>) => {
     const id = ++lastRun.current
@@ -154,8 +156,7 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
   const save = (isForced: boolean) => run('save', 'The connector is not saved', async () => {
     const found = isForced ? undefined : await validate()
     if (found?.valid === false) return () => setVerdict(found)
-    await send('POST', '/v1/connectors', body)
-    succeeded(`${name} has these settings now.`)
+    await store('/v1/connectors', body, `${name} has these settings now.`)
     close()
     go(link(['connectors', name]))
     return () => undefined

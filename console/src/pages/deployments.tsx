@@ -53,6 +53,8 @@ const NAMES_MAX = 4
 
 const lagOf = (lag: { amount: number; unit: string } | null | undefined, isEstimate: boolean) => (lag == null || lag.amount === 0 ? 'caught up' : lag.unit === 'bytes' ? `${bytes(lag.amount)} behind` : `${many(lag.amount, lag.unit.replace(/s$/, ''), isEstimate)} behind`)
 
+const cpuTime = (us: number) => (us < 1000 ? `${Number(us.toPrecision(3))} µs` : `${Number((us / 1000).toPrecision(3))} ms`)
+
 function Topics({ names }: { names: string[] }) {
   return <>{names.slice(0, NAMES_MAX).map((name, at) => <span key={name}>{at > 0 && ', '}<a className="name-link" href={link(['topics', name])}>{name}</a></span>)}{names.length > NAMES_MAX && ` and ${names.length - NAMES_MAX} more`}</>
 }
@@ -181,7 +183,8 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
   const [resetting, setResetting] = useState<{ only?: string }>()
   const [removing, setRemoving] = useState(false)
   const { user } = useSession()
-  const [editing, setEditing] = useState(false)
+  // The spec at the time when the form was opened.
+  const [editing, setEditing] = useState<DeploymentDetail['spec']>()
   const [words, Form] = [WORDS[kind], FORMS[kind]]
   if (one.error && !one.data) return <Problem title={`The ${words.one} ${name} cannot be shown`} error={one.error} />
   const data = one.data
@@ -223,7 +226,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
         <Button size="xs" variant="default" component="a" leftSection={<IconBinaryTree2 size={14} />} href={link(['flow'], { focus: `${kind}/${name}` })}>Flow</Button>
         {data.may_take_over && data.pause_reason && <Button size="xs" onClick={takeOver}>Take over</Button>}
         {data.may_operate && (data.state === 'paused' ? <Button size="xs" onClick={act('resume', `${name} runs again.`)}>Resume</Button> : <Button size="xs" variant="default" onClick={act('pause', `${name} is paused.`)}>Pause</Button>)}
-        {data.may_change && Form && <Button size="xs" variant="default" onClick={() => setEditing(true)}>Edit</Button>}
+        {data.may_change && Form && <Button size="xs" variant="default" onClick={() => setEditing(data.spec)}>Edit</Button>}
         {data.may_operate && data.state === 'failed' && <Button size="xs" onClick={act('restart-failed', `The failed tasks of ${name} start again.`)}>{isPartly ? `Restart ${many(failed.length, 'failed task')}` : 'Restart'}</Button>}
         {data.may_operate && data.state === 'retrying' && <Button size="xs" onClick={act('restart', `${name} starts again.`)}>Restart</Button>}
         {data.may_operate && (
@@ -259,6 +262,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
           <Figure label="Records out" value={count(data.records_out)} note={data.outputs.length > 0 ? <>since the last start, to <Topics names={data.outputs} /></> : 'since the last start'} />
           <Figure label="Failed records" value={count(data.records_failed)} colour={data.records_failed > 0 ? 'red' : undefined} note={data.dead_letter_topic ? <>dead letters in <Topics names={[data.dead_letter_topic]} /></> : 'since the last start'} />
           <Figure label="Tasks" value={count(data.tasks)} note={failed.length > 0 ? `${failed.length} failed` : 'none has failed'} />
+          {data.cpu_per_record_us != null && <Figure label="CPU per record" value={cpuTime(data.cpu_per_record_us)} note="average of this code, without waiting" />}
           {data.status.state_bytes != null && <Figure label="State in memory" value={bytes(data.status.state_bytes)} note={data.status.disk_bytes == null ? 'none on disk' : `${bytes(data.status.disk_bytes)} on disk`} />}
           {Boolean(data.status.repeats_skipped) && <Figure label="Skipped repeats" value={count(data.status.repeats_skipped ?? 0)} note="rows of snapshots, since the last start" />}
           {Boolean(data.status.lookups_missed) && <Figure label="Missed lookups" value={count(data.status.lookups_missed ?? 0)} note="found no row, since the last start" />}
@@ -284,9 +288,9 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
         {resetting && <Reset path={path} name={name} only={resetting.only} close={() => setResetting(undefined)} />}
       </Modal>
       <Modal opened={removing} onClose={() => setRemoving(false)} size="lg" title={`Delete ${name}?`}><ProjectWarning path={path} />{stateWarning}<Removal kind={kind} name={name} close={() => setRemoving(false)} /></Modal>
-      <Modal opened={editing} onClose={() => setEditing(false)} {...formDialog(kind)} title={`Edit ${name}`}>
+      <Modal opened={editing !== undefined} onClose={() => setEditing(undefined)} {...formDialog(kind)} title={`Edit ${name}`}>
         <ProjectWarning path={path} />
-        {editing && Form && <Form name={name} spec={data.spec} close={() => setEditing(false)} />}
+        {editing && Form && <Form name={name} spec={editing} close={() => setEditing(undefined)} />}
       </Modal>
     </>
   )

@@ -4,8 +4,9 @@ import { Alert, Autocomplete, Badge, Button, Grid, Group, JsonInput, NativeSelec
 import { IconFlask } from '@tabler/icons-react'
 import { useRef, useState } from 'react'
 import { ApiError, send, useApi, type Topic } from '../api'
+import { changeOf, store } from '../change'
 import { Coloured } from '../code'
-import { Card, Problem, succeeded } from '../components'
+import { Card, Problem } from '../components'
 import { many, text } from '../format'
 import { parseObject } from '../json'
 import { go, link } from '../route'
@@ -147,8 +148,8 @@ export default function FunctionForm({ name: edited, spec = {}, close }: { name?
     setTrial({ code, records: all.flatMap((one) => one.records), untried: all.reduce((sum, one) => sum + one.untried, 0), log: all.flatMap((one) => one.log) })
   }
   const deploy = async () => {
-    await send('POST', '/v1/functions', { ...(await draft()), replace: Boolean(edited) })
-    succeeded(`The function ${form.name} is deployed.`)
+    const body = await draft()
+    await store('/v1/functions', { ...body, ...changeOf(edited ? spec : undefined, body.spec) }, `The function ${form.name} is deployed.`)
     close()
     go(link(['functions', form.name]))
   }

@@ -32,7 +32,7 @@ const parsed = new WeakMap<Record_, Map<string, unknown> | undefined>()
 /** The fields of a value that is a JSON object. */
 function fieldsOf(record: Record_) {
   if (!parsed.has(record)) {
-    const pairs = typeof record.value === 'string' && record.value.length <= OPENED ? Object.entries(parseObject(record.value) ?? {}) : []
+    const pairs = !record.function_error && typeof record.value === 'string' && record.value.length <= OPENED ? Object.entries(parseObject(record.value) ?? {}) : []
     parsed.set(record, pairs.length > 0 ? new Map(pairs) : undefined)
   }
   return parsed.get(record)
@@ -74,7 +74,7 @@ function SendButton({ topic, letter, send }: { topic: string; letter: DeadLetter
   return <Button size="compact-xs" variant="light" title={label} aria-label={label} disabled={isBusy} leftSection={<IconArrowBackUp size={14} />} onClick={(event) => { event.stopPropagation(); click() }}>{letter.origin ? 'Send back' : 'Send to…'}</Button>
 }
 
-function Opened({ topic, record, edit }: { topic: string; record: Record_; edit: () => void }) {
+function Opened({ topic, record, edit }: { topic: string; record: Record_; edit?: () => void }) {
   const value = pretty(record.value)
   const letter = record.dead_letter
   const may = useMayResend(topic, letter)
@@ -88,8 +88,9 @@ function Opened({ topic, record, edit }: { topic: string; record: Record_; edit:
           {letter.sent && <Text span display="block" size="sm" c="teal">{sentText(letter.sent)}.</Text>}
         </Text>
       )}
+      {record.function_error && <Text size="xs" c="red" mb="xs" className="mono stack">{record.function_error}</Text>}
       <Group gap="xs" mb="xs">
-        {may && letter?.is_whole !== false && value.length <= OPENED && <Button size="compact-xs" variant="default" leftSection={<IconPencil size={14} />} onClick={edit}>{letter ? 'Edit and send back' : 'Edit and write again'}</Button>}
+        {may && edit && letter?.is_whole !== false && value.length <= OPENED && <Button size="compact-xs" variant="default" leftSection={<IconPencil size={14} />} onClick={edit}>{letter ? 'Edit and send back' : 'Edit and write again'}</Button>}
         <Button size="compact-xs" variant="default" leftSection={<IconDownload size={14} />} onClick={() => download(`${topic}-${record.partition}-${record.offset}.json`, value, 'application/json')}>Download</Button>
         <Text size="xs" c="dimmed">{moment(record.timestamp)}, partition {record.partition}, offset {exact(record.offset)}</Text>
       </Group>
@@ -114,7 +115,8 @@ interface Props {
   selected?: Set<string>
   select: (ids: Set<string>) => void
   send: (record: Record_) => Promise<void>
-  edit: (record: Record_) => void
+  /** Undefined for the outputs of a decoder, which must not be written to its topic. */
+  edit?: (record: Record_) => void
 }
 
 export function RecordTable({ topic, records, fields, selected, select, send, edit }: Props) {
@@ -137,6 +139,7 @@ export function RecordTable({ topic, records, fields, selected, select, send, ed
   ] satisfies [unknown, ReactNode, (record: Record_) => ReactNode][]).filter(([isShown]) => isShown)
   const isNumber = fields.map((name) => approximate(records.map((record) => fieldsOf(record)?.get(name)).find((value) => value != null)) !== null)
   const cells = (record: Record_) => {
+    if (record.function_error) return <td className="cut rest" colSpan={fields.length + 1}><Text span size="xs" c="red">Not decoded: {record.function_error.split('\n')[0]!.slice(0, PREVIEW)}</Text></td>
     const own = fields.length > 0 && fieldsOf(record)
     if (!own) return <td className="mono cut rest" colSpan={fields.length + 1}>{record.value === null ? <Field value={null} /> : <Coloured text={text(record.value).slice(0, PREVIEW)} />}</td>
     return <>{fields.map((name, at) => <td key={name} className={`mono cut field ${isNumber[at] ? 'right' : ''}`}><Field value={own.get(name)} /></td>)}<td /></>
@@ -151,8 +154,10 @@ export function RecordTable({ topic, records, fields, selected, select, send, ed
         </tr>
       </thead>
       <tbody>
-        {records.map((record) => {
-          const id = idOf(record)
+        {records.map((record, at) => {
+          // A decoder can return several records for one offset.
+          const repeat = at - records.findIndex((one) => one.offset === record.offset && one.partition === record.partition)
+          const id = repeat > 0 ? `${idOf(record)}.${repeat}` : idOf(record)
           const open = () => setOpened(opened === id ? '' : id)
           return (
             <Fragment key={id}>
@@ -160,7 +165,7 @@ export function RecordTable({ topic, records, fields, selected, select, send, ed
                 {leading.map(([, , cell], at) => <td key={at} className="mono cut field">{cell(record)}</td>)}
                 {cells(record)}
               </tr>
-              {opened === id && <tr ref={reveal} style={{ scrollMarginTop: 76 }}><td colSpan={leading.length + fields.length + 1} style={{ padding: 0 }}><Opened topic={topic} record={record} edit={() => edit(record)} /></td></tr>}
+              {opened === id && <tr ref={reveal} style={{ scrollMarginTop: 76 }}><td colSpan={leading.length + fields.length + 1} style={{ padding: 0 }}><Opened topic={topic} record={record} edit={edit && (() => edit(record))} /></td></tr>}
             </Fragment>
           )
         })}

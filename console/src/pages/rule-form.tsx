@@ -3,8 +3,9 @@
 import { Autocomplete, Button, Group, JsonInput, SegmentedControl, Stack, Text, TextInput } from '@mantine/core'
 import { useState } from 'react'
 import { ApiError, lines, request, send, useApi, type Record_, type Topic } from '../api'
+import { changeOf, store } from '../change'
 import { Block } from '../code'
-import { attempt, succeeded } from '../components'
+import { attempt } from '../components'
 import { many, pretty, text } from '../format'
 import { parseObject } from '../json'
 import { address } from '../records'
@@ -55,10 +56,9 @@ export default function RuleForm({ name: edited, spec, close }: { name?: string;
   const save = async () => {
     const done = await attempt('save the rule', async () => {
       const next = { ...spec, input: { [from]: source }, pattern: parsed(), target: undefined, transform: undefined, targets: targets.map(fromDraft) }
-      return send('POST', '/v1/rules', { name, spec: next, replace: Boolean(edited) })
+      return store('/v1/rules', { name, spec: next, ...changeOf(spec, next) }, `The rule ${name} runs.`)
     })
     if (!done) return
-    succeeded(`The rule ${name} runs.`)
     close()
     go(link(['rules', name]))
   }

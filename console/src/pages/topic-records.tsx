@@ -2,9 +2,9 @@
 
 import { ActionIcon, Badge, Box, Button, Checkbox, Code, Group, Menu, Modal, NativeSelect, Popover, Stack, Switch, Text, TextInput, Tooltip } from '@mantine/core'
 import { useDebouncedCallback } from '@mantine/hooks'
-import { IconArrowBackUp, IconChartBar, IconClock, IconColumns3, IconDownload, IconFilter, IconHelp, IconPencil, IconPlayerPause, IconPlayerPlay, IconX } from '@tabler/icons-react'
+import { IconArrowBackUp, IconChartBar, IconClock, IconColumns3, IconDownload, IconFilter, IconFunction, IconHelp, IconPencil, IconPlayerPause, IconPlayerPlay, IconX } from '@tabler/icons-react'
 import { Suspense, lazy, useEffect, useMemo, useState, type ComponentProps } from 'react'
-import { ApiError, identifier, sql, url, type Record_ } from '../api'
+import { ApiError, identifier, sql, url, useApi, type Record_ } from '../api'
 import { Card, Empty, Problem, attempt } from '../components'
 import { parseFilter } from '../condition'
 import { measure } from '../format'
@@ -124,6 +124,21 @@ function Range({ since, until, apply }: ComponentProps<typeof RangeForm>) {
   )
 }
 
+function DecoderChoice({ chosen, choose }: { chosen: string; choose: (name: string) => void }) {
+  const [isOpen, setOpen] = useState(false)
+  const functions = useApi<{ name: string }[]>(isOpen ? '/v1/functions' : null, 0).data
+  return (
+    <Menu position="bottom-end" opened={isOpen} onChange={setOpen}>
+      <Menu.Target><ActionIcon size={36} variant={chosen ? 'filled' : 'default'} aria-label="Decoder" title="Decode with a function"><IconFunction size={17} /></ActionIcon></Menu.Target>
+      <Menu.Dropdown mah="60vh" style={{ overflow: 'auto' }}>
+        <Menu.Label>{functions?.length === 0 ? 'Deploy a function to read a format of your own.' : 'Decode with a function'}</Menu.Label>
+        {chosen && <Menu.Item onClick={() => choose('')}>None: the stored records</Menu.Item>}
+        {functions?.map(({ name }) => <Menu.Item key={name} fw={name === chosen ? 700 : undefined} onClick={() => choose(name)}>{name}</Menu.Item>)}
+      </Menu.Dropdown>
+    </Menu>
+  )
+}
+
 /** The fields that get a column, and the button that chooses them. The choice is part of the address. */
 function useColumns(topic: string, records: Record_[] | undefined) {
   const [view, setView] = useQuery('view')
@@ -159,17 +174,18 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
   const [from, setFrom] = useQuery('from')
   const [live, setLive] = useQuery('live')
   const [chart, setChart] = useQuery('histogram')
+  const [decoder, setDecoder] = useQuery('function')
   const [amount, setAmount] = useState(50)
   const [editing, setEditing] = useState<{ from?: Record_ }>()
   const [sending, setSending] = useState<Choice>()
   const [selected, setSelected] = useState(new Set<string>())
   // A start time without an end asks for the records that follow it, not for the newest ones.
   const isForward = !from && !live && !until && RFC_3339.test(since)
-  const filter = { where, text, key, since: isForward ? '' : since, until, partition, from: isForward ? since : from }
+  const filter = { where, text, key, since: isForward ? '' : since, until, partition, function: decoder, from: isForward ? since : from }
   const { records, error, notice, sampled, reload } = useRecords(topic, filter, amount, live === 'yes')
   const { fields, chooser } = useColumns(topic, records)
   const isFiltered = Object.values(filter).some(Boolean)
-  const isBadFilter = isFiltered && error instanceof ApiError && error.kind === 'invalid'
+  const isBadFilter = isFiltered && !decoder && error instanceof ApiError && error.kind === 'invalid'
   const [sentBackAt, setSentBackAt] = useState<number>()
   useEffect(() => {
     const timers = sentBackAt && !live ? RECHECKS_MS.map((delay) => setTimeout(reload, delay)) : []
@@ -204,6 +220,7 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
         <Settling aria-label="From offset" placeholder="Offset" inputMode="numeric" flex="0 1 76px" value={from} apply={(next) => { setFrom(next.trim()); setLive(''); setSince('') }} />
         <Range since={since} until={until} apply={setRange} />
         <Tooltip label={text ? 'Not for a text search' : 'Number of records over time'}><ActionIcon size={36} disabled={text !== ''} variant={chart ? 'filled' : 'default'} aria-label="Histogram" onClick={() => setChart(chart ? '' : 'yes')}><IconChartBar size={17} /></ActionIcon></Tooltip>
+        <DecoderChoice chosen={decoder} choose={setDecoder} />
         {chooser}
         <Menu position="bottom-end">
           <Menu.Target><ActionIcon size={36} variant="default" aria-label="Export"><IconDownload size={17} /></ActionIcon></Menu.Target>
@@ -224,6 +241,7 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
       {error !== undefined && <Box px="sm"><Problem title={isBadFilter ? 'The filter is not valid' : 'The records cannot be read'} error={error} /></Box>}
       {isBadFilter && where && <Text size="sm" c="dimmed" px="sm" pb="sm">Text in a condition takes single quotes: <Code>country = 'DE'</Code>. <Button size="compact-sm" variant="light" onClick={() => setInput(`'${input.trim().replaceAll("'", "''")}'`)}>Find it as text</Button></Text>}
       {text && !error && <Text size="xs" c="dimmed" px="sm" pb="xs">Records with “{text}” in the key, the value or a header.</Text>}
+      {decoder && !error && <Text size="xs" c="dimmed" px="sm" pb="xs">The records as the function {decoder} returns them. Nothing is stored.</Text>}
       {notice && <Text size="xs" c="orange" px="sm" pb="xs">{notice}</Text>}
       {sampled && <Text size="xs" c="dimmed" px="sm" pb="xs">More records arrive than a page can show, so some are left out. A filter shows those that you look for.</Text>}
       {letters.length > 0 && user.writes_topics && (
@@ -237,7 +255,7 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
         <Empty title={isFiltered ? 'No record matches' : 'This topic is empty'}>{live ? 'New records appear here as they arrive.' : may.write && 'Write one here, or let a client do it.'}</Empty>
       ) : (
         <div className="scroll records">
-          <RecordTable topic={topic} records={records} fields={fields} selected={user.writes_topics ? selected : undefined} select={setSelected} send={sendOne} edit={(from) => setEditing({ from })} />
+          <RecordTable topic={topic} records={records} fields={fields} selected={user.writes_topics ? selected : undefined} select={setSelected} send={sendOne} edit={decoder ? undefined : (from) => setEditing({ from })} />
           {records.length >= amount && amount < SHOWN_MAX && <Group justify="center" p="sm" className="opened"><Button size="xs" variant="default" onClick={() => setAmount(Math.min(SHOWN_MAX, amount * 4))}>{filter.from ? 'Newer records' : 'Older records'}</Button></Group>}
         </div>
       )}

@@ -81,22 +81,35 @@ const JOBS = {
   },
   async 'script 5: edit it and keep its options'() {
     const { component } = await spec()
-    const options = { inputs: ['orders'], outputs: ['large_orders'], settings: { min: 1 }, limits: { cpu_ms: 9000 }, commit_interval_ms: 50 }
+    const options = { inputs: ['orders'], outputs: ['large_orders'], settings: { min: 1, token: 'hush' }, limits: { cpu_ms: 9000 }, commit_interval_ms: 50 }
     await api('POST', 'functions', { name: 'large', spec: { component, ...options } })
     await see('Generation 2')
     await click('Edit')
     await field('Script').getByText('interface Order').waitFor()
     await write(REPAIRED)
+    await api('POST', 'functions', { name: 'large', spec: { settings: { min: 2 } }, only: ['/settings/min'] })
+    await see('Generation 3')
     await click('Deploy')
+    await see('Changed: the code. The new code inherits the secret in settings.token.')
+    await see('CPU per record')
     await field('Source').getByText('NOBODY').waitFor()
-    assert.deepEqual({ ...(await spec()), component }, { component, ...options })
+    assert.deepEqual({ ...(await spec()), component }, { component, ...options, settings: { min: 2, token: '***' } })
     assert.deepEqual(await downloaded(), ['large.ts', REPAIRED])
   },
   async 'script 6: read its outputs'() {
     await page.goto(`${base}/#/topics/large_orders?live=yes`)
     for (const name of ['ADA', 'NOBODY']) await page.getByRole('cell', { name, exact: true }).waitFor()
   },
-  async 'script 7: deploy a file byte for byte'() {
+  async 'script 7: read a topic through it'() {
+    await page.goto(`${base}/#/topics/orders`)
+    await click('Decoder')
+    await page.getByRole('menuitem', { name: 'large' }).click()
+    await see('Not decoded: the function has dropped the record')
+    await page.getByRole('cell', { name: 'NOBODY', exact: true }).click()
+    await page.getByRole('button', { name: 'Download' }).waitFor()
+    assert.equal(await page.getByText('Edit and write again').count(), 0)
+  },
+  async 'script 8: deploy a file byte for byte'() {
     const text = '\ufeffexport function process(record, out) {\r\n  out.keep();\r\n}'
     await page.goto(`${base}/#/functions/large`)
     await click('Edit')
@@ -107,7 +120,7 @@ const JOBS = {
     await see('keep all.js')
     assert.deepEqual(await downloaded(), ['keep all.js', text])
   },
-  async 'script 8: try it on a phone'() {
+  async 'script 9: try it on a phone'() {
     await page.setViewportSize({ width: 400, height: 800 })
     await page.emulateMedia({ colorScheme: 'dark' })
     await page.reload()

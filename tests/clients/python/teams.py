@@ -269,6 +269,13 @@ def secrets():
     probed = dry_run("root", "connector", "a.sink", sink(URL, on_error="skip"))
     assert len(received) > count and "not probed" not in str(probed), probed
 
+    # New code could log a secret that another user has written into the settings.
+    write("keeper.js", "export function process() {}")
+    cli("root", f"function deploy a.keeper {GUEST} --settings " + shlex.quote('{"token":"hunter2"}'))
+    cli("ann", f"function deploy a.keeper {GUEST} --cpu-ms 900")
+    has(cli("ann", "function deploy a.keeper keeper.js", fails=True), "write the secret itself")
+    cli("root", "function delete a.keeper")
+
     # New code could put the secret into the error of its start.
     cli("root", f"function deploy a.guest {GUEST}")
     code = api("root", "GET functions/a.guest").json()["spec"]["component"]
@@ -320,7 +327,11 @@ def sharing():
     sql("bob", "CREATE TABLE b.shared (word text)")
     cli("bob", f"function deploy b.guest {GUEST}")
     acl("acls", "read", "b.shared")
+    for user, function in [("ann", "b.guest"), ("ann", "b.absent"), ("writer", "b.guest")]:
+        api(user, f"GET topics/b.shared/records?function={function}", None, 403)
+    api("bob", "GET topics/a.in/records?function=b.guest", None, 403)
     acl("acls", "write", "b.guest")
+    cli("ann", "topic consume b.shared --function b.guest")
     sql("ann", "CREATE MATERIALIZED VIEW a.hidden AS SELECT count(*) AS n FROM b.shared")
     create("ann", "queues", "a-hidden", {"topic": "b.shared"})
     rule = {"input": {"topic": "b.shared"}, "pattern": {"n": [1]}, "targets": [{"id": "1", "topic": "a.out", "function": "b.guest"}]}

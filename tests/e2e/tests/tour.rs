@@ -25,6 +25,7 @@ const QUEUES_GUIDE: &str = "docs/guides/work-queues.md";
 const BACKFILL_GUIDE: &str = "docs/guides/backfill.md";
 const FILES_GUIDE: &str = "docs/guides/files.md";
 const ERASURE_GUIDE: &str = "docs/guides/lake-deletion.md";
+const FORMAT_GUIDE: &str = "docs/guides/own-format.md";
 const TEAMS_GUIDE: &str = "docs/guides/teams.md";
 
 const IN_CONNECT: &str = "tour/connect.rs runs it in `cargo xtask test --all`";
@@ -99,6 +100,7 @@ fn guides_run_as_printed() {
                 ERASURE_GUIDE,
                 TEAMS_GUIDE,
                 FILES_GUIDE,
+                FORMAT_GUIDE,
                 BACKFILL_GUIDE,
             ]
             .contains(&guide.as_str())
@@ -132,6 +134,11 @@ fn queues_guide_runs_as_printed() {
 #[test]
 fn backfill_guide_runs_as_printed() {
     run_page(BACKFILL_GUIDE);
+}
+
+#[test]
+fn format_guide_runs_as_printed() {
+    run_page(FORMAT_GUIDE);
 }
 
 #[test]

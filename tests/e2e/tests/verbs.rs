@@ -4,6 +4,7 @@
 
 mod access;
 mod brokers;
+mod changes;
 mod command_line;
 mod databases;
 mod delays;
@@ -129,6 +130,7 @@ fn every_command_and_option_is_run() {
         });
         access::users(&line, &of("access"));
         brokers::logins(&line, &of("brokers"));
+        changes::run(&line, &of("changes"), 1);
         records::cold(&line, &third);
         machine::serve_takes_its_options(&line, &third, topics_and_records);
     });

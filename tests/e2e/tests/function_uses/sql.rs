@@ -44,7 +44,10 @@ pub fn run_statements(shop: &Shop<'_>, file: &str) {
 fn streams_keep_their_component(node: &Node) {
     let shop = Shop(node);
     let filter = GUEST.replace("conformance/conformance", "filter/filter");
-    run(node, &format!("function deploy upper {filter}"));
+    run(
+        node,
+        &format!("function deploy upper {filter} --unset settings"),
+    );
     let large = r#"{"id":1,"user":"u","kind":"k","amount":1000.0}"#;
     assert_eq!(
         shop.rows(&format!("SELECT shout('{large}') ->> 'fee'")),

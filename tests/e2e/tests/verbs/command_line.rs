@@ -72,6 +72,11 @@ impl CommandLine {
         }
     }
 
+    /// Returns the long names of the options, by command and spelling.
+    pub fn verbs(&self) -> &BTreeMap<Verb, BTreeMap<String, String>> {
+        &self.verbs
+    }
+
     /// Returns the help texts by command.
     pub fn helps(&self) -> &BTreeMap<Vec<String>, String> {
         &self.helps

@@ -152,6 +152,9 @@ fn test_and_generate(shell: &Shell<'_>) {
         r#"--settings {"mode":"sessions"} --json --state --key-by user --event-time --advance-ms"#;
     assert!(!test(&format!("{sessions} 64999"), record).contains("written"));
     assert!(test(&format!("{sessions} 65000"), record).contains("written"));
+    let limits = "--cpu-ms 9000 --memory-bytes 33554432 --state-bytes 9999999 --state-ttl-ms 99000";
+    let prompt = format!("{sessions} 60000 --watermark-delay-ms 0 {limits}");
+    assert!(test(&prompt, record).contains("written"));
     let file = shell.path("rows.json");
     std::fs::write(&file, record).unwrap();
     let found = test(

@@ -5,7 +5,7 @@ use millstream_e2e::eventually;
 use std::time::Duration;
 
 /// Splits a command at spaces, except within single quotes.
-fn words(command: &str) -> Vec<&str> {
+pub fn words(command: &str) -> Vec<&str> {
     let parts = command.split('\'').enumerate();
     parts
         .flat_map(|(index, part)| match index % 2 {
