@@ -157,9 +157,9 @@ fn a_misplaced_key_and_other_numbers_stop_with_the_state_intact() {
 
     let changes = [
         ("--state --shards 4", "`--shards 2`"),
-        ("--state", "`--shards 2`"),
+        ("--unset shards", "`--shards 2`"),
         ("--key-by id --shards 2", "the state of 1 keys"),
-        ("--shards 2", "the state of 1 keys"),
+        ("--unset state", "the state of 1 keys"),
     ];
     for (count, (options, error)) in (2..).zip(changes) {
         deploy_counter(node, options);

@@ -351,6 +351,7 @@ pub fn connectors(shell: &Shell<'_>) {
         "people",
         "--set",
         &path,
+        "--repeats=skip",
         "--no-wait",
     ];
     replaces_only_on_request(shell, &other);
