@@ -365,18 +365,50 @@ fn catalog_loads_only_the_columns_that_a_query_can_return() {
     script(&Node::start(&[]), "catalog_cost.py");
 }
 
-/// Runs `comparison.py` with a new node and a new PostgreSQL, and prints its summary.
-fn compare_with_postgres(args: &[&str]) {
+/// Starts a PostgreSQL whose database `c` sorts texts as we do.
+fn oracle() -> Database {
     let database = Database::start_with(Engine::Postgres, &[("jit", "off")]);
     let create = "CREATE DATABASE c TEMPLATE template0 LOCALE 'C' ENCODING 'UTF8'";
     let url = database.url("postgres");
     run_program(Command::new("psql").args(["-Xc", create, &url]), "");
+    database
+}
+
+/// Runs `comparison.py` with a new node and a new PostgreSQL, and prints its summary.
+fn compare_with_postgres(args: &[&str]) {
+    let database = oracle();
     let node = Node::start(&[]);
-    let script =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients/python/postgres/comparison.py");
-    let mut python = client(clients_folder().join("python/bin/python"), &node);
-    python.arg("-B").arg(script).arg(database.url("c"));
-    eprint!("{}", run_program(python.args(args), ""));
+    let mut script = python(&clients_folder().join("python"), &node, "comparison.py");
+    eprint!(
+        "{}",
+        run_program(script.arg(database.url("c")).args(args), "")
+    );
+}
+
+#[test]
+fn queries_by_key_equal_postgres() {
+    let database = oracle();
+    let url = database.url("c");
+    let mut node = Node::start(&[]);
+    let run = |node: &Node, step: &str| {
+        let mut script = python(&clients_folder().join("python"), node, "by_key.py");
+        run_program(script.args([&url, step]), "");
+    };
+    run(&node, "create");
+    let tables = database.sql(
+        "c",
+        "SELECT string_agg(tablename, ',') FROM pg_tables WHERE schemaname = 'public'",
+    );
+    let source = format!(
+        "connector create pg --type postgres-cdc --partitions 2 --set url={url} --set tables={tables}"
+    );
+    node.ok(&Vec::from_iter(source.split(' ')));
+    for (round, seed) in millstream_testing::seeds(2).iter().enumerate() {
+        if round > 0 {
+            node.kill_and_restart();
+        }
+        run(&node, &seed.to_string());
+    }
 }
 
 fn seed_range(count: u64) -> String {

@@ -192,6 +192,16 @@ fn check_reads(node: &Node, database: &Database, sums: &str) {
     eventually("the sums change", TIMEOUT, || {
         let copied = database.sql("reports", "SELECT sum(balance) FROM balances");
         assert_eq!(copied, "0");
+        // These read the indexes, which each of them moves beyond the offsets of the others.
+        let by_key = sums.replace("\"))", "\") WHERE id > 0)");
+        std::thread::scope(|scope| {
+            for _ in 0..3 {
+                scope.spawn(|| {
+                    let sums = row(node, &by_key).unwrap_or_default();
+                    assert!(sums.iter().all(|sum| *sum == sums[0]), "by key: {sums:?}");
+                });
+            }
+        });
         let sums = row(node, sums)?;
         assert!(sums.iter().all(|sum| *sum == sums[0]), "{sums:?}");
         states.insert(sums);

@@ -11,7 +11,7 @@ use futures::{StreamExt, stream};
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
 use millstream_task::{Bounds, Copies, TopicCopy, TopicView, Topics};
-use millstream_types::{ErrorKind, TopicId};
+use millstream_types::{ErrorKind, Offset, TopicId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -326,8 +326,8 @@ impl Indexes {
         unused.map(|(_, cached)| cached).collect()
     }
 
-    /// Deletes the files that have been closed for too long, also those from before a restart.
-    /// Returns the time since which each of the others is closed.
+    /// Deletes the files that have been closed for too long, also those from before a restart, and
+    /// those with deleted records. Returns the time since which each of the others is closed.
     async fn remove_old_files(
         &self,
         copies: &Copies,
@@ -343,12 +343,22 @@ impl Indexes {
             }
             let since = closed_since.get(&id).copied().unwrap_or(now);
             closed.insert(id, since);
-            if now >= since + CLOSED_TIME_MAX {
-                let _locked = self.entry(&source.topic).index.lock_owned().await;
-                // After an error the next sweep tries again.
-                if let Ok(copy) = TopicCopy::open(copies, &source).await {
-                    copy.remove().await;
+            let index = self.entry(&source.topic).index.lock_owned().await;
+            // After an error the next sweep tries again.
+            match TopicCopy::open(copies, &source).await {
+                Ok(copy) if now >= since + CLOSED_TIME_MAX => copy.remove().await,
+                Ok(copy) => {
+                    for mut partition in copy.partitions {
+                        // This reads nothing, but empties a copy whose log has deleted records.
+                        let _ = partition.catch_up(Offset::ZERO).await;
+                    }
                 }
+                Err(_) => {}
+            }
+            // Only this and the cache have the entry, unless a query waits for it.
+            let mut cached = self.cached.lock();
+            if Arc::strong_count(OwnedMutexGuard::mutex(&index)) == 2 {
+                cached.remove(&id);
             }
         }
         closed

@@ -50,8 +50,6 @@ struct MemoryRows {
     bytes: usize,
     /// Next offset of each partition; empty before the first read.
     next: Vec<Offset>,
-    /// Time before which no unread record was compacted.
-    current_at: Duration,
 }
 
 /// One query's update of an index.
@@ -227,7 +225,7 @@ impl Update {
         Ok(is_overtaken)
     }
 
-    /// Applies the records within the bounds, which were found at about the time `started`.
+    /// Applies the records within the bounds.
     async fn apply(&mut self, index: &mut Index, started: Duration) -> Result<(), Error> {
         let indexes = self.indexes.clone();
         let bytes_max = self
@@ -239,7 +237,7 @@ impl Update {
                 .exceeded
                 .is_none_or(|(limit, until)| limit != bytes_max || started >= until)
             {
-                if self.apply_in_memory(index, started, bytes_max).await? {
+                if self.apply_in_memory(index, bytes_max).await? {
                     return Ok(());
                 }
                 let now = indexes.runtime.clock.elapsed();
@@ -251,7 +249,7 @@ impl Update {
         if let Rows::Memory(memory) = &index.rows {
             let source = copy_source(self.request.topic.clone(), small_bytes);
             let has_copy = memory.next.is_empty() && source.has_copy(copies);
-            if !has_copy && self.apply_in_memory(index, started, small_bytes).await? {
+            if !has_copy && self.apply_in_memory(index, small_bytes).await? {
                 return Ok(());
             }
             indexes.reserve(source.topic.id, small_bytes);
@@ -273,19 +271,14 @@ impl Update {
     async fn apply_in_memory(
         &mut self,
         index: &mut Index,
-        started: Duration,
         bytes_max: usize,
     ) -> Result<bool, Error> {
         let topic = &self.request.topic;
-        // An index that is older than the retention of tombstones could miss a deletion.
-        let retention = topic.configs.get("delete.retention.ms");
-        let retention = retention.and_then(|ms| ms.parse().ok());
-        let retention = retention.map_or(Duration::MAX, Duration::from_millis);
-        let is_recent = |memory: &MemoryRows| started.saturating_sub(memory.current_at) < retention;
         let mut memory = match std::mem::take(&mut index.rows) {
-            Rows::Memory(memory) if is_recent(&memory) => memory,
-            _ => MemoryRows::default(),
+            Rows::Memory(memory) => memory,
+            Rows::Disk(_) => MemoryRows::default(),
         };
+        let is_new = memory.next.is_empty();
         for bounds in &index.bounds[memory.next.len()..] {
             memory.next.push(bounds.log_start);
             memory
@@ -299,6 +292,11 @@ impl Update {
                 let read_bytes_max = self.indexes.limits.read_bytes_max;
                 let fetched = self.indexes.topics.read(partition, from, read_bytes_max);
                 let fetched = fetched.await?;
+                // Compaction can have removed the tombstone of a row that the index has.
+                if !is_new && fetched.gaps_end(from).is_some() {
+                    drop(memory);
+                    return Box::pin(self.apply_in_memory(index, bytes_max)).await;
+                }
                 self.bytes_read += fetched.batches.iter().map(bytes::Bytes::len).sum::<usize>();
                 let (records, next) = decode(fetched, from)?;
                 memory.next[at] = next.min(end);
@@ -317,7 +315,6 @@ impl Update {
                 tokio::task::yield_now().await;
             }
         }
-        memory.current_at = started;
         index.rows = Rows::Memory(memory);
         Ok(true)
     }

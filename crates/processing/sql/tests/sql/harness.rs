@@ -7,9 +7,11 @@ use millstream_runtime::Runtime;
 use millstream_schema::{Encoder, MemorySchemas, SchemaType, value_subject};
 use millstream_sql::{Engine, EngineConfig, Error, Limits, NoSystem, Stats, SystemTables};
 use millstream_task::{
-    Bounds, CommittedOffset, Compaction, Error as TaskError, Fetched, Producer, TopicView, Topics,
+    Bounds, CommittedOffset, Compaction, Config, Error as TaskError, Fetched, Host, Ports,
+    Producer, TopicView, Topics,
 };
-use millstream_task_memory::MemoryTopics;
+use millstream_task_memory::{MemoryDeployments, MemoryTopics};
+use millstream_telemetry::Metrics;
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -194,6 +196,25 @@ impl Harness {
             schemas,
             engine: Arc::new(Engine::new(config).expect("an engine")),
         }
+    }
+
+    /// Gives the engine a host, and returns the folder of its local copies.
+    pub fn start_host(&self, runtime: Runtime, has_disk: bool) -> tempfile::TempDir {
+        let folder = tempfile::tempdir().unwrap();
+        let ports = Ports {
+            runtime,
+            topics: self.topics.clone(),
+            store: Arc::new(MemoryDeployments::new()),
+            metrics: Metrics::new(),
+        };
+        let config = Config {
+            copies: has_disk.then(|| folder.path().to_owned()),
+            ..Config::default()
+        };
+        let host = Host::new(ports, config);
+        host.start();
+        self.engine.use_host(host);
+        folder
     }
 
     /// Creates a topic, optionally with a schema.

@@ -5,9 +5,6 @@ use crate::streams::deployment;
 use futures::StreamExt;
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_sql::{Limits, NoSystem};
-use millstream_task::{Config, Host, Ports};
-use millstream_task_memory::MemoryDeployments;
-use millstream_telemetry::Metrics;
 use millstream_types::Offset;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -45,20 +42,7 @@ impl View {
         let deployments = tokio::sync::watch::channel(vec![deployment(&spec)]).1;
         harness.engine.watch_views(deployments);
         harness.topic("v", 2, Some(&spec.schema)).await;
-        let folder = tempfile::tempdir().unwrap();
-        let ports = Ports {
-            runtime,
-            topics: harness.topics.clone(),
-            store: Arc::new(MemoryDeployments::new()),
-            metrics: Metrics::new(),
-        };
-        let config = Config {
-            copies: has_disk.then(|| folder.path().to_owned()),
-            ..Config::default()
-        };
-        let host = Host::new(ports, config);
-        host.start();
-        harness.engine.use_host(host);
+        let folder = harness.start_host(runtime, has_disk);
         let rows = BTreeMap::new();
         let mut view = Self {
             harness,
@@ -122,7 +106,7 @@ fn pairs(rows: &[Value]) -> Vec<(i64, i64)> {
     pairs
 }
 
-fn files(path: &Path) -> Vec<PathBuf> {
+pub fn files(path: &Path) -> Vec<PathBuf> {
     match std::fs::read_dir(path) {
         Ok(entries) => entries
             .flat_map(|one| files(&one.unwrap().path()))

@@ -14,6 +14,7 @@ mod conditions;
 mod ends;
 mod functions;
 mod harness;
+mod index;
 mod json;
 mod lake;
 mod large_index;
