@@ -293,6 +293,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SCALE=9 cargo test --workspace --test e2e crash::",
     ),
     Check(
+        "all-interrupted",
+        "cargo test --workspace --test e2e crash::commands -- --ignored",
+    ),
+    Check(
         "all-redis-kills",
         "MILLSTREAM_SCALE=10 cargo test --workspace --test e2e sinks::redis -- --ignored",
     ),

@@ -3,6 +3,7 @@
 
 use millstream_connector_database::testing::{Database, Engine};
 use millstream_e2e::{Cluster, Node, eventually};
+use std::process::Command;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -77,10 +78,12 @@ impl Table {
     fn interrupt_all(&mut self, node: &Node) {
         node.ok(&[
             "sql",
+            "-c",
             "CREATE TABLE numbers (k text, n bigint) WITH (partitions = 1)",
         ]);
         node.ok(&[
             "sql",
+            "-c",
             "INSERT INTO numbers VALUES ('a', 1), ('a', 2), ('a', 3)",
         ]);
         for case in self.text.clone().split("\n\n").skip(1) {
@@ -142,7 +145,7 @@ impl Table {
         eventually("the input is readable", TIMEOUT, || {
             self.run(node, "SELECT n FROM numbers").ok()
         });
-        node.ok(&["sql", "INSERT INTO numbers VALUES ('a', 4)"]);
+        node.ok(&["sql", "-c", "INSERT INTO numbers VALUES ('a', 4)"]);
         let failures = self
             .checks
             .iter()
@@ -177,7 +180,14 @@ impl Table {
         }
         let is_sql = line.starts_with(char::is_uppercase);
         let output = match is_sql {
-            true => node.run(&["sql", line, "-o", "csv"]),
+            true if line.starts_with("BEGIN") => {
+                let url = format!("postgresql://{}/any", node.postgres);
+                Command::new("psql")
+                    .args(["-X", &url, "-c", line])
+                    .output()
+                    .unwrap()
+            }
+            true => node.run(&["sql", "-c", line, "-o", "csv"]),
             false => {
                 let words = Vec::from_iter(line.split(' ').map(|word| word.replace('+', " ")));
                 node.run(&Vec::from_iter(words.iter().map(String::as_str)))

@@ -49,7 +49,7 @@ fn new_code_keeps_the_settings_and_names_what_it_inherits() {
     node.stop();
     node.restart_with_variable("MILLSTREAM_SECRET_API=hush");
     file(&node, "old.js", MASK);
-    file(&node, "new.js", &format!("{MASK} // new"));
+    file(&node, "new.js", format!("{MASK} // new"));
     ok(
         &node,
         r#"function deploy mask old.js --settings {"fields":["email"],"token":"hush"}"#,

@@ -10,6 +10,7 @@ use crate::{
 };
 use millstream_runtime::Backoff;
 use millstream_types::ErrorKind;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
@@ -86,7 +87,10 @@ impl Host {
                 return Err(error);
             }
             let is_repeated = current.pending.iter().any(|it| it.command == command);
-            if is_repeated && matches!(command, Command::Skip(..)) {
+            if is_repeated
+                && matches!(command, Command::Skip(..))
+                && !entry.has_lost_write.load(Ordering::Relaxed)
+            {
                 return self.existing(key);
             }
             self.stop_tasks(&entry, &mut slot).await?;
@@ -95,7 +99,12 @@ impl Host {
             let before = self.existing(key)?;
             let begins_outside = steps.first() == Some(&Action::Release);
             let begun = lifecycle::restart(&before).with_steps(command, steps);
-            self.store_as_owner(&entry, Some(begun.clone())).await?;
+            let stored = self.store_as_owner(&entry, Some(begun.clone())).await;
+            entry.has_lost_write.store(
+                stored.is_err() && before.pending.is_none(),
+                Ordering::Relaxed,
+            );
+            stored?;
             if begins_outside {
                 between_steps(&key.name)?;
                 self.release_or_withdraw(&entry, &begun, before).await?;
@@ -165,6 +174,14 @@ impl Host {
         let stored = self.existing(&entry.key)?;
         let Some(pending) = &stored.pending else {
             return Ok(());
+        };
+        // The tasks may have run after such a command chose its offsets, so it is dropped.
+        let is_outdated = matches!(pending.command, Command::Skip(..) | Command::Move)
+            && entry.has_lost_write.load(Ordering::Relaxed);
+        let first = if is_outdated {
+            pending.steps.len()
+        } else {
+            first
         };
         for step in pending.steps.iter().skip(first) {
             between_steps(&entry.key.name)?;

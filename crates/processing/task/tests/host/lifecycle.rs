@@ -391,3 +391,31 @@ async fn a_topic_that_becomes_compacted_during_a_pause_stops_a_task_until_a_rese
     host.reset_partition(&key(), ("in", 0), same).await.unwrap();
     node.until_committed(3).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_unfinished_skip_passes_one_record_and_holds_the_tasks() {
+    for is_repeated in [false, true] {
+        let node = Node::new();
+        node.topic("in", 1).await;
+        let host = node.start();
+        host.deploy(key(), spec(json!({}))).await.unwrap();
+        node.until_committed(0).await;
+        host.pause(&key()).await.unwrap();
+        state(&host, &key(), State::Paused).await;
+        node.produce("in", 0, &["a", "b", "c"]).await;
+        node.topics
+            .fail_next(Operation::Commit, 1_000, ErrorKind::Unavailable);
+        host.reset_partition(&key(), ("in", 0), None)
+            .await
+            .unwrap_err();
+        host.resume(&key()).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert!(state(&host, &key(), State::Resetting).await.error.is_some());
+        node.topics.clear_faults();
+        if is_repeated {
+            host.reset_partition(&key(), ("in", 0), None).await.unwrap();
+        }
+        node.until_committed(3).await;
+        assert_eq!(node.values("out", 0), ["b", "c"]);
+    }
+}

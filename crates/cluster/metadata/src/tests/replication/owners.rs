@@ -3,7 +3,7 @@
 use super::*;
 use crate::deployments::{self, SAVED_VIEW};
 use crate::owners::{Ownership, next_release, release, replace_fenced};
-use crate::{DeploymentKey, DeploymentRecord};
+use crate::{Batch, Command, DeploymentKey, DeploymentRecord};
 use serde_json::{Value, json};
 
 fn deploy(image: &mut Image, kind: &str, name: &str, value: Value) -> DeploymentKey {
@@ -145,4 +145,44 @@ fn the_rules_of_one_input_stay_together() {
     assert_eq!(counts(&image), [4, 2, 0]);
     fail(&mut image, 1);
     assert_eq!(counts(&image), [0, 2, 4]);
+}
+
+#[test]
+fn an_outdated_write_cannot_change_a_pending_command() {
+    let mut image = crate::tests::one_broker();
+    let key = deploy(&mut image, "function", "f", json!({}));
+    let owner = image.owner(&key).unwrap();
+    let begun = json!({"revision": 1, "pending": "reset"});
+    let ended = json!({"revision": 2});
+    for (value, other_epoch, expected) in [
+        (&begun, 1, Some(false)),
+        (&begun, 0, Some(true)),
+        (&json!({"state": "paused"}), 0, None),
+        (&json!({"revision": 1, "pending": "delete"}), 0, None),
+        (&ended, 1, Some(false)),
+        (&ended, 0, Some(true)),
+        (&begun, 0, None),
+    ] {
+        let mut sender = Ownership {
+            key: key.clone(),
+            owner,
+        };
+        sender.owner.epoch += other_epoch;
+        let put = deployments::Put(DeploymentRecord {
+            kind: key.kind.clone(),
+            name: key.name.clone(),
+            generation: 1,
+            value: value.clone().into(),
+        });
+        let batch = Batch {
+            sender: Some(sender),
+            requests: vec![put.into_request()],
+        };
+        let decided = batch.decide(&image).ok();
+        assert_eq!(
+            decided.map(|it| commit(&mut image, Ok(it))),
+            expected,
+            "{value}"
+        );
+    }
 }
