@@ -1,27 +1,31 @@
 #!/usr/bin/env python3
-"""Measures batch SQL over a topic against DuckDB over a file with the same JSON lines, and compares the results.
+"""Measures SQL against DuckDB and PostgreSQL, and compares the results.
 
-    sql.py [--records 1000000] [--runs 5]
+    sql.py [--records 1000000] [--runs 5] [--seconds 3]
 
-Both engines use all cores and run in turn; the table has the medians after one warm-up. The topic is queried with a schema and without one.
-CPU time is that of one run on both topics. It and the memory after the runs include the workers. The last table has the latency of a lookup
-in a materialized view over HTTP. To compare two binaries quickly: --records 300000 --runs 3.
+Scans and searches read a topic with a schema and one without; DuckDB reads a file with the same JSON lines. Both engines use all cores and
+run in turn; the scans show the medians after one warm-up, with the CPU time of one run on both topics. CPU time and memory include the workers.
+Queries by key read a table `t` of --records rows and a materialized view `v` of it. Each is prepared, and repeated for --seconds.
+pgbench is the 32 clients. To compare two binaries quickly: --records 100000 --runs 3 --seconds 1.
 
-Environment: MILLSTREAM_BINARY and BENCH_DIR as for broker.py. Needs `pip install duckdb`.
+Environment: MILLSTREAM_BINARY and BENCH_DIR as for broker.py. Needs PostgreSQL, and `pip install duckdb psycopg confluent-kafka`.
 """
 import argparse
 import json
 import math
 import os
 import random
+import re
 import statistics
 import subprocess
 import time
 import urllib.request
 
 import duckdb
+import psycopg
 
 import broker
+import databases
 import functions
 import results
 
@@ -34,8 +38,37 @@ QUERIES = {
     "group by": "SELECT {kind}, count(*), avg({amount}) FROM {table} GROUP BY 1 ORDER BY 1",
     "top users": "SELECT {who}, count(*), sum({amount}) FROM {table} GROUP BY 1 ORDER BY 3 DESC, 1 LIMIT 10",
 }
-TYPED = {"table": "typed", **{name: name for name in COLUMNS}}
-PLAIN = {"table": "plain", "who": "_value->>'who'", "kind": "_value->>'kind'", "amount": "(_value->>'amount')::float"}
+# The file has no keys, so DuckDB searches a field instead.
+SEARCHES = {
+    "a text": "SELECT count(*), sum({amount}) FROM {table} WHERE {who} = 'user-4711'",
+    "a key without a match": "SELECT count(*), sum({amount}) FROM {table} WHERE {key} = 'x'",
+}
+LOOKUP = "SELECT * FROM v WHERE id = %(id)s"
+BY_KEY = {
+    "table, one key": "SELECT * FROM t WHERE id = %(id)s",
+    "latest(), one key": "SELECT * FROM latest(t) WHERE id = %(id)s",
+    "table, LIMIT 10": "SELECT count(who) FROM (SELECT * FROM t LIMIT 10) AS first",
+    "view, one key": LOOKUP,
+    "view, ANY of three keys": "SELECT * FROM v WHERE id = ANY(%(ids)s)",
+    "view, IN": "SELECT * FROM v WHERE id IN (%(id)s, %(next)s)",
+    "view, BETWEEN": "SELECT * FROM v WHERE id BETWEEN %(id)s AND %(next)s",
+    "view, join of one row": "SELECT v.* FROM t JOIN v ON v.id = t.parent WHERE t.id = %(id)s",
+    "view, page of 20": "SELECT * FROM v WHERE id > %(id)s ORDER BY id LIMIT 20",
+    "SELECT 1": "SELECT 1",
+}
+WRITES = {"UPDATE of one key": "UPDATE t SET who = 'changed' WHERE id = %(id)s", "DELETE of one key": "DELETE FROM t WHERE id = %(id)s"}
+CLIENTS, INSERT_ROWS = 32, 100_000
+TYPED = {"table": "typed", "key": "_key", **{name: name for name in COLUMNS}}
+PLAIN = {"table": "plain", "key": "_key", "who": "_value->>'who'", "kind": "_value->>'kind'", "amount": "(_value->>'amount')::float"}
+
+
+class Node(functions.Node):
+    def __init__(self):
+        super().__init__()
+        self.postgres = f"127.0.0.1:{broker.free_port()}"
+
+    def command(self):
+        return [*super().command(), "--postgres", self.postgres]
 
 
 def write_events(path, records):
@@ -79,30 +112,76 @@ def measure(engines, runs):
     return [statistics.median(times[1:]) for times in seconds]
 
 
-def measure_lookups(node, count=500):
-    """Returns the median and the 99th percentile of the milliseconds of a lookup by key."""
-    node.call("POST", "/v1/sql", {"query": "CREATE MATERIALIZED VIEW totals AS SELECT who, count(*) AS n FROM typed GROUP BY who"})
-    expected = [list(row) for row in ask(node, f"SELECT who, count(*) FROM typed GROUP BY who LIMIT {count}")]
-    deadline = time.monotonic() + broker.LIMIT_S
-    while node.call("GET", "/v1/streams/totals")["lag"]:
-        assert time.monotonic() < deadline, "the view did not catch up"
-        time.sleep(0.2)
-    times = []
-    for row in expected:
-        start = time.perf_counter()
-        (found,) = ask(node, f"SELECT who, n FROM totals WHERE who = '{row[0]}'")
-        times.append(1000 * (time.perf_counter() - start))
-        assert list(found) == row, (found, row)
-    return statistics.median(times[1:]), statistics.quantiles(times[1:], n=100)[-1]
+def measure_searches(node, peer, runs):
+    table, pid = results.Comparison("Searches in the log", f"DuckDB {duckdb.__version__}"), node.pid()
+    for name, query in SEARCHES.items():
+        begin = time.process_time()
+        for _ in range(runs):
+            expected = peer.execute(query.format(**TYPED | {"key": "who"})).fetchall()
+        theirs = (time.process_time() - begin) / runs
+        for kind, names in (("with", TYPED), ("without", PLAIN)):
+            begin = broker.family_cpu_s(pid)
+            measure([lambda: expected, lambda: ask(node, query.format(**names))], runs)
+            table.add(f"{name}, {kind} a schema", "CPU s", theirs, (broker.family_cpu_s(pid) - begin) / (runs + 1))
+
+
+def repeat(connections, sql, args):
+    """Returns the median milliseconds of PostgreSQL and of Millstream, and the number of runs. Fails if their answers differ."""
+    draw, times, deadline = random.Random(sql), ([], []), time.monotonic() + args.seconds
+    while len(times[0]) < args.runs or time.monotonic() < deadline:
+        key, answers = draw.randrange(args.records), []
+        for connection, text, taken in zip(connections, (sql.replace("latest(t)", "t"), sql), times):
+            start = time.perf_counter()
+            cursor = connection.execute(text, {"id": key, "next": key + 2, "ids": [key, key // 2, key // 3]}, prepare=True)
+            taken.append(1000 * (time.perf_counter() - start))
+            answers.append(sorted(cursor) if cursor.description else cursor.rowcount)
+        assert answers[0] == answers[1], (sql, key, answers)
+    return *map(statistics.median, times), len(times[0])
+
+
+def lookups_per_second(url, args):
+    script = f"\\set id random(0, {args.records - 1})\n{LOOKUP % {'id': ':id'}}\n"
+    command = ["pgbench", "--no-vacuum", "--protocol=prepared", f"--client={CLIENTS}", f"--time={args.seconds}", "--file=-", url]
+    return float(re.search(r"tps = ([\d.]+)", subprocess.run(command, input=script, stdout=subprocess.PIPE, text=True, check=True).stdout)[1])
+
+
+def measure_by_key(node, database, args):
+    urls, pid = (database.url("shop"), f"postgres://app@{node.postgres}/millstream"), node.pid()
+    theirs, ours = connections = [psycopg.connect(url, autocommit=True) for url in urls]
+    for connection in connections:
+        connection.execute("CREATE TABLE t (id bigint PRIMARY KEY, who text, parent bigint)")
+        connection.execute("CREATE MATERIALIZED VIEW v AS SELECT id, who, parent FROM t")
+        for first in range(0, args.records, INSERT_ROWS):
+            last = min(first + INSERT_ROWS, args.records) - 1
+            connection.execute(f"INSERT INTO t SELECT i, 'user-' || i, i / 2 FROM generate_series({first}, {last}) AS numbers(i)")
+    theirs.execute("REFRESH MATERIALIZED VIEW v; CREATE UNIQUE INDEX ON v (id); ANALYZE")
+    databases.until(lambda: ours.execute("SELECT count(*) FROM v").fetchone() == (args.records,), "the view has all rows")
+    table = results.Comparison("Queries by key", f"PostgreSQL {theirs.info.server_version // 10_000}")
+
+    def add(name, sql):
+        # The first round builds the index. Its other text makes it draw other keys.
+        repeat(connections, sql + " ", args)
+        begin = broker.family_cpu_s(pid)
+        *medians, runs = repeat(connections, sql, args)
+        remark = f"{1000 * (broker.family_cpu_s(pid) - begin) / runs:.2f} CPU ms"
+        table.add(name, "ms", *medians, remark=remark + ("; PostgreSQL without fsync" if name in WRITES else ""))
+
+    for name, sql in BY_KEY.items():
+        add(name, sql)
+    table.add(f"view, one key, {CLIENTS} clients", "lookups per second", *(lookups_per_second(url, args) for url in urls))
+    for name, sql in WRITES.items():
+        add(name, sql)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--records", type=int, default=1_000_000)
     parser.add_argument("--runs", type=int, default=5)
+    parser.add_argument("--seconds", type=int, default=3)
     args = parser.parse_args()
-    node, path, peer = functions.Node(), broker.DIR / "events.jsonl", duckdb.connect()
+    node, path, peer = Node(), broker.DIR / "events.jsonl", duckdb.connect()
     node.start()
+    database = databases.Database()
     try:
         write_events(path, args.records)
         load(node, path)
@@ -116,8 +195,10 @@ def main():
             remark = f"both: {(broker.family_cpu_s(pid) - begin) / (args.runs + 1):.3f} CPU s, {broker.family_mib(pid):.0f} MiB"
             for kind, seconds in zip(("with", "without"), ours):
                 table.add(f"{name}, {kind} a schema", "s", theirs, seconds, remark=remark)
-        results.Table("Lookup in a view", "| median ms | p99 ms |").add("| {:.2f} | {:.2f} |".format(*measure_lookups(node)))
+        measure_searches(node, peer, args.runs)
+        measure_by_key(node, database, args)
     finally:
+        database.process.terminate()
         node.wipe()
         path.unlink(missing_ok=True)
 

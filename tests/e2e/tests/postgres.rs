@@ -106,6 +106,17 @@ fn psql_describes_and_queries_topics() {
 }
 
 #[test]
+fn kept_lookups_answer_as_the_planner_does() {
+    let node = Node::start(&["sasl.users=root:secret,ann:secret", "super.users=User:root"]);
+    let mut script = python(&clients_folder().join("python"), &node, "key_lookups.py");
+    script.envs([
+        ("MILLSTREAM_USER", "root"),
+        ("MILLSTREAM_PASSWORD", "secret"),
+    ]);
+    run_program(script.env("MILLSTREAM_BINARY", binary()), "");
+}
+
+#[test]
 fn jdbc_logs_in_and_reads_metadata_and_cursors() {
     let node = Node::start(&["sasl.users=root:secret"]);
     let jdbc = clients_folder().join("java/jdbc");

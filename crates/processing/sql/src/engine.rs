@@ -383,6 +383,7 @@ impl Engine {
             }),
             materialized: self.materialized.clone(),
             bindings: Default::default(),
+            lookup: Default::default(),
             semantics: Default::default(),
             counters: Arc::new(Counters::default()),
             functions: FunctionScope {
@@ -492,10 +493,7 @@ pub(crate) async fn execute_plan(
     if !context.bindings.is_continuous.load(Ordering::Relaxed) {
         logical = files::plan::with_tables(logical)?;
     }
-    let views = &context.materialized;
-    context.log.end_between_transactions(views).await?;
-    let warning = context.log.end_between_commits(views.clock.clone()).await?;
-    context.counters.warn(Vec::from_iter(warning));
+    context.fix_offsets().await?;
     // With half the threads, half as many wait, and a parallel build would take twice as long.
     share_hash_tables(&mut state, (THREADS_MAX / threads_max()).pow(2));
     let attempts = Attempts {

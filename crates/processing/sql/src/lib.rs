@@ -25,6 +25,7 @@ mod distributed;
 mod engine;
 mod files;
 mod index;
+mod key_lookup;
 mod limits;
 mod log;
 mod memory_pool;

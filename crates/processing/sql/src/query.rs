@@ -3,6 +3,7 @@
 use crate::admission::Permit;
 use crate::counters::{Counters, LeftOut, Stats};
 use crate::files::{Files, Stores};
+use crate::key_lookup::PlannedLookup;
 use crate::limits::{BUFFERED_BATCHES_MAX, RESULT_BYTES_MAX};
 use crate::log::Log;
 use crate::user_function::FunctionScope;
@@ -35,6 +36,8 @@ pub(crate) struct Context {
     pub(crate) functions: FunctionScope,
     pub(crate) semantics: millstream_sql_dialect::Semantics,
     pub(crate) bindings: crate::view::bindings::Bindings,
+    /// Set by the planner if the query is a key lookup that the node has asked for.
+    pub(crate) lookup: parking_lot::Mutex<Option<PlannedLookup>>,
     pub(crate) limits: Limits,
 }
 
@@ -45,6 +48,15 @@ impl std::fmt::Debug for Context {
 }
 
 impl Context {
+    /// Fixes the end offsets of the named tables, so that the query sees whole transactions.
+    pub(crate) async fn fix_offsets(&self) -> Result<(), Error> {
+        let views = &self.materialized;
+        self.log.end_between_transactions(views).await?;
+        let warning = self.log.end_between_commits(views.clock.clone()).await?;
+        self.counters.warn(Vec::from_iter(warning));
+        Ok(())
+    }
+
     /// Refuses a table that has no stream of changes.
     pub(crate) fn refuse_if_continuous(&self, table: &str, instead: &str) -> Result<(), Error> {
         if !self.bindings.is_continuous.load(Ordering::Relaxed) {

@@ -35,6 +35,7 @@ pub use upsert::Upsert;
 pub use words::{Words, quoted};
 
 use self::access::VisibleRows;
+pub(crate) use self::parameters::index as parameter_index;
 pub(crate) use self::planner::Goal;
 use self::planner::Planner;
 pub(crate) use self::words::topic_of;

@@ -1,5 +1,5 @@
-//! The extended query protocol: prepared statements, parameters and portals. A statement is planned
-//! at every use, with the values of its parameters and the current topics.
+//! The extended query protocol: prepared statements, parameters and portals. The engine gets the
+//! text of a statement at every use, with the values of its parameters.
 
 use super::control::set_config_result;
 use super::cursor::description;

@@ -10,7 +10,7 @@ use arrow::row::{RowConverter, SortField};
 use datafusion::physical_expr::expressions::{CastExpr, Column};
 use datafusion::physical_expr::{PhysicalExprRef, ScalarFunctionExpr};
 use millstream_schema::Comparison;
-use millstream_sql_dialect::key_function;
+use millstream_sql_dialect::{key_function, uuid_key};
 use std::sync::Arc;
 
 /// First byte of each encoded value. It leaves room for a bound above all values.
@@ -69,6 +69,34 @@ impl KeyColumn {
         };
         let keys = values.as_string::<i32>().iter().map(|text| key(text?));
         sortable(Arc::new(keys.collect::<StringArray>()))
+    }
+
+    /// Encodes a value that a query converts to the type `via` and then compares with the column.
+    /// Returns `None` if either step can change it.
+    pub(super) fn encode_exactly(&self, value: &ArrayRef, via: &DataType) -> Option<Vec<u8>> {
+        let key = match self.comparison {
+            Some(Comparison::Uuid | Comparison::UnorderedUuid) => {
+                Some(uuid_key(value.as_string_opt::<i32>()?.value(0))?)
+            }
+            Some(number @ Comparison::Number) => {
+                let text = cast(value, &DataType::Utf8).ok()?;
+                Some(key_function(number)?.1(text.as_string::<i32>().value(0))?)
+            }
+            Some(_) => return None,
+            None => None,
+        };
+        let value = key.map_or_else(
+            || value.clone(),
+            |key| Arc::new(StringArray::from(vec![key])),
+        );
+        if via != value.data_type() {
+            let back = cast(&cast(&value, via).ok()?, value.data_type()).ok()?;
+            if family(via)?.0 != family(value.data_type())?.0 || *back != *value {
+                return None;
+            }
+        }
+        let (mut encoded, is_exact) = self.encode_operands(&value)?;
+        encoded.pop().filter(|_| is_exact)
     }
 
     /// Encodes values that a query compares with the column, and returns whether none was rounded.

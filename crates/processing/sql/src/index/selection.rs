@@ -78,6 +78,18 @@ impl Selection {
 }
 
 impl IndexedTable {
+    /// Selects the rows with these values of the key columns, and no others.
+    pub(crate) fn select_exactly(&self, key: &[(ArrayRef, &DataType)]) -> Option<Selection> {
+        let mut point = Vec::new();
+        for (column, (value, via)) in self.columns.iter().zip(key) {
+            point.append(&mut column.encode_exactly(value, via)?);
+        }
+        Some(Selection {
+            keys: Keys::Ranges(vec![Interval::Point(point).range()]),
+            ..Selection::default()
+        })
+    }
+
     /// Returns the regions of the rows that match all conditions. It finds columns by their names.
     pub(super) fn regions(&self, conditions: &[PhysicalExprRef]) -> Vec<Region> {
         let known = conditions.iter().filter_map(|one| self.regions_of(one));

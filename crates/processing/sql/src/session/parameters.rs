@@ -154,7 +154,7 @@ pub(super) fn in_values(query: &str) -> Result<Vec<(usize, usize)>, Error> {
 }
 
 /// PostgreSQL's protocol counts parameters in 16 bits.
-fn index(placeholder: &str) -> Option<usize> {
+pub(crate) fn index(placeholder: &str) -> Option<usize> {
     usize::from(placeholder.strip_prefix('$')?.parse::<u16>().ok()?).checked_sub(1)
 }
 

@@ -2,9 +2,10 @@
 //! the right to read.
 
 use super::saved_views::WithViews;
-use super::{Relations, Request, Right, Session, parameters, show};
+use super::{Parameter, Relations, Request, Right, Session, parameters, show};
 use crate::catalog::CATALOG;
 use crate::engine::execute_plan;
+use crate::key_lookup::{Definition, LookupPlan, PlannedLookup};
 use crate::query::Context;
 use crate::stream::compile::refuse_encoded;
 use crate::view::bindings::VIEW_DEPTH_MAX;
@@ -20,10 +21,12 @@ use millstream_sql_dialect::{check_distinct, name_columns, parse_query};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Result of planning. All goals but `Rows` give a stream that has only a schema.
+/// Result of planning. The goals without rows give a stream that has only a schema.
 #[derive(Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Goal {
     Rows,
+    /// Like `Rows`, and sets [`Context::lookup`].
+    RowsAndLookup,
     Columns,
     /// One column per parameter, with its inferred type.
     ParameterTypes,
@@ -37,6 +40,8 @@ pub(super) struct Planner {
     pub(super) context: Arc<Context>,
     /// Views that are being planned, outermost first.
     views: Vec<String>,
+    /// Set once any view was planned.
+    has_views: Arc<AtomicBool>,
     /// Set after the check of permissions. Later lookups of tables come from `information_schema`.
     is_planned: Arc<AtomicBool>,
 }
@@ -47,6 +52,7 @@ impl Planner {
             session,
             context,
             views: Vec::new(),
+            has_views: Arc::default(),
             is_planned: Arc::default(),
         }
     }
@@ -85,6 +91,7 @@ impl Planner {
                 "is nested in {VIEW_DEPTH_MAX} views, which is the limit; combine some of them"
             ));
         }
+        self.has_views.store(true, Ordering::Relaxed);
         let mut inner = self.clone();
         inner.views.push(name.to_owned());
         let mut statement = parse_query(query)?;
@@ -118,9 +125,15 @@ impl Planner {
                 self.context.log.require_on_referenced(Right::Read)?;
                 plan
             }
-            Goal::Rows | Goal::Columns => self.plan(&mut state, &request, &goal).await?,
+            Goal::Rows | Goal::RowsAndLookup | Goal::Columns => {
+                self.plan(&mut state, &request, &goal).await?
+            }
         };
-        if goal == Goal::Rows {
+        if goal == Goal::RowsAndLookup && LookupPlan::of(&plan).is_some() {
+            let lookup = self.lookup(&mut state, request).await;
+            *self.context.lookup.lock() = lookup;
+        }
+        if matches!(goal, Goal::Rows | Goal::RowsAndLookup) {
             self.is_planned.store(true, Ordering::Relaxed);
             return execute_plan(state, &self.context, plan).await;
         }
@@ -129,6 +142,30 @@ impl Planner {
                 .analyzer()
                 .execute_and_check(plan, state.config_options(), |_, _| {})?;
         Ok(empty(analyzed.schema().inner().clone()))
+    }
+
+    /// Plans a key lookup again without the values of its parameters.
+    async fn lookup(
+        &self,
+        state: &mut SessionState,
+        mut request: Request,
+    ) -> Option<PlannedLookup> {
+        // The definition of a lookup covers only one table.
+        if self.has_views.load(Ordering::Relaxed) || self.context.log.readable.lock().len() != 1 {
+            return None;
+        }
+        request.parameters.fill(Parameter::default());
+        let logical = self
+            .plan(state, &request, &Goal::ParameterTypes)
+            .await
+            .ok()?;
+        let plan = LookupPlan::of(&logical).filter(LookupPlan::has_only_parameters)?;
+        let types = parameters::inferred_types(Some(&logical), request.parameters.len());
+        Some(PlannedLookup {
+            definition: Definition::of(&plan.topic, &self.context)?,
+            plan,
+            parameter_types: Arc::new(types.ok()?),
+        })
     }
 
     async fn plan(

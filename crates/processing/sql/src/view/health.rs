@@ -1,13 +1,14 @@
 //! Tells the reader of a view when its rows are incomplete, or do not follow its inputs and its
 //! statement: by an error, or by a warning beside the rows.
 
-use super::index::MaterializedViews;
+use super::index::{MaterializedViews, StoredView};
 use crate::query::Context;
 use crate::{Error, StreamSpec};
-use millstream_task::{Deployment, DeploymentSpec, DeploymentState, Host, State, TopicView};
+use millstream_task::{Deployment, DeploymentState, Host, State, TopicView};
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Time that a query waits for the first result of a view.
@@ -150,13 +151,13 @@ impl Context {
         let mut open = vec![name.to_owned()];
         while let Some(name) = open.pop() {
             if seen.insert(name.clone())
-                && let Some(stored) = host.deployment(&StreamSpec::key(&name))
-                && let Some(spec) = StreamSpec::of(&stored).filter(|spec| spec.view.is_some())
+                && let Some(view) = self.materialized.stored(&name)
             {
-                match self
-                    .examine(host, &stored, &spec, &mut found.warnings)
-                    .await
-                {
+                let StoredView {
+                    deployment: stored,
+                    spec,
+                } = view.as_ref();
+                match self.examine(host, stored, spec, &mut found.warnings).await {
                     Ok(stale) => found
                         .stale
                         .extend(stale.map(|why| (spec.name.clone(), why))),
@@ -329,9 +330,10 @@ impl MaterializedViews {
         let mut seen = BTreeSet::new();
         let mut open = vec![name.to_owned()];
         while let Some(view) = open.pop() {
-            let Some(spec) = self.running_spec(&view) else {
+            let Some(stored) = self.running(&view) else {
                 continue;
             };
+            let spec = &stored.spec;
             if let Some(cause) = spec.inputs().iter().find_map(|input| outage(input)) {
                 let message = format!(
                     "the materialized view {name:?} may be out of date, because {cause}. \
@@ -346,12 +348,8 @@ impl MaterializedViews {
         Ok(())
     }
 
-    pub(crate) fn running_spec(&self, view: &str) -> Option<StreamSpec> {
-        let deployments = self.deployments.get()?.borrow();
-        deployments
-            .iter()
-            .filter(|one| one.key.name == view && one.state == DeploymentState::Running)
-            .find_map(StreamSpec::of)
-            .filter(|spec| spec.view.is_some())
+    pub(crate) fn running(&self, view: &str) -> Option<Arc<StoredView>> {
+        self.stored(view)
+            .filter(|one| one.deployment.state == DeploymentState::Running)
     }
 }

@@ -6,6 +6,8 @@ use crate::worker::Proxy;
 use crate::{Engine, EngineConfig, StreamSpec};
 use millstream_runtime::{Clock, Slots};
 use millstream_task::{Deployment, DeploymentSpec, Host};
+use parking_lot::Mutex;
+use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::watch;
 
@@ -15,9 +17,21 @@ const FOLLOWERS_MAX: usize = 64;
 /// Describes why a topic can't be read now.
 type Outage = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
+/// Views by name, and a receiver that has seen the deployments from which they were parsed.
+type Parsed = (
+    watch::Receiver<Vec<Deployment>>,
+    HashMap<String, Arc<StoredView>>,
+);
+
+pub(crate) struct StoredView {
+    pub(super) deployment: Deployment,
+    pub(super) spec: StreamSpec,
+}
+
 /// The materialized views of an engine.
 pub(crate) struct MaterializedViews {
     pub(crate) deployments: OnceLock<watch::Receiver<Vec<Deployment>>>,
+    parsed: Mutex<Option<Parsed>>,
     /// Source of the status of the views.
     pub(crate) host: OnceLock<Host>,
     pub(crate) outage: OnceLock<Outage>,
@@ -35,6 +49,7 @@ impl MaterializedViews {
         let followers = Slots::new(FOLLOWERS_MAX, "clients that follow changes");
         Self {
             deployments: OnceLock::new(),
+            parsed: Mutex::default(),
             host: OnceLock::new(),
             outage: OnceLock::new(),
             node: OnceLock::new(),
@@ -50,12 +65,27 @@ impl MaterializedViews {
         if let Some(node) = self.node.get() {
             return node.view_spec(name);
         }
-        let deployments = self.deployments.get()?.borrow();
-        deployments
-            .iter()
-            .filter(|one| one.key.name == name)
-            .find_map(StreamSpec::of)
-            .filter(|spec| spec.view.is_some())
+        self.stored(name).map(|view| view.spec.clone())
+    }
+
+    /// Returns a view of this node's deployments. It parses the spec once after each change of them.
+    pub(super) fn stored(&self, name: &str) -> Option<Arc<StoredView>> {
+        let mut guard = self.parsed.lock();
+        let source = self.deployments.get()?;
+        let (receiver, parsed) = guard.get_or_insert_with(|| (source.clone(), HashMap::new()));
+        let deployments = receiver.borrow_and_update();
+        if deployments.has_changed() {
+            parsed.clear();
+        }
+        if let Some(view) = parsed.get(name) {
+            return Some(view.clone());
+        }
+        let key = StreamSpec::key(name);
+        let deployment = deployments.iter().find(|one| one.key == key)?.clone();
+        let spec = StreamSpec::of(&deployment).filter(|spec| spec.view.is_some())?;
+        let view = Arc::new(StoredView { deployment, spec });
+        parsed.insert(name.to_owned(), view.clone());
+        Some(view)
     }
 
     /// Returns the event times of a topic, if it belongs to one stream or view that has any.

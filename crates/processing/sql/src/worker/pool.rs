@@ -4,6 +4,7 @@ use super::files::QueryFiles;
 use super::process::{Process, Setup};
 use super::services::Services;
 use super::{Link, Message};
+use crate::key_lookup::KeyLookups;
 use crate::memory_pool::{QueryPool, SharedMemory};
 use crate::{Engine, Error, Limits, Session};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool};
@@ -42,6 +43,7 @@ pub(crate) struct Workers {
     pub(super) calls: Semaphore,
     /// Limits the parts of distributed queries.
     pub(crate) parts: Semaphore,
+    pub(super) lookups: KeyLookups,
 }
 
 /// Exclusive use of a worker. Dropping it cancels the worker's statement.
@@ -62,6 +64,7 @@ impl Workers {
             calls: Semaphore::new(limits.queries_max),
             limits,
             memory: SharedMemory::default(),
+            lookups: KeyLookups::default(),
             idle: Mutex::default(),
             continuous: Mutex::default(),
         });

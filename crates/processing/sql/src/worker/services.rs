@@ -126,7 +126,7 @@ impl Services {
         let clock = &self.engine.runtime().clock;
         let deadline = clock.elapsed() + NEW_TOPIC_WAIT_MAX;
         for (name, id) in topics {
-            if context.materialized.running_spec(&name).is_none() {
+            if context.materialized.running(&name).is_none() {
                 continue;
             }
             while context.log.topic_id(&name).is_none() && clock.elapsed() < deadline {

@@ -4,6 +4,7 @@ use super::message::malformed;
 use super::prefetch::expected_lookups;
 use super::services::Lookup;
 use super::{Channel, Message, Proxy, Worker, Workers, batch, decode_columns};
+use crate::key_lookup::{Definition, KeyLookup, LookupPlan, PlannedLookup, StatementKey};
 use crate::query::Context;
 use crate::session::Goal;
 use crate::{Engine, Error, Insert, LeftOut, Request, Session, SqlFunction, Stats, StreamKind};
@@ -40,12 +41,13 @@ pub(crate) enum Call {
     },
 }
 
-/// First answer to a query. Its part is the schema.
+/// First answer to a query. Its parts are the schema and, for a lookup, the types of the parameters.
 #[derive(Serialize, Deserialize)]
 struct Planned {
     frontend: Option<Value>,
     readable: BTreeSet<String>,
     warnings: Vec<String>,
+    lookup: Option<(LookupPlan, Definition)>,
 }
 
 /// Further answers. Each can have a batch as its part.
@@ -86,8 +88,37 @@ impl Workers {
         }
     }
 
-    /// Plans a query and returns its rows. `context` receives its statistics.
+    /// Returns the rows of a query. `context` receives its statistics.
     pub(crate) async fn query(
+        self: Arc<Self>,
+        session: Session,
+        context: Arc<Context>,
+        request: Request,
+        mut goal: Goal,
+    ) -> Result<SendableRecordBatchStream, Error> {
+        let key = StatementKey::of(&request);
+        match key.map(|key| self.lookups.get(&key, &session, &context)) {
+            Some(Some(lookup)) => {
+                let request = request.clone();
+                let goal = goal.clone();
+                let context = context.clone();
+                let run = Box::pin(async move { lookup.run(&request, &goal, &context).await });
+                let result = session.engine.runtime().compute.run(run).await;
+                if let Some(row) = result.map_err(|error| Error::Aborted {
+                    reason: error.to_string(),
+                })?? {
+                    let schema = row.schema();
+                    let rows = stream::iter((row.num_rows() > 0).then_some(Ok(row)));
+                    return Ok(Box::pin(RecordBatchStreamAdapter::new(schema, rows)));
+                }
+            }
+            Some(None) if goal == Goal::Rows => goal = Goal::RowsAndLookup,
+            _ => {}
+        }
+        Box::pin(self.query_in_worker(session, context, request, goal)).await
+    }
+
+    async fn query_in_worker(
         self: Arc<Self>,
         session: Session,
         context: Arc<Context>,
@@ -110,13 +141,27 @@ impl Workers {
         let channel = worker.link().open("query", message);
         let answer = channel.next().await?;
         let planned: Planned = answer.head()?;
-        if let Some((frontend, findings)) = request.frontend.zip(planned.frontend) {
+        if let Some((frontend, findings)) = request.frontend.as_ref().zip(planned.frontend.clone())
+        {
             frontend.set_findings(findings);
         }
         *context.log.readable.lock() = planned.readable;
         context.log.require_readable()?;
         context.counters.warn(planned.warnings);
         let schema = batch::decode(&answer.part(0)?)?.schema();
+        if let Some(((plan, definition), key)) = planned.lookup.zip(StatementKey::of(&request)) {
+            let parameter_types = batch::decode(&answer.part(1)?)?.schema();
+            let lookup = PlannedLookup {
+                plan,
+                definition,
+                parameter_types,
+            };
+            let lookup =
+                KeyLookup::new(lookup, schema.clone(), planned.frontend, session.context());
+            if let Some(lookup) = lookup.await {
+                self.lookups.keep(key, lookup);
+            }
+        }
         let rows = RemoteRows {
             channel,
             context,
@@ -295,14 +340,18 @@ impl ServedQuery<'_> {
             }
             None => {}
         }
+        let lookup = context.and_then(|one| one.lookup.lock().take());
+        let types = lookup.as_ref().map(|one| one.parameter_types.clone());
         let planned = Planned {
+            lookup: lookup.map(|one| (one.plan, one.definition)),
             frontend: self.request.frontend.as_ref().map(|one| one.findings()),
             readable: context.map_or_else(BTreeSet::new, |one| one.log.readable.lock().clone()),
             warnings: context.map_or_else(Vec::new, |one| one.counters.warnings()),
         };
-        let schema = batch::encode(&RecordBatch::new_empty(schema))?;
+        let encode = |schema| batch::encode(&RecordBatch::new_empty(schema));
+        let message = Message::new(&planned).with([encode(schema)?]);
         self.channel
-            .send(Message::new(&planned).with([schema]))
+            .send(message.with(types.map(encode).transpose()?))
             .await
     }
 }
