@@ -24,6 +24,8 @@ const ROW_BY_ROW: [&str; 6] = [
     "RepartitionExec",
     "SerialExec",
 ];
+/// The optimizer can move a sort below a join.
+const SORTS: [&str; 2] = ["SortExec", "SortPreservingMergeExec"];
 
 #[derive(Debug)]
 pub(crate) enum IndexRule {
@@ -33,13 +35,14 @@ pub(crate) enum IndexRule {
     Joins,
 }
 
-/// The scan below a chain of operators that treat each row on its own.
+/// The scan below a chain of operators that sort rows, or treat each on its own.
 pub(super) struct Chain {
     pub(super) scan: Arc<IndexScan>,
     /// For each of some expressions over the chain's rows, the position of its key column.
     pub(super) positions: Vec<Option<usize>>,
     /// The filters of the chain over the columns of the scan, in the order in which they run.
     filters: Vec<PhysicalExprRef>,
+    has_sort: bool,
 }
 
 impl PhysicalOptimizerRule for IndexRule {
@@ -73,7 +76,11 @@ impl PhysicalOptimizerRule for IndexRule {
 impl Chain {
     pub(super) fn of(mut node: &Plan, mut exprs: Vec<PhysicalExprRef>) -> Option<Self> {
         let mut operators = Vec::new();
-        while ROW_BY_ROW.contains(&node.name()) && node.fetch().is_none() {
+        let mut has_sort = false;
+        while node.fetch().is_none()
+            && (ROW_BY_ROW.contains(&node.name()) || SORTS.contains(&node.name()))
+        {
+            has_sort |= SORTS.contains(&node.name());
             operators.push(node);
             node = node.children().pop()?;
         }
@@ -89,6 +96,7 @@ impl Chain {
             filters: exprs.drain(count..).rev().collect(),
             positions: exprs.iter().map(|expr| scan.table.position(expr)).collect(),
             scan,
+            has_sort,
         })
     }
 }
@@ -105,7 +113,8 @@ fn pass_limit(node: &Plan) -> Option<()> {
         scan,
         positions,
         filters,
-    } = Chain::of(node.children().pop()?, exprs)?;
+        ..
+    } = Chain::of(node.children().pop()?, exprs).filter(|chain| !chain.has_sort)?;
     let fixed = scan.fixed_columns();
     let mut columns = fixed..scan.table.columns.len();
     let mut direction = None;

@@ -326,7 +326,9 @@ async fn a_statement_keeps_its_offsets_while_others_move_the_index() {
     for has_disk in [false, true] {
         let table = Table::new(4 << 20, has_disk).await;
         let random = &mut Rng(1);
-        let sql = "SELECT count(*), sum(id) AS ids, sum(_offset) AS offsets FROM t WHERE id < 110";
+        // A plan with a single stream reads nothing before its first row is asked for.
+        let sql =
+            "SELECT id, CASE WHEN id >= 100 THEN _offset END AS at FROM t ORDER BY id LIMIT 40";
         table.fill("t", 100..2100).await;
         // The last change is too large for the undo logs.
         for changed in [0, 5, 0, 50, 2000] {
