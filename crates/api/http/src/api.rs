@@ -14,7 +14,7 @@ use axum::routing::{self, MethodRouter};
 use futures::future::BoxFuture;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use utoipa::openapi::HttpMethod;
 
 /// Path of the OpenAPI document.
@@ -82,9 +82,12 @@ impl Api {
     /// Builds the router and adds the route of the OpenAPI document.
     pub fn into_router(mut self) -> Router<Arc<Node>> {
         self.operations.push(document_operation());
-        let document = axum::body::Bytes::from(openapi::document(&self.operations).to_string());
+        // Rendering it at once would slow each start of a node.
+        let render =
+            move || axum::body::Bytes::from(openapi::document(&self.operations).to_string());
+        let document = Arc::new(LazyLock::new(render));
         let serve_document = move || {
-            let document = document.clone();
+            let document = LazyLock::force(&document).clone();
             async move { ([(header::CONTENT_TYPE, "application/json")], document).into_response() }
         };
         self.router.route(DOCUMENT, routing::get(serve_document))
