@@ -67,10 +67,7 @@ impl Statements {
         let streams = Streams {
             topics: topics.clone(),
             runtime: runtime.clone(),
-            remainders: Arc::new(Remainders {
-                quorum: ports.quorum.clone(),
-                running: Default::default(),
-            }),
+            remainders: Remainders::new(ports.quorum.clone()),
             lookup: ports.lookup.clone(),
             host: host.clone(),
             clock: runtime.clock.clone(),

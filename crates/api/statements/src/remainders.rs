@@ -45,7 +45,7 @@ struct Stored {
 pub(crate) struct Remainders {
     pub(crate) quorum: Quorum,
     /// Ids of those whose statements still run on this node.
-    pub(crate) running: Mutex<BTreeSet<String>>,
+    running: Mutex<BTreeSet<String>>,
 }
 
 /// A remainder while its statement runs.
@@ -56,6 +56,11 @@ pub(crate) struct Remainder {
 }
 
 impl Remainders {
+    pub(crate) fn new(quorum: Quorum) -> Arc<Self> {
+        let running = Mutex::default();
+        Arc::new(Self { quorum, running })
+    }
+
     /// Adds a remainder with a unique id to a change.
     pub(crate) fn add(
         self: &Arc<Self>,

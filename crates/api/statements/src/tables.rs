@@ -88,12 +88,7 @@ impl Statements {
         table: &CreateTable,
     ) -> Result<Outcome, Error> {
         let name = &table.name;
-        check_new_name(client, name)?;
-        client.caller.require(Right::Write(name))?;
-        let is_set = |option: &&str| table.configs.contains_key(*option);
-        if millstream_types::ADMIN_OPTIONS.iter().any(is_set) {
-            client.caller.require(Right::Admin)?;
-        }
+        check_rights(client, table)?;
         self.await_name(name).await?;
         if self.streams.topics.topic(name).is_some() {
             let reason =
@@ -279,6 +274,17 @@ impl Statements {
             hint: "writing needs a topic, and CREATE TABLE creates one".to_owned(),
         })
     }
+}
+
+fn check_rights(client: &Client, table: &CreateTable) -> Result<(), Error> {
+    let name = &table.name;
+    check_new_name(client, name)?;
+    client.caller.require(Right::Write(name))?;
+    let is_set = |option: &&str| table.configs.contains_key(*option);
+    if millstream_types::ADMIN_OPTIONS.iter().any(is_set) {
+        client.caller.require(Right::Admin)?;
+    }
+    Ok(())
 }
 
 const fn json_schema(text: String) -> Schema {

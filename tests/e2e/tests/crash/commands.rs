@@ -67,7 +67,6 @@ impl Table {
         std::fs::write(node.folder().join("rows.csv"), "n\n1\n2\n").unwrap();
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/crash/commands.txt");
         let text = std::fs::read_to_string(path).unwrap();
-        let text = text.replace("$URL", &database.url("shop"));
         Self {
             text: text.replace("$FOLDER", node.folder().to_str().unwrap()),
             database,
@@ -189,6 +188,7 @@ impl Table {
             }
             true => node.run(&["sql", "-c", line, "-o", "csv"]),
             false => {
+                let line = line.replace("$URL", &self.database.url("shop"));
                 let words = Vec::from_iter(line.split(' ').map(|word| word.replace('+', " ")));
                 node.run(&Vec::from_iter(words.iter().map(String::as_str)))
             }

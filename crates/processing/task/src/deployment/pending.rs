@@ -47,6 +47,8 @@ pub(crate) enum Action {
     ForgetPositions,
     /// Deletes offsets, positions, notes and state.
     ForgetProgress,
+    /// Deletes a topic that belongs to the deployment until the command ends. It has no id here,
+    /// because a view's task can create the topic, or create it again, until it has stopped.
     DeleteTopic(String),
     /// Empties tables of a sink, and moves it to the start of their topics.
     Refill {

@@ -1,4 +1,11 @@
 //! Stores and finishes [pending commands](crate::deployment::pending) on the owner.
+//!
+//! A new command first finishes the pending one. Two cases differ, because their offsets follow from
+//! the position at which the tasks stopped:
+//!
+//! - A skip that finds the same skip pending is the user's second attempt, and adds nothing.
+//! - After a *lost write*, which failed to store a command, the tasks run again. If that write still
+//!   arrives, a skip or move would take them back, so it is removed without its steps.
 
 use super::Host;
 use super::entry::{Entry, Run};
@@ -175,7 +182,6 @@ impl Host {
         let Some(pending) = &stored.pending else {
             return Ok(());
         };
-        // The tasks may have run after such a command chose its offsets, so it is dropped.
         let is_outdated = matches!(pending.command, Command::Skip(..) | Command::Move)
             && entry.has_lost_write.load(Ordering::Relaxed);
         let first = if is_outdated {
