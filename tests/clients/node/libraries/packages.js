@@ -15,6 +15,9 @@ import * as jose from "jose";
 import { AwsV4Signer } from "aws4fetch";
 import { parse } from "csv-parse/sync";
 import { z } from "zod";
+// luxon and dayjs resolve an ambiguous time with today's offset, which depends on the version of the zone database.
+Date.now = () => 1.7e12;
+globalThis.Date = new Proxy(Date, { construct: (type, given) => new type(...(given.length ? given : [Date.now()])) });
 dayjs.extend(utc).extend(timezone);
 Object.assign(globalThis, { DateTime, addDays, format, startOfDay, TZDate, tzName, formatInTimeZone, fromZonedTime, dayjs, jose, AwsV4Signer, parse, z });`;
 
