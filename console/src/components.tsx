@@ -85,7 +85,7 @@ export function Card({ title, right, children, p = 'md' }: { title?: ReactNode; 
 }
 
 const COLOURS: Record<string, string> = {
-  running: 'teal', finished: 'blue', paused: 'gray', failed: 'red', firing: 'red', retrying: 'orange', starting: 'yellow', streaming: 'teal', snapshot: 'blue', stable: 'teal', empty: 'gray', dead: 'red',
+  running: 'teal', finished: 'blue', paused: 'gray', failed: 'red', firing: 'red', retrying: 'orange', starting: 'yellow', resetting: 'yellow', deleting: 'yellow', streaming: 'teal', snapshot: 'blue', stable: 'teal', empty: 'gray', dead: 'red',
   copying: 'teal', promoted: 'blue', stopped: 'red', 'not copied': 'red', ready: 'teal', active: 'gray', moved: 'blue', both: 'red',
   function: 'grape', stream: 'blue', connector: 'orange', rule: 'pink',
 }

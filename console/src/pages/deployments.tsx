@@ -262,7 +262,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
           <Figure label="Records out" value={count(data.records_out)} note={data.outputs.length > 0 ? <>since the last start, to <Topics names={data.outputs} /></> : 'since the last start'} />
           <Figure label="Failed records" value={count(data.records_failed)} colour={data.records_failed > 0 ? 'red' : undefined} note={data.dead_letter_topic ? <>dead letters in <Topics names={[data.dead_letter_topic]} /></> : 'since the last start'} />
           <Figure label="Tasks" value={count(data.tasks)} note={failed.length > 0 ? `${failed.length} failed` : 'none has failed'} />
-          {data.cpu_per_record_us != null && <Figure label="CPU per record" value={cpuTime(data.cpu_per_record_us)} note="average of this code, without waiting" />}
+          {data.cpu_per_record_us != null && <Figure label="CPU per record" value={cpuTime(data.cpu_per_record_us)} note="average, without waiting" />}
           {data.status.state_bytes != null && <Figure label="State in memory" value={bytes(data.status.state_bytes)} note={data.status.disk_bytes == null ? 'none on disk' : `${bytes(data.status.disk_bytes)} on disk`} />}
           {Boolean(data.status.repeats_skipped) && <Figure label="Skipped repeats" value={count(data.status.repeats_skipped ?? 0)} note="rows of snapshots, since the last start" />}
           {Boolean(data.status.lookups_missed) && <Figure label="Missed lookups" value={count(data.status.lookups_missed ?? 0)} note="found no row, since the last start" />}

@@ -76,7 +76,7 @@ function Condition({ where, setWhere }: { where: string; setWhere: (where: strin
     </Menu>
   )
   return (
-    <form style={{ flex: '1 1 220px' }} onSubmit={(event) => { event.preventDefault(); setWhere(typed) }}>
+    <form style={{ flex: '1 1 174px' }} onSubmit={(event) => { event.preventDefault(); setWhere(typed) }}>
       <TextInput aria-label="Filter with an SQL condition" placeholder="Text, or amount > 100" leftSection={<IconFilter size={15} />} value={typed} onChange={(event) => setTyped(event.currentTarget.value)}
         rightSection={typed ? <ActionIcon variant="subtle" color="gray" aria-label="Clear the filter" onClick={() => { setTyped(''); setWhere('') }}><IconX size={14} /></ActionIcon> : help} />
     </form>

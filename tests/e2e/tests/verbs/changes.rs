@@ -77,7 +77,7 @@ const CASES: &[(&str, &[&str])] = &[
         &["--same-schema", "--to-topic g | --to-topic h"],
     ),
     (
-        r#"rule create t --replace --no-wait --topic a --pattern {"a":[1]}"#,
+        r#"rule create t --replace --no-wait --bus one --pattern {"a":[1]}"#,
         &["--to-bus two | --to-queue jobs"],
     ),
     (
@@ -148,7 +148,7 @@ const CASES: &[(&str, &[&str])] = &[
             "--ca-file DIR/a.pem --server-name 127.0.0.1 | --pinned-file DIR/a.pem",
             "--certificate DIR/a.pem",
             "--user root --password hush | --password ${file:DIR/password}",
-            "--sasl-mechanism PLAIN",
+            "--sasl-mechanism SCRAM-SHA-512",
         ],
     ),
 ];
