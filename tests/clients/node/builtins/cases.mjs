@@ -22,6 +22,8 @@ add(`[Imported === Buffer, Buffer.isBuffer(hex("01").subarray(0)), Buffer.isBuff
   ((all) => [all.slice(1).fill(7), all, structuredClone(all)])(hex("010203"))
   ((all) => [all.readInt32BE(1), all.readDoubleLE(), all.readUIntLE(2, 5), String(all.readBigInt64BE()), all.swap32()])(Buffer.from(bytes(12)))
   [Buffer.from("aéb,é").indexOf("é", 2), Buffer.from("a,b,").lastIndexOf(44), Buffer.alloc(5, "é"), Buffer.from(bytes(4).buffer, 1, 2)]
+  ((to) => [to.write("é"), to.write("_w", 2, "base64url"), to.utf8Write("☃☃", 3), to.write("a", 8), to])(Buffer.alloc(8))
+  hex("01").write("a", 2)
   hex("01").readUInt16BE()
   Buffer.from(5)
   new Response(Buffer.from("abc").subarray(1)).text()

@@ -18,7 +18,6 @@ const CODECS = {
 };
 
 const codecOf = (encoding) => CODECS[encoding && typeof encoding === "string" ? encoding.toLowerCase() : "utf8"];
-const forPackage = (encoding) => (codecOf(encoding) === CODECS.base64url ? "base64" : encoding);
 const asBuffer = (bytes) => (bytes instanceof Uint8Array && !(bytes instanceof Buffer) ? from(bytes.buffer, bytes.byteOffset, bytes.length) : bytes);
 
 const { byteLength, from, isEncoding, prototype } = Buffer;
@@ -29,8 +28,12 @@ Object.assign(Buffer, {
     const codec = typeof value === "string" && codecOf(encoding);
     return codec ? Object.setPrototypeOf(codec.toBytes(value), prototype) : from(value, encoding, length);
   },
-  byteLength: (value, encoding) => (typeof value === "string" && codecOf(encoding)?.toBytes === utf8 ? utf8(value).length : byteLength(value, forPackage(encoding))),
-  isEncoding: (encoding) => isEncoding(forPackage(encoding)),
+  byteLength(value, encoding) {
+    const toBytes = typeof value === "string" && codecOf(encoding)?.toBytes;
+    // Node.js assumes that base64 is valid.
+    return toBytes === utf8 ? utf8(value).length : toBytes === fromBase64 ? (value.replace(/==?$/, "").length * 3) >>> 2 : byteLength(value, encoding);
+  },
+  isEncoding: (encoding) => isEncoding(encoding) || codecOf(encoding) === CODECS.base64url,
 });
 
 Object.assign(prototype, {
@@ -40,8 +43,21 @@ Object.assign(prototype, {
     const length = Math.max(Math.min(end, this.length) - first, 0);
     return codec ? codec.toText(new Uint8Array(this.buffer, this.byteOffset + first, length)) : toString.call(this, encoding, start, end);
   },
+  // That of the package can write half a character.
   write(text, ...rest) {
-    return write.call(this, text, ...rest.map(forPackage));
+    const encoding = typeof rest.at(-1) === "string" ? rest.pop() : undefined;
+    const [offset = 0, length = this.length] = rest;
+    const codec = codecOf(encoding);
+    if (!codec || offset < 0 || length < 0) {
+      return write.call(this, text, offset, length, encoding);
+    }
+    const bytes = codec.toBytes(text);
+    let count = Math.min(bytes.length, length, this.length - offset);
+    while (codec.toBytes === utf8 && (bytes[count] & 0xc0) === 0x80) {
+      count--;
+    }
+    this.set(bytes.subarray(0, count), offset);
+    return count;
   },
 });
 
@@ -57,8 +73,8 @@ for (const encoding of ["ascii", "base64", "hex", "latin1", "ucs2", "utf8"]) {
   prototype[`${encoding}Slice`] = function (start, end) {
     return prototype.toString.call(this, encoding, start, end);
   };
-  prototype[`${encoding}Write`] = function (text, offset = 0, length = this.length) {
-    return write.call(this, text, offset, length, encoding);
+  prototype[`${encoding}Write`] = function (text, offset, length) {
+    return prototype.write.call(this, text, offset, length, encoding);
   };
 }
 

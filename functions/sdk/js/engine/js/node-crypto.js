@@ -6,13 +6,13 @@ import { crypto as webcrypto } from "./crypto.js";
 const HASHES = ["md5", "sha1", "sha224", "sha256", "sha384", "sha512"];
 const RANGE_MAX = 2 ** 48;
 
-function hashOf(algorithm) {
+function hashOf(algorithm, Unknown = Error) {
   const name = algorithm.toLowerCase().replace(/^rsa-/, "").replace(/^sha2?-/, "sha");
   if (HASHES.includes(name)) {
     return name;
   }
   const message = `node:crypto does not support the hash ${algorithm}; expected one of ${HASHES.join(", ")}`;
-  throw /sha3-|sha512[-/]|shake|blake2|r(ipe)?md|sm3|md5-|ssl3-|withrsa/.test(name) ? host.unsupported(message) : new Error(message);
+  throw /sha3-|sha512[-/]|shake|blake2|r(ipe)?md|sm3|md5-|ssl3-|withrsa/.test(name) ? host.unsupported(message) : new Unknown(message);
 }
 
 function viewOf(data) {
@@ -60,7 +60,7 @@ class Hash {
 const deliver = (result, callback) => (callback ? queueMicrotask(() => callback(null, result)) : result);
 
 export const createHash = (algorithm) => new Hash(host.digest.bind(null, hashOf(algorithm)));
-export const createHmac = (algorithm, key, options) => new Hash(host.hmac.bind(null, hashOf(algorithm), copyOf(key, options?.encoding)));
+export const createHmac = (algorithm, key, options) => new Hash(host.hmac.bind(null, hashOf(algorithm, TypeError), copyOf(key, options?.encoding)));
 export const hash = (algorithm, data, encoding = "hex") => createHash(algorithm).update(data).digest(encoding);
 export const getHashes = () => [...HASHES];
 export const randomBytes = (size, callback) => deliver(randomFillSync(Buffer.alloc(size)), callback);
