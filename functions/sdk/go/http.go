@@ -7,7 +7,7 @@ package millstream
 import (
 	"bytes"
 	"cmp"
-	"context"
+	gocontext "context"
 	"errors"
 	"fmt"
 	"io"
@@ -30,7 +30,7 @@ type timeoutError string
 
 func (e timeoutError) Error() string { return string(e) }
 func (timeoutError) Timeout() bool   { return true }
-func (timeoutError) Unwrap() error   { return context.DeadlineExceeded }
+func (timeoutError) Unwrap() error   { return gocontext.DeadlineExceeded }
 
 func (transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	var headers, body bytes.Buffer

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Barrier;
@@ -326,4 +327,35 @@ async fn a_bad_record_stops_a_function_with_state_and_the_metric_says_so() {
             .all(|state| (tasks(state) > 0) == (state == State::Failed))
     })
     .await;
+}
+
+/// Sent again, it could overwrite the effect of a later request whose response was kept.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_batch_does_not_repeat_a_request_that_timed_out() {
+    static STATUS: AtomicU16 = AtomicU16::new(503);
+    let server = Server::start(1, |_| STATUS.load(Ordering::Relaxed)).await;
+    let origins = std::slice::from_ref(&server.origin);
+    let client = Arc::new(HttpClient::new(&Runtime::real(), "f", origins).unwrap());
+    let call = Call {
+        source: "events-0",
+        ..Call::default()
+    };
+    let send = async |timeout_ms: u64| {
+        let requests = [Some(Duration::from_millis(timeout_ms)), None].map(|timeout| HttpRequest {
+            method: "POST".into(),
+            url: server.origin.clone(),
+            timeout,
+            ..HttpRequest::default()
+        });
+        Session::new(&client, &call, &Columns::default())
+            .send(requests.into())
+            .await
+    };
+    assert!(send(50).await.unwrap_err().contains("answered 503"));
+    STATUS.store(200, Ordering::Relaxed);
+    let responses = send(500).await.unwrap();
+    assert!(
+        responses[0].is_timed_out() && responses[1].status == 200,
+        "{responses:?}"
+    );
 }
