@@ -142,7 +142,9 @@ def repeat(connections, sql, args):
 def lookups_per_second(url, args):
     script = f"\\set id random(0, {args.records - 1})\n{LOOKUP % {'id': ':id'}}\n"
     command = ["pgbench", "--no-vacuum", "--protocol=prepared", f"--client={CLIENTS}", f"--time={args.seconds}", "--file=-", url]
-    return float(re.search(r"tps = ([\d.]+)", subprocess.run(command, input=script, stdout=subprocess.PIPE, text=True, check=True).stdout)[1])
+    # The first round warms up.
+    reports = [subprocess.run(command, input=script, stdout=subprocess.PIPE, text=True, check=True).stdout for _ in range(2)]
+    return float(re.search(r"tps = ([\d.]+)", reports[-1])[1])
 
 
 def measure_by_key(node, database, args):

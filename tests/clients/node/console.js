@@ -568,7 +568,7 @@ async function main() {
     await see('caught up')
   })
   await job('filter records that do not all fit their schema', async () => {
-    await api('POST', 'topics/airports/records', { records: [{ value: 'not an airport' }] })
+    await api('POST', 'topics/airports/records', { records: [{ value: 'JFK, but not an airport' }] })
     await open(`topics/airports?where=${encodeURIComponent("faa = 'JFK'")}`)
     await see('1 record does not fit the schema')
     assert.equal(await page.locator('tbody tr').count(), 1)

@@ -2,7 +2,7 @@
 
 use crate::postgres::psql;
 use crate::views::shop::{Shop, TIMEOUT};
-use millstream_e2e::{Node, binary, eventually};
+use millstream_e2e::{Node, binary, eventually, run_program};
 use serde_json::json;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -21,6 +21,28 @@ fn notices(node: &Node, sql: &str) -> [String; 2] {
 fn warns(node: &Node, sql: &str, words: &str) {
     for notice in notices(node, sql) {
         assert!(notice.contains(words), "{sql}: {notice:?} lacks {words:?}");
+    }
+}
+
+#[test]
+fn only_queries_skip_records_by_their_bytes() {
+    const SEARCH: &str = "SELECT who FROM t WHERE who = 'ada'";
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql("CREATE TABLE t (who text)");
+    let input = "ada\neve\n{\"who\":\"ada\"}\n";
+    let mut produce = Command::new(binary());
+    produce.args(["topic", "produce", "t", "--raw", "--http", &node.http]);
+    run_program(&mut produce, input);
+    warns(&node, SEARCH, "covers only the decoded records");
+    for (kind, name) in [("STREAM", "s"), ("MATERIALIZED VIEW", "v")] {
+        shop.sql(&format!(
+            "CREATE {kind} {name} WITH (on_error = 'dead-letter') AS {SEARCH}"
+        ));
+        let count = format!("SELECT count(*) AS n FROM \"{name}-dead-letters\"");
+        eventually("both malformed records are dead letters", TIMEOUT, || {
+            (node.run(&["sql", "-o", "csv", "-c", &count]).stdout == b"n\n2\n").then_some(())
+        });
     }
 }
 

@@ -4,9 +4,9 @@
 
 use super::layout::{Layout, Part, Rows};
 use super::rows::record_bytes;
-use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
-use memchr::memmem::Finder;
-use millstream_record::{BinaryColumn, Columns};
+use datafusion::logical_expr::{BinaryExpr, Expr, Like, Operator};
+use memchr::memmem::{self, Finder};
+use millstream_record::{Batch, BinaryColumn, Codec, Columns};
 use millstream_schema::{SchemaType, Shape};
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +51,12 @@ impl RawFilter {
 
     pub(crate) const fn keeps_all(&self) -> bool {
         self.clauses.is_empty()
+    }
+
+    /// Returns whether it can keep any record of a batch, without splitting that into records.
+    pub(crate) fn may_keep(&self, batch: &Batch) -> bool {
+        let finds = |search: &Search| memmem::find(batch.bytes(), &search.bytes).is_some();
+        batch.codec() != Codec::None || self.clauses.iter().all(|clause| clause.iter().any(finds))
     }
 
     /// Returns the kept records and their indexes, or `None` if it keeps all.
@@ -136,13 +142,27 @@ fn clauses(condition: &Expr, layout: &Layout) -> Vec<Clause> {
             union(list.list.iter().map(|text| equality(&list.expr, text)))
         }
         Expr::Like(like) if !like.negated && !like.case_insensitive => {
-            let special = ['%', '_', '\\', like.escape_char.unwrap_or('\\')];
-            let prefix = text_of(&like.pattern).and_then(|text| text.split(special).next());
-            prefix.and_then(|prefix| searches(&like.expr, prefix, false, layout))
+            longest_piece(like, layout).and_then(|piece| searches(&like.expr, piece, false, layout))
         }
         _ => None,
     };
     Vec::from_iter(clause)
+}
+
+/// Returns the longest text without wildcards that a matching record must have.
+fn longest_piece<'a>(like: &'a Like, layout: &Layout) -> Option<&'a str> {
+    let (_, is_json) = origin(&like.expr, layout)?;
+    let mut pieces =
+        text_of(&like.pattern)?.split(['%', '_', '\\', like.escape_char.unwrap_or('\\')]);
+    let prefix = pieces.next();
+    // A row shows binary data as `\x` and hexadecimal digits, which the record does not have.
+    let is_stored = |piece: &&str| {
+        is_json || piece.contains(|one: char| one != 'x' && !one.is_ascii_hexdigit())
+    };
+    pieces
+        .filter(is_stored)
+        .chain(prefix)
+        .max_by_key(|piece| piece.len())
 }
 
 fn union(clauses: impl IntoIterator<Item = Option<Clause>>) -> Option<Clause> {
@@ -152,7 +172,7 @@ fn union(clauses: impl IntoIterator<Item = Option<Clause>>) -> Option<Clause> {
     (all.len() <= SEARCHES_MAX).then_some(all)
 }
 
-/// Returns the searches for a record whose `value` is `text`, or only starts with it.
+/// Returns the searches for a record whose `value` is `text`, or only contains it.
 fn searches(value: &Expr, text: &str, is_whole: bool, layout: &Layout) -> Option<Clause> {
     let (place, is_json) = origin(value, layout).filter(|_| !text.is_empty())?;
     let mut spellings = vec![text.as_bytes().to_vec(), record_bytes(text)];

@@ -18,7 +18,7 @@ use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use millstream_record::{Batch, Columns, Limits, TimestampType, split};
+use millstream_record::{Batch, BinaryColumn, Columns, Limits, TimestampType, split};
 use millstream_schema::SchemaLookup;
 use millstream_task::REPEAT_HEADER;
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
@@ -349,7 +349,10 @@ impl ScanState {
         let batches = self.fetch_batches().await?;
         let start = self.chunk.next;
         let bytes: usize = batches.iter().map(Batch::size).sum();
-        let mut records = Columns::default();
+        let mut records = Columns {
+            values: BinaryColumn::with_capacity(0, bytes),
+            ..Columns::default()
+        };
         let mut counted = 0;
         let is_empty = batches.is_empty();
         for batch in batches {
@@ -373,7 +376,7 @@ impl ScanState {
                 self.scan.counters.skip_batch();
             } else if self.only_counts && batch.base_offset() >= from && next <= self.chunk.end {
                 counted += usize::try_from(batch.record_count()).unwrap_or(0);
-            } else {
+            } else if self.scan.raw_filter.may_keep(&batch) {
                 records
                     .append_batch(&batch, from, &Limits::default())
                     .map_err(corrupt)?;

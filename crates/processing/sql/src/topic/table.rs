@@ -40,7 +40,10 @@ impl TopicTable {
 
     /// Streams and views skip nothing, because their error policy must see every malformed record.
     fn raw_filter(&self, filters: &[Expr]) -> RawFilter {
-        if self.context.bindings.is_continuous.load(Ordering::Relaxed) {
+        let context = &self.context;
+        if context.bindings.is_continuous.load(Ordering::Relaxed)
+            || !context.log.event_inputs.is_empty()
+        {
             return RawFilter::default();
         }
         RawFilter::of(filters, &self.layout)

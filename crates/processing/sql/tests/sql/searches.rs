@@ -97,6 +97,8 @@ async fn a_search_decodes_only_the_records_with_its_text() {
         ("typed WHERE _key LIKE 'k99%'", 11, 11),
         ("typed WHERE _headers[1]['value'] = 'k1'", 1, 1),
         ("typed WHERE who = 'u47'", 10, 10),
+        ("typed WHERE home['city'] LIKE '%047%'", 1, 1),
+        ("plain WHERE _value LIKE '%u47%'", 10, 10),
         ("typed WHERE who = 'c047'", 0, 1),
         ("typed WHERE who = 'u47' AND n < 500", 5, 10),
         ("typed WHERE who = 'u47' AND _key = 'k47'", 1, 1),
@@ -137,6 +139,24 @@ async fn defaults_and_symbols_are_found_without_their_bytes() {
             .rows(&format!("SELECT 1 FROM t WHERE {condition}"))
             .await;
         assert_eq!(rows.len(), 1, "{condition}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn binary_data_is_found_by_its_hexadecimal_digits() {
+    let harness = Harness::new();
+    harness.topic("t", 1, None).await;
+    harness.append("t", 0, &[(0, None, Some(b"\0\xff"))]).await;
+    for test in [
+        r"= '\x00ff'",
+        "LIKE '%0ff'",
+        "LIKE '_x00%'",
+        r"LIKE '\\x0%'",
+    ] {
+        let rows = harness
+            .rows(&format!("SELECT 1 FROM t WHERE _value {test}"))
+            .await;
+        assert_eq!(rows.len(), 1, "{test}");
     }
 }
 
@@ -251,6 +271,7 @@ fn generated_condition(rng: &mut Rng, values: &[&str]) -> String {
         }
         3..=5 => format!("({value}) IN ('{a}', '{b}', '{c}', '{d}')"),
         6 => format!("({value}) LIKE '{a}%'"),
+        7 => format!("({value}) LIKE '%{}%'", [a, "ff", "d_m"][rng.index(3)]),
         _ => format!("({value}) = '{a}'"),
     }
 }
