@@ -121,7 +121,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-clusters",
-        "MILLSTREAM_SEEDS=2000 cargo test --workspace --test coordinator cluster_simulation::",
+        "MILLSTREAM_SEEDS=300 cargo test --workspace --lib node::simulation::",
     ),
     Check(
         "all-consumer",
@@ -250,8 +250,8 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SCALE=10 cargo test --workspace --test failover",
     ),
     Check(
-        "all-node",
-        "MILLSTREAM_SEEDS=250 cargo test --workspace --test handlers simulation",
+        "all-source-crashes",
+        "MILLSTREAM_SEEDS=250 cargo test --workspace --test handlers source_crashes::",
     ),
     Check(
         "all-function-kills",

@@ -15,7 +15,6 @@ mod local_reads;
 mod moves;
 mod owners;
 mod pipeline;
-mod power_failure;
 mod reboot;
 pub mod recovery;
 mod rolling_restart;

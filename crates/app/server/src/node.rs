@@ -93,14 +93,15 @@ impl Node {
     ) -> Result<Self, Error> {
         millstream_os::keep_freed_buffers();
         let runtime = Runtime::real();
-        let started = Self::start_on(
-            runtime.clone(),
-            Machine::real(),
-            settings,
+        let machine = Machine {
             environment,
             testing,
-        )
-        .await;
+            files: raise_file_limit(),
+            boot_id: millstream_os::boot_id(),
+            bucket: None,
+            stand_ins: None,
+        };
+        let started = Self::start_on(runtime.clone(), machine, settings).await;
         if started.is_err() {
             runtime.tasks.stop_and_wait(TASKS_STOP_TIMEOUT).await;
         }
@@ -111,24 +112,21 @@ impl Node {
         runtime: Runtime,
         machine: Machine,
         mut settings: Settings,
-        environment: Environment,
-        testing: Option<Testing>,
     ) -> Result<Self, Error> {
-        let files = raise_file_limit();
         // Ports are bound first, so that a port in use is reported before any file changes.
-        let quota = ConnectionQuota::new(settings.connection_limits(files)?);
+        let quota = ConnectionQuota::new(settings.connection_limits(machine.files)?);
         let (mut listeners, dynamic) = bind(&runtime, &settings, &quota).await?;
         let http = HttpListeners::bind(&runtime, &settings).await?;
         let http_address = http.address;
         #[cfg(feature = "sql")]
-        let postgres = postgres::Listener::bind(&runtime, &settings, files).await?;
+        let postgres = postgres::Listener::bind(&runtime, &settings, machine.files).await?;
         let mut tls = Vec::from_iter(dynamic.iter().filter_map(|one| one.tls.clone()));
         tls.extend(http.tls.clone());
         #[cfg(feature = "sql")]
         tls.extend(postgres.as_ref().and_then(|one| one.tls.clone()));
         let metrics = Metrics::new();
         let addresses = addresses(&listeners);
-        let (http, routers) = http::serve(&runtime, http, files);
+        let (http, routers) = http::serve(&runtime, http, machine.files);
         let links = open_links(&runtime, &mut settings).await?;
         let endpoints = (&addresses[..], &links);
         let core = Core::start(&runtime, &machine, &metrics, &settings, endpoints).await?;
@@ -141,7 +139,7 @@ impl Node {
             partitions: core.partitions.clone(),
             quota,
             dynamic_listeners: dynamic,
-            files,
+            files: machine.files,
         };
         reconfigurer.start().await;
         core.leadership().start_balancer(&runtime, &settings);
@@ -155,8 +153,8 @@ impl Node {
             core: core.clone(),
             settings,
             metrics: metrics.clone(),
-            environment,
-            testing,
+            environment: machine.environment,
+            testing: machine.testing,
             stand_ins: machine.stand_ins,
             tls,
         };

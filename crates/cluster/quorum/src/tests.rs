@@ -1,6 +1,5 @@
 //! Tests of the whole quorum with one node: disk and restarts.
 
-mod chaos;
 mod cluster;
 mod commit_index;
 mod concurrent;

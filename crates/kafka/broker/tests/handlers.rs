@@ -38,10 +38,10 @@ mod share_client;
 mod share_groups;
 #[path = "handlers/shares.rs"]
 mod shares;
-#[path = "handlers/simulation.rs"]
-mod simulation;
 #[path = "handlers/single_node.rs"]
 mod single_node;
+#[path = "handlers/source_crashes.rs"]
+mod source_crashes;
 #[path = "handlers/task_producers.rs"]
 mod task_producers;
 #[path = "handlers/transactions.rs"]

@@ -2,5 +2,4 @@
 
 #![cfg(test)]
 
-mod cluster_simulation;
 mod handle;

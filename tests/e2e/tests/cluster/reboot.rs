@@ -7,7 +7,7 @@ use millstream_testing::own_address;
 use std::path::Path;
 
 /// File in the node's folder that the node reads as the boot id of its machine.
-pub const BOOT_ID: &str = "boot_id";
+const BOOT_ID: &str = "boot_id";
 
 #[test]
 fn writes_resume_after_a_reboot_while_another_machine_is_dead() {
@@ -42,7 +42,7 @@ fn writes_resume_after_a_reboot_while_another_machine_is_dead() {
 }
 
 /// Starts a node in a mount namespace, where the test controls the boot id.
-pub fn start_machine(settings: &[&str]) -> Node {
+fn start_machine(settings: &[&str]) -> Node {
     let runner = |folder: &Path| {
         let boot_id = folder.join(BOOT_ID);
         std::fs::write(&boot_id, "first").unwrap();

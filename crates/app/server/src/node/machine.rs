@@ -1,5 +1,6 @@
-//! The parts of a node's surroundings that a simulation replaces, beside those of `Runtime`.
+//! The parts of a node's surroundings that tests replace, beside those of `Runtime`.
 
+use crate::{Environment, Testing};
 use millstream_task::Host;
 use millstream_tier::TierStore;
 use std::sync::Arc;
@@ -7,8 +8,11 @@ use std::sync::Arc;
 /// Registers kinds of deployments with the host, before it starts.
 pub type StandIns = Arc<dyn Fn(&Host) + Send + Sync>;
 
-#[derive(Clone)]
 pub struct Machine {
+    pub environment: Environment,
+    pub testing: Option<Testing>,
+    /// Limit of open files.
+    pub files: Option<u64>,
     /// Changes at each boot, which can have lost unsynced data.
     pub boot_id: Option<String>,
     /// Object store in place of `tier.url`.
@@ -16,14 +20,4 @@ pub struct Machine {
     /// Kinds in place of those that need threads or processes. A node with them keeps no local
     /// copies of state, which need real files.
     pub stand_ins: Option<StandIns>,
-}
-
-impl Machine {
-    pub fn real() -> Self {
-        Self {
-            boot_id: millstream_os::boot_id(),
-            bucket: None,
-            stand_ins: None,
-        }
-    }
 }

@@ -171,7 +171,7 @@ impl Cluster {
     async fn serve(&'static self, host: Host) -> Result<(), Error> {
         let (runtime, machine) = self.surroundings(host);
         let settings = self.settings(host);
-        let start = Node::start_on(runtime, machine, settings, Arc::new(|_| None), None);
+        let start = Node::start_on(runtime, machine, settings);
         let node = Box::pin(start).await?;
         tracing::info!("the node is ready");
         self.server(host).parts = Some((node.core.clone(), node.host().clone()));
@@ -194,6 +194,9 @@ impl Cluster {
         };
         let bucket = Arc::new(self.bucket.clone());
         let machine = Machine {
+            environment: Arc::new(|_| None),
+            testing: None,
+            files: None,
             boot_id: Some(format!("boot-{}", server.boots)),
             bucket: Some(TierStore::new(bucket, "bucket", "cluster".into())),
             stand_ins: Some(Arc::new(move |tasks: &millstream_task::Host| {
