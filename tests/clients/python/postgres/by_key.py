@@ -94,13 +94,17 @@ class Table:
         sql = re.sub(r"\?(\w|\[])", placeholder, re.sub(r"\w+", lambda word: words.get(word[0], word[0]), form))
         return random.choice([(sql, values), (psycopg.ClientCursor(postgres.connection).mogrify(sql, values), None)])
 
+    def rows(self, cursor):
+        """A captured numeric without a precision arrives as text."""
+        return [(Decimal(row[0]), *row[1:]) if self.types["a"] == "numeric" else row for row in cursor]
+
     def compare(self, form, source, is_explained=False):
         sql, values = self.statement(form)
         ours = sql.replace("TABLE", source)
 
         def answer(client, text):
             cursor = client.run(text, values, prepare=bool(values))
-            return (list if "ORDER BY" in sql else sorted)(cursor) if cursor.description else cursor.rowcount
+            return (list if "ORDER BY" in sql else sorted)(self.rows(cursor)) if cursor.description else cursor.rowcount
 
         same(answer(node, ours), answer(postgres, sql.replace("TABLE", self.name)), f"{self.types} {ours} {values}")
         if is_explained:
@@ -117,7 +121,7 @@ class Table:
             self.compare(self.select + form, source, form in INDEXED and random.random() < 0.5)
 
     def has_caught_up(self, source):
-        return sorted(node.run(f"{self.select}{source} t")) == sorted(postgres.run(f"{self.select}{self.name} t"))
+        return sorted(self.rows(node.run(f"{self.select}{source} t"))) == sorted(postgres.run(f"{self.select}{self.name} t"))
 
     def check(self):
         for source in [self.name, f"{self.name}_view", f'latest("pg.public.{self.name}")']:

@@ -21,6 +21,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 const SCHEMA: &str = r#"{"type":"object","millstream.primaryKey":["id"],"properties":{"id":{"type":"integer"},"n":{"type":"integer"}}}"#;
+/// Start of a key that names its schema.
+const FRAME: &str = "\0\0\0\0\x01";
 /// Keys and values of `id` in random records.
 const KEYS: u64 = 24;
 
@@ -163,13 +165,19 @@ impl Table {
     }
 
     /// Removes the superseded records and the tombstones of each partition, except its last record.
+    /// It takes the two forms of a key for one, or a scan would bring deleted rows back.
     fn compact(&self) {
         let topics = &self.harness.topics.inner;
         for partition in 0..self.partitions().len() as i32 {
             let all = topics.records("t", partition);
-            let last: HashMap<_, _> = all.keys.iter().zip(0..).collect();
+            let keys = all
+                .keys
+                .iter()
+                .map(|key| key.map(|key| key.strip_prefix(FRAME.as_bytes()).unwrap_or(key)));
+            let keys = Vec::from_iter(keys);
+            let last: HashMap<_, _> = keys.iter().zip(0..).collect();
             for at in 0..all.len().saturating_sub(1) {
-                if last[&all.keys.get(at)] > at || all.values.get(at).is_none() {
+                if last[&keys[at]] > at || all.values.get(at).is_none() {
                     topics.compact("t", partition, all.offsets[at]..all.offsets[at] + 1);
                 }
             }
@@ -191,8 +199,8 @@ impl Table {
             .unwrap()
             .high_watermark;
         match step {
-            2 | 5 | 11 => self.compact(),
-            3 => register(key_subject("t"), r#"{"type":"object"}"#),
+            3 | 5 | 11 => self.compact(),
+            2 => register(key_subject("t"), r#"{"type":"object"}"#),
             4 => topics.grow("t", 3),
             6 => register(
                 value_subject("t"),
@@ -232,7 +240,7 @@ fn rows_with(ids: &[u64]) -> Columns {
 /// Adds a record whose key need not agree with its value, nor its value with the schema. Once keys
 /// have a schema, the two forms of a key are equal.
 fn push_random(records: &mut Columns, random: &mut Rng) {
-    let key = ["", "\0\0\0\0\x01"][random.index(2)].to_owned()
+    let key = ["", FRAME][random.index(2)].to_owned()
         + &json!({"id": random.below(KEYS / 2)}).to_string();
     let id = random.below(KEYS);
     let value = match random.below(10) {
