@@ -22,7 +22,7 @@ use crate::topic::optimizer_rules::physical_rules;
 use crate::topic::table::TopicTable;
 use crate::topic::two_ended::{TWO_ENDED_BATCH_ROWS, is_two_ended, shrink_filters};
 use crate::user_function::{FunctionPorts, FunctionScope};
-use crate::view::index::MaterializedViews;
+use crate::view::stored::MaterializedViews;
 use crate::view::table::ViewTable;
 use crate::worker::statement::Call;
 use crate::worker::{Proxy, Workers};

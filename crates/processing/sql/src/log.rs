@@ -3,7 +3,7 @@
 mod whole_commits;
 
 use crate::uncommitted::Overlay;
-use crate::view::index::MaterializedViews;
+use crate::view::stored::MaterializedViews;
 use crate::{Access, Error, Right, SystemTable, SystemTables};
 use async_trait::async_trait;
 use millstream_runtime::{Claimant, Compute};

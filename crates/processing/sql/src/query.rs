@@ -7,7 +7,7 @@ use crate::key_lookup::PlannedLookup;
 use crate::limits::{BUFFERED_BATCHES_MAX, RESULT_BYTES_MAX};
 use crate::log::Log;
 use crate::user_function::FunctionScope;
-use crate::view::index::MaterializedViews;
+use crate::view::stored::MaterializedViews;
 use crate::{Error, Limits, SystemTables};
 use arrow::datatypes::SchemaRef;
 use arrow::record_batch::RecordBatch;

@@ -10,7 +10,6 @@ mod consistency;
 mod encoding;
 mod follow;
 pub(crate) mod health;
-pub(crate) mod index;
 mod input_rows;
 mod late;
 pub(crate) mod operator;
@@ -20,6 +19,7 @@ mod rename;
 mod replace;
 mod spec;
 mod starts;
+pub(crate) mod stored;
 mod substitute;
 pub(crate) mod table;
 

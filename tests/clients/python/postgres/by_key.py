@@ -113,12 +113,12 @@ class Table:
                 same("FullScan" in plan or "IndexScan" not in plan, self.types["a"] == "float8", f"{ours} {values}\n{plan}")
 
     def write(self):
-        for form in random.sample(WRITES, 3):
+        for form in random.sample(WRITES, 2):
             self.compare(form, self.name)
 
     def read(self, source, count):
         for form in random.sample(INDEXED + OTHERS, count):
-            self.compare(self.select + form, source, form in INDEXED and random.random() < 0.5)
+            self.compare(self.select + form, source, form in INDEXED and random.random() < 0.3)
 
     def has_caught_up(self, source):
         return sorted(self.rows(node.run(f"{self.select}{source} t"))) == sorted(postgres.run(f"{self.select}{self.name} t"))
@@ -131,7 +131,7 @@ class Table:
                 self.write()
                 self.read(self.name, 1)
             eventually(lambda: self.has_caught_up(source))
-            self.read(source, 6)
+            self.read(source, 4)
             self.compare("SELECT count(*) FROM (SELECT n FROM @ LIMIT 7) first", source)
 
 

@@ -261,6 +261,7 @@ fn plain_cast(value: &mut Expr, data_type: &DataType) -> Option<Expr> {
         }
         "oid" => "bigint".to_owned(),
         "oid[]" => "bigint[]".to_owned(),
+        "uuid[]" => "text[]".to_owned(),
         "name" | "\"char\"" | "bpchar" | "uuid" | "character varying" => "text".to_owned(),
         "bytea" => {
             return Some(Expr::value(Value::HexStringLiteral(

@@ -41,7 +41,7 @@ pub(super) fn as_string(expr: &Expr) -> Option<&str> {
     let Expr::Value(literal) = expr else {
         return None;
     };
-    if let Value::SingleQuotedString(text) = &literal.value {
+    if let Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) = &literal.value {
         Some(text)
     } else {
         None

@@ -1,7 +1,7 @@
 //! Tells the reader of a view when its rows are incomplete, or do not follow its inputs and its
 //! statement: by an error, or by a warning beside the rows.
 
-use super::index::{MaterializedViews, StoredView};
+use super::stored::{MaterializedViews, StoredView};
 use crate::query::Context;
 use crate::{Error, StreamSpec};
 use millstream_task::{Deployment, DeploymentState, Host, State, TopicView};
