@@ -152,6 +152,8 @@ impl Handle {
         loop {
             self.shared().runtime.clock.sleep(ROUND).await;
             rounds = match self.broker_epoch().is_some() && self.check_majority().is_err() {
+                // No election helps a node that is outside the serving set.
+                true if self.excluding_link().is_some() => u32::MAX,
                 true => rounds.saturating_add(1),
                 false => 0,
             };

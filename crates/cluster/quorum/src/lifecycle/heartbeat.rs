@@ -21,6 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const STAGGER: Duration = Duration::from_millis(100);
 /// Pause before another attempt to return after the controller has fenced this broker.
 const UNFENCE_RETRY: Duration = Duration::from_millis(500);
+/// Maximum duration of that attempt. The controller and the links can change meanwhile.
+const UNFENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which a node without a majority asks whether it was removed.
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -112,13 +114,18 @@ pub(crate) async fn unfence_when_fenced(quorum: Handle) {
         if !*is_active.borrow() {
             continue;
         }
-        if is_fenced && quorum.excluding_link().is_some() {
+        if is_fenced && (!quorum.reaches_majority() || quorum.excluding_link().is_some()) {
             quorum.shared().runtime.clock.sleep(UNFENCE_RETRY).await;
             continue;
         }
         if is_fenced {
             tracing::warn!("the controller had fenced this broker; the broker returns");
-            if let Err(error) = quorum.heartbeat(false).await {
+            let returned = tokio::select! {
+                biased;
+                returned = quorum.heartbeat(false) => returned,
+                () = quorum.shared().runtime.clock.sleep(UNFENCE_TIMEOUT) => continue,
+            };
+            if let Err(error) = returned {
                 tracing::warn!(%error, "the broker could not return yet");
                 quorum.shared().runtime.clock.sleep(UNFENCE_RETRY).await;
                 continue;

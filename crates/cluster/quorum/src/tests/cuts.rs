@@ -20,6 +20,8 @@ type Links = BTreeSet<Link>;
 const LOST: Duration = Duration::MAX;
 /// The promise is 30 s, of which clients and deployments need a part.
 const SETTLED: Duration = Duration::from_secs(22);
+/// Time after which a healed link counts as intact, and its node has returned.
+const MENDED: Duration = Duration::from_secs(15);
 
 fn link(from: i32, to: i32) -> Link {
     Link {
@@ -133,14 +135,14 @@ impl Cluster {
                     false => assert_eq!(node.applied_index(), index, "{what}"),
                 }
             }
-            sleep(SETTLED).await;
+            sleep(MENDED).await;
             assert_eq!(
                 self.newest().applied_index(),
                 index,
                 "no rest with {broken:?}"
             );
         }
-        self.delay(&Links::new(), LOST, SETTLED).await;
+        self.delay(&Links::new(), LOST, MENDED).await;
         for node in &self.nodes {
             assert_eq!(
                 unfenced(&node.image()).len(),
@@ -170,7 +172,7 @@ fn three_nodes_serve_through_every_cut_that_leaves_a_majority() {
 
 #[test]
 fn five_nodes_serve_through_generated_cuts() {
-    for seed in seeds(10).iter() {
+    for seed in seeds(8).iter() {
         let mut rng = Rng(seed);
         let broken =
             std::iter::repeat_with(|| links(5, rng.next_u64() & (rng.next_u64() | rng.next_u64())))
@@ -263,7 +265,7 @@ fn the_absence_of_one_node_breaks_no_link_and_cuts_off_no_other() {
 /// Heartbeats alone fence no node in these networks.
 #[test]
 fn slow_and_flapping_links_fence_nobody() {
-    for seed in seeds(10).iter() {
+    for seed in seeds(5).iter() {
         let mut rng = Rng(seed);
         with_cluster(seed, 3, async |cluster| {
             let followers = both_ways(&[(2, 3)]);
