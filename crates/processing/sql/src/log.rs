@@ -134,6 +134,14 @@ impl Log {
         Ok(bounds)
     }
 
+    /// Fixes those of the bounds that the query has not fixed yet.
+    pub(crate) async fn adopt_bounds(&self, bounds: &[(TopicPartition, Bounds)]) {
+        let mut known = self.bounds.lock().await;
+        for (partition, bounds) in bounds {
+            known.entry(*partition).or_insert(*bounds);
+        }
+    }
+
     /// Fixes the bounds of the topics of the plan that database sources write, so that the query
     /// sees only whole transactions.
     pub(crate) async fn end_between_transactions(

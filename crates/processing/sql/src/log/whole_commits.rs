@@ -59,10 +59,7 @@ impl Log {
                 WAIT_MAX.as_secs()
             )));
         };
-        let mut known = self.bounds.lock().await;
-        for (partition, bounds) in bounds {
-            known.entry(partition).or_insert(bounds);
-        }
+        self.adopt_bounds(&bounds).await;
         Ok(None)
     }
 }

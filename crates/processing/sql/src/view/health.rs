@@ -4,8 +4,8 @@
 use super::stored::{MaterializedViews, StoredView};
 use crate::query::Context;
 use crate::{Error, StreamSpec};
-use millstream_task::{Deployment, DeploymentState, Host, State, TopicView};
-use millstream_types::ErrorKind;
+use millstream_task::{Bounds, Deployment, DeploymentState, Host, State, TopicView};
+use millstream_types::{ErrorKind, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,6 +21,8 @@ pub(crate) struct Health {
     pub(crate) warnings: Vec<String>,
     /// Set if its topic is not complete yet, so that the reader must run the view's query.
     pub(crate) is_partial: bool,
+    /// Offsets of its topic after the check, which save a worker one call for each partition.
+    bounds: Vec<(TopicPartition, Bounds)>,
 }
 
 /// Words in each warning about stale rows of a view, and in no other warning of a query.
@@ -74,7 +76,9 @@ impl Context {
         on_partial: OnPartial,
     ) -> Result<Health, Error> {
         if let Some(node) = self.materialized.node.get() {
-            return node.view_health(topic, on_partial).await;
+            let health = node.view_health(topic, on_partial).await?;
+            self.log.adopt_bounds(&health.bounds).await;
+            return Ok(health);
         }
         let name = &topic.name;
         let clock = &self.materialized.clock;
@@ -98,6 +102,7 @@ impl Context {
         let stale = found.stale.iter();
         let mut warnings = Vec::from_iter(stale.map(|(view, why)| why.warning(name, view)));
         warnings.append(&mut found.warnings);
+        let mut bounds = Vec::new();
         let is_partial = found.failure.is_some();
         match found.failure {
             Some((view, Failure::Partial)) if on_partial == OnPartial::RunQuery => {
@@ -109,12 +114,13 @@ impl Context {
             Some((view, failure)) => return Err(failure.error(name, &view)),
             None => {
                 self.materialized.check_inputs_online(name)?;
-                self.check_complete(topic).await?;
+                bounds = self.complete_bounds(topic).await?;
             }
         }
         Ok(Health {
             warnings,
             is_partial,
+            bounds,
         })
     }
 
@@ -129,17 +135,23 @@ impl Context {
 
     /// Checks that retention has deleted no rows. The view's task does so too, but not while it is
     /// paused.
-    async fn check_complete(&self, topic: &TopicView) -> Result<(), Error> {
+    async fn complete_bounds(
+        &self,
+        topic: &TopicView,
+    ) -> Result<Vec<(TopicPartition, Bounds)>, Error> {
+        let mut all = Vec::new();
         for partition in topic.topic_partitions() {
-            if self.log.bounds(partition).await?.is_truncated() {
+            let bounds = self.log.bounds(partition).await?;
+            if bounds.is_truncated() {
                 let name = &topic.name;
                 let reason = format!(
                     "the topic of the materialized view {name:?} has lost records through retention; run `millstream stream reset {name} --to earliest`"
                 );
                 return Err(Error::Invalid { reason });
             }
+            all.push((partition, bounds));
         }
-        Ok(())
+        Ok(all)
     }
 
     async fn findings(&self, name: &str) -> Findings {
