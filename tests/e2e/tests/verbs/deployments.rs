@@ -286,7 +286,6 @@ fn starts_at_latest(shell: &Shell<'_>, component: &str) {
 pub fn connectors(shell: &Shell<'_>) {
     shell.ok(&["function", "deploy", "keep", crate::function_uses::GUEST]);
     connector_types(shell);
-
     let path = format!(
         "path={}",
         shell.file("people.csv", "id,name\n1,Ada\n2,Bob\n\"3\n")
