@@ -1,6 +1,6 @@
 //! An object store in memory, with latency, faults and the simulated time on its objects.
 
-use super::world::{self, HOST, Host};
+use super::world::{self, HOST};
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use futures::stream::{self, BoxStream};
@@ -26,8 +26,6 @@ pub struct Bucket {
 pub struct Faults {
     pub is_down: bool,
     pub loses_responses: bool,
-    /// A node that has no majority, and so must delete no segment.
-    pub isolated: Option<Host>,
 }
 
 impl Bucket {
@@ -56,12 +54,6 @@ impl Bucket {
 
     async fn allow_deletion(self, location: Path) -> Result<Path> {
         self.request().await?;
-        let is_isolated = self.faults.lock().isolated == Some(HOST.get());
-        let is_segment = location.as_ref().contains("/segments/");
-        assert!(
-            !(is_isolated && is_segment),
-            "{location} was deleted without a majority"
-        );
         Ok(location)
     }
 }

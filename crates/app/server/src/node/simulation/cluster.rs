@@ -202,6 +202,7 @@ impl Cluster {
             stand_ins: Some(Arc::new(move |tasks: &millstream_task::Host| {
                 tasks.register(Arc::new(NativeFunctions));
                 world::announce("start of a node", self.controller());
+                world::announce("own start", host);
             })),
         };
         (runtime, machine)

@@ -4,13 +4,17 @@ use super::cluster::{Cluster, DATA_DIR};
 use super::disk::SlowDisk;
 use super::network::{self, Rules};
 use super::process::State;
+use super::workloads::NOISE;
 use super::world::{self, CLIENTS, Host, eventually, one_in, pause, pick};
 use millstream_runtime::{Disk, Fault as DiskFault};
+use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+/// Limit for anything that the cluster does without a fault.
+pub const RECOVERY_SECONDS: u64 = 60;
 /// Longest wait of a fault for its moment.
 const MOMENT_WAIT_MAX: Duration = Duration::from_millis(1_500);
 
@@ -120,20 +124,33 @@ impl Faults {
         }
         for _ in 0..=world::below(3) {
             let host = self.wait_for_victim().await;
-            let fault = self.pick_allowed(&self.kinds, host);
+            let fault = self.pick_allowed(host);
             self.begin(fault, host).await;
             pause(pick(&[30, 300, 3_000])).await;
         }
     }
 
     /// Ends all faults, and begins one that leaves a majority connected.
-    pub async fn begin_lasting(&mut self) -> (Fault, Host) {
-        if self.damaged.is_some() || one_in(2) {
+    pub async fn begin_lasting(&mut self, seed: u64) -> (Fault, Host) {
+        let kinds = LASTING.len() as u64;
+        // The quotient lets each fault meet each shape of a cluster.
+        let fault = match LASTING[((seed + seed / kinds) % kinds) as usize] {
+            Fault::PowerFailureOfAll if !self.cluster.shape.is_durable => Fault::KillAll,
+            fault => fault,
+        };
+        if self.damaged.is_some() || !one_in(3) {
             self.recover().await;
+            if fault != Fault::PowerFailureOfAll {
+                // While all replicas are in sync, a failover must not need `min.insync.replicas=2`.
+                let line = format!("PATCH /v1/topics/{NOISE}");
+                let change = json!({"configs": {"min.insync.replicas": "1"}});
+                let changed = eventually(async || self.cluster.request(&line, &change).await);
+                world::within(RECOVERY_SECONDS, &line, changed).await;
+                self.recover().await;
+            }
         }
         self.heal();
-        let host = self.wait_for_victim().await;
-        let fault = self.pick_allowed(&LASTING, host);
+        let host = pick(&[self.wait_for_victim().await, self.cluster.controller()]);
         world::count(&format!("lasting {fault:?}"));
         tracing::warn!("the next fault lasts");
         self.begin(fault, host).await;
@@ -153,7 +170,7 @@ impl Faults {
             }
             Ok(())
         });
-        world::within(60, "all replicas are in sync", whole).await;
+        world::within(RECOVERY_SECONDS, "all replicas are in sync", whole).await;
         self.damaged = None;
     }
 
@@ -185,8 +202,12 @@ impl Faults {
         pick(&[self.cluster.controller(), self.cluster.any_host()])
     }
 
-    fn pick_allowed(&self, kinds: &[Fault], host: Host) -> Fault {
-        let allowed = kinds.iter().copied().filter(|it| self.allows(*it, host));
+    fn pick_allowed(&self, host: Host) -> Fault {
+        let allowed = self
+            .kinds
+            .iter()
+            .copied()
+            .filter(|it| self.allows(*it, host));
         pick(&Vec::from_iter(allowed))
     }
 
@@ -293,7 +314,7 @@ impl Faults {
         if fault == Fault::PowerFailure {
             rules.cut(host, CLIENTS);
         }
-        tracing::warn!("dropped: {:?}", rules.dropped);
+        tracing::warn!("{rules:?}");
     }
 
     fn cut_power(&self, host: Host) {

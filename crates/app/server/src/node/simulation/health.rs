@@ -60,6 +60,17 @@ impl Cluster {
         is_empty.then_some(()).ok_or(problems.to_string())
     }
 
+    pub fn log_starts(&self, host: Host, topic: &str) -> Option<BTreeMap<TopicPartition, i64>> {
+        let mut replicas = self.core(host)?.partitions.all();
+        replicas.retain(|replica| replica.topic() == topic);
+        Some(
+            replicas
+                .iter()
+                .map(|it| (it.id(), it.bounds().log_start.0))
+                .collect(),
+        )
+    }
+
     /// Never returns, but fails the seed if a deployment fails.
     pub async fn watch_deployments(&self) {
         loop {

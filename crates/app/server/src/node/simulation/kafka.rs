@@ -124,10 +124,17 @@ impl Client {
                 connect(self.host).await?
             }
         };
-        if R::KEY != FetchRequest::KEY {
-            world::announce(type_name::<R>(), self.host);
+        let announce =
+            || R::KEY != FetchRequest::KEY && world::announce(type_name::<R>(), self.host);
+        if world::one_in(3) {
+            announce();
         }
         let response = exchange(&mut socket, request, version).await?;
+        if announce() {
+            // The request has had its effect, but the fault takes the response.
+            tokio::time::sleep(TIMEOUT / 20).await;
+            return Err(io::ErrorKind::ConnectionReset.into());
+        }
         self.socket = Some(socket);
         Ok(response)
     }

@@ -35,7 +35,7 @@ struct Network {
 }
 
 /// The faults of the network.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Rules {
     /// All packets from the first machine to the second are dropped.
     pub dropped: BTreeSet<(Host, Host)>,

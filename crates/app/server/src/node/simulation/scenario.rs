@@ -2,8 +2,8 @@
 
 use super::bucket::Bucket;
 use super::cluster::{Cluster, Shape};
-use super::faults::{Fault, Faults};
-use super::workloads::{self, Workload};
+use super::faults::{Fault, Faults, RECOVERY_SECONDS};
+use super::workloads::{self, NOISE, Workload};
 use super::world::{self, Host, eventually, one_in, pause, within};
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -18,7 +18,6 @@ const FAULTS_DURATION: Duration = Duration::from_secs(20);
 const FAILOVER_SECONDS: u64 = 15;
 /// Time in which a connected majority promises to serve.
 const SERVICE_SECONDS: u64 = 30;
-const RECOVERY_SECONDS: u64 = 60;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -69,7 +68,7 @@ async fn live(
         .map(|one| drive(one.as_mut(), phase.subscribe(), is_quiet));
     let (_, bucket) = tokio::join!(
         clients.collect::<FuturesUnordered<_>>().count(),
-        disturb(cluster, &mut faults, &phase)
+        disturb(cluster, seed, &mut faults, &phase)
     );
     faults.recover().await;
     let checks = workloads.iter_mut().map(async |workload| {
@@ -113,6 +112,7 @@ async fn drive(workload: &mut dyn Workload, mut phase: watch::Receiver<Phase>, i
 /// Injects faults, and keeps the last one until all workloads have been served.
 async fn disturb(
     cluster: &'static Cluster,
+    seed: u64,
     faults: &mut Faults,
     phase: &watch::Sender<Phase>,
 ) -> Bucket {
@@ -122,7 +122,7 @@ async fn disturb(
     }
     let bucket = cluster.bucket.copy();
     let lasting = if cluster.shape.nodes > 1 {
-        Some(faults.begin_lasting().await)
+        Some(faults.begin_lasting(seed).await)
     } else {
         faults.recover().await;
         None
@@ -132,8 +132,17 @@ async fn disturb(
         if let Some((fault, host)) = lasting {
             fail_over(cluster, fault, host).await;
         }
+        let isolated = lasting.filter(|(fault, _)| *fault == Fault::Isolation);
+        let log_starts = || isolated.and_then(|(_, host)| cluster.log_starts(host, NOISE));
+        let before = log_starts();
         phase.publish(Phase::Service);
         phase.closed().await;
+        if let Some((before, after)) = before.zip(log_starts()) {
+            assert_eq!(
+                before, after,
+                "a node without a majority has expired cold records"
+            );
+        }
     };
     within(
         SERVICE_SECONDS,
@@ -169,11 +178,6 @@ async fn fail_over(cluster: &'static Cluster, fault: Fault, host: Host) {
         fenced,
     )
     .await;
-    if fault == Fault::Isolation {
-        // A deletion that a majority has confirmed can still be on its way.
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        cluster.bucket.faults.lock().isolated = Some(host);
-    }
 }
 
 async fn restore(cluster: &'static Cluster, workloads: &mut [Box<dyn Workload>]) {

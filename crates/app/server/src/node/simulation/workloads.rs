@@ -5,11 +5,15 @@ mod delay;
 mod ledger;
 mod pipeline;
 mod queue;
+mod topics;
 mod transactions;
 
 use super::cluster::Cluster;
 use async_trait::async_trait;
 use serde_json::{Value, json};
+
+/// A topic with tiered storage whose records expire, and that may lose some.
+pub const NOISE: &str = "noise";
 
 /// Events that enough seeds must have.
 pub const EVENTS: [&str; 8] = [
@@ -62,6 +66,9 @@ pub async fn create(
     }
     if is_drawn() {
         all.push(Box::new(commands::Commands::new(cluster).await));
+    }
+    if is_drawn() {
+        all.push(Box::new(topics::TopicChanges::new(cluster)));
     }
     all
 }

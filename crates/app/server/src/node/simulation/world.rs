@@ -154,12 +154,12 @@ pub fn count(event: &str) {
     WORLD.with_borrow_mut(|world| *world.counts.entry(event.to_owned()).or_default() += 1);
 }
 
-/// Announces a moment at which `host` is vulnerable.
-pub fn announce(moment: &'static str, host: Host) {
-    if let Some(Some(fault)) = WORLD.with_borrow_mut(|world| world.moments.insert(moment, None)) {
-        // The fault may have stopped waiting.
-        let _ = fault.send(host);
-    }
+/// Announces a moment at which `host` is vulnerable. Returns whether a fault has waited for it.
+pub fn announce(moment: &'static str, host: Host) -> bool {
+    let fault = WORLD.with_borrow_mut(|world| world.moments.insert(moment, None));
+    fault
+        .flatten()
+        .is_some_and(|fault| fault.send(host).is_ok())
 }
 
 /// Draws one of the moments so far, and waits for its next occurrence.

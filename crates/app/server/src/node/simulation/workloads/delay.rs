@@ -3,13 +3,17 @@
 use super::Workload;
 use crate::node::simulation::cluster::Cluster;
 use crate::node::simulation::kafka::{Consumer, Producer};
-use crate::node::simulation::world;
+use crate::node::simulation::world::{self, Host};
 use async_trait::async_trait;
+use futures::future::join_all;
 use millstream_events::Delay;
 use serde_json::json;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 const TOPIC: &str = "reminders";
+/// Time in which the delay reads a record and commits.
+const COUNTING: Duration = Duration::from_millis(250);
 
 pub struct Delayed {
     cluster: &'static Cluster,
@@ -35,17 +39,17 @@ impl Delayed {
 
     /// The delay must count a record until it is due, or its deletion would drop that record. During
     /// a fault, a node can have an old count.
-    async fn check_count(&self, due_ms: i64) {
+    async fn check_count(&self, host: Host, due_ms: i64) {
         let cluster = self.cluster;
         let must_count = || world::now().0 < due_ms && !cluster.had_fault.load(Relaxed);
-        let host = cluster.controller();
-        while must_count() {
+        let end = world::elapsed() + COUNTING;
+        while must_count() && world::elapsed() < end {
             let waiting = cluster.on_node(host, |router| async move {
                 Delay::waiting(&router, TOPIC).await
             });
             let is_empty = waiting.await.is_some_and(|it| it.records == 0);
             assert!(!(is_empty && must_count()), "the delay counts no record");
-            world::pause(10).await;
+            world::pause(3).await;
         }
     }
 }
@@ -59,7 +63,12 @@ impl Workload for Delayed {
             .send(Some((Delay::AT, &due_ms.to_string())))
             .await;
         world::count("delayed record");
-        self.check_count(due_ms).await;
+        join_all(
+            self.cluster
+                .hosts()
+                .map(|host| self.check_count(host, due_ms)),
+        )
+        .await;
         for n in self.consumer.poll().await {
             let is_due = self.due_ms[n as usize] <= world::now().0;
             assert!(

@@ -1,6 +1,6 @@
 //! Plain records, in half of the seeds with tiered storage.
 
-use super::Workload;
+use super::{NOISE, Workload};
 use crate::node::simulation::cluster::Cluster;
 use crate::node::simulation::kafka::{Client, Consumer, Producer, Role, record};
 use crate::node::simulation::world::{self, one_in};
@@ -15,20 +15,16 @@ const TOPIC: &str = "ledger";
 const PARTITIONS: i32 = 3;
 
 pub async fn create(cluster: &'static Cluster) -> Vec<Box<dyn Workload>> {
-    let mut configs = json!({"segment.ms": "4000"});
-    let is_tiered = one_in(2);
-    if is_tiered {
-        configs["remote.storage.enable"] = "true".into();
-        configs["local.retention.ms"] = "5000".into();
-    }
-    cluster
-        .create_topic(TOPIC, PARTITIONS, configs.clone())
-        .await;
-    if is_tiered {
-        configs["retention.ms"] = "8000".into();
-    }
-    cluster.create_topic("noise", 1, configs).await;
-    let noise = Noise(Client::new(cluster, "noise", Role::Leader(0)));
+    let local = json!({"segment.ms": "3000"});
+    let mut tiered = local.clone();
+    tiered["remote.storage.enable"] = "true".into();
+    tiered["local.retention.ms"] = "5000".into();
+    let configs = if one_in(2) { tiered.clone() } else { local };
+    cluster.create_topic(TOPIC, PARTITIONS, configs).await;
+    tiered["retention.ms"] = "10000".into();
+    cluster.create_topic(NOISE, PARTITIONS, tiered).await;
+    let leaders = (0..PARTITIONS).map(|index| Client::new(cluster, NOISE, Role::Leader(index)));
+    let noise = Noise(leaders.collect());
     let mut all: Vec<Box<dyn Workload>> = vec![Box::new(noise)];
     let topic = cluster.image().topic_id(TOPIC).unwrap();
     for index in 0..PARTITIONS {
@@ -103,14 +99,14 @@ impl Workload for Ledger {
 }
 
 /// Writes with `acks=1`. A failover may lose them, but the replicas must agree on which.
-struct Noise(Client);
+struct Noise(Vec<Client>);
 
 #[async_trait(?Send)]
 impl Workload for Noise {
     async fn step(&mut self) {
-        for n in 0..2 {
+        for leader in &mut self.0 {
             let request = ProduceRequest::default().with_acks(1);
-            self.0.produce(request, record(n, None)).await.unwrap();
+            leader.produce(request, record(0, None)).await.unwrap();
         }
     }
 
