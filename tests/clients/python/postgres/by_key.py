@@ -29,8 +29,11 @@ VALUES = {
     "timestamptz": [time.replace(tzinfo=timezone.utc) for time in TIMES],
     "float8": [n / 4 for n in NUMBERS],
     "smallint": [-1, 0, 255],
+    # The node refuses to compare rows with long literals.
+    "varchar": TEXTS[:-2],
 }
-KEYS = [[kind] for kind in VALUES if kind != "smallint"] + [["smallint", "text"]]
+PAIR = ["smallint", "varchar"]
+KEYS = [[kind] for kind in VALUES if kind not in PAIR] + [PAIR]
 # @ is the table, K its key, and ?K a value of it. ?a is a value of the first column, and ?[] an array.
 # Z is the last column of the key.
 INDEXED = [

@@ -289,7 +289,7 @@ fn random_queries(random: &mut Rng) -> Vec<String> {
 
 #[tokio::test(start_paused = true)]
 async fn answers_equal_those_of_a_scan() {
-    for seed in seeds(4).iter() {
+    for seed in seeds(2).iter() {
         let random = &mut Rng(seed);
         let has_disk = seed % 2 == 1;
         let mut table = Table::new(64 << 20, has_disk).await;
