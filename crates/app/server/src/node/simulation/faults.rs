@@ -146,6 +146,8 @@ impl Faults {
                 let change = json!({"configs": {"min.insync.replicas": "1"}});
                 let changed = eventually(async || self.cluster.request(&line, &change).await);
                 world::within(RECOVERY_SECONDS, &line, changed).await;
+                // Leaders return to the nodes that have restarted.
+                pause(3_000).await;
                 self.recover().await;
             }
         }

@@ -104,6 +104,9 @@ async fn drive(workload: &mut dyn Workload, mut phase: watch::Receiver<Phase>, i
         workload.step().await;
         pause(1_000).await;
     }
+    drop(phase.wait_for(|phase| *phase != Phase::Faults).await);
+    // This connects the consumers to the leaders that the fault is about to depose.
+    workload.check().await;
     drop(phase.wait_for(|phase| *phase == Phase::Service).await);
     workload.step().await;
     workload.check().await;
