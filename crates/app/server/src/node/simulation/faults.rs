@@ -186,7 +186,7 @@ impl Faults {
             server.clock_ahead_ms.store(0, Relaxed);
             server.disk.hangs.store(false, Relaxed);
             server.disk.files.set_fault(None);
-            server.disk.files.set_fault_in(&faulty_log(), None);
+            server.disk.files.set_fault_in(&ledger_log(0), None);
             drop(server);
             self.cluster.run(host);
         }
@@ -210,7 +210,16 @@ impl Faults {
             .iter()
             .copied()
             .filter(|it| self.allows(*it, host));
-        pick(&Vec::from_iter(allowed))
+        let mut allowed = Vec::from_iter(allowed);
+        // These are seldom allowed, so they get more weight.
+        let rare = Vec::from_iter(
+            allowed
+                .iter()
+                .copied()
+                .filter(|it| matches!(it, Fault::DeletedLog | Fault::EmptyDisk)),
+        );
+        allowed.extend(rare.repeat(3));
+        pick(&allowed)
     }
 
     fn allows(&self, fault: Fault, host: Host) -> bool {
@@ -280,14 +289,8 @@ impl Faults {
             Fault::FullDisk => disk.files.set_fault(Some(DiskFault::Full)),
             Fault::FailingLog => disk
                 .files
-                .set_fault_in(&faulty_log(), Some(DiskFault::WriteError)),
-            Fault::DeletedLog => {
-                let all = Vec::from_iter(cluster.hosts());
-                pick(&[&all[..], &[host]])
-                    .iter()
-                    .for_each(|host| cluster.kill(*host));
-                disk.files.remove_dir_all(&faulty_log()).await.unwrap();
-            }
+                .set_fault_in(&ledger_log(0), Some(DiskFault::WriteError)),
+            Fault::DeletedLog => self.delete_logs(host).await,
             Fault::EmptyDisk => {
                 cluster.kill(host);
                 cluster.server(host).disk = SlowDisk::default();
@@ -319,6 +322,19 @@ impl Faults {
         tracing::warn!("{rules:?}");
     }
 
+    async fn delete_logs(&self, host: Host) {
+        let cluster = self.cluster;
+        cluster.kill(host);
+        if !one_in(4) {
+            // The others then can't take over before the node returns.
+            cluster.hosts().for_each(|host| cluster.kill(host));
+        }
+        let disk = cluster.server(host).disk.clone();
+        for partition in 0..3 {
+            disk.remove_dir_all(&ledger_log(partition)).await.unwrap();
+        }
+    }
+
     fn cut_power(&self, host: Host) {
         self.cluster.kill(host);
         let mut server = self.cluster.server(host);
@@ -332,7 +348,6 @@ impl Faults {
     }
 }
 
-/// Returns the folder of the log that gets write errors or is deleted.
-fn faulty_log() -> PathBuf {
-    [DATA_DIR, "ledger-0"].iter().collect()
+fn ledger_log(partition: i32) -> PathBuf {
+    format!("{DATA_DIR}/ledger-{partition}").into()
 }

@@ -132,12 +132,16 @@ async fn disturb(
     };
     phase.publish(Phase::Failover);
     let served = async {
+        let isolated = lasting.filter(|(fault, _)| *fault == Fault::Isolation);
+        let log_starts = || isolated.and_then(|(_, host)| cluster.log_starts(host, NOISE));
+        if isolated.is_some() {
+            // A deletion that a majority has confirmed can still be on its way.
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        let before = log_starts();
         if let Some((fault, host)) = lasting {
             fail_over(cluster, fault, host).await;
         }
-        let isolated = lasting.filter(|(fault, _)| *fault == Fault::Isolation);
-        let log_starts = || isolated.and_then(|(_, host)| cluster.log_starts(host, NOISE));
-        let before = log_starts();
         phase.publish(Phase::Service);
         phase.closed().await;
         if let Some((before, after)) = before.zip(log_starts()) {

@@ -29,12 +29,15 @@ impl Delayed {
         cluster
             .post("/v1/delays", json!({"name": TOPIC, "spec": {}}))
             .await;
-        Self {
+        let mut workload = Self {
             cluster,
             producer: Producer::new(cluster, &Delay::topic(TOPIC), 0).await,
             consumer: Consumer::new(cluster, TOPIC, 0),
             due_ms: Vec::new(),
-        }
+        };
+        // The first record meets the start of the delay.
+        workload.step().await;
+        workload
     }
 
     /// The delay must count a record until it is due, or its deletion would drop that record. During

@@ -22,6 +22,7 @@ pub async fn create(cluster: &'static Cluster) -> Vec<Box<dyn Workload>> {
     let configs = if one_in(2) { tiered.clone() } else { local };
     cluster.create_topic(TOPIC, PARTITIONS, configs).await;
     tiered["retention.ms"] = "10000".into();
+    tiered["retention.bytes"] = "500".into();
     cluster.create_topic(NOISE, PARTITIONS, tiered).await;
     let leaders = (0..PARTITIONS).map(|index| Client::new(cluster, NOISE, Role::Leader(index)));
     let noise = Noise(leaders.collect());
@@ -110,5 +111,10 @@ impl Workload for Noise {
         }
     }
 
-    async fn check(&mut self) {}
+    /// Goes on writing, because only this producer is served by a leader without a majority.
+    async fn check(&mut self) {
+        for _ in 0..4 {
+            self.step().await;
+        }
+    }
 }
