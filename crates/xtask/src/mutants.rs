@@ -15,6 +15,10 @@ const FOLDER: &str = "crates/xtask/mutants";
 const FOUND_BY: &str = "Found by: cargo test -p ";
 /// Timeout of a test with a mutant, in seconds. If the test hangs, the mutant counts as found.
 const LIMIT_SECONDS: &str = "600";
+/// Filter of the simulation of whole nodes. It has no timeout, because it needs the full build, and
+/// fails by itself when simulated time runs out.
+const NODES: &str = "node::simulation::";
+const NODE_SEEDS: &str = "0..300";
 /// Exit code of `timeout` after the limit.
 const STOPPED: i32 = 124;
 
@@ -152,10 +156,15 @@ fn printed(output: &Output) -> String {
 
 fn cargo(copy: &Path, test: &[String]) -> Result<Output, String> {
     let mut command = plain("timeout");
+    if test.iter().any(|argument| argument == NODES) {
+        command.arg("0").env("MILLSTREAM_SEEDS", NODE_SEEDS);
+    } else {
+        command.arg(LIMIT_SECONDS);
+    }
     // The copy has its own target folder, because cargo would confuse its crates with those of the
     // original workspace.
     command
-        .args([LIMIT_SECONDS, "cargo", "test"])
+        .args(["cargo", "test"])
         .args(test)
         .env("CARGO_TARGET_DIR", copy.join("target"));
     // The first failure of a property test is enough, so it is neither shrunk nor saved.
