@@ -26,6 +26,8 @@ pub trait Options: Args {
     const ROOT: &'static str = "";
     /// The arguments that do not just set the field with the name of their id.
     const FIELDS: Fields = &[];
+    /// Starts of the JSON pointers of fields that `--unset` can't remove without a replacement.
+    const REQUIRED: &'static [&'static str] = &[];
 
     /// Returns the JSON pointer for a value of `--unset` that is no option.
     fn other_field(_name: &str) -> Option<String> {
@@ -83,10 +85,20 @@ impl<T: Options> FromArgMatches for Change<T> {
         let mut only = Vec::from_iter(named.flat_map(fields::<T>));
         for name in matches.get_many::<String>("unset").into_iter().flatten() {
             let own = option(&command, name).and_then(|one| fields::<T>(one).into_iter().next());
-            only.push(own.or_else(|| T::other_field(name)).ok_or_else(|| {
-                let message = format!("--unset is {name:?}; expected the name of a stored option that --help lists, without its leading dashes\n");
+            let refusal = |expected: &str| {
+                let message = format!("--unset is {name:?}; expected {expected}\n");
                 clap::Error::raw(clap::error::ErrorKind::InvalidValue, message)
-            })?);
+            };
+            let field = own.or_else(|| T::other_field(name)).ok_or_else(|| {
+                refusal("the name of a stored option that --help lists, without its leading dashes")
+            })?;
+            let required = T::REQUIRED.iter().find(|start| field.starts_with(**start));
+            if required.is_some_and(|start| !only.iter().any(|named| named.starts_with(*start))) {
+                return Err(refusal(
+                    "an option that is not required: give a new value instead",
+                ));
+            }
+            only.push(field);
         }
         // A file has the whole spec, as in a project.
         let keeps = option(&command, "replace").is_none_or(is_named)

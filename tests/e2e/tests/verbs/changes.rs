@@ -215,6 +215,18 @@ pub fn run(line: &CommandLine, folder: &Path, count: usize) {
                 assert_eq!(back, forth, "{start} {option}");
             }
         }
+        for start in [
+            "rule create r --unset pattern",
+            "rule create r --unset topic",
+            "rule create r --unset to-url",
+            "connector create c --unset type",
+        ] {
+            let refusal = shell.fails(&words(&format!("{start} --replace")));
+            assert!(refusal.contains("give a new value"), "{start}: {refusal}");
+        }
+        shell.ok(&words(
+            "rule create r --replace --no-wait --unset topic --bus one",
+        ));
         for name in [
             "function logs pass",
             "stream logs s",

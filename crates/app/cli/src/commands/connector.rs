@@ -174,6 +174,7 @@ struct Routing {
 
 impl Options for Create {
     const FIELDS: Fields = &[("kind", "type"), ("set", "")];
+    const REQUIRED: &'static [&'static str] = &["/type"];
 
     /// Each setting counts as an option. The prefix is for one with the name of another option.
     fn other_field(name: &str) -> Option<String> {

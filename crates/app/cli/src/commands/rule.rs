@@ -156,6 +156,7 @@ impl Options for Create {
             "target/destination/name target/topic target/bus target/queue target/http",
         ),
     ];
+    const REQUIRED: &'static [&'static str] = &["/input", "/pattern", "/target"];
 }
 
 /// Runs the command.
