@@ -219,4 +219,18 @@ fn a_view_has_one_row_for_a_key_of_two_schemas() {
         "{REPLACE} v AS SELECT _typed_key['id'] AS id, _value AS doc FROM latest(t)"
     ));
     assert_eq!(shop.rows("SELECT * FROM v"), ["7,new"]);
+    for (option, is_warned) in [
+        ("cleanup.policy=delete", false),
+        ("cleanup.policy=compact", true),
+        ("delete.retention.ms=9223372036854775807", false),
+    ] {
+        node.ok(&["topic", "alter", "t", "--config", option]);
+        for text in notices(&node, "SELECT _value FROM latest(t)") {
+            assert_eq!(
+                text.contains("t-key has several versions"),
+                is_warned,
+                "{option}: {text}"
+            );
+        }
+    }
 }
