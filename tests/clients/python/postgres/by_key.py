@@ -140,3 +140,10 @@ class Table:
 
 for table in map(Table, range(len(KEYS)), KEYS):
     table.create() if sys.argv[2] == "create" else table.check()
+
+# A date with an interval is a timestamp, which can lie between two keys.
+dates = Table(KEYS.index(["date"]), ["date"])
+for operator in ["<", "<=", "=", ">=", ">"] * (sys.argv[2] == "create"):
+    for hours in [-36, -24, 0, 12]:
+        bound = f"date '1970-01-01' + interval '{hours} hours'"
+        dates.compare(f"{dates.select}@ WHERE a {operator} {bound}", dates.name, is_explained=True)

@@ -152,7 +152,8 @@ fn family(data_type: &DataType) -> Option<(Family, i8)> {
             },
             *unit as i8,
         ),
-        T::Boolean | T::Date32 | T::Binary => (Family::Only(data_type.clone()), 0),
+        T::Date32 => (Family::Timestamp { has_zone: false }, -1),
+        T::Boolean | T::Binary => (Family::Only(data_type.clone()), 0),
         _ => return None,
     })
 }
