@@ -52,6 +52,24 @@ fn restart(node: &mut Node, interrupts: bool) {
     });
 }
 
+fn post(node: &Node, request: &str) -> Result<String, String> {
+    let (target, body) = request.split_once(' ').unwrap();
+    let (path, format) = match target.starts_with('/') {
+        true => (target, "json"),
+        false => ("/", "x-amz-json-1.1"),
+    };
+    let mut curl = Command::new("curl");
+    curl.args(["-s", "--fail-with-body", "--noproxy", "*"]);
+    curl.args(["-H", &format!("Content-Type: application/{format}")]);
+    if path == "/" {
+        curl.args(["-H", &format!("X-Amz-Target: AWSEvents.{target}")]);
+    }
+    curl.args(["-d", body, &format!("http://{}{path}", node.http)]);
+    let output = curl.output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    output.status.success().then(|| text.clone()).ok_or(text)
+}
+
 struct Table {
     database: Database,
     text: String,
@@ -176,6 +194,9 @@ impl Table {
     fn run(&self, node: &Node, line: &str) -> Result<String, String> {
         if let Some(sql) = line.strip_prefix("psql ") {
             return Ok(self.database.sql("shop", sql).trim().to_owned());
+        }
+        if let Some(request) = line.strip_prefix("post ") {
+            return post(node, request);
         }
         let is_sql = line.starts_with(char::is_uppercase);
         let output = match is_sql {

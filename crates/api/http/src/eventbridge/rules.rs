@@ -205,6 +205,7 @@ impl Call {
     ) -> Answer<()> {
         let target = self.caller.target_of(Intent::Store(&spec), &key);
         self.caller.check(&target)?;
+        stored.map_or(Ok(()), Deployment::check_not_deleting)?;
         if stored.is_none_or(|stored| stored.spec != spec) {
             let author = self.caller.author();
             let host = self.node.host.clone();

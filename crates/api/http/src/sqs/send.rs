@@ -145,8 +145,10 @@ impl Call {
     /// Creates the queue's delay at its first use. It has no author, because it belongs to the
     /// queue and not to this sender.
     async fn delay_topic(&self, queue: &Queue) -> Result<TopicId, Error> {
-        if queue.delay(&self.node).is_none() {
-            let key = Delay::key(&queue.topic);
+        let key = Delay::key(&queue.topic);
+        if let Some(delay) = self.node.host.deployment(&key) {
+            delay.check_not_deleting()?;
+        } else {
             let is_copy = self.node.topics.is_copy(&queue.topic);
             let spec = DelaySpec {
                 from: is_copy.then(|| "earliest".to_owned()),

@@ -4,8 +4,8 @@
 //! same result when it is repeated: it names an offset, and never "the next record".
 
 use super::lifecycle;
-use crate::{CommittedOffset, Deployment, DeploymentStatus, State};
-use millstream_types::{LeaderEpoch, Offset};
+use crate::{CommittedOffset, Deployment, DeploymentStatus, Error, State};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
 /// An unfinished command of a deployment.
@@ -50,12 +50,17 @@ pub(crate) enum Action {
     /// Deletes a topic that belongs to the deployment until the command ends. It has no id here,
     /// because a view's task can create the topic, or create it again, until it has stopped.
     DeleteTopic(String),
-    /// Empties tables of a sink, and moves it to the start of their topics.
-    Refill {
-        tables: Vec<String>,
-        topics: Vec<String>,
-        may_drop: bool,
-    },
+    Refill(Refill),
+}
+
+/// Empties tables of a sink, and moves it to the start of their topics.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Refill {
+    /// Another generation can have other tables, which the user has not agreed to empty.
+    pub generation: u32,
+    pub tables: Vec<String>,
+    pub topics: Vec<String>,
+    pub may_drop: bool,
 }
 
 /// The key of a lane's cursor, with its new position.
@@ -67,7 +72,7 @@ impl Command {
         match self {
             Self::ForcedDelete => true,
             Self::Delete => !earlier.deletes(),
-            Self::Reset => matches!(earlier, Self::Skip(..) | Self::Move),
+            Self::Reset => matches!(earlier, Self::Skip(..) | Self::Move | Self::Reset),
             Self::Skip(..) | Self::Move | Self::Rebuild => false,
         }
     }
@@ -78,6 +83,10 @@ impl Command {
 }
 
 impl Action {
+    pub const fn names_offsets(&self) -> bool {
+        matches!(self, Self::Commit(_) | Self::MoveLanes(_))
+    }
+
     /// Returns the steps that move a deployment to `offsets`, and delete the `outdated` notes.
     pub fn moving(
         offsets: Vec<CommittedOffset>,
@@ -124,6 +133,19 @@ impl Deployment {
     #[must_use]
     pub fn is_deleting(&self) -> bool {
         self.pending.iter().any(|it| it.command.deletes())
+    }
+
+    /// Refuses a request that needs it to stay.
+    ///
+    /// # Errors
+    /// `Conflict` if its deletion has begun.
+    pub fn check_not_deleting(&self) -> Result<(), Error> {
+        if !self.is_deleting() {
+            return Ok(());
+        }
+        let (kind, name) = (self.key.kind.as_str(), &self.key.name);
+        let message = format!("{kind} {name:?} is being deleted: create it again afterwards");
+        Err(Error::new(ErrorKind::Conflict, message))
     }
 
     /// Returns whether its pending command deletes this topic.

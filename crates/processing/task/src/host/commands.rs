@@ -1,11 +1,7 @@
 //! Stores and finishes [pending commands](crate::deployment::pending) on the owner.
 //!
-//! A new command first finishes the pending one. Two cases differ, because their offsets follow from
-//! the position at which the tasks stopped:
-//!
-//! - A skip that finds the same skip pending is the user's second attempt, and adds nothing.
-//! - After a *lost write*, which failed to store a command, the tasks run again. If that write still
-//!   arrives, a skip or move would take them back, so it is removed without its steps.
+//! A new command first finishes the pending one. A skip that finds the same skip pending is the
+//! user's second attempt, and adds nothing.
 
 use super::Host;
 use super::entry::{Entry, Run};
@@ -17,7 +13,6 @@ use crate::{
 };
 use millstream_runtime::Backoff;
 use millstream_types::ErrorKind;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
@@ -87,31 +82,34 @@ impl Host {
         let entry = self.entry(current)?;
         let mut slot = self.inner.lock_owned(&entry).await?;
         let result = async {
-            if let Some(earlier) = self.pending(key)
-                && let Err(error) = self.finish_locked(&entry, &mut slot).await
+            if let Err(mut error) = self.finish_locked(&entry, &mut slot).await
+                && let Some(earlier) = self.pending(key)
                 && !command.supersedes(&earlier.command)
             {
+                error
+                    .message
+                    .insert_str(0, "this command was not started, because ");
                 return Err(error);
             }
             let is_repeated = current.pending.iter().any(|it| it.command == command);
-            if is_repeated
-                && matches!(command, Command::Skip(..))
-                && !entry.has_lost_write.load(Ordering::Relaxed)
-            {
+            if is_repeated && matches!(command, Command::Skip(..)) {
                 return self.existing(key);
             }
             self.stop_tasks(&entry, &mut slot).await?;
             let steps = plan.await?;
+            if steps.iter().any(Action::names_offsets) {
+                self.hold_tasks(&entry).await?;
+            }
             // Read again, because there may have been a concurrent deploy.
             let before = self.existing(key)?;
             let begins_outside = steps.first() == Some(&Action::Release);
             let begun = lifecycle::restart(&before).with_steps(command, steps);
             let stored = self.store_as_owner(&entry, Some(begun.clone())).await;
-            entry.has_lost_write.store(
-                stored.is_err() && before.pending.is_none(),
-                Ordering::Relaxed,
-            );
-            stored?;
+            stored.map_err(|mut error| {
+                error.message +=
+                    "; the command may still take effect, so check before you repeat it";
+                error
+            })?;
             if begins_outside {
                 between_steps(&key.name)?;
                 self.release_or_withdraw(&entry, &begun, before).await?;
@@ -124,6 +122,21 @@ impl Host {
         drop(slot);
         self.inner.reconcile_needed.notify_one();
         result
+    }
+
+    /// Stores a command without steps. The write of the real one can time out and arrive later, and
+    /// its offsets would then take running tasks back. They start only after the removal of this
+    /// command, after which the store refuses that write.
+    async fn hold_tasks(&self, entry: &Entry) -> Result<(), Error> {
+        let stored = self.existing(&entry.key)?;
+        if stored.pending.is_some() {
+            return Ok(());
+        }
+        let held = stored.with_pending(Some(Pending {
+            command: Command::Move,
+            steps: Vec::new(),
+        }));
+        self.store_as_owner(entry, Some(held)).await
     }
 
     fn pending(&self, key: &DeploymentKey) -> Option<Pending> {
@@ -181,13 +194,6 @@ impl Host {
         let stored = self.existing(&entry.key)?;
         let Some(pending) = &stored.pending else {
             return Ok(());
-        };
-        let is_outdated = matches!(pending.command, Command::Skip(..) | Command::Move)
-            && entry.has_lost_write.load(Ordering::Relaxed);
-        let first = if is_outdated {
-            pending.steps.len()
-        } else {
-            first
         };
         for step in pending.steps.iter().skip(first) {
             between_steps(&entry.key.name)?;
@@ -264,11 +270,7 @@ impl Host {
                 Some(topic) => topics.delete(&topic).await,
                 None => Ok(()),
             },
-            Action::Refill {
-                tables,
-                topics,
-                may_drop,
-            } => self.refill_now(stored, tables, topics, *may_drop).await,
+            Action::Refill(refill) => self.refill_now(stored, refill).await,
         }
     }
 

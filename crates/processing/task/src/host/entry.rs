@@ -46,8 +46,6 @@ pub(super) struct Entry {
     pub measurement: Mutex<Option<Measurement>>,
     /// Set once the deployment has gauges, which must then stay current.
     pub has_gauges: AtomicBool,
-    /// Set after the write of a command has failed. That write can still arrive.
-    pub has_lost_write: AtomicBool,
 }
 
 /// A running generation of the deployment.
@@ -96,7 +94,6 @@ impl Entry {
             positions: Arc::new(host.positions.with_topics(context.topics.clone())),
             context,
             lanes,
-            has_lost_write: AtomicBool::new(false),
             has_gauges: AtomicBool::new(false),
             slot: tokio::sync::Mutex::new(None),
             board: Mutex::new(board),

@@ -621,14 +621,7 @@ impl Host {
     }
 
     async fn put(&self, deployment: Deployment) -> Result<Deployment, Error> {
-        if deployment.is_deleting() {
-            let DeploymentKey { kind, name } = &deployment.key;
-            let message = format!(
-                "{} {name:?} is being deleted: create it again afterwards",
-                kind.as_str()
-            );
-            return Err(Error::new(ErrorKind::Conflict, message));
-        }
+        deployment.check_not_deleting()?;
         self.inner.store.put(deployment.clone()).await?;
         Ok(deployment)
     }

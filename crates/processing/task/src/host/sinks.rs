@@ -3,11 +3,11 @@
 //! it is.
 
 use super::Host;
-use crate::deployment::pending::{Action, Command};
+use crate::deployment::pending::{Action, Command, Refill};
 use crate::input::start;
 use crate::notes::Note;
 use crate::{Deployment, DeploymentKey, Emptying, Error, Report, ResetTo, between_steps};
-use millstream_types::{PartitionIndex, TopicPartition};
+use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 
 impl Host {
     /// Empties these tables of a sink, or all its tables, and writes their topics again.
@@ -28,41 +28,42 @@ impl Host {
             key: &[],
             deployments: &self.deployments(),
         };
-        let steps = vec![Action::Refill {
+        let steps = vec![Action::Refill(Refill {
+            generation: current.generation,
             topics: self.kind(key.kind)?.empty_target(&current, request).await?,
             tables: tables.to_vec(),
             may_drop,
-        }];
+        })];
         self.run_command(&current, Command::Rebuild, async { Ok(steps) })
             .await
     }
 
-    /// Runs [`Action::Refill`]. If the target refuses for good, the command ends with a lasting
-    /// warning for each of the `inputs`, because some tables may be empty.
-    pub(super) async fn refill_now(
-        &self,
-        sink: &Deployment,
-        tables: &[String],
-        inputs: &[String],
-        may_drop: bool,
-    ) -> Result<(), Error> {
+    /// Runs a refill. After a deploy, or if the target refuses for good, the command ends with a
+    /// lasting warning for each topic, because some tables may be empty.
+    pub(super) async fn refill_now(&self, sink: &Deployment, refill: &Refill) -> Result<(), Error> {
         let key = &sink.key;
         let entry = self.entry(sink)?;
         let topics = entry.context.topics.as_ref();
         let request = Emptying {
-            tables,
-            may_drop,
+            tables: &refill.tables,
+            may_drop: refill.may_drop,
             is_dry_run: false,
             key: &[],
             deployments: &self.deployments(),
         };
-        let emptied = self.kind(key.kind)?.empty_target(sink, request).await;
+        let emptied = if sink.generation == refill.generation {
+            self.kind(key.kind)?.empty_target(sink, request).await
+        } else {
+            let message = format!("{:?} was changed meanwhile: try again", key.name);
+            Err(Error::new(ErrorKind::Invalid, message))
+        };
         if emptied.as_ref().is_err_and(|it| !it.kind.is_retriable()) {
             let warning = format!(
                 "a snapshot did not finish, so the target may lack rows; run `millstream connector snapshot {}` again",
                 key.name
             );
-            for topic in Vec::from_iter(inputs.iter().filter_map(|name| topics.topic(name))) {
+            for topic in Vec::from_iter(refill.topics.iter().filter_map(|name| topics.topic(name)))
+            {
                 let first = TopicPartition::new(topic.id, PartitionIndex(0));
                 let name = Note::Warnings(first).name(&topic.name);
                 entry.notes().add_warning(&name, &warning).await?;

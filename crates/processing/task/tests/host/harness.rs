@@ -44,10 +44,14 @@ impl Node {
 
     /// Starts a host.
     pub fn start(&self) -> Host {
+        self.start_with_store(self.store.clone())
+    }
+
+    pub fn start_with_store(&self, store: Arc<dyn millstream_task::DeploymentStore>) -> Host {
         let ports = Ports {
             runtime: self.runtime.clone(),
             topics: self.topics.clone(),
-            store: self.store.clone(),
+            store,
             metrics: Metrics::new(),
         };
         let host = Host::new(ports, self.config.clone());

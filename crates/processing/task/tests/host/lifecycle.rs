@@ -2,10 +2,11 @@
 //! restarts.
 
 use crate::harness::{Node, key, spec, state, until};
-use millstream_task::{Error, ResetTo, State, Topics};
-use millstream_task_memory::Operation;
+use millstream_task::{Deployment, DeploymentKey, DeploymentStore, Error, ResetTo, State, Topics};
+use millstream_task_memory::{MemoryDeployments, Operation};
 use millstream_types::{ErrorKind, Offset, TimestampMs};
 use serde_json::json;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
@@ -418,4 +419,69 @@ async fn an_unfinished_skip_passes_one_record_and_holds_the_tasks() {
         node.until_committed(3).await;
         assert_eq!(node.values("out", 0), ["b", "c"]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_of_two_unfinished_resets_counts() {
+    let node = Node::new();
+    node.topic("in", 1).await;
+    node.produce("in", 0, &["a"]).await;
+    let host = node.start();
+    host.deploy(key(), spec(json!({}))).await.unwrap();
+    node.until_committed(1).await;
+    node.topics
+        .fail_next(Operation::Commit, 1_000, ErrorKind::Unavailable);
+    for to in [ResetTo::Latest, ResetTo::Earliest] {
+        host.reset(&key(), to).await.unwrap_err();
+    }
+    node.topics.clear_faults();
+    until("the record is repeated", || {
+        node.values("out", 0) == ["a", "a"]
+    })
+    .await;
+}
+
+/// A store in which the write of a skip times out.
+#[derive(Default)]
+struct SlowSkip {
+    store: MemoryDeployments,
+    revision: OnceLock<u64>,
+}
+
+#[async_trait::async_trait]
+impl DeploymentStore for SlowSkip {
+    fn watch(&self) -> tokio::sync::watch::Receiver<Vec<Deployment>> {
+        self.store.watch()
+    }
+
+    async fn put(&self, deployment: Deployment) -> Result<(), Error> {
+        if json!(deployment.pending)["command"]["Skip"].is_null() {
+            return self.store.put(deployment).await;
+        }
+        self.revision.set(deployment.revision).unwrap();
+        Err(Error::new(ErrorKind::Timeout, "no answer"))
+    }
+
+    async fn delete(&self, key: &DeploymentKey) -> Result<(), Error> {
+        self.store.delete(key).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_skip_that_timed_out_is_outdated_when_the_tasks_run_again() {
+    let node = Node::new();
+    node.topic("in", 1).await;
+    let store = Arc::new(SlowSkip::default());
+    let host = node.start_with_store(store.clone());
+    host.deploy(key(), spec(json!({}))).await.unwrap();
+    node.until_committed(0).await;
+    host.pause(&key()).await.unwrap();
+    state(&host, &key(), State::Paused).await;
+    node.produce("in", 0, &["a", "b"]).await;
+    host.reset_partition(&key(), ("in", 0), None)
+        .await
+        .unwrap_err();
+    host.resume(&key()).await.unwrap();
+    node.until_committed(2).await;
+    assert!(host.deployment(&key()).unwrap().revision >= *store.revision.get().unwrap());
 }

@@ -91,6 +91,14 @@ async fn dry_run(
     if change.action == Action::Delete {
         let users = users(&node, &caller, &change).await?;
         change.blockers.extend(users);
+    } else if let Some(object) = node.access.graph().find(&change.kind, &change.name)
+        && let Some(stored) = object
+            .key
+            .as_ref()
+            .and_then(|key| node.host.deployment(key))
+        && let Err(error) = stored.check_not_deleting()
+    {
+        change.error = Some(error.message);
     }
     rights::finish(&node, &caller, &mut change);
     for names in [&mut change.reads, &mut change.writes, &mut change.blockers] {

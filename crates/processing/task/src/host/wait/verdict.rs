@@ -39,7 +39,7 @@ pub(super) fn current<'a>(
         return stop("has failed", stored.failure.as_ref());
     }
     let run = (stored.generation, stored.restarts);
-    match status.filter(|status| (status.generation, status.restarts) == run) {
+    match status.filter(|it| (it.generation, it.restarts) == run || it.state == State::Resetting) {
         Some(status) if status.state == State::Failed => {
             stop("has failed", status.error.as_ref().map(|it| &it.message))
         }
