@@ -243,6 +243,15 @@ impl Problems for NodeProblems {
             let message = format!("{silent_voters} of {} voters do not answer", voters.len());
             problems.push(Problem::new(Kind::NoMajority, CLUSTER.to_owned(), message));
         }
+        for link in log.quorum.broken_links() {
+            let ends = [link.from, link.to].map(|node| format!("node {node}"));
+            for one in &mut problems {
+                if one.kind == Kind::NodeDown && ends.contains(&one.subject) {
+                    "it runs, so do not restart or remove it; repair its broken link"
+                        .clone_into(&mut one.remedy);
+                }
+            }
+        }
         distinct(problems).into_iter().map(with_section).collect()
     }
 }

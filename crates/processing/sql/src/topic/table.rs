@@ -16,7 +16,7 @@ use datafusion::catalog::{Session, TableProvider};
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::{ExecutionPlan, project_schema};
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use millstream_task::TopicView;
 use millstream_types::{Offset, TimestampMs, TopicPartition};
 use std::sync::Arc;
@@ -113,14 +113,17 @@ impl TopicTable {
         for partition in self.topic.topic_partitions() {
             if scope.has_partition(partition.partition.0) {
                 let range = self.range(partition, &scope);
-                lookups.push(async move { (partition, range.await) });
+                lookups.push(async move { range.await.map(|range| (partition, range)) });
             }
         }
         // The lookup of a time can need the object store.
-        let ranges: Vec<_> = stream::iter(lookups).buffered(LOOKUPS_MAX).collect().await;
+        let ranges: Vec<_> = stream::iter(lookups)
+            .buffered(LOOKUPS_MAX)
+            .try_collect()
+            .await?;
         let mut scans = Vec::new();
         for (partition, range) in ranges {
-            let Some(range) = range? else { continue };
+            let Some(range) = range else { continue };
             let skipped = match scope.times.1 {
                 i64::MAX => Vec::new(),
                 last => {

@@ -12,7 +12,7 @@ use millstream_task::{
 };
 use millstream_task_memory::{MemoryDeployments, MemoryTopics};
 use millstream_telemetry::Metrics;
-use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashSet};
@@ -28,6 +28,8 @@ pub struct RecordingTopics {
     pub compacted: Mutex<HashSet<(i32, i64)>>,
     /// Appends a record after every call of `bounds`, like a busy producer.
     pub grows: AtomicBool,
+    /// Makes `bounds` fail for partition 0, and hang for the others.
+    pub is_cut_off: AtomicBool,
     pub read_delay: Mutex<Duration>,
 }
 
@@ -51,6 +53,15 @@ impl Topics for RecordingTopics {
     }
 
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, TaskError> {
+        if self.is_cut_off.load(Ordering::Relaxed) {
+            return match partition.partition.0 {
+                0 => Err(TaskError::new(
+                    ErrorKind::Unavailable,
+                    "no leader answers".to_owned(),
+                )),
+                _ => std::future::pending().await,
+            };
+        }
         let bounds = self.inner.bounds(partition).await?;
         if self.grows.load(Ordering::Relaxed) {
             let mut columns = Columns::default();
@@ -181,6 +192,7 @@ impl Harness {
             reads: Mutex::default(),
             compacted: Mutex::default(),
             grows: AtomicBool::default(),
+            is_cut_off: AtomicBool::default(),
             read_delay: Mutex::default(),
         });
         let schemas = Arc::new(MemorySchemas::new());

@@ -3,6 +3,7 @@
 use crate::harness::{Harness, flights};
 use millstream_sql::{Error, Limits};
 use millstream_types::ErrorKind;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -218,6 +219,11 @@ async fn a_failed_read_keeps_its_kind() {
         harness.fails("SELECT * FROM flights").await.kind(),
         ErrorKind::Unavailable
     );
+    // The first failure ends the query, without a wait for each further partition.
+    harness.topics.is_cut_off.store(true, Ordering::Relaxed);
+    let error = harness.fails("SELECT * FROM flights").await;
+    assert_eq!(error.kind(), ErrorKind::Unavailable);
+    assert!(error.to_string().contains("no leader answers"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -124,7 +124,7 @@ impl Testbed {
             eventually(&format!("host {host} says {expected:?}"), PATIENCE, || {
                 let output = self.cli(host).args(["cluster", "status"]).output().unwrap();
                 let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-                text.contains(expected).then_some(())
+                (text.contains(expected) && !text.contains("start it, or remove it")).then_some(())
             });
         }
         for (host, expected) in [(healthy, "200"), (fenced, "503")] {
