@@ -364,7 +364,8 @@ fn restore_text(name: &str, text: &str, stored: Option<&str>, parent: Parent) ->
         };
     }
     let Some(url) = Url::parse(text) else {
-        let is_masked = ADDRESS_FIELDS.contains(&name) && text.ends_with(MASKED_PATH);
+        let is_masked =
+            ADDRESS_FIELDS.contains(&name) && (text == MASK || text.ends_with(MASKED_PATH));
         let stored = stored.filter(|stored| !is_masked || without_scheme(stored) == text);
         return if is_masked {
             stored.map(str::to_owned)
@@ -386,10 +387,9 @@ fn has_same_address(fields: &Map<String, Value>, stored: &Value) -> bool {
             fields.get(*name).and_then(Value::as_str),
             stored.get(name).and_then(Value::as_str),
         ) {
-            (Some(MASK), Some(other)) => has_split_password(other),
             (Some(one), Some(other)) => match (Url::parse(one), Url::parse(other)) {
                 (Some(one), Some(other)) => one.has_origin_of(&other),
-                (one, other) => one == other,
+                _ => one == other || one == mask_text(name, other, Parent::Other(&[])),
             },
             (one, other) => one == other,
         }
@@ -509,5 +509,11 @@ mod tests {
             );
         }
         assert!(restore(mask_spec(&stored, &[]), None, &[]).is_err());
+        for url in ["a:9092", "a/b", "tokens:9092"] {
+            let stored = rule(url, "hush");
+            assert!(restore(rule("b:9092", MASK), Some(&stored), &[]).is_err());
+            let same = restore(mask_spec(&stored, &[]), Some(&stored), &[]);
+            assert_eq!(same, Ok(stored));
+        }
     }
 }

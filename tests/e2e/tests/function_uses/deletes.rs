@@ -8,7 +8,10 @@ use millstream_e2e::Node;
 /// The query of a stream, and the key of its row and of its tombstone.
 const SAME_KEYS: [(&str, &str); 5] = [
     ("_key AS k FROM plain PARTITION BY k", "a"),
-    ("* FROM users PARTITION BY id", "1"),
+    (
+        "* FROM users WHERE name = 'ada' OR _raw_value IS NULL PARTITION BY id",
+        "1",
+    ),
     (
         "id AS u FROM (SELECT name, id FROM users) s PARTITION BY u",
         "1",

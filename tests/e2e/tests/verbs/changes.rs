@@ -140,14 +140,14 @@ const CASES: &[(&str, &[&str])] = &[
         "link create l --replace --no-wait",
         &[
             "--groups billing",
-            "--url KAFKA | --url KAFKA,KAFKA",
+            "--url KAFKA --user root | --url KAFKA,KAFKA --user root",
             "--topics x,y | --topics x",
             "--exclude-topics y",
-            "--registry http://root:hush@HTTP",
+            "--registry http://root:SECRET@HTTP",
             "--tls",
             "--ca-file DIR/a.pem --server-name 127.0.0.1 | --pinned-file DIR/a.pem",
             "--certificate DIR/a.pem",
-            "--user root --password hush | --password ${file:DIR/password}",
+            "--password SECRET | --password ${file:DIR/password}",
             "--sasl-mechanism SCRAM-SHA-512",
         ],
     ),
@@ -193,6 +193,7 @@ pub fn run(line: &CommandLine, folder: &Path, count: usize) {
         let source = prepare(shell);
         let filled = |text: String| {
             text.replace("KAFKA", &source.kafka)
+                .replace("SECRET", SECRET)
                 .replace("HTTP", &source.http)
                 .replace("GUEST", crate::function_uses::GUEST)
                 .replace("DIR/", &shell.path(""))
@@ -227,6 +228,8 @@ pub fn run(line: &CommandLine, folder: &Path, count: usize) {
         shell.ok(&words(
             "rule create r --replace --no-wait --unset topic --bus one",
         ));
+        let error = shell.fails(&words("link create l --replace --url 127.0.0.1:1"));
+        assert!(error.contains("stored for this address"), "{error}");
         for name in [
             "function logs pass",
             "stream logs s",
@@ -265,7 +268,7 @@ fn prepare(shell: &Shell<'_>) -> Node {
         "a.avsc",
         r#"{"type":"record","name":"A","fields":[{"name":"n","type":"int"}]}"#,
     );
-    shell.file("password", "hush");
+    shell.file("password", SECRET);
     let key = rcgen::KeyPair::generate().unwrap();
     let params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     let pem = key.serialize_pem() + &params.self_signed(&key).unwrap().pem();
@@ -273,7 +276,7 @@ fn prepare(shell: &Shell<'_>) -> Node {
     Node::start(&[
         "listeners=SASL_SSL://127.0.0.1:0",
         &format!("listener.name.sasl_ssl.ssl.keystore.location={pem}"),
-        "sasl.users=root:hush",
+        &format!("sasl.users=root:{SECRET}"),
         "super.users=User:root",
     ])
 }

@@ -50,6 +50,10 @@ fn converted(expr: &Expr, inputs: &Inputs<'_>) -> Result<Option<Expr>> {
     let Expr::ScalarFunction(call) = expr else {
         return Ok(None);
     };
+    if let ("encode", [text, format]) = (call.name(), call.args.as_slice()) {
+        let bytes = to_bytes(text, inputs)?;
+        return Ok(bytes.map(|bytes| call.func.call(vec![bytes, format.clone()])));
+    }
     let is_record_text = |argument: &Expr| inputs.carried::<RecordText>(argument).is_some();
     if call.func.signature().type_signature != TypeSignature::UserDefined
         || !call.args.iter().any(is_record_text)

@@ -233,6 +233,9 @@ fn checked<'a>(json: &'a str, data_type: &DataType) -> Result<Cow<'a, str>, Mism
             let expected = "a text, such as \"2026-07-01T12:00:00Z\" for a timestamp";
             return Err(format!("expected {expected}, found {json:.NUMBER_CHARS_MAX$}").into());
         }
+        DataType::Time32(_) | DataType::Time64(_) if !json.contains(':') => {
+            return Err(format!("expected HH:MM:SS, found {json:.NUMBER_CHARS_MAX$}").into());
+        }
         DataType::Date32 => match json.split_once(['T', 't', ' ']) {
             Some((day, _)) => return Ok(format!("{day}\"").into()),
             None => return Ok(json.into()),

@@ -409,6 +409,7 @@ async fn raw_values_have_the_bytes_and_no_cast_changes_them() {
         assert_eq!(harness.rows(&filtered).await, harness.rows(&all).await);
         for query in [
             format!("SELECT _value::bytea FROM {table}"),
+            format!("SELECT encode(_value, 'hex') FROM {table}"),
             format!("SELECT v::bytea FROM (SELECT max(_value) AS v FROM {table}) s"),
             format!(r"SELECT 1 FROM {table} WHERE _value = '\xff'::bytea"),
         ] {
