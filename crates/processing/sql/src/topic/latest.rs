@@ -11,7 +11,7 @@ mod newest;
 mod wanted;
 
 use super::key_identity::KeyIdentity;
-use super::layout::{KEY, Part, Rows, TYPED_KEY};
+use super::layout::{KEY, Layout, Part, Rows, TYPED_KEY};
 use super::primary_key::{is_sql_table, primary_key};
 use super::table::TopicTable;
 use crate::Error;
@@ -175,7 +175,9 @@ fn key_versions_warning(context: &Context, topic: &TopicView) -> Option<String> 
     let is_at_risk = topic.is_compacted()
         && topic.configs.get("delete.retention.ms") != Some(&forever)
         && context.materialized.spec(name).is_none()
-        && context.schemas.version_ids(&subject).len() > 1;
+        && context.schemas.version_ids(&subject).len() > 1
+        // The keys of a captured table have no schema id.
+        && Layout::of(name, Rows::Valid, context.schemas.as_ref()).ok()?.former_values.is_none();
     is_at_risk.then(|| format!(
         "the schema {subject} has several versions, so a row that was written with one and deleted with another can return when compaction removes its tombstone; `millstream topic alter {name} --config delete.retention.ms={forever}` keeps tombstones from now on"
     ))
