@@ -99,6 +99,8 @@ def bad_input():
     assert counts("a") == [0, 0, 0, None]
     old = HTTP.post(queue, data={"Action": "SendMessage"}, headers={"X-Amz-Date": "20260101T000000Z"})
     assert old.status_code == 400 and "upgrade its AWS SDK" in old.text, old.text
+    # The node has not read that body, and closes the connection if the body came after its answer.
+    HTTP.close()
     # Ruby's SDK sends its requests to the queue's URL.
     ruby = client()
     ruby.meta.events.register("before-sign", lambda request, **_: setattr(request, "url", queue))
