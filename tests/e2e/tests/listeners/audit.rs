@@ -42,7 +42,8 @@ impl Program {
             body.len()
         );
         let mut stream = TcpStream::connect(&self.address).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        // The first script waits for the engine, which compiles at a low priority.
+        stream.set_read_timeout(Some(TIMEOUT * 10)).unwrap();
         stream.write_all(text.as_bytes()).unwrap();
         stream
     }
