@@ -140,10 +140,10 @@ const CASES: &[(&str, &[&str])] = &[
         "link create l --replace --no-wait",
         &[
             "--groups billing",
-            "--url KAFKA --user root | --url KAFKA,KAFKA --user root",
+            // A new address needs all secrets again.
+            "--url KAFKA --user root --registry http://root:SECRET@HTTP | --url KAFKA,KAFKA --user root --unset registry",
             "--topics x,y | --topics x",
             "--exclude-topics y",
-            "--registry http://root:SECRET@HTTP",
             "--tls",
             "--ca-file DIR/a.pem --server-name 127.0.0.1 | --pinned-file DIR/a.pem",
             "--certificate DIR/a.pem",
