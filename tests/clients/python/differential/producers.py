@@ -95,6 +95,9 @@ class Producer:
         if isinstance(answer, dict) and not answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"] and not situation:
             self.sent.append((sequence, count))
             self.sequence = (sequence + count) % 2**31
+        elif self.id and sequence < self.sequence and self.ended == set(self.sent):
+            # Only Kafka would refuse the next batch of this epoch; retained.py compares that.
+            yield from self.begin()
 
     def end(self):
         who = {"TransactionalId": self.id, "ProducerId": own("ProducerId"), "ProducerEpoch": own("ProducerEpoch")}

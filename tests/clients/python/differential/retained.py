@@ -19,6 +19,7 @@ LIMITS = [{"retention.ms": str(39 * MINUTE)}, {"retention.ms": "0"}, {"retention
 KEEPS_ALL = {"retention.ms": "-1", "retention.bytes": "-1"}
 # Seconds until a broker starts to delete segments.
 BEGUN = 1
+AFTER_LATE = "(the next batch after a late one) "
 KINDS = [["plain", "idempotent"], ["idempotent"], ["plain", "idempotent", "transactional"]]
 
 
@@ -52,10 +53,16 @@ class Session:
     def go_on(self, comparison):
         """Reads the topic. The producers then repeat their last batches and write new ones."""
         comparison.follow(look(self.seed, self.topic, self.written()))
-        for place in range(len(self.writers)):
-            self.repeat(comparison, place, "(a batch that came before) ")
+        for place, writer in enumerate(self.writers):
+            if not writer.id:
+                self.repeat(comparison, place, "(a batch that came before) ")
             self.write(comparison, place, NOW + MINUTE)
         comparison.ask(DESCRIBE, 0, {"Topics": [{"Name": self.topic, "PartitionIndexes": [0]}]})
+        # A transactional producer repeats last, because the two logs differ afterwards.
+        if self.writers[-1].id:
+            self.repeat(comparison, -1, ENDED)
+            steps = self.writers[-1].write(NOW + MINUTE)
+            self.say(comparison, -1, [(*step, AFTER_LATE if step[0] == PRODUCE else "") for step in steps])
         comparison.ask(*delete(self.topic))
 
     def come_back(self, comparison):

@@ -85,6 +85,9 @@ class Session:
         if isinstance(answer, dict) and not answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"] and not situation:
             self.sequences[self.topic] = sequence + 1
             self.written.add(self.topic)
+        elif situation == ENDED:
+            # Only Kafka would refuse the next batch of this epoch; retained.py compares that.
+            yield from self.begin()
 
     def offsets(self):
         who = self.who()
