@@ -25,6 +25,9 @@ pub trait Readers: Send + Sync + 'static {
 
     /// Returns whether the cluster has created a compacted topic for itself.
     fn is_own(&self, topic: &str) -> bool;
+
+    /// Returns whether one key can have different bytes, because its schema has several versions.
+    fn has_key_versions(&self, topic: &str) -> bool;
 }
 
 /// `None` without [`crate::Config::has_readers`]; empty while the node starts or stops.

@@ -219,18 +219,54 @@ fn a_view_has_one_row_for_a_key_of_two_schemas() {
         "{REPLACE} v AS SELECT _typed_key['id'] AS id, _value AS doc FROM latest(t)"
     ));
     assert_eq!(shop.rows("SELECT * FROM v"), ["7,new"]);
-    for (option, is_warned) in [
-        ("cleanup.policy=delete", false),
-        ("cleanup.policy=compact", true),
-        ("delete.retention.ms=9223372036854775807", false),
+}
+
+#[test]
+fn a_deleted_row_does_not_return_after_compaction() {
+    let node = Node::start(&["log.cleaner.backoff.ms=100"]);
+    let shop = Shop(&node);
+    let write = |topic: &str, partition: &str, line: &str| {
+        let args = [topic, "--raw", "--partition", partition];
+        assert!(crate::views::shop::produce(&node.http, &args, line));
+    };
+    for doc in ["old", "new"] {
+        let fields = json!([{"name": "id", "type": "int", "doc": doc}]);
+        let schema = json!({"type": "record", "name": "Key", "fields": fields});
+        shop.register("evolved-key", &schema);
+    }
+    // The topic, the partition and schema id of the tombstone, and the records that remain.
+    for (topic, partition, id, left) in [
+        ("evolved", "0", '\u{2}', "2"),
+        ("grown", "1", '\u{1}', "2"),
+        ("plain", "0", '\u{1}', "0"),
     ] {
-        node.ok(&["topic", "alter", "t", "--config", option]);
-        for text in notices(&node, "SELECT _value FROM latest(t)") {
-            assert_eq!(
-                text.contains("t-key has several versions"),
-                is_warned,
-                "{option}: {text}"
-            );
+        let create = format!(
+            "topic create {topic} --partitions 1 --config cleanup.policy=compact --config segment.ms=1 --config delete.retention.ms=0 --config min.cleanable.dirty.ratio=0"
+        );
+        node.ok(&Vec::from_iter(create.split(' ')));
+        write(topic, "0", "\0\0\0\0\u{1}\u{e}|row\n");
+        if partition == "1" {
+            node.ok(&["topic", "alter", topic, "--partitions", "2"]);
         }
+        write(topic, partition, &format!("\0\0\0\0{id}\u{e}|\n"));
+        let count = |from: &str| shop.rows(&format!("SELECT count(*) FROM {from}"));
+        // The first compaction gives the tombstone its delete horizon.
+        for _ in 0..2 {
+            write(topic, partition, "other|old\n");
+            eventually("the topic is compacted", TIMEOUT, || {
+                write(topic, partition, "other|new\n");
+                (count(&format!("{topic} WHERE _value = 'old'")) == ["0"]).then_some(())
+            });
+        }
+        assert_eq!(
+            count(&format!("latest({topic}) WHERE _value = 'row'")),
+            ["0"],
+            "{topic}"
+        );
+        assert_eq!(
+            count(&format!("{topic} WHERE _key <> 'other'")),
+            [left],
+            "{topic}"
+        );
     }
 }

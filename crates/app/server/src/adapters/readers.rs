@@ -4,11 +4,13 @@
 //! compaction ask for the positions in `partition/src/hold.rs`, and `storage/src/hold.rs` decides
 //! how long they wait. A reader that is missing here can lose records.
 
+use super::schemas::QuorumSchemas;
 use async_trait::async_trait;
 use futures::future::join_all;
 use millstream_access::{Access, Right};
 use millstream_partition::{Positions, Readers};
 use millstream_quorum::Handle as Quorum;
+use millstream_schema::{SchemaLookup, key_subject};
 use millstream_task::object::Object;
 use millstream_task::{Host, matches_pattern};
 use millstream_types::internal_topics::is_internal;
@@ -66,6 +68,12 @@ impl Readers for ObjectReaders {
                 let chosen = one.footprint.chosen.iter().filter(|_| has_lag);
                 (chosen.chain(&one.footprint.owned)).any(|name| matches_pattern(name, topic))
             })
+    }
+
+    fn has_key_versions(&self, topic: &str) -> bool {
+        let versions = QuorumSchemas(self.quorum.clone()).version_ids(&key_subject(topic));
+        // The keys of own topics have no schema id.
+        versions.iter().any(|(version, _)| *version > 1) && !self.is_own(topic)
     }
 }
 

@@ -53,7 +53,7 @@ pub(super) async fn assess(
     let partition = &handle.0;
     let log = &partition.log;
     let topic = shared.image.borrow().topic(partition.id.topic).cloned();
-    let own = topic.and_then(|topic| own_config(shared, &topic));
+    let own = topic.as_ref().and_then(|topic| own_config(shared, topic));
     let is_own = own.is_some();
     let config = own.map_or_else(|| log.config(), Arc::new);
     let sweep_to = match is_own && log.size() > 0 {
@@ -80,7 +80,20 @@ pub(super) async fn assess(
     if is_own {
         dirty.commit_marker_ms = dirty.commit_marker_ms.min(COMMIT_MARKER_MS);
     }
+    dirty.keeps_tombstones = !is_large && topic.is_some_and(|it| needs_tombstones(shared, &it));
     Ok((dirty, is_due))
+}
+
+/// Returns whether a deleted row can be in another partition than its tombstone, or have a key with
+/// other bytes. Compaction leaves such a row, so it would return in SQL when the tombstone expires.
+fn needs_tombstones(shared: &Shared, topic: &Topic) -> bool {
+    let Some(port) = &shared.readers else {
+        return false;
+    };
+    let readers = port.borrow().clone();
+    topic.config.retention_hold_ms != 0
+        && !is_internal(&topic.name)
+        && (topic.has_grown || readers.is_none_or(|port| port.has_key_versions(&topic.name)))
 }
 
 /// Returns the options for the compaction of an own topic. Those that a user has set stay.

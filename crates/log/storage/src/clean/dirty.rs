@@ -42,6 +42,9 @@ pub struct Dirty {
     /// Keeps tombstones and transaction markers beyond their delete horizon. The caller sets it
     /// while a replica may lack them.
     pub keeps_expired: bool,
+    /// Keeps only tombstones beyond their horizon. The caller sets it if they can delete records
+    /// that this compaction does not remove.
+    pub keeps_tombstones: bool,
     /// Time for which tombstones and the markers of aborts stay after this compaction.
     pub tombstone_ms: i64,
     /// The same for the markers of commits without records.
@@ -122,6 +125,7 @@ pub(crate) fn assess(log: &LogSummary<'_>, config: &TopicConfig, now: TimestampM
         },
         overdue_ms: overdue(dirty, config.max_compaction_lag_ms, now),
         keeps_expired: false,
+        keeps_tombstones: false,
         tombstone_ms: config.delete_retention_ms,
         commit_marker_ms: config.delete_retention_ms,
     }
@@ -327,6 +331,7 @@ mod tests {
             cleanable_bytes,
             overdue_ms,
             keeps_expired: false,
+            keeps_tombstones: false,
             tombstone_ms: 0,
             commit_marker_ms: 0,
         };

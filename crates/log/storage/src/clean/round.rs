@@ -1,5 +1,5 @@
 //! Decides which batches and records a round of compaction keeps. These are Kafka's rules, except
-//! for [`Round::keeps_expired`].
+//! for [`Round::keeps_expired`] and [`Round::keeps_tombstones`].
 
 use super::keys::KeyMap;
 use millstream_record::RecordRef;
@@ -46,6 +46,8 @@ pub(crate) struct Round<'a> {
     pub now: TimestampMs,
     /// See [`super::Dirty::keeps_expired`].
     pub keeps_expired: bool,
+    /// See [`super::Dirty::keeps_tombstones`].
+    pub keeps_tombstones: bool,
     /// End offset of the round's last segment.
     pub until: Offset,
     pub producers: &'a BTreeMap<ProducerId, LastRecord>,
@@ -82,7 +84,7 @@ impl Round<'_> {
         }
         let Some(key) = record.key else { return false };
         let is_latest = self.keys.get(key).is_none_or(|last| record.offset >= last);
-        is_latest && (record.value.is_some() || !self.has_expired(horizon))
+        is_latest && (record.value.is_some() || self.keeps_tombstones || !self.has_expired(horizon))
     }
 
     fn has_expired(&self, horizon: Option<TimestampMs>) -> bool {
@@ -114,6 +116,7 @@ mod tests {
             keys: &keys,
             now: NOW,
             keeps_expired: false,
+            keeps_tombstones: false,
             until: Offset(200),
             producers: &producers,
         };
@@ -179,6 +182,7 @@ mod tests {
             keys: &keys,
             now: NOW,
             keeps_expired: false,
+            keeps_tombstones: false,
             until: Offset(200),
             producers: &producers,
         };

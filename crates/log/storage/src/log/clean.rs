@@ -211,6 +211,7 @@ impl Log {
             keys: &keys,
             now,
             keeps_expired: dirty.keeps_expired,
+            keeps_tombstones: dirty.keeps_tombstones,
             until: dirty.until,
             producers,
         };

@@ -11,7 +11,7 @@ mod newest;
 mod wanted;
 
 use super::key_identity::KeyIdentity;
-use super::layout::{KEY, Layout, Part, Rows, TYPED_KEY};
+use super::layout::{KEY, Part, Rows, TYPED_KEY};
 use super::primary_key::{is_sql_table, primary_key};
 use super::table::TopicTable;
 use crate::Error;
@@ -31,7 +31,6 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use futures::{TryFutureExt, TryStreamExt, stream};
-use millstream_schema::key_subject;
 use millstream_task::TopicView;
 use millstream_types::ErrorKind;
 use newest::{HASHES, NewestRows};
@@ -78,12 +77,9 @@ impl LatestTable {
         tables.find(|table| !table.columns.is_empty())
     }
 
-    /// Fails or warns if rows can be missing, or deleted ones can return.
+    /// Fails or warns if rows can be missing.
     pub(crate) async fn check(context: &Context, topic: &TopicView) -> Result<(), Error> {
         context.check_if_view(topic).await?;
-        if let Some(warning) = key_versions_warning(context, topic) {
-            context.counters.warn(vec![warning]);
-        }
         for partition in topic.topic_partitions() {
             if context.log.bounds(partition).await?.is_truncated() {
                 context.counters.warn(vec![topic.truncation_warning()]);
@@ -162,25 +158,6 @@ impl TableProvider for LatestTable {
         let scan = IndexScan::new(table, context.clone(), columns, Some(Arc::new(scan))).await?;
         scan.plan(state, filters)
     }
-}
-
-/// Compaction compares bytes, so a row outlives a tombstone whose key has another schema id. The log
-/// then has no trace of the deletion, and a query cannot tell that row from a current one.
-fn key_versions_warning(context: &Context, topic: &TopicView) -> Option<String> {
-    let name = &topic.name;
-    let subject = key_subject(name);
-    // A worker knows the latest version without a call to its node.
-    context.schemas.latest(&subject)?;
-    let forever = i64::MAX.to_string();
-    let is_at_risk = topic.is_compacted()
-        && topic.configs.get("delete.retention.ms") != Some(&forever)
-        && context.materialized.spec(name).is_none()
-        && context.schemas.version_ids(&subject).len() > 1
-        // The keys of a captured table have no schema id.
-        && Layout::of(name, Rows::Valid, context.schemas.as_ref()).ok()?.former_values.is_none();
-    is_at_risk.then(|| format!(
-        "the schema {subject} has several versions, so a row that was written with one and deleted with another can return when compaction removes its tombstone; `millstream topic alter {name} --config delete.retention.ms={forever}` keeps tombstones from now on"
-    ))
 }
 
 async fn is_large(table: &TopicTable) -> Result<bool, Error> {
