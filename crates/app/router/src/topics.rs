@@ -14,7 +14,7 @@ use crate::report::partitions_of;
 use crate::{Failure, Router, retention};
 use async_trait::async_trait;
 use millstream_metadata::topics::{Create, Delete, Ensure, Layout, TopicRef};
-use millstream_metadata::{AUTOMATIC, Topic};
+use millstream_metadata::{AUTOMATIC, Batch, Request, Topic};
 use millstream_partition::{CheckTarget, validation_rules};
 use millstream_peer::{Api, Call};
 use millstream_record::{Codec, Columns, encode};
@@ -62,13 +62,31 @@ impl Router {
     pub async fn create_replicated(
         &self,
         name: &str,
-        (partitions, replication_factor): (i32, i16),
+        counts: (i32, i16),
         configs: &BTreeMap<String, String>,
     ) -> Result<TopicView, Error> {
-        let id = new_topic_id(&self.runtime);
-        let create = Create {
+        let create = self.creation(name, counts, configs);
+        let id = create.id;
+        // `Ensure` waits until this node knows an existing topic. `Create` would fail without waiting.
+        let created = self.quorum.ask(Ensure(create)).await;
+        let created = created.map_err(|error| Error::new(error.kind(), error.to_string()))?;
+        if created.id != id {
+            let name = name.to_owned();
+            let error = millstream_metadata::Error::TopicExists { name };
+            return Err(Error::new(error.kind(), error.to_string()));
+        }
+        self.await_created(name, id).await
+    }
+
+    fn creation(
+        &self,
+        name: &str,
+        (partitions, replication_factor): (i32, i16),
+        configs: &BTreeMap<String, String>,
+    ) -> Create {
+        Create {
             name: name.to_owned(),
-            id,
+            id: new_topic_id(&self.runtime),
             layout: Layout::Counts {
                 partitions,
                 replication_factor,
@@ -79,16 +97,11 @@ impl Router {
                 .map(|(name, value)| (name.clone(), Some(value.clone())))
                 .collect(),
             validate_only: false,
-        };
-        // `Ensure` waits until this node knows an existing topic. `Create` would fail without waiting.
-        let created = self.quorum.ask(Ensure(create)).await;
-        let created = created.map_err(|error| Error::new(error.kind(), error.to_string()))?;
-        if created.id != id {
-            let name = name.to_owned();
-            let error = millstream_metadata::Error::TopicExists { name };
-            return Err(Error::new(error.kind(), error.to_string()));
         }
-        let first = TopicPartition::new(created.id, PartitionIndex(0));
+    }
+
+    async fn await_created(&self, name: &str, id: TopicId) -> Result<TopicView, Error> {
+        let first = TopicPartition::new(id, PartitionIndex(0));
         self.await_leader(first).await?;
         self.topic(name).ok_or_else(|| {
             Error::new(
@@ -183,6 +196,22 @@ impl Topics for Router {
         deleted
             .map(drop)
             .map_err(|error| Error::new(error.kind(), error.to_string()))
+    }
+
+    async fn recreate(&self, topic: &TopicView) -> Result<TopicView, Error> {
+        self.confirm_sender().await?;
+        let delete = Delete {
+            topic: TopicRef::Id(topic.id),
+        };
+        let create = self.creation(&topic.name, (topic.partitions, AUTOMATIC), &topic.configs);
+        let id = create.id;
+        let batch = Batch {
+            sender: None,
+            requests: vec![Request::DeleteTopic(delete), Request::CreateTopic(create)],
+        };
+        let replaced = self.quorum.ask(batch).await;
+        replaced.map_err(|error| Error::new(error.kind(), error.to_string()))?;
+        self.await_created(&topic.name, id).await
     }
 
     async fn empty(&self, partition: TopicPartition) -> Result<Offset, Error> {

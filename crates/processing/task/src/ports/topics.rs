@@ -228,6 +228,14 @@ pub trait Topics: Send + Sync + 'static {
         ))
     }
 
+    /// Replaces a topic with an empty one that has the partitions and options of `topic`. A durable
+    /// port must do so in one step, or a crash loses the options.
+    async fn recreate(&self, topic: &TopicView) -> Result<TopicView, Error> {
+        self.delete(topic).await?;
+        self.create(&topic.name, topic.partitions, &topic.configs)
+            .await
+    }
+
     /// Deletes all committed records of a partition, and returns its new log start. A port for
     /// readers keeps the default, which refuses.
     async fn empty(&self, partition: TopicPartition) -> Result<Offset, Error> {

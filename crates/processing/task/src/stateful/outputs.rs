@@ -133,13 +133,10 @@ async fn clear(
     if is_kept(context, output, topic).await? {
         return Ok(topic.id);
     }
-    context.topics.delete(topic).await?;
-    let mut configs = topic.configs.clone();
-    configs.extend(output.configs.clone());
-    let created = context
-        .topics
-        .create(&topic.name, output.partitions, &configs);
-    Ok(created.await?.id)
+    let mut empty = topic.clone();
+    empty.partitions = output.partitions;
+    empty.configs.extend(output.configs.clone());
+    Ok(context.topics.recreate(&empty).await?.id)
 }
 
 async fn is_kept(
