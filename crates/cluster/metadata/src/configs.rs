@@ -232,6 +232,11 @@ pub fn check_topic(
             "remote.storage.enable can't be true for a compacted topic, which stays on the disks; the backup or lake.enable=true keeps a copy of it in the object store",
         );
     }
+    if config.lake_partition_by.is_some() && config.compact {
+        return refuse(
+            "a compacted topic gets an upsert table, which can't have partitions; set lake.partition.by=none, or use hour(_timestamp), day(_timestamp) or month(_timestamp) on a topic with cleanup.policy=delete",
+        );
+    }
     if config.remote_storage_enable && exceeds(config.local_retention_ms, config.retention_ms) {
         return refuse(
             "local.retention.ms is longer than retention.ms; the local retention can't exceed the total one",

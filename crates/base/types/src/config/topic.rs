@@ -141,6 +141,13 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         "Database of AWS Glue in which the topic's Iceberg table is published. Only an administrator can change the option.",
     ),
     ConfigDef::new(
+        "lake.partition.by",
+        Text,
+        "none",
+        "Partitions the topic's Iceberg table by the records' timestamps in UTC, so that a query for a period opens only its files. A change rebuilds the table. A compacted topic refuses it.",
+    )
+    .one_of(&["none", "hour(_timestamp)", "day(_timestamp)", "month(_timestamp)"]),
+    ConfigDef::new(
         "lake.raw.enable",
         Boolean,
         "true",
@@ -354,6 +361,8 @@ pub struct TopicConfig {
     pub lake_commit_interval_ms: i64,
     pub lake_enable: bool,
     pub lake_glue_database: Option<String>,
+    /// Name of the transform in `lake.partition.by`, such as `day`.
+    pub lake_partition_by: Option<String>,
     pub lake_retention_ms: i64,
     pub lake_raw_enable: bool,
     pub lake_snapshot_retention_ms: i64,
@@ -457,6 +466,10 @@ impl TopicConfig {
             lake_enable: values.parsed(LAKE_ENABLE)?,
             lake_glue_database: Some(values.text(LAKE_GLUE_DATABASE)?.to_owned())
                 .filter(|name| !name.is_empty()),
+            lake_partition_by: values
+                .text("lake.partition.by")?
+                .strip_suffix("(_timestamp)")
+                .map(str::to_owned),
             lake_raw_enable: values.parsed("lake.raw.enable")?,
             lake_retention_ms: values.parsed("lake.retention.ms")?,
             lake_snapshot_retention_ms: values.parsed("lake.snapshot.retention.ms")?,
