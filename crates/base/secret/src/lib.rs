@@ -6,9 +6,12 @@
 //! with `${file:PATH}`. A secret written directly into a spec is stored with it and shown as `***`.
 //!
 //! Secret are the settings that a kind of deployment declares (`declared` here), fields with names
-//! such as `password` or `token`, HTTP headers, and the credentials, query and path of URLs.
+//! such as `password` or `token`, HTTP headers, connection strings with a password, and the
+//! credentials, query and path of URLs. A reference does not make the text beside it public.
 #![warn(missing_docs)]
 
+#[cfg(test)]
+mod generated_tests;
 mod masking;
 mod url;
 
@@ -72,10 +75,10 @@ impl Secrets {
             return;
         }
         let mut forms = BTreeSet::from([text.to_owned()]);
+        // Messages quote settings as JSON, and logs split a key in PEM format into lines.
+        let quoted = Value::from(text).to_string();
+        forms.insert(quoted[1..quoted.len() - 1].to_owned());
         if shown == url::MASK {
-            // Messages quote settings as JSON, and logs split a key in PEM format into lines.
-            let quoted = Value::from(text).to_string();
-            forms.insert(quoted[1..quoted.len() - 1].to_owned());
             let lines = text
                 .lines()
                 .filter(|line| line.len() >= MASKED_LINE_BYTES_MIN && !line.starts_with("-----"));
@@ -168,6 +171,18 @@ pub fn referenced_files(settings: &Value) -> BTreeSet<String> {
 #[must_use]
 pub fn has_reference(text: &str) -> bool {
     text.contains(VARIABLE_PREFIX) || text.contains(FILE_PREFIX)
+}
+
+/// Returns the text with the ASCII character `filler` in place of each byte of its references. The
+/// `:` and `/` of a reference must not count as the delimiters of a URL.
+fn blank_references(text: &str, filler: &str) -> String {
+    let blanked = resolve_text(text, &mut |reference| {
+        Ok(filler.repeat(match reference {
+            Reference::Variable(name) => VARIABLE_PREFIX.len() + name.len() + 1,
+            Reference::File(path) => FILE_PREFIX.len() + path.len() + 1,
+        }))
+    });
+    blanked.unwrap_or_else(|_| text.to_owned())
 }
 
 /// Place of a secret outside of the spec.

@@ -1,8 +1,8 @@
 //! Masks secrets in specs with `***`, and restores them when a masked spec is deployed again.
 
 use crate::Error;
-use crate::url::{MASK, MASKED_PATH, Url, mask};
-use crate::{Secrets, has_reference};
+use crate::url::{MASK, MASKED_PATH, Url, is_token};
+use crate::{Secrets, blank_references, has_reference};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use millstream_types::ErrorKind;
@@ -34,6 +34,10 @@ const SECRET_NAMES: [&str; 9] = [
 ];
 /// Fields with the address that receives the secrets.
 const ADDRESS_FIELDS: [&str; 2] = ["url", "endpoint"];
+/// Endings of the names of other fields that often have an address.
+const ADDRESS_ENDINGS: [&str; 6] = ["url", "uri", "dsn", "registry", "to", "heartbeat"];
+/// Endings of the keys of secrets in connection strings such as `host=db password=x`.
+const PASSWORD_KEYS: [&str; 5] = ["password", "passwd", "pwd", "accountkey", "accesskey"];
 /// Field with the code of a function.
 const COMPONENT: &str = "component";
 
@@ -139,25 +143,85 @@ pub(super) fn has_secret_name(name: &str) -> bool {
 
 fn mask_text(name: &str, text: &str, parent: Parent) -> String {
     if is_secret(name, parent) {
-        return mask(text).to_owned();
+        return if has_only_labels(text) { text } else { MASK }.to_owned();
     }
-    match Url::parse(text) {
+    let shown = match Url::parse(text) {
         Some(url) if url.has_split_password() => MASK.to_owned(),
         Some(url) => url.masked().join(),
-        None if ADDRESS_FIELDS.contains(&name) => without_scheme(text),
+        None if is_address(name, text) => without_scheme(text),
         None => text.to_owned(),
+    };
+    if embedded_passwords(&shown).is_empty() {
+        shown
+    } else {
+        MASK.to_owned()
     }
 }
 
-/// Masks the path of an address without a scheme, which is often a mistake that an error shows.
+/// Returns whether a text has nothing but references and their labels, as `Bearer ${env:A}` and
+/// `id=${env:A}; key=${env:B}` do.
+fn has_only_labels(text: &str) -> bool {
+    let blanked = blank_references(text, "\0");
+    let Some((labels, end)) = blanked.rsplit_once('\0') else {
+        return text.is_empty();
+    };
+    let is_label = |label: &str| {
+        let name = label.trim_end_matches([' ', '=', ':', '"']);
+        label.is_empty()
+            || (name != label && !name.contains(['=', ':']) && !name.split(' ').any(is_token))
+    };
+    matches!(end.trim(), "" | "\"" | ";") && labels.split('\0').all(is_label)
+}
+
+/// Returns the passwords of connection strings and of URLs inside a longer text.
+fn embedded_passwords(text: &str) -> Vec<String> {
+    let text = blank_references(text, "*");
+    let pairs = text.split('=').zip(text.split('=').skip(1));
+    let values = pairs.filter_map(|(before, after)| {
+        let key = before.trim_end().to_ascii_lowercase();
+        let value = after.trim_start().split([' ', ';', '&', '#']).next()?;
+        PASSWORD_KEYS
+            .iter()
+            .any(|known| key.ends_with(known))
+            .then_some(value.trim_matches(['\'', '"']))
+    });
+    let logins = text.split("://").skip(1).filter_map(|rest| {
+        let (login, _) = rest.split([' ', '/', '?']).next()?.rsplit_once('@')?;
+        Some(login.split_once(':')?.1)
+    });
+    let written = values
+        .chain(logins)
+        .filter(|value| value.contains(|letter| letter != '*'));
+    written.map(str::to_owned).collect()
+}
+
+/// Returns whether a text without a scheme is an address.
+fn is_address(name: &str, text: &str) -> bool {
+    let has_login = text
+        .rsplit_once('@')
+        .is_some_and(|(login, _)| login.contains(':') && !login.starts_with("mailto:"));
+    let lowercase = name.to_ascii_lowercase();
+    ADDRESS_FIELDS.contains(&name)
+        || (ADDRESS_ENDINGS.iter().any(|end| lowercase.ends_with(end))
+            && (has_login || text.starts_with("${")))
+}
+
+/// Masks an address without a scheme, which is in a reference or is missing by mistake.
 fn without_scheme(text: &str) -> String {
-    if (text.contains('@') || has_secret_name(text)) && !has_reference(text) {
+    let whole = format!("http://{text}");
+    let is_public = |url: Url| !url.has_split_password() && url.masked() == url;
+    if has_reference(text) && Url::parse(&whole).is_some_and(is_public) {
+        return text.to_owned();
+    }
+    let blanked = blank_references(text, "\0");
+    let has_login = blanked
+        .rsplit_once('@')
+        .is_some_and(|(login, _)| !has_only_labels(login));
+    if has_login || (has_secret_name(text) && !has_reference(text)) {
         return MASK.to_owned();
     }
-    match text.find(['/', '?']) {
-        Some(at) if at + 1 < text.len() && !has_reference(text) => {
-            format!("{}{MASKED_PATH}", &text[..at])
-        }
+    match blanked.find(['/', '?', '#']) {
+        Some(at) if at + 1 < text.len() => format!("{}{MASKED_PATH}", &text[..at]),
         _ => text.to_owned(),
     }
 }
@@ -220,7 +284,14 @@ fn collect_value(name: &str, value: &Value, parent: Parent, secrets: &mut Secret
         }
         Value::String(text) => {
             secrets.add(text, &mask_text(name, text, parent));
-            if let Some(url) = Url::parse(text) {
+            let url = Url::parse(text);
+            let shown = url
+                .as_ref()
+                .map_or_else(|| text.clone(), |url| url.masked().join());
+            for password in embedded_passwords(&shown) {
+                secrets.add(&password, MASK);
+            }
+            if let Some(url) = url {
                 // The `Authorization` header contains the user info in this form.
                 if let Some(user) = url.user {
                     let colon = if user.contains(':') { "" } else { ":" };
@@ -356,22 +427,15 @@ fn restore_value(
 /// Returns the text with its secrets restored. A field that cannot be secret is returned unchanged.
 /// Returns `None` if a secret is missing.
 fn restore_text(name: &str, text: &str, stored: Option<&str>, parent: Parent) -> Option<String> {
-    if is_secret(name, parent) || (text == MASK && stored.is_some_and(has_split_password)) {
-        return if text == MASK {
-            stored.map(str::to_owned)
-        } else {
-            Some(text.to_owned())
-        };
+    if let Some(stored) = stored.filter(|stored| mask_text(name, stored, parent) == text) {
+        return Some(stored.to_owned());
+    }
+    if is_secret(name, parent) {
+        return if text == MASK { stored } else { Some(text) }.map(str::to_owned);
     }
     let Some(url) = Url::parse(text) else {
-        let is_masked =
-            ADDRESS_FIELDS.contains(&name) && (text == MASK || text.ends_with(MASKED_PATH));
-        let stored = stored.filter(|stored| !is_masked || without_scheme(stored) == text);
-        return if is_masked {
-            stored.map(str::to_owned)
-        } else {
-            Some(text.to_owned())
-        };
+        let is_masked = is_address(name, text) && (text == MASK || text.ends_with(MASKED_PATH));
+        return (!is_masked).then(|| text.to_owned());
     };
     let known = stored
         .and_then(Url::parse)

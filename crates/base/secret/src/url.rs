@@ -2,7 +2,7 @@
 //! query, and the path. Webhooks have their token in the path. The URL of a database has no secret
 //! but its password, and messages must be able to name its user and its database.
 
-use crate::has_reference;
+use crate::blank_references;
 use crate::masking::has_secret_name;
 
 /// Replacement for a secret.
@@ -24,6 +24,8 @@ const DATABASE_SCHEMES: [&str; 8] = [
     "valkey",
     "valkeys",
 ];
+/// Public parameters of databases whose values often have an `@`.
+const NAME_PARAMETERS: [&str; 4] = ["user", "username", "application_name", "options"];
 
 /// Parts of a URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,29 +47,29 @@ impl<'a> Url<'a> {
     pub fn parse(text: &'a str) -> Option<Self> {
         let (scheme, rest) = text.split_once("://")?;
         let is_scheme = !scheme.is_empty()
-            && scheme
+            && blank_references(bare_scheme(scheme), "0")
                 .bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
         let (role, password, rest) = match is_database(scheme).then(|| split_user(rest)).flatten() {
-            Some((user, rest)) => match user.split_once(':') {
+            Some((user, rest)) => match split_once(user, ':') {
                 Some((role, password)) => (Some(role), Some(password), rest),
                 None => (Some(user), None, rest),
             },
             None => (None, None, rest),
         };
-        let (rest, fragment) = rest
-            .split_once('#')
-            .map_or((rest, None), |(rest, fragment)| (rest, Some(fragment)));
-        let (rest, query) = rest
-            .split_once('?')
-            .map_or((rest, None), |(rest, query)| (rest, Some(query)));
-        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (user, host) = authority
-            .rsplit_once('@')
-            .map_or((None, authority), |(user, host)| (Some(user), host));
+        let (rest, fragment) =
+            split_once(rest, '#').map_or((rest, None), |(rest, fragment)| (rest, Some(fragment)));
+        let (rest, query) =
+            split_once(rest, '?').map_or((rest, None), |(rest, query)| (rest, Some(query)));
+        let (authority, path) =
+            rest.split_at(split_once(rest, '/').map_or(rest.len(), |(start, _)| start.len()));
+        let (user, host) = blank_references(authority, "0")
+            .rfind('@')
+            .map_or((None, authority), |at| {
+                (Some(&authority[..at]), &authority[at + 1..])
+            });
         let pair = |pair: &'a str| {
-            pair.split_once('=')
-                .map_or((pair, None), |(name, value)| (name, Some(value)))
+            split_once(pair, '=').map_or((pair, None), |(name, value)| (name, Some(value)))
         };
         let query = query.map(|query| query.split('&').map(pair).collect());
         is_scheme.then_some(Self {
@@ -106,15 +108,22 @@ impl<'a> Url<'a> {
     /// Returns the URL with masks in place of the parts that may be secret.
     #[must_use]
     pub fn masked(&self) -> Self {
-        let is_path_shown = !self.has_secret_path() || has_reference(self.path);
-        // A parameter without a value may be a token itself.
+        let path = blank_references(self.path, "\0");
+        let is_path_shown = !self.has_secret_path()
+            || (path.ends_with('\0') && !path.split(['/', '\0']).any(is_token));
+        let user = |user: &'a str| match split_once(user, ':').filter(|_| self.role.is_none()) {
+            Some((token, "")) if mask(token) == token => user,
+            Some((_, password)) if !password.is_empty() && mask(password) != MASK => user,
+            _ => mask(user),
+        };
+        // A parameter without a value may be a token itself, with the padding of Base64.
         let pair = |(name, value): &(&'a str, Option<&'a str>)| match *value {
             Some(_) if self.is_public_parameter(name) => (*name, *value),
-            None | Some("") => (mask(name), *value),
+            None | Some("" | "=") => (mask(name), *value),
             Some(value) => (*name, Some(mask(value))),
         };
         Self {
-            user: self.user.map(mask),
+            user: self.user.map(user),
             path: if is_path_shown {
                 self.path
             } else {
@@ -132,6 +141,9 @@ impl<'a> Url<'a> {
     /// Returns the URL with the parts of `stored` in place of masks, or `None` if one is missing
     /// there.
     pub fn restored(&self, stored: Option<&Self>) -> Option<Self> {
+        // A client could read such a role as another host, and send it the password.
+        let role = blank_references(self.role.unwrap_or_default(), "0");
+        let stored = stored.filter(|_| !role.contains(['/', '?', '#']));
         let part = |shown: Option<&'a str>, known: fn(&Self) -> Option<&'a str>| match shown {
             Some(MASK) => stored.and_then(known).map(Some),
             shown => Some(shown),
@@ -139,7 +151,7 @@ impl<'a> Url<'a> {
         let known = || stored?.query.as_ref();
         let pair = |(at, (name, value)): (usize, &(&'a str, Option<&'a str>))| match (*name, *value)
         {
-            (MASK, None | Some("")) => known()?
+            (MASK, None | Some("" | "=")) => known()?
                 .get(at)
                 .filter(|(_, known)| known == value)
                 .copied(),
@@ -180,13 +192,19 @@ impl<'a> Url<'a> {
         let mut secrets: Vec<(&str, &str)> = self
             .user
             .into_iter()
-            .flat_map(|user| user.split(':'))
+            .flat_map(|user| {
+                let (name, password) = split_once(user, ':').unwrap_or((user, ""));
+                [name, password]
+            })
+            .chain(self.fragment)
             .map(|part| (part, MASK))
             .collect();
         let parameters = self.query.iter().flatten();
         for (name, value) in parameters.filter(|(name, _)| !self.is_public_parameter(name)) {
             secrets.push((
-                value.filter(|value| !value.is_empty()).unwrap_or(name),
+                value
+                    .filter(|value| !matches!(*value, "" | "="))
+                    .unwrap_or(name),
                 MASK,
             ));
         }
@@ -215,23 +233,27 @@ impl<'a> Url<'a> {
             user: None,
             ..self.clone()
         };
-        if is_database(self.scheme)
-            || has_reference(self.host)
-            || self.host.starts_with('[')
-            || !rest.join().contains('@')
-        {
+        let rest = blank_references(&rest.join(), "0");
+        let Some((before, _)) = rest.split_once('@').filter(|_| !is_database(self.scheme)) else {
             return false;
-        }
-        let may_be_user = |(name, _): (&str, &str)| !name.contains('.') && name != "localhost";
-        let has_login = self.user.is_some() || self.host.split_once(':').is_some_and(may_be_user);
-        let has_later_host =
-            self.path.contains('@') || self.fragment.is_some_and(|text| text.contains('@'));
-        self.has_invalid_port() || (has_login && has_later_host)
+        };
+        let may_be_user =
+            |(name, _): (&str, &str)| !name.contains(['.', '[']) && name != "localhost";
+        let has_login = self.user.is_some() || split_once(self.host, ':').is_some_and(may_be_user);
+        let is_in_value = !self.path.is_empty()
+            && !before.contains('#')
+            && before
+                .split_once('?')
+                .is_some_and(|(_, query)| query.contains('='));
+        self.has_invalid_port() || (has_login && !is_in_value)
     }
 
     pub fn has_invalid_port(&self) -> bool {
-        let parts = self.host.split_once(':');
-        parts.is_some_and(|(_, port)| port.parse::<u16>().is_err())
+        let hosts = blank_references(self.host, "0");
+        let named = hosts.split(',').filter(|host| !host.starts_with('['));
+        named
+            .filter_map(|host| host.split_once(':'))
+            .any(|(_, port)| port.parse::<u16>().is_err())
     }
 
     /// Returns whether both URLs have the same origin.
@@ -240,7 +262,7 @@ impl<'a> Url<'a> {
     }
 
     fn is_public_parameter(&self, name: &str) -> bool {
-        is_database(self.scheme) && !has_secret_name(name) && name != "pwd"
+        is_database(self.scheme) && !is_secret_parameter(name)
     }
 
     fn has_secret_path(&self) -> bool {
@@ -252,30 +274,47 @@ impl<'a> Url<'a> {
     }
 }
 
+fn bare_scheme(scheme: &str) -> &str {
+    scheme.trim_start().trim_start_matches("jdbc:")
+}
+
+fn is_secret_parameter(name: &str) -> bool {
+    has_secret_name(name) || ["pwd", "pass", "auth"].contains(&name.to_ascii_lowercase().as_str())
+}
+
+/// Splits at the first `delimiter` outside of references.
+fn split_once(text: &str, delimiter: char) -> Option<(&str, &str)> {
+    let at = blank_references(text, "0").find(delimiter)?;
+    Some((&text[..at], &text[at + 1..]))
+}
+
 fn is_database(scheme: &str) -> bool {
     DATABASE_SCHEMES
         .iter()
-        .any(|known| known.eq_ignore_ascii_case(scheme))
+        .any(|known| known.eq_ignore_ascii_case(bare_scheme(scheme)))
 }
 
 /// Splits the user info from the rest of a database's URL. People paste passwords with `/`, `?` or
 /// `#` without encoding them, so it ends at the last `@` that is not in a parameter's value.
 fn split_user(rest: &str) -> Option<(&str, &str)> {
     let is_in_parameter = |before: &str| {
-        let query = before
-            .split_once('/')
-            .and_then(|(_, path)| path.split_once('?'));
-        query.is_some_and(|(_, query)| query.contains('='))
+        let query = before.split_once('?');
+        let pair =
+            query.and_then(|(_, query)| query.rsplit('&').find_map(|pair| pair.split_once('=')));
+        pair.is_some_and(|(name, _)| {
+            !before.contains(':') || is_secret_parameter(name) || NAME_PARAMETERS.contains(&name)
+        })
     };
-    let (at, _) = rest
+    let blanked = blank_references(rest, "0");
+    let (at, _) = blanked
         .rmatch_indices('@')
-        .find(|(at, _)| !is_in_parameter(&rest[..*at]))?;
+        .find(|(at, _)| !is_in_parameter(&blanked[..*at]))?;
     Some((&rest[..at], &rest[at + 1..]))
 }
 
-/// Returns the mask for a secret. A text that refers to an environment variable is shown unchanged.
+/// Returns the mask for a secret. A text that has nothing but references is shown unchanged.
 pub fn mask(text: &str) -> &str {
-    if text.is_empty() || has_reference(text) {
+    if blank_references(text, "\0").bytes().all(|byte| byte == 0) {
         text
     } else {
         MASK
@@ -284,7 +323,7 @@ pub fn mask(text: &str) -> &str {
 
 /// Returns whether a part of a path looks like a token rather than a word, which would occur in any
 /// message.
-fn is_token(part: &str) -> bool {
+pub fn is_token(part: &str) -> bool {
     let has = |is: fn(&u8) -> bool| part.bytes().any(|byte| is(&byte));
     part.len() >= 8 && has(u8::is_ascii_digit) && has(u8::is_ascii_alphabetic) || part.len() >= 24
 }

@@ -103,7 +103,8 @@ impl Hidden<'_> {
             let url = mask_field("url", &Value::from(self.text));
             let url = url.as_str().unwrap_or_default();
             let mut parameters = url.split(['?', '&']).skip(1);
-            return url.contains("***@")
+            return url == MASK
+                || url.contains("***@")
                 || parameters.any(|pair| pair.strip_suffix("=***").is_some_and(is_secret));
         }
         match &self.path[..] {
