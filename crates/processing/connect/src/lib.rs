@@ -14,6 +14,7 @@ pub mod changes;
 mod connector;
 pub mod content_encoding;
 mod error;
+mod file_kind;
 mod history;
 mod host;
 pub mod http;
@@ -35,6 +36,7 @@ pub use connector::{
     About, Connector, ConnectorType, Direction, LocalPath, Sink, SinkContext, Source, SourceContext,
 };
 pub use error::Error;
+pub use file_kind::FileKind;
 pub use history::{Branch, History};
 pub use host::{AllowedFolders, ConnectorHost};
 pub use identity::TargetIdentity;
