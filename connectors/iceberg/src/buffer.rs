@@ -9,7 +9,7 @@ use millstream_lake::{
 };
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
-use millstream_schema::layout::{Layout, Rows, decoder_id};
+use millstream_schema::layout::{Layout, decoder_id};
 use millstream_types::{ErrorKind, Offset, PartitionIndex};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -111,7 +111,7 @@ impl Buffer {
         if let Some((_, layout)) = self.layout.as_ref().filter(|(known, _)| *known == id) {
             return Ok(layout.clone());
         }
-        let layout = Layout::of(topic, Rows::Valid, self.schemas.as_ref())
+        let layout = Layout::for_archive(topic, self.schemas.as_ref())
             .map_err(|error| OperatorError::new(ErrorKind::Invalid, error.to_string()))?;
         self.partitions.retain(|_, pending| pending.since.is_none());
         Ok(self.layout.insert((id, Arc::new(layout))).1.clone())

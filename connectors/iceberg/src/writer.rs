@@ -6,7 +6,7 @@ use arrow::array::{AsArray, BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Int64Type, SchemaRef};
 use async_trait::async_trait;
-use millstream_connect::changes::ColumnNotes;
+use millstream_connect::changes::{ColumnNotes, wait_for_schema};
 use millstream_connect::{
     ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext,
 };
@@ -157,14 +157,19 @@ impl Operator for Writer {
         drop(buffer);
         let all: Vec<usize> = (0..layout.parts.len()).collect();
         let mut builder = RowBuilder::new(&layout, &all, self.schemas.clone());
+        builder.refuse_unknown_fields(&layout.topic);
         let records = input.clone();
         let partition = self.context.partition;
         let compute = &self.context.runtime.compute;
-        let mut rows = (compute
-            .run(async move { builder.build(&records, partition) })
-            .await)
+        let building = compute.run(async move {
+            let rows = builder.build(&records, partition);
+            rows.map(|rows| (rows, builder.unknown_fields().next().cloned()))
+        });
+        let (mut rows, unknown) = building
+            .await
             .map_err(|lost| OperatorError::new(ErrorKind::Unavailable, lost.to_string()))?
             .map_err(|error| OperatorError::new(ErrorKind::Internal, error.to_string()))?;
+        wait_for_schema(unknown, input, self.context.runtime.clock.as_ref())?;
         let offsets = self.cast(&mut rows, cast, &stored).await?;
         self.held.push((layout, rows.batch, offsets));
         self.last = input

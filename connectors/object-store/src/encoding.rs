@@ -8,8 +8,10 @@ use arrow::array::{
 };
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
 use bytes::Bytes;
+use millstream_connect::changes::wait_for_schema;
 use millstream_connect::{OperatorError, SinkContext};
 use millstream_record::{BinaryColumn, Columns};
+use millstream_runtime::Clock;
 use millstream_schema::{Decoder, Registered, SchemaLookup, TableSchema, value_subject};
 use millstream_types::{ErrorKind, TopicId};
 use parquet::arrow::ArrowWriter;
@@ -31,6 +33,7 @@ pub(crate) enum Encoding {
 
 /// Buffered records of a Parquet object.
 pub(crate) struct Parquet {
+    clock: Arc<dyn Clock>,
     topic_id: TopicId,
     partition: i32,
     text: bool,
@@ -86,6 +89,7 @@ impl Encoding {
         }
         let schema = Arc::new(Schema::new(fields));
         Ok(Self::Parquet(Parquet {
+            clock: context.runtime.clock.clone(),
             topic_id,
             partition,
             text: settings.text,
@@ -131,12 +135,15 @@ fn decoder(
             format!("the registered schema of topic {topic:?} can't be used: {error}"),
         )
     })?;
+    let table = table.with_removed_fields(&registered.subject, lookup.as_ref());
     // A column without values has no type yet. As text, it would make readers of several objects
     // convert its later numbers to text.
     let root = table.of_files().unwrap_or_default();
     let has_type = |at: &usize| root["properties"][&table.fields()[*at].name]["type"] != "null";
     let all: Vec<usize> = (0..table.fields().len()).filter(has_type).collect();
-    Ok(Decoder::new(Arc::new(table), &all, lookup.clone()))
+    let mut decoder = Decoder::new(Arc::new(table), &all, lookup.clone());
+    decoder.refuse_unknown_fields(topic);
+    Ok(decoder)
 }
 
 fn bytes_type(text: bool) -> DataType {
@@ -186,6 +193,8 @@ impl Parquet {
             let columns = decoder.decode_records(records, |at| fits(&rejected, at));
             let columns =
                 columns.map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
+            let unknown = decoder.take_unknown_fields().pop_first();
+            wait_for_schema(unknown, records, self.clock.as_ref())?;
             rejected.extend(
                 columns
                     .bad

@@ -2,8 +2,9 @@
 
 use super::{Column, Mode, Session, Settings, Table, definition};
 use millstream_connect::changes::{
-    Changes, ColumnType, Field, KEY, MetadataColumn, is_time, misreads,
+    Changes, ColumnType, Field, KEY, MetadataColumn, RecordSchema, is_time, misreads,
 };
+use std::collections::BTreeSet;
 
 /// Facts about a task that decide between upserts and appends.
 pub(super) struct Intent<'a> {
@@ -63,6 +64,8 @@ pub(super) struct Layout<'a> {
     pub key_len: usize,
     /// Cleared if the records have no schema.
     pub is_declared: bool,
+    /// Indexes of the columns of fields that only other records have. An upsert sets them to NULL.
+    pub cleared: Vec<usize>,
 }
 
 impl<'a> Layout<'a> {
@@ -79,6 +82,7 @@ impl<'a> Layout<'a> {
             sources: sources::<S>(changes),
             key_len: 0,
             is_declared: changes.value.is_declared,
+            cleared: Vec::new(),
         };
         if let Some(table) = table {
             layout.match_columns(table);
@@ -90,6 +94,20 @@ impl<'a> Layout<'a> {
             layout.add_metadata(changes, table, intent);
         }
         Ok(layout)
+    }
+
+    /// Sets [`Self::cleared`], given the fields that the sink has `written` so far.
+    pub fn find_cleared(&mut self, table: &Table, written: &BTreeSet<String>) {
+        let is_of_topic = |column: &Column| match self.is_declared {
+            true => {
+                self.key_len > 0 && written.iter().any(|it| same_but_for_case(it, &column.name))
+            }
+            // Without a schema, only a table of our own shows which columns the topic has.
+            false => table.is_own,
+        };
+        let is_mapped = |at: usize| self.sources.iter().any(|it| it.column == Some(at));
+        let is_cleared = |at: &usize| !is_mapped(*at) && is_of_topic(&table.columns[*at]);
+        self.cleared = (0..table.columns.len()).filter(is_cleared).collect();
     }
 
     /// Returns the fields in the order of a new table.
@@ -263,7 +281,11 @@ impl<'a> Layout<'a> {
             None => None,
         };
         let Some(key) = key.filter(|key| !key.is_empty()) else {
-            return Err(Unfit::Table(missing_index::<S>(table, &names)));
+            return Err(Unfit::Table(missing_index::<S>(
+                table,
+                &names,
+                &changes.key,
+            )));
         };
         if let [column] = key {
             self.use_plain_key(table, column);
@@ -375,23 +397,39 @@ fn same_but_for_case(a: &str, b: &str) -> bool {
     lower(a).eq(lower(b))
 }
 
-fn missing_index<S: Session>(table: &Table, key: &[&str]) -> String {
+fn missing_index<S: Session>(table: &Table, key: &[&str], schema: &RecordSchema) -> String {
     let name = &table.name;
     if key.is_empty() {
         return format!(
             "table {name} has no primary key, which upserts need: add one, or set mode=append"
         );
     }
+    // Only a source replaces the records with the former key, so that a snapshot can succeed.
+    let present = table.keys.first().map_or(&[][..], Vec::as_slice);
+    let old = Vec::from_iter(present.iter().filter(|it| !key.contains(&it.as_str())));
+    let new = Vec::from_iter(
+        key.iter()
+            .filter(|it| table.columns.iter().all(|column| column.name != **it)),
+    );
+    let rename = match (old.as_slice(), new.as_slice()) {
+        ([old], [new]) if !(schema.is_of_source() && table.is_own) => format!(
+            " If the field was renamed, run `ALTER TABLE {} RENAME COLUMN {} TO {}` and resume. Otherwise:",
+            name.quoted::<S>(),
+            S::quote(old),
+            S::quote(new)
+        ),
+        _ => String::new(),
+    };
     if table.is_own && !table.keys.is_empty() {
         return format!(
-            "table {name} was created for another key than ({}), which the records have now. `millstream connector snapshot NAME --yes` drops it and fills it again; if the keys have no registered schema, run DROP TABLE {} first",
+            "table {name} was created for another key than ({}), which the records have now.{rename} `millstream connector snapshot NAME --yes` drops it and fills it again; if the keys have no registered schema, run DROP TABLE {} first",
             key.join(", "),
             name.quoted::<S>()
         );
     }
     let quoted: Vec<String> = key.iter().map(|column| S::quote(column)).collect();
     format!(
-        "table {name} has no primary key or unique index on ({}), the key of the records. Name other fields in the setting `key`, set mode=append, or run this and resume: ALTER TABLE {} ADD UNIQUE ({})",
+        "table {name} has no primary key or unique index on ({}), the key of the records.{rename} Name other fields in the setting `key`, set mode=append, or run this and resume: ALTER TABLE {} ADD UNIQUE ({})",
         key.join(", "),
         name.quoted::<S>(),
         quoted.join(", ")

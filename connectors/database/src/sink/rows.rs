@@ -411,21 +411,8 @@ fn slots<'a, 't: 'a>(layout: &'a Layout<'a>, table: &'t Table) -> (Vec<Slot<'a>>
         .iter()
         .filter_map(|source| Some((source.column?, Some(source))))
         .collect();
-    // Without a schema, only a table of our own shows which columns the topic has.
     let knows_fields = layout.is_declared || table.is_own || layout.key_len == 0;
-    if !layout.is_declared && table.is_own {
-        let is_mapped = |at: &usize| {
-            layout
-                .sources
-                .iter()
-                .any(|source| source.column == Some(*at))
-        };
-        sources.extend(
-            (0..table.columns.len())
-                .filter(|at| !is_mapped(at))
-                .map(|at| (at, None)),
-        );
-    }
+    sources.extend(layout.cleared.iter().map(|at| (*at, None)));
     sources.retain(|(at, source)| {
         !table.columns[*at].is_generated || source.is_some_and(|source| source.is_key)
     });

@@ -256,7 +256,7 @@ impl<S: Session> Target<S> {
             }
             (_, Err(reason)) => return Ok(Err(reason)),
         };
-        let mapped = Mapped {
+        let mut mapped = Mapped {
             changes,
             table,
             layout,
@@ -269,6 +269,9 @@ impl<S: Session> Target<S> {
         }
         self.note(&mapped).await?;
         self.store_fields(&mapped.layout).await?;
+        mapped
+            .layout
+            .find_cleared(&mapped.table, self.drift.known_columns());
         self.warn_of_excluded_columns(&mapped).await?;
         if !self.is_written && (offset > Offset(0) || changes.iter().next().is_some()) {
             self.compare_identity(session).await?;
@@ -284,6 +287,7 @@ impl<S: Session> Target<S> {
     }
 
     async fn find_new_types(&mut self, schema: &Arc<RecordSchema>) -> Result<(), OperatorError> {
+        let schema = schema.extends.as_ref().unwrap_or(schema);
         let is_latest = schema.is_declared
             && self
                 .latest

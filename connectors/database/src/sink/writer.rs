@@ -380,7 +380,12 @@ impl<S: Session> Writer<S> {
         let mut failures = Vec::new();
         let records = self.reader.read(input, &mut failures);
         self.target.latest = self.reader.declared().map(|it| it.value);
-        let runs = Changes::split(&records, &mut failures);
+        // The copy of a table needs no column for a field that its schema has removed.
+        let left_out = || match self.target.context.is_compacted {
+            true => self.reader.registered_names(),
+            false => Vec::new(),
+        };
+        let runs = Changes::split(&records, left_out, &mut failures);
         let is_ahead = |run: &Changes<'_>| run.has_unknown_fields && run.value.is_of_source();
         if attempts.expects_schema && runs.iter().any(is_ahead) {
             return Ok(Attempt::Misfit);

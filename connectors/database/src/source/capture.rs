@@ -276,7 +276,14 @@ impl Capture {
         }
         self.register(context, &value_subject(&self.topic), &schemas.value(scope))
             .await?;
-        let shape = self.shape(&table, scope, D::LOGS_DDL);
+        let mut shape = self.shape(&table, scope, D::LOGS_DDL);
+        // The statement that drops a column starts no snapshot, so a new session must notice it.
+        if D::LOGS_DDL && !table.key.is_empty() {
+            shape = schemas
+                .dropped()
+                .into_iter()
+                .fold(shape, |all, name| all ^ hash(name));
+        }
         let is_stale = match old {
             Some(old) => {
                 schemas.reuses_name() || rows_may_differ(old, &table, &self.position.unregistered)
@@ -366,5 +373,8 @@ fn rows_may_differ(old: &Table, new: &Table, unregistered: &BTreeSet<String>) ->
     };
     let old_key = old.key_columns().map(|column| &column.name);
     let new_key = new.key_columns().map(|column| &column.name);
-    old.id != new.id || !old_key.eq(new_key) || new.columns.iter().any(differs)
+    // The copies of a table would keep a dropped column in each row that does not change.
+    let has_dropped =
+        !new.key.is_empty() && old.columns.iter().any(|it| new.column(&it.name).is_none());
+    has_dropped || old.id != new.id || !old_key.eq(new_key) || new.columns.iter().any(differs)
 }

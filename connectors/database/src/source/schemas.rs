@@ -52,6 +52,14 @@ impl<'a> Schemas<'a> {
         properties.any(|property| property.get("deprecated").is_some())
     }
 
+    /// Returns the names of the columns that the table has had, and lacks now.
+    pub fn dropped(&self) -> Vec<&str> {
+        let names = self.registered.keys().map(String::as_str);
+        names
+            .filter(|name| self.table.column(name).is_none())
+            .collect()
+    }
+
     pub fn key(&self) -> String {
         let columns = || self.table.key_columns();
         let properties = columns().map(|column| (&column.name, self.property(column, false)));

@@ -31,7 +31,10 @@ pub use record_schema::{Field, Native, RecordSchema};
 pub use rows::{Leaves, Row, RowField, Rows};
 pub use writer::{RowTarget, row_writer, target_name};
 
-use crate::Failure;
+use crate::{Failure, OperatorError};
+use millstream_record::Columns;
+use millstream_runtime::Clock;
+use millstream_types::ErrorKind;
 use reader::Part;
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,14 +91,30 @@ pub struct Change<'a> {
 }
 
 impl<'a> Changes<'a> {
-    /// Splits records where their schemas change. Adds a failure for each malformed record.
-    pub fn split(mut records: &'a [Record<'a>], failures: &mut Vec<Failure>) -> Vec<Self> {
+    /// Splits records where their schemas change. Adds a failure for each malformed record. The
+    /// fields that a schema lacks are inferred, and need a column unless `left_out` names them.
+    pub fn split(
+        mut records: &'a [Record<'a>],
+        left_out: impl Fn() -> Vec<String>,
+        failures: &mut Vec<Failure>,
+    ) -> Vec<Self> {
         let mut runs = Vec::new();
         while !records.is_empty() {
             let keys = same_schema(records.iter().map(|record| record.key.as_ref()));
             let values = same_schema(records[..keys].iter().map(|record| record.value.as_ref()));
             let (run, rest) = records.split_at(values);
-            runs.push(Self::new(run, failures));
+            let parts = || run.iter().filter_map(|record| record.value.as_ref());
+            let failure_count = failures.len();
+            let mut changes = Self::new(run, schema_of(parts()), failures);
+            // The schema of a source is on its way, or the table has dropped the column again.
+            if changes.has_unknown_fields && !changes.value.is_of_source() {
+                let schema = changes
+                    .value
+                    .extended(inference::infer(parts()), &left_out());
+                failures.truncate(failure_count);
+                changes = Self::new(run, Arc::new(schema), failures);
+            }
+            runs.push(changes);
             records = rest;
         }
         runs
@@ -132,10 +151,14 @@ impl<'a> Changes<'a> {
         names.filter(|name| *name != KEY).collect()
     }
 
-    fn new(records: &'a [Record<'a>], failures: &mut Vec<Failure>) -> Self {
+    fn new(
+        records: &'a [Record<'a>],
+        value: Arc<RecordSchema>,
+        failures: &mut Vec<Failure>,
+    ) -> Self {
         let mut changes = Self {
             key: schema_of(records.iter().filter_map(|record| record.key.as_ref())),
-            value: schema_of(records.iter().filter_map(|record| record.value.as_ref())),
+            value,
             has_envelopes: records.iter().any(|record| record.is_envelope),
             has_unknown_fields: false,
             records: Vec::with_capacity(records.len()),
@@ -170,6 +193,26 @@ impl<'a> Changes<'a> {
 
     fn width(&self) -> usize {
         self.key.fields.len() + self.value.fields.len()
+    }
+}
+
+/// Lets a task repeat a batch of a source while the schema of its `unknown` column may be on its way.
+///
+/// # Errors
+/// `Unavailable` until the batch is older than [`SCHEMA_DELAY_MAX`].
+pub fn wait_for_schema(
+    unknown: Option<String>,
+    input: &Columns,
+    clock: &dyn Clock,
+) -> Result<(), OperatorError> {
+    let is_recent =
+        |time_ms: &i64| Duration::from_millis(clock.now().0.abs_diff(*time_ms)) < SCHEMA_DELAY_MAX;
+    match unknown {
+        Some(name) if input.timestamps.iter().max().is_some_and(is_recent) => {
+            let message = format!("the sink waits for the schema of the new column {name:?}");
+            Err(OperatorError::new(ErrorKind::Unavailable, message))
+        }
+        _ => Ok(()),
     }
 }
 

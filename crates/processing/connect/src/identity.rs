@@ -214,6 +214,12 @@ impl TargetIdentity {
         Ok(())
     }
 
+    /// Returns the columns that had got values at the last change of [`Self::note_columns`].
+    #[must_use]
+    pub const fn known_columns(&self) -> &BTreeSet<String> {
+        &self.known_columns
+    }
+
     /// Returns the columns that any task has noted.
     ///
     /// # Errors

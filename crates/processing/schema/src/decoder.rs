@@ -71,6 +71,8 @@ pub struct Decoder {
     protobuf: Option<protobuf::Rows>,
     pub(crate) misfits: Misfits,
     pub(crate) unknown: BTreeSet<String>,
+    /// Advice for a row with an unknown field, if such rows are invalid.
+    unknown_remedy: Option<String>,
 }
 
 enum Reader {
@@ -144,6 +146,7 @@ impl Decoder {
             protobuf,
             misfits: Misfits::default(),
             unknown: BTreeSet::new(),
+            unknown_remedy: None,
             table,
             lookup,
         }
@@ -154,6 +157,26 @@ impl Decoder {
         if let Reader::JsonRecord(plan) = &mut self.reader {
             plan.accept_former_values(handling);
         }
+    }
+
+    /// Makes a row invalid if its JSON has a value that would get no column. A database source
+    /// registers its columns itself, so its rows stay valid; see [`Self::take_unknown_fields`].
+    pub fn refuse_unknown_fields(&mut self, topic: &str) {
+        self.collect_unknown();
+        let remedy = match self.table.is_inferred() {
+            true => format!(
+                "`millstream schema infer {topic} --register` (for a rare field, with a larger --sample)"
+            ),
+            false => format!(
+                "`millstream schema register {topic}-value FILE` (if the registry refuses that, after `millstream schema delete {topic}-value`)"
+            ),
+        };
+        self.unknown_remedy = self.table.source_text().is_none().then_some(remedy);
+    }
+
+    /// Returns the paths of the first unknown fields of valid rows since the last call.
+    pub fn take_unknown_fields(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.unknown)
     }
 
     pub(crate) fn collect_unknown(&mut self) {
@@ -252,6 +275,15 @@ impl Decoder {
         match &mut self.reader {
             Reader::JsonRecord(plan) => json_row(value, |cursor| {
                 plan.read(cursor, &mut self.columns, row, 0)?;
+                if let Some(remedy) = &self.unknown_remedy
+                    && !cursor.unknown.is_empty()
+                {
+                    self.misfits.add(std::mem::take(&mut cursor.misfits))?;
+                    return Err(Mismatch::new(format!(
+                        "the topic's schema lacks its fields {:?}, whose values would be lost. Add them with {remedy}, or let the sink read a stream that selects the other columns",
+                        cursor.unknown
+                    )));
+                }
                 // A record of an older version can have a field that was removed on purpose.
                 if !cursor.unknown.is_empty()
                     && self.unknown.len() < UNKNOWN_FIELDS_MAX

@@ -100,11 +100,22 @@ impl Layout {
         Self::new(topic, Rows::Valid, schemas, |table| table)
     }
 
+    /// Creates the columns for a sink that archives records, with [`TableSchema::with_removed_fields`].
+    ///
+    /// # Errors
+    /// [`Error::TopicSchema`].
+    pub fn for_archive(topic: &str, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
+        Self::new(topic, Rows::Valid, schemas, |table| {
+            let table = table.with_every_message();
+            table.with_removed_fields(&value_subject(topic), schemas)
+        })
+    }
+
     fn new(
         topic: &str,
         rows: Rows,
         schemas: &dyn SchemaLookup,
-        extend: fn(TableSchema) -> TableSchema,
+        extend: impl FnOnce(TableSchema) -> TableSchema,
     ) -> Result<Self, Error> {
         let values = match schemas.latest(&value_subject(topic)) {
             None => None,

@@ -128,7 +128,14 @@ impl RowBuilder {
         self.decoder.iter_mut().for_each(Decoder::collect_unknown);
     }
 
-    /// Returns the paths of the first such fields.
+    /// See [`Decoder::refuse_unknown_fields`].
+    pub fn refuse_unknown_fields(&mut self, topic: &str) {
+        if let Some(decoder) = &mut self.decoder {
+            decoder.refuse_unknown_fields(topic);
+        }
+    }
+
+    /// Returns the paths of the first unknown fields of valid rows.
     pub fn unknown_fields(&self) -> impl Iterator<Item = &String> {
         self.decoder.iter().flat_map(|one| &one.unknown)
     }

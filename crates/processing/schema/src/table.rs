@@ -1,5 +1,7 @@
 //! Table view of a topic's values with the columns of its registered schema.
 
+mod removed;
+
 use crate::json::infer;
 use crate::protobuf::{MessageColumns, every_message};
 use crate::schema::{Body, Schema};

@@ -81,7 +81,17 @@ impl<D: Database> Session<D> {
             if !self.captures[index].has_columns_of(table) {
                 self.check_catalog().await?;
             }
-            self.captures[index].describe_log(table.clone());
+            let capture = &mut self.captures[index];
+            let unregistered = capture.position.unregistered.len();
+            capture.describe_log(table.clone());
+            // A column was added and dropped while the source was behind, and records get it.
+            let position = &capture.position;
+            if position.unregistered.len() > unregistered
+                && position.stage == Stage::Done
+                && position.can_copy()
+            {
+                self.reshape(index);
+            }
         }
         Ok(Some(index))
     }

@@ -96,6 +96,15 @@ impl Reader {
         Some(Changes::empty(self.keys.latest(), self.values.latest()?))
     }
 
+    /// Returns the names of the fields in all versions of the values' schema.
+    pub fn registered_names(&self) -> Vec<String> {
+        let Subject { cache, name, .. } = &self.values;
+        let versions = cache.lookup().version_ids(name).into_iter();
+        let forms = versions.filter_map(|(_, id)| cache.by_id(id).ok());
+        let fields = forms.flat_map(|form| form.schema().fields().0);
+        fields.map(|field| field.name).collect()
+    }
+
     /// Decodes a batch. Adds a failure for each record that cannot be decoded.
     pub fn read<'a>(&mut self, input: &'a Columns, failures: &mut Vec<Failure>) -> Vec<Record<'a>> {
         self.values.refresh();

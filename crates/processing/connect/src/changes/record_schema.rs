@@ -8,6 +8,7 @@ use super::{ColumnType, KEY, type_arguments};
 use millstream_schema::{FieldShape, JsonForm, SchemaType, Shape, keyword};
 use serde_json::Value;
 use std::collections::HashMap;
+use std::sync::Arc;
 
 /// Members of Debezium's envelope.
 const ENVELOPE: [&str; 4] = ["before", "after", "source", "op"];
@@ -81,11 +82,13 @@ impl Field {
 }
 
 /// Fields of the keys or of the rows of a topic. The default has none, and is inferred.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub struct RecordSchema {
     pub fields: Vec<Field>,
     /// Cleared if the fields were inferred from records.
     pub is_declared: bool,
+    /// The declared schema, if this one also has the further fields of some records.
+    pub extends: Option<Arc<Self>>,
     /// Cleared if a declared schema describes a single value.
     pub(super) is_object: bool,
     /// Set if the fields are those of the rows in Debezium's envelope.
@@ -168,6 +171,19 @@ impl RecordSchema {
         Some(schema)
     }
 
+    /// Returns this schema with the further fields of `inferred`.
+    pub(super) fn extended(self: &Arc<Self>, inferred: Self, left_out: &[String]) -> Self {
+        let mut schema = Self::clone(self);
+        schema.extends = Some(self.clone());
+        for mut field in inferred.fields {
+            if self.position(&field.name, 0).is_none() {
+                field.needs_column &= !left_out.contains(&field.name);
+                schema.push(field);
+            }
+        }
+        schema
+    }
+
     /// Adds a field and returns its index.
     pub(super) fn push(&mut self, field: Field) -> usize {
         self.by_name
@@ -215,11 +231,18 @@ impl RecordSchema {
         let mut has_others = false;
         let mut hint = 0;
         let find = |name: &str| {
-            let at = self.position(name, hint);
+            let mut at = self.position(name, hint);
+            // The inference has taken names that differ only in case for one field.
+            if at.is_none() && self.extends.is_some() {
+                at = self
+                    .fields
+                    .iter()
+                    .position(|it| it.name.eq_ignore_ascii_case(name));
+            }
             hint = at.map_or(hint, |at| at + 1);
             has_others |= at.is_none();
             match at {
-                None if !self.is_declared => Err(format!(
+                None if !self.is_declared || self.extends.is_some() => Err(format!(
                     "one of its fields, such as {name:.80?}, cannot become a column: expected at most {FIELDS_MAX} fields, with printable names of 1 to {NAME_BYTES_MAX} bytes"
                 )),
                 at => Ok(at),
