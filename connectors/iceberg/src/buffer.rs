@@ -1,19 +1,26 @@
 //! The rows that the tasks of one topic have collected on this node, and their commit.
 
 use crate::catalog::RestTable;
+use crate::groups::Groups;
 use arrow::array::RecordBatch;
 use arrow::datatypes::{Schema, SchemaRef};
+use iceberg::spec::Struct;
 use millstream_connect::OperatorError;
 use millstream_lake::{
-    Advance, Claim, Columns, Decimals, Encoded, Encoder, OwnColumns, Position, Table, TableId,
+    Advance, Claim, Columns, Decimals, Encoded, Error, OwnColumns, Partitioner, Position, Table,
+    TableId, compute, entry_bytes,
 };
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
 use millstream_schema::layout::{Layout, decoder_id};
 use millstream_types::{ErrorKind, Offset, PartitionIndex};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Files are uploaded together when they reach this number or this size.
+const UPLOAD_FILES: usize = 64;
+const UPLOAD_BYTES: u64 = 8 << 20;
 
 pub(crate) struct Buffer {
     runtime: Runtime,
@@ -27,6 +34,9 @@ pub(crate) struct Buffer {
     /// The table's columns when it was last opened.
     pub columns: SchemaRef,
     pub own: OwnColumns,
+    pub partitioner: Partitioner,
+    /// The partition values of the collected rows. Each will need the memory of a file's entry.
+    pub values: HashSet<Struct>,
     /// A task whose entry is removed must read again from the table's offset.
     pub partitions: BTreeMap<PartitionIndex, Pending>,
 }
@@ -79,6 +89,8 @@ impl Buffer {
             layout: None,
             opened: None,
             own: OwnColumns::default(),
+            partitioner: Partitioner::default(),
+            values: HashSet::new(),
             columns: Arc::new(Schema::empty()),
             partitions: BTreeMap::new(),
         }
@@ -89,7 +101,8 @@ impl Buffer {
     }
 
     pub fn bytes(&self) -> usize {
-        self.partitions.values().map(|pending| pending.bytes).sum()
+        let rows: usize = self.partitions.values().map(|pending| pending.bytes).sum();
+        rows + self.values.len() * entry_bytes(self.columns.fields().len())
     }
 
     /// Returns whether rows have waited for `interval`, or complete the backlog, for which
@@ -156,7 +169,7 @@ impl Buffer {
         self.partitions.retain(|partition, pending| {
             stored.get(partition).map(|position| position.next) == pending.stored
         });
-        let mut batches = VecDeque::new();
+        let mut batches = Vec::new();
         let mut advances = BTreeMap::new();
         for (partition, pending) in &self.partitions {
             if pending.since.is_some() {
@@ -164,19 +177,9 @@ impl Buffer {
                 advances.insert(*partition, pending.advance.clone());
             }
         }
-        while !batches.is_empty() {
-            let encoder = table.encoder().map_err(of_table)?;
-            let encoding = self.runtime.compute.run(async move {
-                let file = encode(encoder, &mut batches);
-                (file, batches)
-            });
-            let (file, rest) = encoding
-                .await
-                .map_err(|lost| OperatorError::new(ErrorKind::Unavailable, lost.to_string()))?;
-            batches = rest;
-            table.add(file.map_err(of_table)?).await.map_err(of_table)?;
-        }
+        self.upload(&mut table, batches).await.map_err(of_table)?;
         table.commit(&advances).await.map_err(of_table)?;
+        self.values.clear();
         for pending in self
             .partitions
             .values_mut()
@@ -187,6 +190,27 @@ impl Buffer {
                 backlog_end: pending.backlog_end,
                 ..Pending::at(next, Some(next))
             };
+        }
+        Ok(())
+    }
+
+    async fn upload(&self, table: &mut Table, batches: Vec<RecordBatch>) -> Result<(), Error> {
+        let partitioner = self.partitioner.clone();
+        let grouping = async move { Groups::new(batches, &partitioner) };
+        let mut groups = compute(&self.runtime, grouping).await?;
+        let mut files = Vec::new();
+        while !groups.is_empty() {
+            let encoder = table.encoder()?;
+            let encoding = async move { Ok((groups.encode(encoder)?, groups)) };
+            let (file, rest) = compute(&self.runtime, encoding).await?;
+            groups = rest;
+            files.push(file);
+            let bytes: u64 = files.iter().map(Encoded::bytes).sum();
+            if groups.is_empty() || files.len() == UPLOAD_FILES || bytes >= UPLOAD_BYTES {
+                for file in std::mem::take(&mut files) {
+                    table.add(file).await?;
+                }
+            }
         }
         Ok(())
     }
@@ -205,33 +229,22 @@ impl Buffer {
         let table = opened.await.map_err(of_table)?;
         let snapshot = table.snapshot().map_err(of_table)?;
         let columns = snapshot.stored_schema().map_err(of_table)?;
-        if columns != self.columns {
-            // The collected rows were cast to other columns.
+        let partitioner = table.partitioner().map_err(of_table)?;
+        if columns != self.columns || partitioner != self.partitioner {
+            // The collected rows were cast to other columns, or checked against another spec.
             self.layout = None;
             self.layout()?;
         }
         self.columns = columns;
+        self.partitioner = partitioner;
         self.opened = Some(layout);
         self.own = OwnColumns::of(&table.loaded().metadata);
         Ok(table)
     }
 }
 
-/// Writes one file from the first batches.
-fn encode(
-    mut encoder: Encoder,
-    batches: &mut VecDeque<RecordBatch>,
-) -> Result<Encoded, millstream_lake::Error> {
-    while !encoder.is_full()
-        && let Some(batch) = batches.pop_front()
-    {
-        encoder.write(&batch)?;
-    }
-    encoder.finish()
-}
-
 /// A conflict with another writer is retried like an outage.
-fn of_table(error: millstream_lake::Error) -> OperatorError {
+fn of_table(error: Error) -> OperatorError {
     let kind = match error.kind() {
         ErrorKind::Conflict => ErrorKind::Unavailable,
         kind => kind,

@@ -9,7 +9,7 @@ use iceberg::{NamespaceIdent, TableIdent, TableRequirement, TableUpdate};
 use iceberg_catalog_rest::{
     CommitTableRequest, CommitTableResponse, CreateTableRequest, LoadTableResult,
 };
-use millstream_lake::{Catalog, Error, Loaded, OwnColumns, require_plain};
+use millstream_lake::{Catalog, Error, Loaded, OwnColumns, require_supported};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ impl RestTable {
     /// Checks a table that the catalog has sent, and takes its credentials.
     async fn accept(&self, table: LoadTableResult) -> Result<Loaded, Error> {
         let name = self.full_name();
-        require_plain(&name, &table.metadata)?;
+        require_supported(&name, &table.metadata)?;
         let topic = table.metadata.properties().get(TOPIC_PROPERTY);
         if let Some(other) = topic.filter(|other| **other != self.topic) {
             let message = format!(

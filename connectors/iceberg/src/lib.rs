@@ -10,6 +10,7 @@ mod buffer;
 mod catalog;
 mod client;
 mod files;
+mod groups;
 mod settings;
 mod sink;
 mod writer;

@@ -77,6 +77,22 @@ impl Writer {
         for warning in &cast.warnings {
             self.notes.warn(warning).await?;
         }
+        let mut buffer = self.buffer.lock().await;
+        if buffer.columns != *stored {
+            return Err(outdated(&buffer));
+        }
+        let groups = buffer.partitioner.split(&batch);
+        for (value, rows) in groups.map_err(|error| invalid(error.to_string()))? {
+            if let Some(reason) = buffer.partitioner.misfit(&value) {
+                cast.unfit.extend(
+                    rows.values()
+                        .iter()
+                        .map(|row| (*row as usize, reason.clone())),
+                );
+            }
+            buffer.values.insert(value);
+        }
+        drop(buffer);
         let mut fits = vec![true; batch.num_rows()];
         for (row, reason) in cast.unfit {
             fits[row] = false;
@@ -266,7 +282,7 @@ pub(crate) fn needs_schema(topic: &str) -> String {
 /// Returns the error that sends a task back to the table's offset.
 fn outdated(buffer: &Buffer) -> OperatorError {
     let message = format!(
-        "the offsets or columns of table {} or the topic's schema have changed; the sink reads the uncommitted records again",
+        "the offsets, columns or partitions of table {} or the topic's schema have changed; the sink reads the uncommitted records again",
         buffer.table_name()
     );
     OperatorError::new(ErrorKind::Fenced, message)

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use iceberg::metadata_columns::RESERVED_FIELD_ID_DELETE_FILE_PATH;
 use iceberg::spec::{
     DataContentType, DataFile, DataFileBuilder, DataFileFormat, Datum, PrimitiveType, Schema,
+    Struct,
 };
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::arrow::{ArrowSchemaConverter, ArrowWriter};
@@ -35,6 +36,7 @@ pub struct Encoder {
     conversion: Conversion,
     rows: u64,
     row_group_bytes: usize,
+    partition: Struct,
 }
 
 impl Encoder {
@@ -75,7 +77,14 @@ impl Encoder {
             },
             rows: 0,
             row_group_bytes: 0,
+            partition: Struct::empty(),
         })
+    }
+
+    /// Sets the partition value, which all rows of the file must have.
+    #[must_use]
+    pub fn with_partition(self, partition: Struct) -> Self {
+        Self { partition, ..self }
     }
 
     /// Adds rows that have the columns of the topic.
@@ -130,6 +139,7 @@ impl Encoder {
             rows: self.rows,
             clamped: self.conversion.clamped,
             statistics: Statistics::of(&metadata, &self.schema),
+            partition: self.partition,
         })
     }
 }
@@ -141,6 +151,7 @@ pub struct Encoded {
     pub(crate) rows: u64,
     pub(crate) clamped: u64,
     statistics: Statistics,
+    partition: Struct,
 }
 
 impl Encoded {
@@ -173,6 +184,7 @@ impl Encoded {
             .content(content)
             .file_path(url)
             .file_format(DataFileFormat::Parquet)
+            .partition(self.partition)
             .record_count(self.rows)
             .file_size_in_bytes(bytes)
             .value_counts(statistics.values)

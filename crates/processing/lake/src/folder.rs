@@ -76,7 +76,7 @@ impl Folder {
         Name::parse(url).ok_or_else(|| self.damaged(url, "is not a file of the table"))
     }
 
-    fn path_of(&self, name: Name) -> Path {
+    pub fn path_of(&self, name: Name) -> Path {
         self.path.clone().join(name.kind.folder()).join(name.file())
     }
 

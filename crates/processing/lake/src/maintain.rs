@@ -1,16 +1,16 @@
 //! Maintenance of a table by its writer: merges, retention of rows, expiry of snapshots, and the
 //! removal of objects that no snapshot needs.
 
-use crate::folder::{Folder, VERSIONS_KEPT, version_in};
-use crate::manifests::{Built, Live};
+use crate::folder::{Folder, version_in};
+use crate::manifests::Live;
 use crate::name::Name;
-use crate::plan::{self, FileSize, SnapshotAge, VERSIONS_MAX};
+use crate::plan::{self, FileSize, SnapshotAge};
 use crate::publish::Change;
 use crate::rewrite::{Keep, Row};
+use crate::sweep::Sweep;
 use crate::{Error, Table};
 use millstream_schema::layout::{OFFSET, TIMESTAMP};
 use millstream_types::{Offset, PartitionIndex};
-use object_store::path::Path;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,12 +55,9 @@ pub struct Maintained {
 /// State of maintenance, which saves requests.
 #[derive(Default)]
 pub(crate) struct Upkeep {
-    /// The objects that each known manifest and list of manifests names.
-    references: BTreeMap<Name, Vec<Name>>,
+    pub sweep: Sweep,
     /// Time and message of the damage, by the order of the data file.
     damaged: BTreeMap<u64, (Duration, String)>,
-    /// The current and the oldest kept version at the last removal of objects.
-    swept: Option<(u64, u64)>,
     /// Time and log starts of the last search that left no old rows.
     searched: Option<(Duration, BTreeMap<PartitionIndex, Offset>)>,
     pin: Option<Pin>,
@@ -70,22 +67,6 @@ pub(crate) struct Upkeep {
 struct Pin {
     version: u64,
     sequence_number: i64,
-}
-
-impl Upkeep {
-    pub fn note_references(&mut self, built: &Built) {
-        let mut manifests = Vec::new();
-        for listed in &built.manifests {
-            if let Some(name) = Name::parse(&listed.manifest.manifest_path) {
-                let files = || listed.entries.iter().map(|entry| entry.name).collect();
-                self.references.entry(name).or_insert_with(files);
-                manifests.push(name);
-            }
-        }
-        if let Some(list) = Name::parse(&built.list) {
-            self.references.insert(list, manifests);
-        }
-    }
 }
 
 impl Table {
@@ -110,7 +91,8 @@ impl Table {
         let damaged = &mut self.upkeep.damaged;
         damaged.retain(|order, _| orders.contains(order));
         let mut problems: Vec<String> = damaged.values().map(|(_, text)| text.clone()).collect();
-        match self.sweep(&folder).await {
+        let pinned = self.upkeep.pin.map(|pin| pin.version);
+        match self.sweep(&folder, pinned).await {
             Err(error @ Error::Damaged { .. }) => problems.push(error.to_string()),
             outcome => outcome?,
         }
@@ -334,86 +316,4 @@ impl Table {
             .collect();
         self.publish(change).await
     }
-
-    /// Deletes old metadata files, and the objects that no snapshot refers to.
-    ///
-    /// A new writer commits before it uploads anything. So if this writer's version is still the
-    /// newest after the listing, every other writer of a listed object can no longer commit it.
-    async fn sweep(&mut self, folder: &Folder) -> Result<(), Error> {
-        let current = version_in(&self.loaded.location).unwrap_or_default();
-        let pinned = self.upkeep.pin.map_or(current, |pin| pin.version);
-        let oldest = pinned
-            .min((current + 1).saturating_sub(VERSIONS_KEPT))
-            .max(current.saturating_sub(VERSIONS_MAX as u64));
-        if self.upkeep.swept == Some((current, oldest)) {
-            return Ok(());
-        }
-        let referenced = self.referenced(folder).await;
-        let listed = folder.store().list(&folder.path).await?;
-        let newest = folder.newest().await?;
-        if newest.and_then(|newest| version_in(newest.location.as_ref())) != Some(current) {
-            return Err(self.conflict());
-        }
-        let referenced = referenced?;
-        for object in listed {
-            if is_garbage(&object.location, &referenced, oldest) {
-                folder.delete(&object.location).await?;
-            }
-        }
-        if self.upkeep.swept.is_none() {
-            folder.remove_unfinished().await?;
-        }
-        folder.repair_hint(current).await?;
-        self.upkeep.swept = Some((current, oldest));
-        Ok(())
-    }
-
-    /// Returns the objects of all snapshots.
-    async fn referenced(&mut self, folder: &Folder) -> Result<BTreeSet<Name>, Error> {
-        let references = &mut self.upkeep.references;
-        let mut all = BTreeSet::new();
-        for snapshot in self.loaded.metadata.snapshots() {
-            let list = folder.name_in(snapshot.manifest_list())?;
-            all.insert(list);
-            let manifests = match references.get(&list).cloned() {
-                Some(manifests) => manifests,
-                None => manifests_in(folder, list).await?,
-            };
-            for manifest in &manifests {
-                if !all.insert(*manifest) {
-                    continue;
-                }
-                let files = match references.remove(manifest) {
-                    Some(files) => files,
-                    None => files_in(folder, *manifest).await?,
-                };
-                all.extend(files.iter().copied());
-                references.insert(*manifest, files);
-            }
-            references.insert(list, manifests);
-        }
-        references.retain(|name, _| all.contains(name));
-        Ok(all)
-    }
-}
-
-async fn manifests_in(folder: &Folder, list: Name) -> Result<Vec<Name>, Error> {
-    let manifests = folder.list(list).await?;
-    let urls = manifests.iter().map(|manifest| &manifest.manifest_path);
-    urls.map(|url| folder.name_in(url)).collect()
-}
-
-async fn files_in(folder: &Folder, manifest: Name) -> Result<Vec<Name>, Error> {
-    let entries = folder.entries(manifest).await?;
-    Ok(entries.iter().map(|entry| entry.name).collect())
-}
-
-/// Returns whether an object of a table's folder can go. Objects with unknown names stay.
-fn is_garbage(object: &Path, referenced: &BTreeSet<Name>, oldest_version: u64) -> bool {
-    let path: &str = object.as_ref();
-    if let Some(version) = version_in(path) {
-        return version < oldest_version;
-    }
-    let is_orphan = Name::parse(path).is_some_and(|name| !referenced.contains(&name));
-    is_orphan || millstream_store::noted_by(object).is_some()
 }

@@ -1,5 +1,7 @@
 //! The manifests of a snapshot: reading them, and building those of the next one.
 
+mod stand_in;
+
 use crate::Error;
 use crate::error::compute;
 use crate::folder::Folder;
@@ -8,10 +10,10 @@ use bytes::Bytes;
 use iceberg::io::FileIO;
 use iceberg::spec::{
     DataFile, DataFileBuilder, FormatVersion, Manifest, ManifestContentType, ManifestFile,
-    ManifestList, ManifestListWriter, ManifestWriterBuilder, PrimitiveLiteral, Schema,
-    TableMetadata,
+    ManifestList, ManifestListWriter, PrimitiveLiteral, Schema, TableMetadata,
 };
 use millstream_runtime::Random;
+use stand_in::StandIn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -108,6 +110,12 @@ impl FileChange {
     }
 }
 
+/// Returns the estimated memory of the entry of a file with so many columns.
+#[must_use]
+pub const fn entry_bytes(columns: usize) -> usize {
+    ENTRY_BYTES + COLUMN_BYTES * columns
+}
+
 pub(crate) fn parse_list(content: &[u8]) -> Result<Vec<ManifestFile>, Error> {
     let list = ManifestList::parse_with_version(content, FormatVersion::V2)?;
     Ok(list.consume_entries().into_iter().collect())
@@ -143,7 +151,7 @@ impl Folder {
         let mut entries = Vec::new();
         let mut bytes = ENTRY_BYTES;
         for entry in manifest.entries().iter().filter(|entry| entry.is_alive()) {
-            bytes += ENTRY_BYTES + COLUMN_BYTES * entry.data_file.value_counts().len();
+            bytes += entry_bytes(entry.data_file.value_counts().len());
             // `Draft` writes both numbers into every entry.
             entries.push(Entry {
                 name: self.name_in(entry.file_path())?,
@@ -256,12 +264,11 @@ impl Draft {
         removed: &[Entry],
     ) -> Result<(ManifestFile, Bytes), Error> {
         let memory = FileIO::new_with_memory();
-        let builder = ManifestWriterBuilder::new(
-            memory.new_output(SCRATCH)?,
-            Some(self.snapshot_id),
-            self.schema.clone(),
-            self.metadata.default_partition_spec().as_ref().clone(),
-        );
+        let stand_in = StandIn {
+            schema: &self.schema,
+            spec: self.metadata.default_partition_spec(),
+        };
+        let builder = stand_in.builder(memory.new_output(SCRATCH)?, self.snapshot_id)?;
         let mut writer = match content {
             ManifestContentType::Data => builder.build_v2_data(),
             ManifestContentType::Deletes => builder.build_v2_deletes(),
@@ -291,7 +298,7 @@ impl Draft {
         }
         let mut manifest = writer.write_manifest_file().await?;
         let input = memory.new_input(SCRATCH)?;
-        let bytes = input.read().await?;
+        let bytes = stand_in.replace(&mut manifest, &input.read().await?)?;
         let numbers = live.iter().map(|entry| entry.sequence_number);
         manifest.manifest_path = self.url_of(&bytes);
         manifest.sequence_number = self.metadata.next_sequence_number();

@@ -96,7 +96,7 @@ impl Table {
             self.loaded = loaded;
             if is_committed {
                 if let Some(built) = built.filter(|_| self.folder.is_some()) {
-                    self.upkeep.note_references(&built);
+                    self.upkeep.sweep.note_references(&built);
                     self.manifests = built.manifests;
                 }
                 self.progress = change.progress;
@@ -124,6 +124,9 @@ impl Table {
         let can_repeat = matches!(error, Error::Conflict { .. })
             && self.folder.is_none()
             && change.schema.is_none()
+            // The uploaded files have the partition values of the former spec.
+            && loaded.metadata.default_partition_spec() == self.metadata().default_partition_spec()
+            && loaded.metadata.default_partition_type() == self.metadata().default_partition_type()
             && loaded.metadata.uuid() == self.metadata().uuid();
         if !can_repeat {
             return Err(error);
@@ -140,6 +143,9 @@ impl Table {
             TableRequirement::RefSnapshotIdMatch {
                 r#ref: MAIN_BRANCH.to_owned(),
                 snapshot_id: metadata.current_snapshot_id(),
+            },
+            TableRequirement::DefaultSpecIdMatch {
+                default_spec_id: metadata.default_partition_spec_id(),
             },
         ];
         if change.schema.is_some() {
@@ -246,7 +252,7 @@ impl Table {
     }
 
     async fn outside_manifests(&self) -> Result<Vec<Listed>, Error> {
-        crate::require_plain(&self.id.topic, self.metadata())?;
+        crate::require_supported(&self.id.topic, self.metadata())?;
         let Some(snapshot) = self.metadata().current_snapshot() else {
             return Ok(Vec::new());
         };

@@ -7,7 +7,7 @@ use crate::manifests::{Entry, FileChange, Listed, Live};
 use crate::name::{Kind, Name};
 use crate::publish::Change;
 use crate::{Advance, Catalog, Encoded, Encoder, Error, Lake, Loaded, Progress};
-use crate::{Snapshot, TableId};
+use crate::{Partitioner, Snapshot, TableId};
 use arrow::datatypes::SchemaRef;
 use iceberg::spec::{FormatVersion, Schema, TableMetadata};
 use millstream_runtime::Runtime;
@@ -92,7 +92,7 @@ impl Table {
     /// writers can share it if each has its own partitions.
     ///
     /// # Errors
-    /// [`Error::Unsupported`] for a partitioned table or another format, and those of the catalog.
+    /// [`Error::Unsupported`] for another format or an unknown transform, and those of the catalog.
     pub async fn open_outside(
         runtime: Runtime,
         catalog: Arc<dyn Catalog>,
@@ -103,7 +103,7 @@ impl Table {
             None => create(catalog.as_ref(), &claim).await?,
         };
         let mut table = Self::new(runtime, catalog, loaded, &claim)?;
-        require_plain(&table.id.topic, table.metadata())?;
+        require_supported(&table.id.topic, table.metadata())?;
         table.set_columns(claim.columns).await?;
         // The files would lack a column that the catalog has left out.
         if table.evolved_schema(true)?.is_some() {
@@ -171,6 +171,14 @@ impl Table {
     /// Sets [`Progress::notes`] with the next commit or rewind.
     pub fn set_notes(&mut self, notes: String) {
         self.staged.notes = Some(notes);
+    }
+
+    /// Returns the partitioner of new files.
+    ///
+    /// # Errors
+    /// The partition spec does not fit the schema.
+    pub fn partitioner(&self) -> Result<Partitioner, Error> {
+        Partitioner::new(self.schema(), self.metadata().default_partition_spec())
     }
 
     /// Starts a data file.
@@ -353,6 +361,7 @@ impl Table {
         let kind = deletes_from.map_or(Kind::Data, |_| Kind::Deletes);
         let name = Name::new(kind, order, self.runtime.random.next_u128(), file.tail());
         let url = format!("{}/{name}", self.location());
+        self.upkeep.sweep.note_upload(name);
         self.catalog.put(&url, file.content.clone()).await?;
         Ok(Entry {
             name,
@@ -404,13 +413,15 @@ impl Table {
 /// Checks that rows can be appended to a table of an outside catalog.
 ///
 /// # Errors
-/// [`Error::Unsupported`] for a partitioned table or another format.
-pub fn require_plain(name: &str, metadata: &TableMetadata) -> Result<(), Error> {
+/// [`Error::Unsupported`] for another format or an unknown transform.
+pub fn require_supported(name: &str, metadata: &TableMetadata) -> Result<(), Error> {
     let format = metadata.format_version();
     let problem = if format != FormatVersion::V2 {
         format!("it has format {format}; expected v2")
-    } else if !metadata.default_partition_spec().fields().is_empty() {
-        "it is partitioned, but only unpartitioned tables are written".to_owned()
+    } else if let Err(Error::Iceberg(problem)) =
+        Partitioner::new(metadata.current_schema(), metadata.default_partition_spec())
+    {
+        problem
     } else {
         return Ok(());
     };
