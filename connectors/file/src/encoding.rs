@@ -1,6 +1,7 @@
 //! Converts text to UTF-8 after its decompression. Positions count the converted bytes.
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
+use millstream_connect::FileKind;
 use std::collections::VecDeque;
 use std::io::{self, Read};
 
@@ -72,6 +73,18 @@ impl<R: Read> Read for Utf8Reader<R> {
             let read = self.inner.read(&mut block)?;
             self.encoded.extend_from_slice(&block[..read]);
             self.has_ended = read == 0;
+            // The conversion would hide a signature from the reader of rows.
+            if self
+                .given
+                .is_some_and(|given| foreign(&self.encoded, given).is_some())
+                && let Some(kind) =
+                    FileKind::of(&self.encoded).filter(|kind| *kind != FileKind::UTF16)
+            {
+                return Err(io::Error::new(
+                    io::ErrorKind::Unsupported,
+                    kind.refusal("it"),
+                ));
+            }
             if self.has_ended || self.encoded.len() >= MARK_BYTES_MAX {
                 self.decode();
             }

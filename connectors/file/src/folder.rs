@@ -2,15 +2,14 @@
 //! compressed. These functions block.
 
 use crate::position::{Identity, modified_us};
-use crate::settings::Compression;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fs::Metadata;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Extensions of compressed files.
-const COMPRESSED: [&str; 9] = [
+/// Extensions of compressed files. The source can read the first three.
+pub(crate) const COMPRESSED: [&str; 9] = [
     ".gz", ".zst", ".zstd", ".xz", ".bz2", ".lz4", ".lzma", ".Z", ".zip",
 ];
 
@@ -29,8 +28,7 @@ pub(crate) struct Sibling {
 impl Sibling {
     /// Returns whether the file is uncompressed or has a supported compression.
     pub fn is_readable(&self) -> bool {
-        Compression::of_name(&self.path).is_some()
-            || !COMPRESSED.iter().any(|end| self.name().ends_with(end))
+        !COMPRESSED[3..].iter().any(|end| self.name().ends_with(end))
     }
 
     /// Sort key for the order in which files were written. If two files have the same modification

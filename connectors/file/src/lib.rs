@@ -1,4 +1,4 @@
-//! The file connector: a source that reads CSV, JSON lines or plain text lines from a file. The
+//! The file connector: a source that reads CSV, JSON or plain text lines from a file. The
 //! file can be compressed, and the source can follow it as it grows.
 //!
 //! ```text
@@ -14,6 +14,7 @@ mod encoding;
 mod folder;
 mod header;
 mod history;
+mod json;
 mod open_file;
 mod position;
 mod row_reader;
@@ -28,6 +29,7 @@ mod tracker;
 
 pub use encoding::Utf8Reader;
 pub use header::Header;
+pub use json::Layout;
 pub use row_reader::{Place, RowReader};
 pub use rows::Parsed;
 pub use settings::{Compression, Format, RowSettings, Settings, TimestampColumn, TimestampFormat};

@@ -49,9 +49,7 @@ impl OpenFile {
         path: &Path,
     ) -> Result<Self, OperatorError> {
         let stream = open(settings, path)?;
-        let seen = stream
-            .metadata()
-            .map_err(|error| explain(settings, path, &error))?;
+        let seen = stream.metadata().map_err(|error| explain(path, &error))?;
         if settings.follow && path == settings.path && !stream.is_plain() {
             let message = format!(
                 "{} is compressed or not UTF-8, and such a file can't be followed: set `follow` to false, or set `path` to the uncompressed file",
@@ -87,14 +85,12 @@ impl OpenFile {
         let mut stream = open(settings, path)?;
         let resumed = stream
             .resume(position)
-            .map_err(|error| explain(settings, path, &error))?;
+            .map_err(|error| explain(path, &error))?;
         let Some(consumed) = resumed else {
             return Ok(None);
         };
         let mut reading = Self::start(settings, target, path)?;
-        reading.seen = stream
-            .metadata()
-            .map_err(|error| explain(settings, path, &error))?;
+        reading.seen = stream.metadata().map_err(|error| explain(path, &error))?;
         reading.identity = Identity::of(&reading.seen);
         if consumed.offset == 0 {
             return Ok(Some(reading));
@@ -106,6 +102,7 @@ impl OpenFile {
             }
         }
         reading.text.resume(consumed, position.discarding);
+        reading.text.layout = position.layout;
         reading.stream = stream;
         Ok(Some(reading))
     }
@@ -187,7 +184,7 @@ impl OpenFile {
             self.seen = self
                 .stream
                 .metadata()
-                .map_err(|error| explain(&self.settings, &self.path, &error))?;
+                .map_err(|error| explain(&self.path, &error))?;
         }
         // If only the header was read, it is read again with the first row. It does not tell files
         // apart.
@@ -210,6 +207,7 @@ impl OpenFile {
             offset: consumed.offset,
             line: consumed.lines + 1,
             discarding: self.text.discarding,
+            layout: self.text.layout,
             path: Some(self.settings.path.to_string_lossy().into_owned()),
             file: (self.path != self.settings.path)
                 .then(|| self.path.to_string_lossy().into_owned()),
@@ -234,7 +232,7 @@ impl OpenFile {
             .stream
             .read_block_into(&mut self.text.buffer, BLOCK_BYTES)
             .and_then(|read| Ok((read, self.is_intact(before)?)));
-        let (read, intact) = read.map_err(|error| explain(&self.settings, &self.path, &error))?;
+        let (read, intact) = read.map_err(|error| explain(&self.path, &error))?;
         if !intact {
             self.text.buffer.truncate(before);
             self.overwritten = true;
@@ -300,8 +298,7 @@ fn open(settings: &Settings, path: &Path) -> Result<Stream, OperatorError> {
     } else {
         Compression::Auto
     };
-    Stream::open(path, compression, settings.rows.encoding())
-        .map_err(|error| explain(settings, path, &error))
+    Stream::open(path, compression, settings.rows.encoding()).map_err(|error| explain(path, &error))
 }
 
 pub(crate) fn stored(position: &Position) -> Result<serde_json::Value, OperatorError> {
@@ -313,7 +310,7 @@ pub(crate) fn stored(position: &Position) -> Result<serde_json::Value, OperatorE
     })
 }
 
-pub(crate) fn explain(settings: &Settings, path: &Path, error: &io::Error) -> OperatorError {
+pub(crate) fn explain(path: &Path, error: &io::Error) -> OperatorError {
     let shown = path.display();
     match error.kind() {
         io::ErrorKind::NotFound => {
@@ -333,20 +330,13 @@ pub(crate) fn explain(settings: &Settings, path: &Path, error: &io::Error) -> Op
             );
             OperatorError::new(ErrorKind::Unauthorized, message)
         }
-        io::ErrorKind::Unsupported => invalid(format!(
-            "{shown} can't be read: {error}; set `path` to a regular file"
-        )),
+        io::ErrorKind::Unsupported => invalid(format!("{shown} can't be read: {error}")),
         io::ErrorKind::InvalidInput
         | io::ErrorKind::InvalidData
         | io::ErrorKind::UnexpectedEof
         | io::ErrorKind::Other => {
-            let compression = if path == settings.path {
-                settings.compression()
-            } else {
-                Compression::of_name(path).unwrap_or_default()
-            };
             let message = format!(
-                "{shown} is broken or not compressed as {compression:?}: {error}; correct the file or `compression` and resume"
+                "{shown} is damaged, cut off, or has another compression: {error}; correct the file or `compression` and resume"
             );
             OperatorError::new(ErrorKind::Corrupt, message)
         }

@@ -1,6 +1,7 @@
 //! Position of a file source, with the fingerprints that identify its file.
 
 use crate::history::History;
+use crate::json::Layout;
 use crate::splitter::LineEnd;
 use serde::{Deserialize, Serialize};
 use std::fs::Metadata;
@@ -19,6 +20,8 @@ pub(crate) struct Position {
     pub line: u64,
     /// Set if the rest of the line belongs to a skipped row.
     pub discarding: bool,
+    #[serde(default, skip_serializing_if = "Layout::is_lines")]
+    pub layout: Layout,
     /// Configured path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,

@@ -1,12 +1,13 @@
 //! Converts text that arrives in blocks to records, without I/O. The sources of files and of objects
 //! share it.
 
+use crate::json::{Layout, Start, first_object, first_value, is_json, without_open_end};
 use crate::position::{Consumed, WINDOW_BYTES};
-use crate::rows::{Parsed, Rows, first_object, invalid};
+use crate::rows::{Parsed, Rows, SCAN_BYTES, invalid};
 use crate::settings::{Format, RowSettings};
 use crate::splitter::{LineEnd, Splitter};
 use crate::target::Target;
-use millstream_connect::{ErrorPolicy, OperatorError};
+use millstream_connect::{ErrorPolicy, FileKind, OperatorError};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -14,8 +15,8 @@ use std::sync::Arc;
 const RAW_BYTES_MAX: usize = 1024;
 /// Maximum size of the rows that decide the types of CSV columns.
 const SAMPLE_BYTES: usize = 4 << 20;
-/// Size of the text of a batch, unless it is one longer row.
-const SCAN_BYTES: usize = 384 << 10;
+/// Bytes above `row_bytes_max` in which the end of a JSON value is sought, so that it can be skipped.
+const OVERLONG_BYTES_MAX: usize = 4 << 20;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Reader of the rows of one text. In its methods, `is_complete` means that the buffer has the end
@@ -30,6 +31,9 @@ pub struct RowReader {
     pub(crate) discarding: bool,
     /// Set for a file that is followed.
     pub(crate) may_grow: bool,
+    pub(crate) layout: Layout,
+    /// Size of the buffer at which an incomplete JSON value is parsed again.
+    retry_bytes: usize,
     rows: Rows,
     policy: ErrorPolicy,
     /// Offset after the header of a CSV file, or 0.
@@ -47,6 +51,9 @@ pub struct Place {
     pub lines: u64,
     /// Set if the rest of the line belongs to a skipped row.
     pub discarding: bool,
+    /// Arrangement of the next rows.
+    #[serde(default, skip_serializing_if = "Layout::is_lines")]
+    pub layout: Layout,
 }
 
 impl RowReader {
@@ -60,6 +67,12 @@ impl RowReader {
             has_begun: false,
             discarding: false,
             may_grow: false,
+            layout: if format == Format::JsonLines {
+                Layout::Undecided
+            } else {
+                Layout::Lines
+            },
+            retry_bytes: 0,
             splitter: splitter(&rows, &[]),
             rows,
             policy: target.policy,
@@ -83,7 +96,7 @@ impl RowReader {
     /// Consumes a byte order mark and the header. Returns false while they are incomplete.
     ///
     /// # Errors
-    /// The text is UTF-16, or its header is invalid.
+    /// The content is not UTF-8 text, or its header is invalid.
     pub fn open(&mut self, is_complete: bool) -> Result<bool, OperatorError> {
         if !self.has_begun && !self.buffer.is_empty() {
             self.begin()?;
@@ -110,10 +123,13 @@ impl RowReader {
     /// reader stays before an invalid row.
     ///
     /// # Errors
-    /// See [`Self::open`].
+    /// See [`Self::open`]. Malformed JSON is an error too, unless each row has its own line.
     pub fn next_rows(&mut self, is_complete: bool) -> Result<Option<Parsed>, OperatorError> {
         if !self.open(is_complete)? || self.discarding && !self.discard(is_complete) {
             return Ok(None);
+        }
+        if self.rows.format == Format::JsonLines && !self.layout.is_lines() {
+            return self.next_values(is_complete);
         }
         let end = self.scan();
         Ok(if end > 0 {
@@ -140,6 +156,7 @@ impl RowReader {
             offset: self.consumed.offset,
             lines: self.consumed.lines,
             discarding: self.discarding,
+            layout: self.layout,
         }
     }
 
@@ -155,6 +172,7 @@ impl RowReader {
         self.consumed.offset = place.offset;
         self.consumed.lines = place.lines;
         self.discarding = place.discarding;
+        self.layout = place.layout;
         distance - buffered
     }
 
@@ -187,6 +205,9 @@ impl RowReader {
 
     fn begin(&mut self) -> Result<(), OperatorError> {
         let head = &self.buffer[..self.buffer.len().min(WINDOW_BYTES)];
+        if let Some(kind) = FileKind::of_any(head).filter(|_| !is_utf16(head)) {
+            return Err(invalid(kind.refusal(&self.rows.name)));
+        }
         if is_utf16(head) {
             let path = &self.rows.name;
             let message = format!(
@@ -198,8 +219,60 @@ impl RowReader {
         if head.starts_with(BYTE_ORDER_MARK) {
             self.advance(BYTE_ORDER_MARK.len());
         }
+        if self.rows.format == Format::Csv && is_json(&self.buffer) {
+            return Err(invalid(self.rows.json_as_csv()));
+        }
         self.has_begun = true;
         Ok(())
+    }
+
+    /// Decides the layout of JSON, and consumes its rows.
+    fn next_values(&mut self, is_complete: bool) -> Result<Option<Parsed>, OperatorError> {
+        let is_overlong =
+            self.buffer.len() >= self.rows.settings.row_bytes_max + OVERLONG_BYTES_MAX;
+        let is_final = is_complete || is_overlong;
+        if !is_final && !self.may_grow && self.buffer.len() < self.retry_bytes {
+            return Ok(None);
+        }
+        self.retry_bytes = 2 * self.buffer.len();
+        if self.layout == Layout::Undecided {
+            let start = Start {
+                text: &self.buffer,
+                name: &self.rows.name,
+                is_final,
+                may_grow: self.may_grow,
+            };
+            self.layout = start.layout();
+        }
+        match self.layout {
+            Layout::Undecided => return Ok(None),
+            Layout::Lines => return self.next_rows(is_complete),
+            Layout::Values | Layout::Array => {}
+        }
+        let text = without_open_end(&self.buffer);
+        let line = self.consumed.lines + 1;
+        let (parsed, len) = self.rows.parse_values(text, line, &mut self.layout);
+        if len > 0 || !parsed.failures.is_empty() {
+            self.retry_bytes = 0;
+            self.advance(len);
+            return Ok(Some(parsed));
+        }
+        let is_open = self.layout == Layout::Array || !self.buffer.trim_ascii().is_empty();
+        let reason = match first_value(text) {
+            Err(error) if !error.is_eof() => {
+                format!("the value there is not JSON ({error} of the value): correct it")
+            }
+            _ if is_overlong => format!(
+                "the value there has more than {} bytes: raise `row_bytes_max`",
+                self.rows.settings.row_bytes_max
+            ),
+            _ if is_complete && is_open => "the JSON is cut off: complete it".to_owned(),
+            _ => return Ok(None),
+        };
+        Err(invalid(format!(
+            "{} can't be read from line {line} (byte {}), because {reason}",
+            self.rows.name, self.consumed.offset
+        )))
     }
 
     /// Returns the end of the row that should be the header, or `None` while it is incomplete.

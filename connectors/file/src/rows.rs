@@ -1,6 +1,7 @@
 //! Converts whole rows to records.
 
 use crate::header::{Header, path_columns};
+use crate::json::{Layout, first_object, first_value, on_one_line};
 use crate::settings::{Format, RowSettings};
 use crate::splitter::{LineEnd, Splitter};
 use crate::target::{JsonCheck, Target};
@@ -19,6 +20,8 @@ use std::sync::Arc;
 /// Size of records and error messages at which a batch ends. Each of them repeats the column names,
 /// so short rows under a long header can grow by a factor of thousands.
 const BATCH_BYTES: usize = 4 << 20;
+/// Size of the text of a batch, unless it is one longer row.
+pub(crate) const SCAN_BYTES: usize = 384 << 10;
 const SAMPLE_ROWS: usize = 20_480;
 /// Size of the text that decides the delimiter. The first block of every reader has it.
 const HEAD_BYTES: usize = 64 << 10;
@@ -114,20 +117,11 @@ impl Rows {
 
     fn names(&self, row: &[u8]) -> Result<Vec<String>, String> {
         let path = &self.name;
-        let other = |format, remedy| {
-            Err(format!(
-                "{path} contains {format}, expected CSV: {remedy} and resume"
-            ))
-        };
         match row {
-            [b'{', ..] | [b'[', b'{' | b'\r' | b'\n', ..] => {
-                other("JSON", "set `format` to json-lines")
-            }
-            [b'P', b'K', 3, 4, ..] => other("a workbook or a ZIP archive", "export it as CSV"),
-            [b'P', b'A', b'R', b'1', 0x15, ..] => other(
-                "Parquet",
-                "read it with object-store-source and `format` parquet, or replace it",
-            ),
+            [b'{', ..] | [b'[', b'{' | b'\r' | b'\n', ..] => Err(self.json_as_csv()),
+            [b'<', b'?' | b'!', ..] | [b'<', b'h', b't', b'm', b'l', ..] => Err(format!(
+                "{path} contains XML or HTML, expected CSV: replace it and resume"
+            )),
             [b's', b'e', b'p', b'=', _, b'\r' | b'\n', ..] => Ok(Vec::new()),
             _ if Splitter::has_text_after_quote(self.delimiter, row) => Err(format!(
                 "in the header of {path}, {STRAY_QUOTE} Correct it and resume"
@@ -312,6 +306,31 @@ impl Rows {
         parsed
     }
 
+    /// Parses a batch of JSON values, up to one that is incomplete or malformed. Returns it with the
+    /// length of its text, and moves `layout` to its end.
+    pub fn parse_values(&self, text: &[u8], mut line: u64, layout: &mut Layout) -> (Parsed, usize) {
+        let mut parsed = Parsed::default();
+        let mut check = self.target.json_check();
+        let mut counted = 0;
+        let mut begin = layout.skip_separators(text);
+        while begin < SCAN_BYTES
+            && let Ok(len @ 1..) = first_value(&text[begin..])
+        {
+            let row = on_one_line(&text[begin..begin + len]);
+            if let Err(message) = self.push_line(&row, &mut check, &mut parsed.records) {
+                line += LineEnd::Any.count(&text[counted..begin]);
+                counted = begin;
+                parsed.failures.push(self.failure(line, message, &row));
+                if self.stops_at_failure {
+                    break;
+                }
+            }
+            begin += len + layout.skip_separators(&text[begin + len..]);
+        }
+        parsed.stopped_at = (begin < text.len()).then_some(begin);
+        (parsed, begin)
+    }
+
     fn push_line(
         &self,
         whole: &[u8],
@@ -355,6 +374,13 @@ impl Rows {
         }
         json.push(b'}');
         Some(json)
+    }
+
+    pub fn json_as_csv(&self) -> String {
+        format!(
+            "{} contains JSON, expected CSV: set `format` to json-lines and resume",
+            self.name
+        )
     }
 
     /// Error message for a row above the size limit.
@@ -410,14 +436,6 @@ impl RowSettings {
         records.push(time, key.as_deref().map(str::as_bytes), Some(text), []);
         Ok(())
     }
-}
-
-/// Returns the length of a JSON object that another one follows, as in Firehose's `{…}{…}`.
-pub(crate) fn first_object(text: &[u8]) -> Option<usize> {
-    let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
-    values.next()?.ok()?;
-    let (first, rest) = text.split_at(values.byte_offset());
-    (first.ends_with(b"}") && rest.trim_ascii_start().starts_with(b"{")).then_some(first.len())
 }
 
 fn not_json(error: &serde_json::Error) -> String {

@@ -1,12 +1,13 @@
 //! Settings of the file source.
 
+use crate::folder::COMPRESSED;
 use encoding_rs::{Encoding, UTF_8};
-use millstream_connect::{Error, Problem};
+use millstream_connect::{Error, FileKind, Problem};
 use millstream_schema::ColumnType;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Settings of the file source.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
@@ -17,7 +18,7 @@ pub struct Settings {
     /// Format of the file.
     #[serde(default)]
     pub format: Format,
-    /// Compression; "auto" detects it from the extension (.gz, .zst) and the first bytes.
+    /// Compression; "auto" detects it from the first bytes.
     #[serde(default)]
     pub compression: Compression,
     /// Conversion of rows to records.
@@ -86,7 +87,7 @@ pub enum Format {
     /// Comma-separated values (RFC 4180). Each row becomes a JSON object.
     #[default]
     Csv,
-    /// One JSON value per line, or objects without a separator.
+    /// JSON: one value per line, one array of rows, or objects one after the other.
     JsonLines,
     /// Plain lines. Each one becomes a record without changes.
     Lines,
@@ -96,7 +97,7 @@ pub enum Format {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Compression {
-    /// Detected from the extension or the first bytes.
+    /// Detected from the first bytes.
     #[default]
     Auto,
     /// No compression.
@@ -159,36 +160,18 @@ const fn one_mebibyte() -> usize {
 }
 
 impl Compression {
-    /// Detects the compression from the extension of a file name.
-    #[must_use]
-    pub fn of_name(path: &Path) -> Option<Self> {
-        match path.extension()?.to_str()? {
-            "gz" => Some(Self::Gzip),
-            "zst" | "zstd" => Some(Self::Zstd),
-            _ => None,
-        }
-    }
-
     /// Detects the compression from the first bytes of a file.
     #[must_use]
-    pub const fn of_content(head: &[u8]) -> Self {
-        match head {
-            [0x1f, 0x8b, 8, _, ..] => Self::Gzip,
-            [0x28, 0xb5, 0x2f, 0xfd, ..] => Self::Zstd,
+    pub fn of_content(head: &[u8]) -> Self {
+        match FileKind::of(head) {
+            Some(FileKind::GZIP) => Self::Gzip,
+            Some(FileKind::ZSTD) => Self::Zstd,
             _ => Self::None,
         }
     }
 }
 
 impl Settings {
-    /// Returns the configured compression, or the compression that the file extension implies.
-    pub(crate) fn compression(&self) -> Compression {
-        match self.compression {
-            Compression::Auto => Compression::of_name(&self.path).unwrap_or(Compression::None),
-            given => given,
-        }
-    }
-
     /// Checks rules that the JSON schema cannot express.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let mut problems = Vec::new();
@@ -206,7 +189,14 @@ impl Settings {
                 "an absolute path, because the node has another working folder than you",
             );
         }
-        if self.follow && self.compression() != Compression::None {
+        // The file need not exist yet, so only its name can tell.
+        let is_compressed = match self.compression {
+            Compression::Auto => COMPRESSED
+                .iter()
+                .any(|end| self.path.to_string_lossy().ends_with(end)),
+            given => given != Compression::None,
+        };
+        if self.follow && is_compressed {
             wrong(
                 "follow",
                 Some("true".to_owned()),

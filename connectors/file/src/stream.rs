@@ -50,14 +50,12 @@ impl Stream {
         if !std::fs::metadata(path)?.is_file() {
             return Err(io::Error::new(
                 io::ErrorKind::Unsupported,
-                "it is not a regular file",
+                "it is not a regular file; set `path` to a regular file",
             ));
         }
         let file = File::open(path)?;
         let compression = match compression {
-            Compression::Auto => {
-                Compression::of_name(path).map_or_else(|| of_content(&file), Ok)?
-            }
+            Compression::Auto => Compression::of_content(&read_at(&file, 0, 4)?),
             given => given,
         };
         let bytes_read = Arc::new(AtomicU64::new(0));
@@ -178,9 +176,4 @@ fn read_at(file: &File, offset: u64, bytes_max: usize) -> io::Result<Vec<u8>> {
     }
     bytes.truncate(filled);
     Ok(bytes)
-}
-
-/// Detects the compression from the first bytes of a file.
-fn of_content(file: &File) -> io::Result<Compression> {
-    Ok(Compression::of_content(&read_at(file, 0, 4)?))
 }

@@ -235,7 +235,7 @@ impl Tracker {
         match std::fs::metadata(&self.settings.path) {
             Ok(metadata) => Ok(Some(metadata)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(explain(&self.settings, &self.settings.path, &error)),
+            Err(error) => Err(explain(&self.settings.path, &error)),
         }
     }
 

@@ -400,16 +400,16 @@ async fn a_wrong_compression_setting_is_reported() {
     let node = Node::new();
     let path = node.write("f.csv.gz", b"not gzip at all");
     let host = node.start();
-    host.deploy(key(), spec(&path, json!({}), json!({})))
-        .await
-        .unwrap();
+    host.deploy(
+        key(),
+        spec(&path, json!({"compression": "gzip"}), json!({})),
+    )
+    .await
+    .unwrap();
     let message = until_state(&host, State::Failed)
         .await
         .error
         .unwrap()
         .message;
-    assert!(
-        message.contains("is broken or not compressed as Gzip"),
-        "{message}"
-    );
+    assert!(message.contains("has another compression"), "{message}");
 }

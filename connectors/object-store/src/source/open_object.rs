@@ -32,11 +32,14 @@ pub(super) trait Decoder: Send {
 pub(super) enum Step {
     Fetch(Range<u64>),
     Continue,
+    /// The content needs another decoder than the name has suggested.
+    Switch(Box<dyn Decoder>),
     Rows(Box<Parsed>),
     End,
 }
 
 /// Parameters for creating a [`Decoder`].
+#[derive(Clone)]
 pub(super) struct Input {
     pub settings: Arc<Settings>,
     pub target: Arc<Target>,
@@ -140,6 +143,7 @@ impl OpenObject {
                     }
                 }
                 Step::Continue => {}
+                Step::Switch(decoder) => self.decoder = Some(decoder),
                 Step::Rows(mut parsed) => {
                     if !self.remove_written(&mut parsed) {
                         continue;

@@ -48,7 +48,7 @@ pub struct Settings {
 pub enum Format {
     /// Comma-separated values (RFC 4180). Each row becomes a JSON object.
     Csv,
-    /// One JSON value per line, or objects without a separator.
+    /// JSON: one value per line, one array of rows, or objects one after the other.
     JsonLines,
     /// Plain lines. Each one becomes a record without changes.
     Lines,

@@ -1,8 +1,10 @@
 //! Decodes an object with CSV or lines, which may be compressed.
 
 use super::open_object::{Decoder, Input, Step};
+use super::row_groups::RowGroups;
 use bytes::{Buf, Bytes};
 use flate2::bufread::MultiGzDecoder;
+use millstream_connect::FileKind;
 use millstream_connector_file::{Compression, Format, Place, RowReader, Utf8Reader};
 use std::io::{self, BufRead, Read};
 
@@ -60,9 +62,8 @@ impl Text {
 
     fn feed(&mut self, bytes: Bytes) -> io::Result<()> {
         if self.stream.is_none() {
-            let named = Compression::of_name(std::path::Path::new(&self.input.url));
             let feed = Feed::default();
-            let stream = match named.unwrap_or(Compression::of_content(&bytes)) {
+            let stream = match Compression::of_content(&bytes) {
                 Compression::Auto | Compression::None => Stream::Plain(feed),
                 Compression::Gzip => Stream::Gzip(Box::new(MultiGzDecoder::new(feed))),
                 Compression::Zstd => {
@@ -109,6 +110,10 @@ impl Text {
 impl Decoder for Text {
     fn step(&mut self, fetched: Option<Bytes>) -> Result<Step, String> {
         if let Some(bytes) = fetched {
+            let may_differ = self.stream.is_none() && self.input.settings.format.is_none();
+            if may_differ && FileKind::of(&bytes) == Some(FileKind::PARQUET) {
+                return Ok(Step::Switch(Box::new(RowGroups::new(self.input.clone()))));
+            }
             self.feed(bytes).map_err(|error| error.to_string())?;
         }
         if self.is_complete || !self.rows.needs_sample() {
@@ -130,8 +135,9 @@ impl Decoder for Text {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(Step::Fetch(
                 self.next..self.input.bytes.min(self.next + FETCH_BYTES),
             )),
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => Err(error.to_string()),
             Err(error) => Err(format!(
-                "it is damaged, cut off, or not compressed as its name says ({error})"
+                "it is damaged, cut off, or has other data after its end ({error})"
             )),
         }
     }
@@ -221,7 +227,7 @@ mod tests {
                         .map(String::from_utf8_lossy);
                     values.extend(texts.map(|value| (value.into_owned(), text.place())));
                 }
-                Step::End => return values,
+                Step::End | Step::Switch(_) => return values,
             }
         }
     }

@@ -42,6 +42,8 @@ pub(crate) struct Change {
     /// Set for `TRUNCATE`, which conflicts with every new record. Without a key it removes the
     /// records in the target's offsets; with a key, its records are tombstones.
     pub(crate) truncates: bool,
+    /// Set for a `DELETE` that has found rows.
+    pub(crate) deletes: bool,
 }
 
 /// Changes by partition, in the order in which a commit takes the partitions.
@@ -93,6 +95,21 @@ impl Transaction {
             .unwrap_or_default()
     }
 
+    /// Returns the action and the resource of the audit event for each table that loses rows.
+    pub(crate) fn deletions(&self) -> BTreeSet<(&'static str, String)> {
+        let deletion = |change: &Arc<Change>| {
+            let topic = &change.target.topic;
+            let action = if change.truncates {
+                "TRUNCATE"
+            } else {
+                "DELETE"
+            };
+            ((change.truncates || change.deletes) && !self.dropped.contains(&topic.id))
+                .then(|| (action, format!("topic:{}", topic.name)))
+        };
+        self.changes.iter().filter_map(deletion).collect()
+    }
+
     pub(crate) fn changes(&self) -> Changes {
         let mut all = Changes::default();
         for change in &self.changes {
@@ -112,6 +129,7 @@ impl Change {
             target,
             records,
             truncates: false,
+            deletes: false,
         }
     }
 }

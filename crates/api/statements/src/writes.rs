@@ -117,9 +117,9 @@ impl Statements {
         transaction: Transaction,
     ) -> Result<(), Error> {
         let changes = transaction.changes();
+        let deletions = transaction.deletions();
         drop(transaction);
         let mut last = None;
-        let mut truncated = Vec::new();
         for one in changes.0.values() {
             let topic = &one.target().topic;
             if last.replace(topic.id) == Some(topic.id) {
@@ -140,15 +140,18 @@ impl Statements {
             }
             if one.truncated().is_some() {
                 self.check_truncation(caller, topic)?;
-                truncated.push(format!("topic:{}", topic.name));
             }
         }
-        if truncated.is_empty() {
+        if deletions.is_empty() {
             return self.commits.commit(changes).await;
         }
         let commits = self.commits.clone();
         let committed = caller.perform_steps(|steps| async move {
-            let audit = |_: &()| truncated.iter().for_each(|one| steps.done("TRUNCATE", one));
+            let audit = |_: &()| {
+                deletions
+                    .iter()
+                    .for_each(|(action, table)| steps.done(action, table))
+            };
             Ok(commits.commit(changes).await.inspect(audit))
         });
         committed.await?
@@ -203,7 +206,7 @@ impl Writing<'_> {
                 self.insert(target, insert).await
             }
             Write::Upsert(upsert) => self.upsert(upsert).await,
-            Write::Modify(modify) => self.modify(modify).await,
+            Write::Modify(modify) => self.modify(modify, write.tag() == "DELETE").await,
             Write::Truncate(tables) => {
                 for table in tables {
                     self.truncate(table).await?;
@@ -318,7 +321,7 @@ impl Writing<'_> {
         Ok(Change::appending(target, records))
     }
 
-    async fn modify(&mut self, modify: &Modify) -> Result<(), Error> {
+    async fn modify(&mut self, modify: &Modify, deletes: bool) -> Result<(), Error> {
         if modify.erased_topic().is_some() {
             return Err(Error::Unsupported {
                 what: format!(
@@ -331,7 +334,11 @@ impl Writing<'_> {
         }
         let target = self.target(&modify.table).await?;
         let insert = modify.to_insert(self.statements.streams.lookup.as_ref())?;
-        self.insert(target, &insert).await
+        let mut change = self.records(target, &insert).await?;
+        change.deletes = deletes && change.records.count > 0;
+        self.count += change.records.count;
+        self.transaction.push(change);
+        Ok(())
     }
 
     async fn upsert(&mut self, upsert: &Upsert) -> Result<(), Error> {
@@ -407,6 +414,7 @@ impl Writing<'_> {
             target,
             records,
             truncates: true,
+            deletes: false,
         });
         Ok(())
     }

@@ -46,11 +46,7 @@ impl FileKind {
                 "a workbook or a ZIP archive",
                 "unpack it, or export it as CSV",
             ),
-            [0x78, 0x9c | 0xda, ..]
-                if str::from_utf8(head).is_err_and(|it| it.error_len().is_some()) =>
-            {
-                Self::new("zlib data", UNPACK)
-            }
+            [0x78, 0x9c | 0xda, ..] if is_not_utf8(head) => Self::new("zlib data", UNPACK),
             _ if has(b"\xfd7zXZ\0") || has(b"]\0\0") || has(b"LZIP\x01") => {
                 Self::new("xz or LZMA data", UNPACK)
             }
@@ -79,12 +75,12 @@ impl FileKind {
     }
 
     /// Like [`Self::of`], and also recognizes data without a signature, such as Brotli. It is not
-    /// UTF-8, and has many different control characters that no log uses.
+    /// UTF-8, and has many different control characters that no log uses, or it has nothing else.
     #[must_use]
     pub fn of_any(head: &[u8]) -> Option<Self> {
         let controls = (0..7).chain(14..27).filter(|byte| head.contains(byte));
-        let is_binary =
-            controls.count() >= 5 && str::from_utf8(head).is_err_and(|it| it.error_len().is_some());
+        let is_binary = (controls.count() >= 5 && is_not_utf8(head))
+            || (head.len() >= 16 && head.iter().all(|byte| *byte < b'\t'));
         Self::of(head).or(is_binary.then_some(Self::new("binary data", "unpack or convert it")))
     }
 
@@ -100,4 +96,9 @@ impl FileKind {
     const fn new(name: &'static str, remedy: &'static str) -> Self {
         Self { name, remedy }
     }
+}
+
+/// The head may end within a character.
+fn is_not_utf8(head: &[u8]) -> bool {
+    str::from_utf8(head).is_err_and(|error| error.error_len().is_some())
 }

@@ -117,7 +117,7 @@ fn file_in_the_wrong_format_stops_its_connector() {
         "gzip",
         &[
             "noise.csv.gz",
-            "not compressed as Gzip",
+            "has another compression",
             "correct the file or `compression`",
         ],
     );
@@ -125,7 +125,7 @@ fn file_in_the_wrong_format_stops_its_connector() {
         &node,
         "connector",
         "zstd",
-        &["noise.csv.zst", "not compressed as Zstd"],
+        &["noise.csv.zst", "contains binary data"],
     );
     fails_with(&node, "connector", "folder", &["not a regular file"]);
     // A missing file may still appear, so the connector waits for it.
@@ -164,7 +164,7 @@ fn create_misconfigured_connectors(node: &Node) {
         "broken",
         &[&named("broken.jsonl"), "format=json-lines"],
     );
-    create(node, "gzip", &[&named("noise.csv.gz")]);
+    create(node, "gzip", &[&named("noise.csv.gz"), "compression=gzip"]);
     create(node, "zstd", &[&named("noise.csv.zst")]);
     create(
         node,

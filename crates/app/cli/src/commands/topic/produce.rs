@@ -8,6 +8,7 @@ use crate::backend::Backend;
 use clap::Args;
 use millstream_command::Error;
 use millstream_command::output::print_result;
+use millstream_connect::FileKind;
 use millstream_operations::{bytes_to_json, parse_time};
 use millstream_runtime::Runtime;
 use serde_json::json;
@@ -19,6 +20,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// Longest time that a line waits for others to share its request.
 const LINGER: Duration = Duration::from_millis(50);
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 const EXAMPLES: &str = r#"Examples:
   millstream topic produce orders                       # each typed line as one record
@@ -155,6 +157,18 @@ async fn send_lines(
         .as_ref()
         .map(|text| text.replace("\\t", "\t"));
     let mut input = BufReader::with_capacity(64 << 10, tokio::io::stdin());
+    if !produce.raw {
+        let head = input.fill_buf().await?;
+        if let Some(kind) = FileKind::of(head) {
+            return Err(Error::Usage(format!(
+                "{}. The argument - appends it as one value, and --raw as lines",
+                kind.refusal("standard input")
+            )));
+        }
+        if head.starts_with(BYTE_ORDER_MARK) {
+            input.consume(BYTE_ORDER_MARK.len());
+        }
+    }
     let mut line = Vec::new();
     let mut number = 0;
     let mut due = None;

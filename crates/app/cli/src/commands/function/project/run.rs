@@ -157,6 +157,9 @@ fn read_records(path: Option<&Path>, are_complete: bool, now: i64) -> Result<Col
         None => drop(std::io::stdin().read_to_end(&mut text)?),
     }
     let name = path.unwrap_or(Path::new("standard input")).display();
+    if let Some(kind) = millstream_connect::FileKind::of(&text) {
+        return Err(Error::Usage(kind.refusal(&name.to_string())));
+    }
     let mut records = Columns::default();
     let lines = text.split(|byte| *byte == b'\n').enumerate();
     for (index, line) in lines.filter(|(_, line)| !line.is_empty()) {
