@@ -263,6 +263,33 @@ def redrive():
     refused("ResourceNotFoundException", "does not exist", move, "none")
 
 
+def redrive_to_a_topic_reader():
+    native("POST", "v1/topics", {"name": "sales", "partitions": 2})
+    create("unbilled")
+    create("bill", Topic="sales", RedrivePolicy=policy("unbilled"))
+    create("ship", Topic="sales")
+    native("POST", "v1/topics/sales/records", {"records": [{"key": "k", "value": "sale", "headers": {"h": "v"}}]})
+    content = lambda message: [message[part] for part in ("Body", "MessageId", "MessageAttributes")]
+    [first] = receive("bill", 1, VisibilityTimeout=0)
+    assert bodies("bill") == []
+    # The letter outlives its record, and fails again after each return.
+    native("DELETE", "v1/topics/sales/records")
+    for options in ({}, {"DestinationArn": ARN + "bill"}):
+        assert bodies("bill") == [] and move("unbilled", **options) == ("COMPLETED", 1, None)
+        assert counts("bill") == [1, 0, 0, 0] and bodies("ship") == []
+        [again] = receive("bill", 1, VisibilityTimeout=0)
+        assert content(again) == content(first), again
+    SQS.delete_message(QueueUrl="bill", ReceiptHandle=again["ReceiptHandle"])
+    write_letters("unbilled", ("bill", "purged"))
+    assert move("unbilled")[1] == 1 and counts("bill") == [1, 0, 0, 0]
+    SQS.purge_queue(QueueUrl="bill")
+    assert counts("bill") == [0, 0, 0, 0] and native("GET", "v1/topics/sales")["records"] == 0
+    assert "belongs to the queue" in HTTP.delete(f"{URL}/v1/topics/queue.bill.returned").text
+    SQS.delete_queue(QueueUrl="bill")
+    native("POST", "v1/topics", {"name": "queue.bill.returned"})
+    refused("QueueAlreadyExists", "queue.bill.returned", create, "bill", Topic="sales")
+
+
 def forged_sources():
     for name in ("a-dead", "unrelated"):
         create(name)
@@ -283,8 +310,10 @@ def forged_sources():
     native("POST", "v1/topics", {"name": "a-events"})
     create("a-reader", Topic="a-events", RedrivePolicy=policy("a-dead"))
     write_letters("a-dead", ("a-reader", "r"))
-    assert "name a queue that has its own topic" in move("a-dead")[2]
-    assert move("a-dead", DestinationArn=ARN + "a-jobs") == ("COMPLETED", 1, None)
+    create("b-reader", Topic="a-events", RedrivePolicy=policy("a-dead"))
+    write_letters("a-dead", ("b-reader", "forged"))
+    status, moved, reason = move("a-dead", user)
+    assert (status, moved, bodies("a-reader"), bodies("b-reader")) == ("FAILED", 1, ["r"], []) and "queue.b-reader" in reason, reason
 
 
 def cancelled_move():

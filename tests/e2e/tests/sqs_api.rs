@@ -37,6 +37,7 @@ fn dead_letters_return_to_their_sources_once() {
         &node,
         &[
             "redrive",
+            "redrive_to_a_topic_reader",
             "forged_sources",
             "cancelled_move",
             "share_dead_letters",

@@ -10,6 +10,7 @@ use millstream_connect::{ErrorPolicy, OperatorError, SourceContext, TableProgres
 use millstream_record::Columns;
 use millstream_schema::{SchemaType, key_subject, value_subject};
 use millstream_task::TopicCopy;
+use millstream_task::object::TopicNeed;
 use millstream_types::ErrorKind;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -74,7 +75,7 @@ impl Capture {
         let was_keyless = opening.stored.as_ref().map(|stored| stored.is_keyless);
         let is_keyless = opening.is_keyless.or(was_keyless).unwrap_or(false);
         let configs = if is_keyless {
-            &[]
+            TopicNeed::COMPLETE_OPTIONS
         } else {
             opening.format.topic_options()
         };
@@ -172,6 +173,7 @@ impl Capture {
         let parts = std::mem::take(&mut table.parts);
         let mut gaps = std::mem::take(&mut table.gaps);
         let revision = (table.storage, std::mem::take(&mut table.revision));
+        gaps.extend(self.truncation(context).await);
         let is_new = self.position.shape == 0;
         let table_id = table.id;
         let is_stale = self.adopt::<D>(context, scope, table).await?;
@@ -198,6 +200,16 @@ impl Capture {
             (false, true) => Outcome::Stale,
             (false, false) => Outcome::Doubts(doubts),
         })
+    }
+
+    /// Returns the warning for a topic that has lost its first records. It lasts as long as the topic.
+    async fn truncation(&self, context: &SourceContext) -> Option<String> {
+        let Self { name, topic, .. } = self;
+        let warning = format!(
+            "retention or a client has deleted the first records of topic {topic}, so queries and new readers can lack rows of table {name}. To copy it to a topic that keeps them, pause the connector, delete the topic and resume"
+        );
+        let is_known = self.position.gaps.contains(&warning);
+        (is_known || context.handle.is_truncated(topic).await).then_some(warning)
     }
 
     /// Returns whether the catalog describes the table's columns and key as the log does.

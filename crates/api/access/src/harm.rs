@@ -1,10 +1,12 @@
-//! The harm that one deploy does to other objects, for commands that have no plan.
+//! The harm that one deploy or deletion does to other objects, for commands that have no plan.
 
 use crate::Caller;
-use millstream_task::Host;
+use millstream_metadata::Topic;
+use millstream_metadata::links::Link;
 use millstream_task::object::{
-    Effect, Flow, HARM_PREFIX, Harm, Loss, TopicFact, Transition, carry,
+    Effect, Flow, Graph, HARM_PREFIX, Harm, Loss, Object, TopicFact, Transition, carry,
 };
+use millstream_task::{Host, matches_pattern};
 
 /// Warnings travel in a header, whose size is limited.
 const WARNINGS_MAX: usize = 10;
@@ -55,4 +57,31 @@ impl Caller {
             .map(text)
             .collect()
     }
+}
+
+/// Returns the reason not to delete a topic that a link or a source would fill again. Positions
+/// are deleted with their topic, so its readers would take the old records for new ones.
+pub fn deletion_refusal(
+    graph: &Graph,
+    topic: &Topic,
+    mention: impl Fn(&Object) -> String,
+) -> Option<String> {
+    let name = &*topic.name;
+    let is_linked = topic.link.as_ref().is_some_and(Link::is_copying);
+    let mut captured = graph.objects().flat_map(|one| &one.footprint.chosen);
+    let is_captured = captured.any(|pattern| matches_pattern(pattern, name));
+    // A view stops until it is reset, and a row that is read by key replaces itself.
+    let readers = graph.dependents().filter(|one| {
+        one.footprint.reads(name)
+            && !one.footprint.behavior.replaces
+            && !one.footprint.reads_by_key(name, topic.config.compact)
+            && one
+                .key
+                .as_ref()
+                .is_none_or(|key| !key.kind.is_part_of_topic())
+    });
+    let readers = Vec::from_iter(readers.map(|one| mention(one))).join(", ");
+    ((is_linked || is_captured) && !readers.is_empty()).then(|| format!(
+        "topic {name:?} can be copied again, and these readers would repeat their finished work: {readers}. Pause them and stop the workers of queues, run `millstream topic delete {name} --force`, and wait for the new copy. Then skip the finished records with `reset --to` or `queue purge`, and resume"
+    ))
 }

@@ -25,6 +25,7 @@ pub use authenticator::{
 };
 pub use caller::{Caller, Identity, Proof, Right};
 pub use documents::{Document, DocumentKind};
+pub use harm::deletion_refusal;
 pub use objects::Objects;
 pub use perform::{Steps, Target};
 pub use quotas::{ByteQuotas, Transfer};

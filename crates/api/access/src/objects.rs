@@ -59,7 +59,7 @@ impl Objects {
         let mut all = Vec::from_iter(cache.stored.values().cloned());
         // Without tasks to create it again, an object ends with its own topic.
         let exists = |topic: &String| image.topic_named(topic).is_some();
-        all.retain(|one| one.key.is_some() || one.footprint.owned.first().is_none_or(exists));
+        all.retain(|one| one.key.is_some() || one.footprint.own_input().is_none_or(exists));
         all.extend(image.topics().filter_map(|topic| {
             let key = StoredKey {
                 kind: String::new(),

@@ -112,6 +112,7 @@ kinds! {
     DeadLettersExpiring "dead_letters_expiring" Warning "send them again with `millstream topic resend` or `queue redrive`, or raise the retention with `topic alter` or `queue alter`",
     RecordsHeld "records_held" Warning "resume or repair it, or delete it if it is not needed; the topic option retention.hold.ms gives it more time",
     HoldEnded "hold_ended" Warning "resume it, and if it then stops for lost records, `accept-loss` goes on with its state; or delete it. This problem ends with the next check of retention, by default within five minutes",
+    RecordsLost "records_lost" Warning "`accept-loss` lets it go on without them; then resume it before it loses more, or raise the topic's retention.bytes",
     PositionUnknown "position_unknown" Warning "repair offline partitions and deployments that do not start, or turn the hold off with the topic option retention.hold.ms=0",
     OldBacklog "old_backlog" Warning "check that it or its workers run, and give it more partitions or workers; delete it if it is not needed",
     FailedRows "failed_rows" Warning "correct or delete these rows, or replace the view by one whose query accepts them",

@@ -29,6 +29,8 @@ pub struct QueueRef {
     pub id: u64,
     /// Name of the topic with the messages.
     pub topic: String,
+    /// Name of a second topic with messages, which need not exist.
+    pub returned: Option<String>,
 }
 
 /// A request for messages.

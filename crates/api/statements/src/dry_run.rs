@@ -14,8 +14,8 @@ use millstream_access::{Caller, Right};
 use millstream_operations::{Action, Change, DeclaredTable, FieldChange, Proposal};
 use millstream_sql::{
     Command, CreateTable, CreateView, Creation, Request, SavedViews, SqlFunction, SqlFunctions,
-    StreamOutline, StreamSpec, ViewCreation, Words, decide_stream, has_same_tokens, quoted,
-    split_statements, table_schema, with_or_replace,
+    StreamOutline, StreamSpec, ViewCreation, Words, decide_stream, has_same_tokens, keep_columns,
+    quoted, split_statements, table_schema, with_or_replace,
 };
 use millstream_task::function_spec::FunctionSpec;
 use millstream_task::object::{Effect, Flow, TopicFact};
@@ -122,7 +122,18 @@ impl Statements {
         let request = for_new_table(&Request::new(sql));
         let rows = self.rows(client, &request, &table.query, Destination::Topic);
         let columns = rows.await?.schema;
-        let schema = table_schema(&table, &columns)?;
+        let mut schema = table_schema(&table, &columns)?;
+        if let Some(declared) = schema
+            .as_mut()
+            .filter(|_| client.caller.may(Right::Describe(name)))
+            && let Some((whole, kept)) = keep_columns(name, declared, self.streams.lookup.as_ref())
+        {
+            *declared = whole;
+            change.effects.push(format!(
+                "keeps the columns ({}) with their values, although CREATE TABLE lacks them; to remove them, declare a table with another name",
+                kept.join(", ")
+            ));
+        }
         change.table = Some(DeclaredTable {
             schema,
             partitions: table.partitions,

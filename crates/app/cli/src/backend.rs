@@ -75,8 +75,12 @@ impl Backend {
         }
     }
 
-    pub async fn delete_topic(&self, name: &str) -> Result<(), Error> {
+    pub async fn delete_topic(&self, name: &str, force: bool) -> Result<(), Error> {
         match self {
+            _ if force => {
+                let path = format!("{}?force=true", topic_path(name));
+                self.node("delete --force")?.delete(&path).await.map(drop)
+            }
             Self::Node(client) => client.delete(&topic_path(name)).await.map(drop),
             Self::Kafka(client) => Ok(client.delete_topic(name).await?),
         }

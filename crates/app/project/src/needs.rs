@@ -8,7 +8,7 @@ use millstream_command::Error;
 use millstream_command::http::rows;
 use millstream_connect::FindingCause;
 use millstream_operations::{ExportedObject, RefillSpec};
-use millstream_task::object::Refill;
+use millstream_task::object::{Refill, TopicNeed};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -28,15 +28,23 @@ pub async fn add_options(
     for at in 0..steps.len() {
         let id = Some(&steps[at].id).filter(|id| may_be_table(id));
         let needed = id.and_then(|id| needed_options(&id.to_string(), steps, stored));
-        let Some((writer, options)) = needed.filter(|_| steps[at].change.error.is_none()) else {
+        let Some((writer, mut options)) = needed.filter(|_| steps[at].change.error.is_none())
+        else {
             continue;
         };
         let source = steps
             .iter()
             .find(|one| may_probe && one.id.to_string() == writer);
         let has_key = has_key(survey, &steps[at].id.name, source).await?;
+        let is_keyless = has_key == Some(false);
+        if is_keyless {
+            let complete = TopicNeed::COMPLETE_OPTIONS.iter();
+            options = complete
+                .map(|&(name, value)| (name.to_owned(), value.to_owned()))
+                .collect();
+        }
         let step = &mut steps[at];
-        let Some(topic) = step.object.as_mut().filter(|_| has_key != Some(false)) else {
+        let Some(topic) = step.object.as_mut() else {
             continue;
         };
         let mut declared = Declared::parse(&topic.spec).map_err(Error::Local)?;
@@ -44,7 +52,7 @@ pub async fn add_options(
         let stated = configs.get(CLEANUP_POLICY).and_then(Value::as_str);
         if let Some((stated, needed)) = stated
             .zip(options.get(CLEANUP_POLICY))
-            .filter(|(a, b)| *a != b.as_str())
+            .filter(|(a, b)| !is_keyless && *a != b.as_str())
         {
             let text = format!(
                 "it has {CLEANUP_POLICY} = {stated}, but {writer} needs {needed} for a table with a primary key, whose rows would expire: remove the option, or keep every change with retention.ms = -1"

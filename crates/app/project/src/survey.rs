@@ -94,8 +94,11 @@ impl<'a> Survey<'a> {
             let topic = Object::new(Kind::Topic, &change.name, topic);
             for mut part in std::iter::once(topic).chain(schema) {
                 part.origin.clone_from(&object.origin);
-                let change = self.compare(&part, true).await?;
-                steps.push(Step::declared(part, change));
+                let mut compared = self.compare(&part, true).await?;
+                if part.id.kind == Kind::Topic {
+                    compared.effects.extend_from_slice(&change.effects);
+                }
+                steps.push(Step::declared(part, compared));
             }
         }
         Ok(steps)
@@ -267,7 +270,7 @@ impl<'a> Survey<'a> {
             }
             if is_table {
                 return Ok(Err(format!(
-                    "the table had these columns before, and the registry never goes back: keep the later columns in CREATE TABLE; `millstream schema show {subject}` has them"
+                    "the table had these columns before, and the registry never goes back: keep their later types and order in CREATE TABLE; `millstream schema show {subject}` has them"
                 )));
             }
             return Ok(Err(format!(

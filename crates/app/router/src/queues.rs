@@ -155,7 +155,15 @@ impl Router {
             let message = format!("the topic {topic:?} of queue {name:?} does not exist");
             Error::new(ErrorKind::NotFound, message)
         })?;
-        Ok(partitions_of(topic).collect())
+        let mut partitions = Vec::from_iter(partitions_of(topic));
+        if let Some(returned) = queue
+            .returned
+            .as_ref()
+            .and_then(|name| image.topic_named(name))
+        {
+            partitions.extend(partitions_of(returned));
+        }
+        Ok(partitions)
     }
 
     /// Asks one partition after the other until one has messages. It starts with `first`, or at

@@ -87,6 +87,9 @@ pub trait TopicOwners: Send + Sync + 'static {
     /// Returns the reason why the owner of a topic can't work with the options `changed`.
     fn refusal(&self, topic: &Topic, changed: &TopicConfig) -> Option<String>;
 
+    /// Returns the reason why the deletion of a topic would harm the objects that read it.
+    fn deletion_refusal(&self, topic: &Topic) -> Option<String>;
+
     /// Like [`Self::refusal`], for the options after a decision on `image`.
     fn refusal_of(&self, image: &Image, name: &str, change: &Decision<()>) -> Option<String> {
         let topic = image.topic_named(name)?;
@@ -102,7 +105,7 @@ pub(crate) fn check_writable(image: &Image, name: &str) -> Result<(), Failure> {
     refuse(write_refusal(image, name))
 }
 
-fn refuse(reason: Option<String>) -> Result<(), Failure> {
+pub(crate) fn refuse(reason: Option<String>) -> Result<(), Failure> {
     reason.map_or(Ok(()), |message| {
         Err(Failure::new(ResponseError::InvalidTopicException, message))
     })

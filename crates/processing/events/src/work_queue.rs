@@ -84,6 +84,13 @@ impl WorkQueue {
         self.topic.clone().unwrap_or_else(|| Self::own_topic(name))
     }
 
+    /// Returns the topic to which the dead letters of a queue on an existing topic return, so that
+    /// the other readers of that topic do not get them again. The first move task creates it.
+    #[must_use]
+    pub fn returned_topic(&self, name: &str) -> Option<String> {
+        self.topic.as_ref().map(|_| returned_topic(name))
+    }
+
     /// Returns the reason why a rule can't write to the own topic of a stored or missing queue.
     #[must_use]
     pub fn refusal_of_rules(queue: Option<&Self>) -> Option<&'static str> {
@@ -98,4 +105,8 @@ impl WorkQueue {
             Some(_) => None,
         }
     }
+}
+
+fn returned_topic(queue: &str) -> String {
+    format!("queue.{queue}.returned")
 }

@@ -57,8 +57,8 @@ pub use session::{
     Access, AddColumns, Command, CreateTable, CreateView, DropTable, Frontend, Insert,
     LoadFrontend, Modify, OnExisting, Outcome, Parameter, QueryNames, RecordWriter, Relation,
     RelationKind, Relations, Request, Returning, Right, Rows, SavedViews, Session, StreamOutline,
-    Upsert, Words, Write, has_same_tokens, parameter_count, quoted, table_schema, target_columns,
-    with_or_replace,
+    Upsert, Words, Write, has_same_tokens, keep_columns, parameter_count, quoted, table_schema,
+    target_columns, with_or_replace,
 };
 pub use stream::{
     Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream,

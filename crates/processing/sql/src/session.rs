@@ -21,7 +21,7 @@ mod upsert;
 mod words;
 
 pub use access::{Access, Right};
-pub use add_columns::AddColumns;
+pub use add_columns::{AddColumns, keep_columns};
 pub use command::{Command, CreateTable, CreateView, DropTable, Insert, OnExisting, Write};
 pub use declaration::{QueryNames, StreamOutline, has_same_tokens, with_or_replace};
 pub use frontend::{Frontend, LoadFrontend, Relation, RelationKind, Relations};

@@ -19,7 +19,7 @@ mod merged;
 mod misses;
 mod on_disk;
 mod order;
-mod outputs;
+pub(crate) mod outputs;
 mod rest;
 mod rounds;
 mod run;

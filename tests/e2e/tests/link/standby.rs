@@ -61,6 +61,38 @@ fn start_source() -> Node {
 }
 
 #[test]
+fn a_queue_exists_only_after_its_copy_has_got_its_options() {
+    let source = Node::start(&[]);
+    ok(
+        &source,
+        "topic create queue.jobs -c retention.bytes=1000000",
+    );
+    let node = Node::start(&[]);
+    create(
+        &node,
+        &json!({"url": source.kafka, "topics": ["queue.jobs"]}),
+    );
+    until(&node, "the topic is copied", |link| {
+        row(link, "topic", "queue.jobs")["lag"] == 0
+    });
+    promote(&node, &json!({"force": true}));
+    // These options make the first creation fail at the topic.
+    ok(
+        &node,
+        "topic alter queue.jobs -c remote.storage.enable=true -c local.retention.ms=7200000",
+    );
+    let line = "queue create jobs --from earliest";
+    assert_refused(
+        &node,
+        &format!("{line} --retention 1h"),
+        "local.retention.ms",
+    );
+    ok(&node, line);
+    let options = &get(&node, "/v1/topics/queue.jobs")["configs"];
+    assert_eq!(options["retention.bytes"], "-1");
+}
+
+#[test]
 fn objects_on_copied_topics_must_state_their_start() {
     let source = start_source();
     let node = Node::start(&[]);

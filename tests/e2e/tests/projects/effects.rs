@@ -170,6 +170,36 @@ fn statements_follow_the_columns_that_they_read() {
 }
 
 #[test]
+fn a_reverted_column_stays_and_blocks_no_later_change() {
+    let node = start_node();
+    let folder = Folder::new(&node, "revert");
+    let declare = |columns: &str| {
+        folder.declare("").sql(&format!(
+            "CREATE TABLE items (id bigint PRIMARY KEY, {columns});
+             CREATE TABLE events (id bigint, {columns});
+             CREATE STREAM changes AS SELECT * FROM events;
+             CREATE MATERIALIZED VIEW whole AS SELECT * FROM items"
+        ))
+    };
+    declare("n bigint").converge("apply");
+    declare("note text, n bigint").converge("apply");
+    folder.rows("INSERT INTO items VALUES (1, 'kept', 5)");
+    for (columns, kept) in [
+        ("n bigint", Some("(note)")),
+        ("note text, n bigint", None),
+        ("n bigint, size int", Some("(note)")),
+        ("n bigint", Some("(note, size)")),
+    ] {
+        let output = declare(columns).expect("apply", 0, kept.as_slice());
+        assert_eq!(output.contains("keeps the columns"), kept.is_some());
+        folder.expect("diff", 0, &["no changes"]);
+        assert_eq!(folder.settled("SELECT note FROM whole"), ["kept"]);
+    }
+    folder.rows("INSERT INTO items (id, n) VALUES (2, 6)");
+    declare("renamed bigint").expect("diff", 1, &["not compatible"]);
+}
+
+#[test]
 fn a_new_name_does_not_hide_lost_history() {
     let node = start_node();
     let folder = Folder::new(&node, "history");

@@ -70,7 +70,7 @@ delay/reminders: reminders.delayed|reminders|reminders.delayed.dead-letters|remi
 destination/crm: ||||connection/crm
 function/filter: orders|large|unfiltered||
 lake/reminders: reminders||||
-queue/invoices: orders||queue.jobs-dead||queue/jobs-dead
+queue/invoices: orders||queue.jobs-dead|queue.invoices.returned|queue/jobs-dead
 queue/jobs: queue.jobs|||queue.jobs queue.jobs.delayed queue.jobs.delayed.dead-letters|
 queue/jobs-dead: queue.jobs-dead|||queue.jobs-dead queue.jobs-dead.delayed queue.jobs-dead.delayed.dead-letters|
 rule/copy: orders|queue.jobs|rules.dead-letters||queue/jobs

@@ -37,5 +37,5 @@ pub fn all(shell: &Shell<'_>) {
     }
     shell.ok(&["destination", "delete", "operated"]);
     shell.ok(&["bus", "delete", "operated"]);
-    shell.ok(&["topic", "delete", "operated"]);
+    shell.ok(&["topic", "delete", "operated", "--force"]);
 }

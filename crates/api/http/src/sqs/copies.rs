@@ -29,6 +29,7 @@ impl Call {
                 name: name.to_owned(),
                 id: spec.id,
                 topic,
+                returned: None,
             };
             node.queues.purge(&queue).await?;
         }

@@ -129,33 +129,32 @@ impl Call {
                 return Err(attributes::invalid("Topic", &reason));
             }
         }
+        if let Some(topic) = spec.returned_topic(&document.name)
+            && self.node.topics.topic(&topic).is_some()
+        {
+            let message = format!(
+                "the queue needs the topic {topic:?}, which exists and belongs to no queue: choose another name, or delete the topic"
+            );
+            return Err(AwsError::new("QueueNameExists", message));
+        }
         self.check_redrive(&document.name, &spec)?;
         self.set_start(&document.name, &spec).await?;
-        if document.generation() == 0 || document.spec != spec {
-            document.spec = spec;
-            self.caller.store_document(&mut document).await?;
-        }
-        if document.spec.topic.is_some() {
-            return Ok(());
-        }
-        let options = TOPIC_OPTIONS.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let mut configs = BTreeMap::from(options);
-        configs.extend(retention_options(&document.spec));
         let name = WorkQueue::own_topic(&document.name);
-        if self.node.topics.is_copy(&name) {
+        let mut configs = topic_options(spec.retention_seconds);
+        let takes_over = spec.topic.is_none() && self.node.topics.is_copy(&name);
+        // The queue exists as soon as it has its document and its topic, so the options come first.
+        if takes_over {
             // The default retention could delete messages that the source has kept.
             if !input.attributes.keys().any(|name| name.trim() == RETENTION) {
                 configs.remove("retention.ms");
             }
-            let change = AlterTopic {
-                configs: configs
-                    .into_iter()
-                    .map(|(name, value)| (name, Some(value)))
-                    .collect(),
-                replicas: None,
-                partitions: None,
-            };
-            self.node.cluster.alter_topic(&name, change).await?;
+            self.set_topic_options(&name, configs.clone()).await?;
+        }
+        if document.generation() == 0 || document.spec != spec {
+            document.spec = spec;
+            self.caller.store_document(&mut document).await?;
+        }
+        if takes_over || document.spec.topic.is_some() {
             return Ok(());
         }
         let topic = NewTopic {
@@ -165,6 +164,21 @@ impl Call {
             configs,
         };
         self.node.cluster.create_topic(topic).await?;
+        Ok(())
+    }
+
+    async fn set_topic_options(
+        &self,
+        topic: &str,
+        options: BTreeMap<String, String>,
+    ) -> Answer<()> {
+        let options = options.into_iter();
+        let change = AlterTopic {
+            configs: options.map(|(name, value)| (name, Some(value))).collect(),
+            replicas: None,
+            partitions: None,
+        };
+        self.node.cluster.alter_topic(topic, change).await?;
         Ok(())
     }
 
@@ -211,14 +225,8 @@ impl Call {
         document.spec = spec;
         self.caller.amend_document(&mut document).await?;
         if input.attributes.keys().any(|name| name.trim() == RETENTION) {
-            let options =
-                retention_options(&document.spec).map(|(name, value)| (name, Some(value)));
-            let change = AlterTopic {
-                configs: BTreeMap::from(options),
-                replicas: None,
-                partitions: None,
-            };
-            self.node.cluster.alter_topic(&topic, change).await?;
+            let options = retention_options(document.spec.retention_seconds);
+            self.set_topic_options(&topic, options.into()).await?;
         }
         Ok(json!({}))
     }
@@ -370,8 +378,8 @@ async fn remove_queue(node: &Node, queue: &Queue) -> Answer<()> {
         unless_gone(node.access.finish_deletion(&tasks).await)?;
     }
     between_steps(&queue.document.name)?;
-    if let Some(topic) = queue.own_topic() {
-        unless_gone(node.topics.delete(topic).await)?;
+    if let Some(topic) = queue.topic_to_delete(node) {
+        unless_gone(node.topics.delete(&topic).await)?;
     }
     between_steps(&queue.document.name)?;
     unless_gone(node.access.finish_deletion(&queue.document).await)
@@ -404,11 +412,17 @@ fn check_same(stored: &Document<WorkQueue>, input: &QueueInput) -> Answer<()> {
     Err(AwsError::new("QueueNameExists", message))
 }
 
+pub(super) fn topic_options(retention_seconds: Option<i64>) -> BTreeMap<String, String> {
+    let fixed = TOPIC_OPTIONS.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    fixed
+        .into_iter()
+        .chain(retention_options(retention_seconds))
+        .collect()
+}
+
 /// Retention removes whole segments, so a record stays on disk for one to two of its periods.
-fn retention_options(spec: &WorkQueue) -> [(String, String); 2] {
-    let milliseconds = spec
-        .retention_seconds
-        .map_or(i64::MAX, |seconds| seconds * 1_000);
+fn retention_options(seconds: Option<i64>) -> [(String, String); 2] {
+    let milliseconds = seconds.map_or(i64::MAX, |seconds| seconds * 1_000);
     ["retention.ms", "segment.ms"].map(|name| (name.to_owned(), milliseconds.to_string()))
 }
 

@@ -3,12 +3,13 @@
 
 use super::error::{NO_QUEUE, NO_RESOURCE, unsupported};
 use super::mover::Mover;
-use super::{Answer, AwsError, Call, DESCRIBE, WRITE, within};
+use super::{Answer, AwsError, Call, DESCRIBE, within};
 use crate::aws::Arn;
 use crate::ports::Node;
 use crate::v1::buses::event_id;
 use crate::v1::queues::Queue;
-use millstream_access::{Document, DocumentKind};
+use millstream_access::{Document, DocumentKind, Right};
+use millstream_events::WorkQueue;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -103,7 +104,9 @@ impl Call {
             Some(arn) => Some(name_in_arn(arn)?),
         };
         if let Some(to) = destination {
-            movable(to, self.queue(to, WRITE).await)?;
+            self.caller
+                .require(Right::Write(&WorkQueue::own_topic(to)))?;
+            existing(to, self.queue(to, DESCRIBE).await)?;
             if to == name {
                 let message = format!("queue {name:?} is the source: name another destination");
                 return Err(AwsError::invalid(message));
@@ -187,16 +190,19 @@ fn name_in_arn(text: &str) -> Answer<&str> {
     }
 }
 
-/// Checks that a queue can be the source or the destination of a task.
+/// Checks that a queue can be the source of a task.
 fn movable(name: &str, found: Answer<Queue>) -> Answer<Queue> {
-    match found {
-        Err(error) if error.code == NO_QUEUE => Err(AwsError::new(
-            NO_RESOURCE,
-            format!("queue {name:?} does not exist"),
-        )),
+    match existing(name, found) {
         Ok(queue) if !queue.has_own_topic() => Err(unsupported(format!(
-            "queue {name:?} only reads a topic, and a move task needs queues with their own topics: name one that was created without --topic (Topic)"
+            "queue {name:?} only reads a topic, so it is no dead-letter queue: name the queue that has the dead letters"
         ))),
         found => found,
     }
+}
+
+fn existing(name: &str, found: Answer<Queue>) -> Answer<Queue> {
+    found.map_err(|error| match error.code == NO_QUEUE {
+        true => AwsError::new(NO_RESOURCE, format!("queue {name:?} does not exist")),
+        false => error,
+    })
 }

@@ -3,6 +3,7 @@
 //! job that fails again is not moved again. A message without a target stays, and fails the task
 //! after all others have moved.
 
+use super::management::topic_options;
 use super::move_tasks::{MoveTask, MoveTasks, Status};
 use crate::ports::Node;
 use crate::v1::queues::Queue;
@@ -23,6 +24,8 @@ const VISIBILITY: Duration = Duration::from_secs(20);
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Attempts of a write that meets a failover or a write of another node.
 const ATTEMPTS_MAX: u64 = 10;
+/// Retention of the messages that have returned to a queue on an existing topic: SQS's maximum.
+const RETURNED_SECONDS: i64 = 14 * 86_400;
 
 type Offsets = Vec<(TopicPartition, Range<Offset>)>;
 
@@ -166,11 +169,27 @@ impl Mover {
         Ok(())
     }
 
-    /// Returns the topic for a message. Every writer of the queue's topic can forge `source`.
-    fn target(&self, source: Option<&str>) -> Result<TopicView, Error> {
+    /// Returns the topic for a message, and creates it for a queue that reads an existing topic.
+    async fn target(&self, source: Option<String>) -> Result<TopicView, Error> {
+        let queue = self.target_queue(source.as_deref())?.reference();
+        let name = queue.returned.unwrap_or(queue.topic);
+        let topics = &self.node.topics;
+        topics.check_writable(&name)?;
+        match topics.topic(&name) {
+            Some(topic) => Ok(topic),
+            None => {
+                topics
+                    .create(&name, 1, &topic_options(Some(RETURNED_SECONDS)))
+                    .await
+            }
+        }
+    }
+
+    /// Every writer of the queue's topic can forge `source`.
+    fn target_queue(&self, source: Option<&str>) -> Result<Queue, Error> {
         let refusal = |reason: &str| {
             let message = format!(
-                "{reason}; name a queue that has its own topic with --to (DestinationArn), or let a worker read the dead-letter queue"
+                "{reason}; name a queue with --to (DestinationArn), or let a worker read the dead-letter queue"
             );
             Error::new(ErrorKind::Invalid, message)
         };
@@ -192,11 +211,7 @@ impl Mover {
                 "queue {name:?} does not send its dead letters here"
             )));
         }
-        let topic = queue
-            .own_topic()
-            .ok_or_else(|| refusal(&format!("queue {name:?} only reads a topic")))?;
-        self.node.topics.check_writable(&queue.topic)?;
-        Ok(topic.clone())
+        Ok(queue)
     }
 
     /// Stores the progress of a task, which learns of its cancellation here.

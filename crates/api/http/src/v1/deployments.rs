@@ -226,9 +226,9 @@ struct Rollback {
 }
 
 #[derive(Deserialize)]
-struct Deletion {
+pub(super) struct Deletion {
     #[serde(default)]
-    force: bool,
+    pub force: bool,
 }
 
 #[derive(Deserialize, Default)]

@@ -67,7 +67,10 @@ pub fn check_not_of_queue(node: &Node, topic: &str) -> ApiResult<()> {
     let owns = |one: &Arc<Object>| one.footprint.owned.iter().any(|own| own == topic);
     let mut all = graph.objects();
     let is_read = all.any(|one| one.footprint.own_input().is_some_and(|own| own == topic));
-    if is_read && graph.find("queue", name).is_some_and(owns) {
+    let returned = Queue::find(node, name).and_then(|queue| queue.reference().returned);
+    if (is_read || returned.as_deref() == Some(topic))
+        && graph.find("queue", name).is_some_and(owns)
+    {
         return Err(invalid(format!(
             "topic {topic:?} belongs to the queue {name:?}: use `millstream queue delete {name}` or `millstream queue purge {name}`"
         )));
@@ -123,11 +126,20 @@ impl Queue {
         self.view.as_ref().filter(|_| self.has_own_topic())
     }
 
+    /// Returns the topic with messages that is deleted with the queue, if it exists.
+    pub fn topic_to_delete(&self, node: &Node) -> Option<TopicView> {
+        match self.reference().returned {
+            Some(returned) => node.topics.topic(&returned),
+            None => self.view.clone(),
+        }
+    }
+
     pub fn reference(&self) -> QueueRef {
         QueueRef {
             name: self.document.name.clone(),
             id: self.document.spec.id,
             topic: self.topic.clone(),
+            returned: self.document.spec.returned_topic(&self.document.name),
         }
     }
 

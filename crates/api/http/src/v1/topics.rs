@@ -1,14 +1,16 @@
 //! `/v1/topics`: topics.
 
+use super::deployments::Deletion;
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::query::Query;
 use crate::response::{ApiResult, JsonBody, invalid};
 use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::{Caller, Right, Target};
+use millstream_access::{Caller, Right, Target, deletion_refusal};
 use millstream_metadata::links;
 use millstream_operations::{AlterTopic, EffectiveOption, NewTopic, TopicDetail, TopicRow};
 use millstream_task::check_not_internal;
@@ -75,6 +77,10 @@ pub fn routes() -> Api {
             "/v1/topics/{name}",
             delete,
             RouteDoc::new("Delete a topic and all its records.")
+                .query(
+                    "force",
+                    "`true` deletes a copy although its readers repeat their work.",
+                )
                 .needs(Permission::OnResource(|name| Right::Delete(name)))
                 .status(204),
         )
@@ -176,7 +182,12 @@ async fn alter(
     Ok(Json(hide_configs(&caller, altered)))
 }
 
-async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> ApiResult<StatusCode> {
+async fn delete(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Query(deletion): Query<Deletion>,
+) -> ApiResult<StatusCode> {
     // A copy is read-only, but its deletion is the way to start it again.
     let image = node.schemas.image();
     if image
@@ -187,6 +198,11 @@ async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> ApiR
         node.topics.check_writable(&name)?;
     }
     super::queues::check_not_of_queue(&node, &name)?;
+    if let Some(topic) = image.topic_named(&name).filter(|_| !deletion.force)
+        && let Some(reason) = deletion_refusal(&caller.graph(), topic, |one| caller.mention(one))
+    {
+        return Err(invalid(reason));
+    }
     node.host.commit_before_deletion(&name).await;
     node.cluster.delete_topic(&name).await?;
     Ok(StatusCode::NO_CONTENT)

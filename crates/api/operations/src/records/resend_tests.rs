@@ -471,7 +471,9 @@ async fn a_message_is_copied_once_although_a_crash_prevented_its_deletion() {
         }
         let history = ResendHistory::default();
         let mut copier = MessageCopier::new(log(), &history, "ann");
-        let refused = copier.copy(from, &received, |_| Ok(orders.clone())).await;
+        let refused = copier
+            .copy(from, &received, |_| async { Ok(orders.clone()) })
+            .await;
         assert!(refused.unwrap().is_empty());
         let to = partition(&orders, 0).unwrap();
         ends.push(world.topics.log_end(to).await.unwrap());
@@ -484,7 +486,9 @@ async fn a_message_is_copied_once_although_a_crash_prevented_its_deletion() {
     let before = world.topics.log_end(other).await.unwrap();
     let history = ResendHistory::default();
     let mut copier = MessageCopier::new(log(), &history, "ann");
-    let refused = copier.copy(from, &received, |_| Ok(dead.clone())).await;
+    let refused = copier
+        .copy(from, &received, |_| async { Ok(dead.clone()) })
+        .await;
     assert!(refused.unwrap().is_empty());
     assert!(world.topics.log_end(other).await.unwrap() > before);
 }

@@ -61,6 +61,9 @@ enum Verb {
         /// are no longer in its log.
         #[arg(long, short)]
         yes: bool,
+        /// Delete a topic that a link or source copies again, although its readers then start over.
+        #[arg(long)]
+        force: bool,
     },
     Produce(produce::Produce),
     Consume(consume::Consume),
@@ -169,8 +172,8 @@ pub async fn run(command: Topic) -> Result<(), Error> {
             let answer = backend.alter_topic(&alter.name, &body).await?;
             print_result(node.output, &format!("{}: altered", alter.name), &answer)
         }
-        Verb::Delete { name, yes } => {
-            delete(&backend, &name, yes).await?;
+        Verb::Delete { name, yes, force } => {
+            delete(&backend, &name, yes, force).await?;
             print_result(node.output, &format!("{name}: deleted"), &Value::Null)
         }
         Verb::Empty(args) => empty(node, backend.node("empty")?, &args).await,
@@ -197,14 +200,14 @@ async fn empty(node: &Node, client: &Client, args: &Empty) -> Result<(), Error> 
     print_result(node.output, &sentence, &client.delete(&path).await?)
 }
 
-async fn delete(backend: &Backend, name: &str, yes: bool) -> Result<(), Error> {
+async fn delete(backend: &Backend, name: &str, yes: bool, force: bool) -> Result<(), Error> {
     let topic = backend.topic(name).await.unwrap_or_default();
     let mut partitions = topic["partition_details"].as_array().into_iter().flatten();
     if !yes && has_append_table(&topic) && partitions.any(|one| one["log_start"] != 0) {
         let what = format!("{name}, whose Iceberg table is the only copy of its older rows");
         confirm(&format!("Delete {what}?"), &format!("delete {what}"))?;
     }
-    backend.delete_topic(name).await?;
+    backend.delete_topic(name, force).await?;
     if has_append_table(&topic) {
         eprintln!(
             "note: its table stays until the date in `millstream cluster status`; `millstream tier restore {name}` brings it back"

@@ -79,10 +79,7 @@ impl Readers for ObjectReaders {
 
 impl ObjectReaders {
     fn reads(&self, object: &Object, topic: &str) -> bool {
-        let footprint = &object.footprint;
         let lost = |author| self.access.lost_right_of(author, &[Right::Read(topic)]);
-        (footprint.inputs.iter()).any(|input| matches_pattern(input, topic))
-            && footprint.writes().all(|output| output != topic)
-            && object.author.as_ref().and_then(lost).is_none()
+        object.footprint.reads(topic) && object.author.as_ref().and_then(lost).is_none()
     }
 }

@@ -1,6 +1,6 @@
 //! Finds the options that the owner of a topic needs, in the graph of objects.
 
-use millstream_access::Objects;
+use millstream_access::{Objects, deletion_refusal};
 use millstream_broker::TopicOwners;
 use millstream_metadata::Topic;
 use millstream_types::TopicConfig;
@@ -19,5 +19,10 @@ impl TopicOwners for GraphOwners {
                 "topic {name:?} belongs to a {kind}, which would fail or lose records after this change: it needs {needed}"
             ))
         })
+    }
+
+    fn deletion_refusal(&self, topic: &Topic) -> Option<String> {
+        // The client may lack the right to see their names.
+        deletion_refusal(&self.0.graph(), topic, |one| format!("a {}", one.id.kind))
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
-use crate::topics::check_deletable;
+use crate::topics::{check_deletable, refuse};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use kafka_protocol::messages::delete_topics_response::{
@@ -101,6 +101,9 @@ impl Broker {
                 TopicRef::Id(id)
             }
         };
+        if let (Some(owners), Ok(found)) = (&self.owners, find(&self.image(), &topic)) {
+            refuse(owners.deletion_refusal(found))?;
+        }
         let count = |image: &Image| Some(find(image, &topic).ok()?.partitions.len());
         call.mutations
             .charge(&self.image(), call.version >= STRICT_QUOTA_SINCE, count)?;

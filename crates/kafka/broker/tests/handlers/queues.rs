@@ -20,6 +20,7 @@ fn queue(name: &str) -> QueueRef {
         name: name.to_owned(),
         id: 7,
         topic: name.to_owned(),
+        returned: None,
     }
 }
 

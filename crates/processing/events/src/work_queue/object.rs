@@ -101,9 +101,11 @@ impl ObjectKind for QueueObjects {
         if other.is_none() {
             let of_delay = Delay.footprint(&own, &DelaySpec::default());
             footprint.owned = [vec![own], of_delay.owned, of_delay.dead_letters].concat();
-            let needs = footprint.owned.iter().map(|topic| (topic.clone(), NEEDS));
-            footprint.needs = needs.collect();
+        } else {
+            footprint.owned.push(super::returned_topic(name));
         }
+        let needs = footprint.owned.iter().map(|topic| (topic.clone(), NEEDS));
+        footprint.needs = needs.collect();
         if let Some(target) = &spec.dead_letter_queue {
             footprint.dead_letters.push(WorkQueue::own_topic(target));
             footprint.uses.push(ObjectId::new("queue", target));
@@ -122,7 +124,7 @@ impl ObjectKind for QueueObjects {
     async fn health(&self, object: &Object, probe: &dyn Probe) -> Result<Health, Error> {
         let mut health = probe.queue(&object.id.name).await?;
         // Its own topic has the times of the appends.
-        health.is_reading &= object.footprint.owned.is_empty();
+        health.is_reading &= object.footprint.own_input().is_none();
         Ok(health)
     }
 }

@@ -5,9 +5,11 @@ use super::table_columns::{TableColumns, marked};
 use crate::Error;
 use crate::topic::layout::{Layout, Rows, VALUE};
 use arrow::datatypes::Schema;
-use millstream_schema::{Registered, SchemaLookup, SchemaType, json_schema};
+use millstream_schema::{Registered, SchemaLookup, SchemaType, json_schema, value_subject};
 use millstream_sql_dialect::unsupported;
+use serde_json::Value;
 use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 
 /// `ALTER TABLE [IF EXISTS] name ADD [COLUMN] [IF NOT EXISTS] column type, ...`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,6 +97,49 @@ impl AddColumns {
                     .to_owned(),
         })
     }
+}
+
+/// Returns the schema for a table that a project declares with fewer columns than it has, as after a
+/// revert, and the names of the columns that stay. Stored rows have values in them.
+///
+/// Returns `None` if no column is missing, or if one of the first version seems to be renamed.
+#[must_use]
+pub fn keep_columns(
+    table: &str,
+    declared: &str,
+    schemas: &dyn SchemaLookup,
+) -> Option<(String, Vec<String>)> {
+    let subject = value_subject(table);
+    let latest = schemas.latest(&subject)?;
+    let (oldest, _) = *schemas.version_ids(&subject).first()?;
+    let first = schemas.by_version(&subject, oldest)?;
+    let mut all = columns(&latest.text)?;
+    let mut added = columns(declared)?;
+    let mut kept = Vec::new();
+    for (name, definition) in &mut all {
+        match added.iter().position(|(other, _)| other == name) {
+            Some(at) => *definition = added.remove(at).1,
+            None => kept.push(name.clone()),
+        }
+    }
+    let lacks_original = columns(&first.text)?
+        .iter()
+        .any(|(name, _)| kept.contains(name));
+    if kept.is_empty() || (lacks_original && !added.is_empty()) {
+        return None;
+    }
+    let members = all.into_iter().chain(added);
+    let members = members.map(|(name, definition)| format!("{}:{definition}", Value::from(name)));
+    let merged = format!("{{{}}}", Vec::from_iter(members).join(","));
+    Some((declared.replacen(properties(declared)?, &merged, 1), kept))
+}
+
+/// Returns the names and definitions of a schema's properties, in the order of its text.
+fn columns(schema: &str) -> Option<Vec<(String, &RawValue)>> {
+    let by_name: BTreeMap<String, &RawValue> = serde_json::from_str(properties(schema)?).ok()?;
+    let mut all = Vec::from_iter(by_name);
+    all.sort_by_key(|(_, definition)| definition.get().as_ptr());
+    Some(all)
 }
 
 /// Appends the properties of `added` to those of `schema`. It edits the text, because a JSON map

@@ -18,6 +18,39 @@ impl Host {
         input: TopicPartition,
         is_table: bool,
     ) -> Result<Offset, Error> {
+        let stored = self.stored_position(key, input, is_table).await?;
+        Ok(stored.unwrap_or(Offset::ZERO))
+    }
+
+    /// Returns whether neither the log nor a backfill has the record at a committed [`Self::position`].
+    ///
+    /// # Errors
+    /// Errors of the log and of the Iceberg table.
+    pub async fn has_lost(
+        &self,
+        key: &DeploymentKey,
+        input: TopicPartition,
+        is_table: bool,
+    ) -> Result<bool, Error> {
+        let bounds = self.inner.context.topics.bounds(input).await?;
+        if !bounds.is_truncated() {
+            return Ok(false);
+        }
+        let stored = self.stored_position(key, input, is_table).await?;
+        let Some(position) = stored.filter(|position| *position < bounds.log_start) else {
+            return Ok(false);
+        };
+        let deployment = self.deployment(key).ok_or_else(starting)?;
+        let starts = self.kind(key.kind)?.starts(&deployment).unwrap_or_default();
+        Ok(position < self.backfill(starts).earliest(input).await?)
+    }
+
+    async fn stored_position(
+        &self,
+        key: &DeploymentKey,
+        input: TopicPartition,
+        is_table: bool,
+    ) -> Result<Option<Offset>, Error> {
         let topics = self.inner.context.topics.as_ref();
         let deployment = self.deployment(key).ok_or_else(starting)?;
         let stored = if let Some(spec) = LakeSpec::of(&deployment) {
@@ -37,7 +70,7 @@ impl Host {
                 stored => stored,
             }
         };
-        Ok(stored.unwrap_or(Offset::ZERO))
+        Ok(stored)
     }
 
     /// Only its writer reads a table, and reports with [`crate::LakeTask::show_position`].

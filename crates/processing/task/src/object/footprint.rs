@@ -35,7 +35,7 @@ pub struct Footprint {
     pub chosen: Vec<String>,
     /// Topics that get the records on which it fails.
     pub dead_letters: Vec<String>,
-    /// Topics that are deleted with it. The first one is also created with it.
+    /// Topics that are deleted with it. The name of the first one must be free for it.
     pub owned: Vec<String>,
     /// Properties that it needs in these topics. The node refuses options that take one away.
     pub needs: Vec<(String, &'static [TopicNeed])>,
@@ -96,6 +96,13 @@ impl Footprint {
             outputs: self.all_outputs(),
             ..self.behavior.clone()
         }
+    }
+
+    /// Returns whether a topic is among its inputs. A pattern leaves out the topics that it writes.
+    #[must_use]
+    pub fn reads(&self, topic: &str) -> bool {
+        (self.inputs.iter()).any(|input| crate::matches_pattern(input, topic))
+            && self.writes().all(|output| output != topic)
     }
 
     /// Returns whether only the newest record of each key counts in one of its inputs.

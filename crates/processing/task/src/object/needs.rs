@@ -20,6 +20,13 @@ pub enum TopicNeed {
 }
 
 impl TopicNeed {
+    /// Options with which a topic keeps every record, whatever the node's defaults are.
+    pub const COMPLETE_OPTIONS: &[(&str, &str)] = &[
+        ("cleanup.policy", "delete"),
+        ("retention.bytes", "-1"),
+        ("retention.ms", "-1"),
+    ];
+
     /// Returns the options that the owner needs, if a change takes them away. A topic that lacks
     /// them already can still be changed.
     #[must_use]

@@ -6,6 +6,7 @@ use crate::input::Input;
 use crate::input::start;
 use crate::source::task::SourceJob;
 use crate::stateful::changelog;
+use crate::stateful::outputs::is_truncated;
 use crate::status::Progress;
 use crate::{Barrier, Copies, Error, OperatorError, SourceProgress, TopicCopy, TopicSource};
 use millstream_record::Columns;
@@ -91,6 +92,17 @@ impl SourceHandle {
     #[must_use]
     pub fn topic_id(&self, topic: &str) -> Option<String> {
         Some(self.job.context.topics.topic(topic)?.id.to_string())
+    }
+
+    /// Returns whether a topic that allows deletions is known to have lost its first records.
+    pub async fn is_truncated(&self, topic: &str) -> bool {
+        let context = &self.job.context;
+        let Some(topic) = context.topics.topic(topic) else {
+            return false;
+        };
+        let policy = topic.configs.get("cleanup.policy");
+        policy.is_none_or(|policy| policy.contains("delete"))
+            && matches!(is_truncated(context, &topic).await, Ok(true))
     }
 
     /// Returns the index of the first record that a topic would refuse, and the reason.

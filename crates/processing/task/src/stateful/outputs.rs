@@ -115,7 +115,7 @@ pub(super) async fn check_results(
     Err(Error::new(ErrorKind::Invalid, message))
 }
 
-async fn is_truncated(context: &Context, topic: &TopicView) -> Result<bool, Error> {
+pub(crate) async fn is_truncated(context: &Context, topic: &TopicView) -> Result<bool, Error> {
     for partition in topic.topic_partitions() {
         if context.topics.bounds(partition).await?.log_start > Offset::ZERO {
             return Ok(true);

@@ -40,11 +40,11 @@ impl<'a> MessageCopier<'a> {
     ///
     /// # Errors
     /// The log fails. The call can be repeated.
-    pub async fn copy(
+    pub async fn copy<F: Future<Output = Result<TopicView, Error>>>(
         &mut self,
         from: TopicPartition,
         received: &Received,
-        target: impl Fn(Option<&str>) -> Result<TopicView, Error>,
+        target: impl Fn(Option<String>) -> F,
     ) -> Result<BTreeMap<i64, Error>, Error> {
         let mut refused = BTreeMap::new();
         let mut targets: BTreeMap<Option<String>, Result<TopicView, Error>> = BTreeMap::new();
@@ -61,11 +61,12 @@ impl<'a> MessageCopier<'a> {
                 partition: 0,
                 offset: delivery.sent_at.0,
             });
-            match targets
-                .entry(source)
-                .or_insert_with_key(|source| target(source.as_deref()))
-                .clone()
-            {
+            let found = match targets.get(&source).cloned() {
+                Some(known) => known,
+                None => target(source.clone()).await,
+            };
+            targets.insert(source, found.clone());
+            match found {
                 Ok(topic) => waiting.push(Planned {
                     offset,
                     is_dead_letter: true,

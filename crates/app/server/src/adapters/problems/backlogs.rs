@@ -82,7 +82,10 @@ impl Survey {
                 health.state.is_none()
                     || matches!(
                         one.kind,
-                        Kind::DeadLettersExpiring | Kind::DeadLetters | Kind::OldBacklog
+                        Kind::DeadLettersExpiring
+                            | Kind::DeadLetters
+                            | Kind::OldBacklog
+                            | Kind::RecordsLost
                     )
             };
             problems.extend(health.problems.iter().filter(is_wanted).cloned());
@@ -192,10 +195,15 @@ impl Surveyor<'_> {
             let text = format!(" moves no dead letters, because {reason}");
             health.findings.push(FindingKind::Blocked.with(text));
         }
-        let oldest_seconds = self.age_seconds(&health).await?;
+        let lost = self.node.of_lost_records(object).await?;
+        let oldest_seconds = match lost {
+            Some(_) => None,
+            None => self.age_seconds(&health).await?,
+        };
         let subject = object.subject();
         let findings = health.findings.iter();
         let mut problems = Vec::from_iter(findings.map(|one| of_finding(object, one)));
+        problems.extend(lost);
         // The backlog of a paused deployment grows on purpose.
         if !object.is_paused && !self.keeps_up(&health, object.key.clone().map(Subject::Deployment))
         {
@@ -302,6 +310,7 @@ impl Probe for Surveyor<'_> {
             name: name.to_owned(),
             id: spec.id,
             topic: spec.read_topic(name),
+            returned: spec.returned_topic(name),
         };
         let mut health = Health::default();
         let blocked = |cause: &str| FindingKind::Blocked.with(format!(" is blocked: {cause}"));

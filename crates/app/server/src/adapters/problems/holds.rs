@@ -3,7 +3,10 @@
 use super::NodeProblems;
 use millstream_operations::{Problem, ProblemKind as Kind};
 use millstream_partition::{Cleanup, Hold, PartitionHandle};
+use millstream_task::Error;
+use millstream_task::object::Object;
 use millstream_types::TimestampMs;
+use millstream_types::internal_topics::is_internal;
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -31,6 +34,31 @@ impl NodeProblems {
         }
         found.sort();
         found.into_iter().map(|(_, problem)| problem).collect()
+    }
+
+    /// Describes records that were deleted ahead of a paused deployment. One that runs stops at the
+    /// gap, and reports that itself.
+    pub(super) async fn of_lost_records(&self, object: &Object) -> Result<Option<Problem>, Error> {
+        let Some(key) = object.key.as_ref().filter(|_| object.is_paused) else {
+            return Ok(None);
+        };
+        let footprint = &object.footprint;
+        let mut inputs = self.records.topics.topics();
+        inputs.retain(|topic| footprint.reads(&topic.name) && !is_internal(&topic.name));
+        for topic in inputs {
+            for partition in topic.topic_partitions() {
+                let is_table = footprint.by_key.contains(&topic.name);
+                if self.host.has_lost(key, partition, is_table).await? {
+                    let reader = object.subject();
+                    let message = format!(
+                        "{reader} is paused, and records of {} were deleted before it read them",
+                        self.cluster.log.name_of(partition)
+                    );
+                    return Ok(Some(Problem::new(Kind::RecordsLost, reader, message)));
+                }
+            }
+        }
+        Ok(None)
     }
 
     fn of_hold(&self, handle: &PartitionHandle, hold: &Hold) -> Option<Problem> {
