@@ -166,12 +166,10 @@ fn a_dropped_table_and_another_table_are_noticed_with_clickhouse() {
     process.deploy(spec(&server, json!({})));
     write(&process, &[("a", r#"{"n":1}"#)]);
     server.query("DROP TABLE t SYNC");
-    write(&process, &[("b", r#"{"n":2}"#)]);
-    assert_has(&process.warnings(), "table t is not the one");
+    process.produce("t", &[("b", r#"{"n":2}"#)]);
+    process.until_stopped("table t is not the one");
     process.deploy(spec(&server, json!({"table": "other"})));
-    process.until("a warning without a record", || {
-        process.warnings().contains("table other is not the one")
-    });
+    process.until_stopped("table other is not the one");
 }
 
 #[test]
@@ -196,12 +194,14 @@ fn versions_grow_after_a_clock_that_was_ahead_with_clickhouse() {
     server.query(&format!("CREATE TABLE shop.t (n Int64, {OWN}"));
     server.query("INSERT INTO shop.t VALUES (1, 'a', 9000000000000000, 0)");
     process.deploy(spec(&server, json!({"table": "shop.t"})));
+    process.until_stopped("another writer");
+    process.accept();
     write(&process, &[("a", r#"{"n":2}"#)]);
     assert_eq!(server.query("SELECT n FROM shop.t FINAL"), "2");
     assert_eq!(process.warnings(), "");
     server.query("DROP TABLE shop.t SYNC");
-    write(&process, &[("b", r#"{"n":3}"#)]);
-    assert_has(&process.warnings(), "connector snapshot c");
+    process.produce("t", &[("b", r#"{"n":3}"#)]);
+    process.until_stopped("connector snapshot c");
 }
 
 #[test]
@@ -271,8 +271,8 @@ fn a_lost_column_and_a_ttl_are_reported_with_clickhouse() {
     process.deploy(spec(&server, json!({})));
     write(&process, &[("a", r#"{"n":1}"#)]);
     server.query("ALTER TABLE t DROP COLUMN n");
-    write(&process, &[("b", r#"{"n":2}"#)]);
-    assert_has(&process.warnings(), "lost the columns (n)");
+    process.produce("t", &[("b", r#"{"n":2}"#)]);
+    process.until_stopped("lost the columns (n)");
     process.snapshot(false).unwrap();
     process.until_committed("t");
     assert_eq!(server.query("SELECT sum(n) FROM t FINAL"), "3");

@@ -40,13 +40,15 @@ impl RowTarget for Writer {
     }
 
     async fn start_at(&mut self, _: Offset) -> Result<Option<Offset>, OperatorError> {
-        if self.identity.is_stored().await? {
-            let table = self.server.table(&self.name).await?;
-            let id = table.map(|table| table.id).unwrap_or_default();
-            let target = self.name.to_string();
-            self.identity.check(&target, &id).await?;
-        }
+        self.check_written_table().await?;
         Ok(None)
+    }
+
+    async fn has_foreign_rows(&mut self) -> Result<bool, OperatorError> {
+        let count = format!("count() FROM {}", self.name.quoted());
+        Ok(!self.check_written_table().await?
+            && self.server.table(&self.name).await?.is_some()
+            && self.server.number(&count).await? > 0)
     }
 
     async fn metadata_columns(&mut self) -> Result<Vec<MetadataColumn>, OperatorError> {
@@ -125,13 +127,30 @@ impl Writer {
         }
     }
 
+    /// Compares the table with the one that got earlier rows. Returns whether there was one.
+    async fn check_written_table(&mut self) -> Result<bool, OperatorError> {
+        let is_stored = self.identity.is_stored().await?;
+        if is_stored {
+            let table = self.server.table(&self.name).await?;
+            let id = table.map(|table| table.id).unwrap_or_default();
+            self.identity.check(&self.name.to_string(), &id).await?;
+        }
+        Ok(is_stored)
+    }
+
     /// Returns the table with a column for each field. It is read for every insert, because a type
     /// that a user has changed meanwhile would change values without an error.
     async fn prepare(&mut self, fields: &[RowField]) -> Result<Table, OperatorError> {
         let mut table = self.server.table(&self.name).await?;
         if table.is_none() {
+            self.check_written_table().await?;
             self.create(fields).await?;
             table = self.server.table(&self.name).await?;
+        }
+        if let Some(table) = &table {
+            self.identity
+                .check(&self.name.to_string(), &table.id)
+                .await?;
         }
         for field in fields {
             let had_type = self.notes.had_type(&field.name);
@@ -207,7 +226,7 @@ impl Writer {
         let mut lost = Vec::from_iter(fields.iter().map(|it| it.name.as_str()));
         lost.retain(|name| stored.contains(*name) && table.iter().any(|it| !it.has(name)));
         let target = self.name.to_string();
-        self.identity.warn_of_columns(&target, &lost).await
+        self.identity.check_columns(&target, &lost).await
     }
 
     async fn report_risks(
@@ -215,12 +234,6 @@ impl Writer {
         table: &Table,
         fields: &[RowField],
     ) -> Result<(), OperatorError> {
-        let target = self.name.to_string();
-        self.identity.check(&target, &table.id).await?;
-        let count = format!("count() FROM {}", self.name.quoted());
-        let has_rows =
-            async { table.is_own && self.server.number(&count).await.is_ok_and(|it| it > 0) };
-        self.identity.check_start(&target, has_rows).await?;
         let mut written = Vec::from_iter(fields.iter().map(|it| it.name.as_str()));
         written.retain(|name| table.has(name));
         self.identity.note_columns(&written).await?;

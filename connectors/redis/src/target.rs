@@ -34,6 +34,7 @@ pub(crate) struct Keys {
     offset_key: String,
     /// Offset that the server has.
     stored: Offset,
+    has_started: bool,
     next_check: Duration,
     identity: TargetIdentity,
     clock: Arc<dyn Clock>,
@@ -91,20 +92,23 @@ impl RowTarget for Keys {
         }
         self.store_offset(start).await?;
         report.remember(&fact).await?;
-        let mut failure = None;
-        let has_rows = async {
-            let prefixes = std::slice::from_ref(&self.prefix);
-            let found = first_rows(&mut self.connection, prefixes, || false).await;
-            found
-                .map_err(|error| failure = Some(error))
-                .is_ok_and(|keys| !keys.is_empty())
-        };
-        let target = format!("the prefix {:?}", self.prefix);
-        self.identity.check_start(&target, has_rows).await?;
-        if let Some(error) = failure {
-            self.identity.warn(format!("{target} may have had rows before this sink started, whose search for them failed: {error}")).await?;
-        }
+        self.has_started = true;
         Ok(Some(start))
+    }
+
+    async fn has_foreign_rows(&mut self) -> Result<bool, OperatorError> {
+        // The offset shows that a new `url` leads to the same data, as after a failover.
+        if self.watch_offset().await?.is_some() && !self.has_started {
+            return Ok(false);
+        }
+        let prefixes = std::slice::from_ref(&self.prefix);
+        match first_rows(&mut self.connection, prefixes, || false).await {
+            Err(error) if !error.kind.is_retriable() => {
+                self.identity.warn(format!("the prefix {:?} may have had rows before this sink started, whose search for them failed: {error}", self.prefix)).await?;
+                Ok(false)
+            }
+            keys => Ok(!keys?.is_empty()),
+        }
     }
 
     async fn commit(&mut self, next: Offset) -> Result<(), OperatorError> {
@@ -136,6 +140,7 @@ impl Keys {
             ),
             prefix,
             stored: Offset::ZERO,
+            has_started: false,
             next_check: Duration::ZERO,
             identity: TargetIdentity::new(context),
             clock,

@@ -116,6 +116,8 @@ fn a_hash_is_replaced_whole_and_expires() {
     );
     rig.produce(&[("1", r#"{"a":"x\"y","b":[1],"c":0.10,"d":null}"#)]);
     rig.deploy(settings);
+    rig.process.until_stopped("another writer");
+    rig.process.accept();
     rig.until_prints("HGETALL t:1", "a\nx\"y\nb\n[1]\nc\n0.10");
     // The second change is refused, so the first one counts.
     rig.produce(&[("1", r#"{"d":4}"#), ("1", r#"{"d":null}"#)]);
@@ -347,6 +349,8 @@ fn a_snapshot_deletes_only_the_keys_of_its_prefix() {
     rig.redis.cli(&["EVAL", fill, "0"]);
     rig.produce(&[("x", "{}")]);
     rig.deploy(json!({"prefix": "a*"}));
+    rig.process.until_stopped("another writer");
+    rig.process.accept();
     rig.until_committed(1);
     let process = &rig.process;
     // A snapshot that fails halfway leaves a warning.
@@ -402,6 +406,5 @@ fn one_old_row_among_many_other_keys_is_found() {
     assert_has(&rig.probe(json!({"prefix": "[t]"})), &["[t]old"]);
     rig.produce(&[("x", "{}")]);
     rig.deploy(json!({"prefix": "[t]"}));
-    rig.until_committed(1);
-    assert_has(&rig.process.warnings(), &["\" had rows before"]);
+    rig.process.until_stopped("another writer");
 }

@@ -69,7 +69,12 @@ fn items(statuses: &[u16]) -> (u16, String) {
 #[test]
 fn only_the_items_that_failed_for_now_are_sent_again() {
     let index = || (200, MAPPED.to_owned());
+    let empty = || (200, r#"{"count":0}"#.to_owned());
     let (url, server) = scripted(vec![
+        empty(),
+        empty(),
+        empty(),
+        empty(),
         (429, String::new()),
         index(),
         (504, String::new()),
@@ -89,7 +94,7 @@ fn only_the_items_that_failed_for_now_are_sent_again() {
         String::from_iter(ids.map(|rest| &rest[..1]))
     };
     let sent = Vec::from_iter(server.join().unwrap().iter().map(ids));
-    assert_eq!(sent, ["", "", "abcd", "", "abcd", "", "bd", "b", "d"]);
+    assert_eq!(sent[4..], ["", "", "abcd", "", "abcd", "", "bd", "b", "d"]);
     assert_has(&process.warnings(), "timed out");
     let letters = process.node.dead_letters();
     assert!(
@@ -101,7 +106,12 @@ fn only_the_items_that_failed_for_now_are_sent_again() {
 #[test]
 fn a_wrong_password_or_server_is_named() {
     let denied = || (401, "no".to_owned());
-    let (url, server) = scripted(vec![(200, "<html>".to_owned()), denied(), denied()]);
+    let (url, server) = scripted(vec![
+        (200, "<html>".to_owned()),
+        denied(),
+        denied(),
+        denied(),
+    ]);
     let process = node("t");
     let spec = spec("t", json!({"url": url, "user": "me", "password": "%41:@/"}));
     assert_has(&process.probe(&spec), "does not answer like Elasticsearch");
@@ -140,6 +150,13 @@ fn deploy(process: &Process, server: &OpenSearch, topic: &str) {
     process.until_committed(topic);
 }
 
+fn deploy_over_documents(process: &Process, server: &OpenSearch, topic: &str) {
+    process.deploy(spec(topic, json!({"url": server.url()})));
+    process.until_stopped("another writer");
+    process.accept();
+    process.until_committed(topic);
+}
+
 fn bad_records_do_not_hold_up_others(server: &OpenSearch) {
     let process = node("Bad");
     let long = "k".repeat(513);
@@ -155,7 +172,7 @@ fn bad_records_do_not_hold_up_others(server: &OpenSearch) {
     process.produce("Bad", &[(&long[1..], "{}"), (&long[1..], "")]);
     // This record decides the mapping.
     server.call("PUT", "/bad/_doc/first", r#"{"n":0}"#);
-    deploy(&process, server, "Bad");
+    deploy_over_documents(&process, server, "Bad");
     let letters = process.node.dead_letters();
     assert_eq!(Vec::from_iter(letters.iter().map(|it| it.0)), [1, 2, 3]);
     for ((_, reason), part) in letters.iter().zip(["field [n]", "513 bytes", "status 413"]) {
@@ -241,8 +258,7 @@ fn a_rollover_is_reported(server: &OpenSearch) {
     deploy(&process, server, "rolled");
     server.call("POST", "/rolled/_rollover", "");
     process.produce("rolled", &[("a", "")]);
-    process.until_committed("rolled");
-    assert_has(&process.warnings(), "connector snapshot c");
+    process.until_stopped("connector snapshot c");
     process.snapshot(false).unwrap();
     process.until_committed("rolled");
     let all = server.search("rolled", &json!({"match_all": {}}));
@@ -300,8 +316,7 @@ fn a_blocked_or_deleted_index_is_reported(server: &OpenSearch) {
     assert_eq!(process.warnings(), "");
     server.call("DELETE", "/blocked", "");
     process.produce("blocked", &[("b", "{}")]);
-    process.until_committed("blocked");
-    assert_has(&process.warnings(), "connector snapshot c");
+    process.until_stopped("connector snapshot c");
 }
 
 /// Registers a schema with these fields and logical types. A number is the scale of a decimal.
@@ -394,7 +409,7 @@ fn times_that_are_mapped_as_text_warn(server: &OpenSearch) {
         )
         .unwrap();
     process.produce("texts", &[("a", row.as_str())]);
-    deploy(&process, server, "texts");
+    deploy_over_documents(&process, server, "texts");
     let warnings = process.warnings();
     for name in ["at", "s.at", "u.at"] {
         assert_has(&warnings, &format!("field {name} is text"));

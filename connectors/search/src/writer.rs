@@ -185,11 +185,24 @@ impl RowTarget for Writer {
     }
 
     async fn start_at(&mut self, _: Offset) -> Result<Option<Offset>, OperatorError> {
-        if self.identity.is_stored().await? {
-            let index = self.server.index(&self.index).await?;
-            self.check_identity(index.as_ref()).await?;
-        }
+        self.check_written_index().await?;
         Ok(None)
+    }
+
+    async fn has_foreign_rows(&mut self) -> Result<bool, OperatorError> {
+        if self.check_written_index().await? {
+            return Ok(false);
+        }
+        // A count sees only the documents from before the last refresh.
+        let refresh = [self.index.as_str(), "_refresh"];
+        self.server
+            .send(Method::POST, &refresh, String::new())
+            .await?;
+        let count = [self.index.as_str(), "_count"];
+        let reply = self.server.send(Method::GET, &count, String::new()).await?;
+        // The user need not be allowed to read documents.
+        let is_hidden = matches!(reply.response.status().as_u16(), 403 | 404);
+        Ok(!is_hidden && Server::parse(reply, "count").await?["count"] != 0)
     }
 
     async fn metadata_columns(&mut self) -> Result<Vec<MetadataColumn>, OperatorError> {
@@ -265,11 +278,6 @@ impl Writer {
         }
         self.check_identity(Some(&index)).await?;
         let known = &index.description["mappings"];
-        let target = format!("index {}", self.index);
-        let has_rows = async {
-            mapping::is_own(known) && self.server.count(&self.index).await.is_ok_and(|it| it > 0)
-        };
-        self.identity.check_start(&target, has_rows).await?;
         let is_unmapped = *known == json!({}) || *known == self.initial_mapping();
         let mut updates = Vec::new();
         if is_unmapped && let Some(report) = &self.identity.report {
@@ -374,6 +382,16 @@ impl Writer {
         Ok(())
     }
 
+    /// Compares the index with the one that got earlier rows. Returns whether there was one.
+    async fn check_written_index(&mut self) -> Result<bool, OperatorError> {
+        let is_stored = self.identity.is_stored().await?;
+        if is_stored {
+            let index = self.server.index(&self.index).await?;
+            self.check_identity(index.as_ref()).await?;
+        }
+        Ok(is_stored)
+    }
+
     async fn check_identity(&mut self, index: Option<&Index>) -> Result<(), OperatorError> {
         let id = match index {
             // After a rollover, no write reaches the documents of the earlier indexes.
@@ -387,6 +405,7 @@ impl Writer {
     }
 
     async fn create(&mut self) -> Result<Index, OperatorError> {
+        self.check_written_index().await?;
         if let Some(report) = &self.identity.report {
             report.store_fact(CREATED, &self.index).await?;
         }

@@ -301,6 +301,11 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SCALE=10 cargo test --workspace --test e2e sinks::redis -- --ignored",
     ),
     Check(
+        "all-wrong-targets",
+        "MILLSTREAM_SCALE=2 cargo test --workspace --test e2e sinks::wrong_targets:: -- \
+         --include-ignored --skip with_",
+    ),
+    Check(
         "all-mqtt-kills",
         "MILLSTREAM_SCALE=10 cargo test --workspace --test e2e -- --ignored --exact \
          mqtt::no_acknowledged_message_is_lost_in_kills",

@@ -3,6 +3,8 @@
 //!
 //! `MILLSTREAM_SCALE` multiplies the kills.
 
+mod wrong_targets;
+
 use crate::databases::workload::Workload;
 use millstream_connect::testing::{Row, Target, merged};
 use millstream_connector_clickhouse::testing::ClickHouse;

@@ -10,6 +10,7 @@ use super::{Mode, Session, Settings, Table, TableName, definition};
 use millstream_connect::changes::{Changes, ColumnNotes, RecordSchema, UNAVAILABLE};
 use millstream_connect::{OperatorError, SinkContext, TargetIdentity};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ const IDENTITY_DELAY: Duration = Duration::from_millis(500);
 const EXCLUDED: &str = "excluded";
 /// Name of the stored [`Identity`] of the table.
 const IDENTITY: &str = "identity";
+/// Name of the fact that a table has got records of the topic.
+const WRITTEN: &str = "written";
 
 /// The table of a task.
 pub(super) struct Target<S: Session> {
@@ -58,10 +61,6 @@ impl<S: Session> Target<S> {
     pub fn new(settings: &Arc<Settings>, pool: Arc<Pool<S>>, context: SinkContext) -> Self {
         let mut drift = TargetIdentity::new(&context);
         let name = settings.table_name(&context.topic);
-        drift.remedy = format!(
-            "`millstream connector snapshot {0} {name}` empties it and writes it again, and `millstream connector accept {0}` ends this warning",
-            context.connector
-        );
         let is_set = settings.mode != Mode::Auto || !settings.key().is_empty();
         drift.upserts = is_set.then_some(settings.mode != Mode::Append);
         Self {
@@ -96,7 +95,7 @@ impl<S: Session> Target<S> {
 
     /// Returns whether the table is gone, although it has got records.
     pub async fn is_dropped(&self, session: &mut S) -> Result<bool, OperatorError> {
-        if !self.is_written && !self.remembers("written").await? {
+        if !self.is_written && !self.remembers(WRITTEN).await? {
             return Ok(false);
         }
         let sql = format!("SELECT 1 FROM {} WHERE false", self.name.quoted::<S>());
@@ -108,44 +107,72 @@ impl<S: Session> Target<S> {
         }
     }
 
-    /// Warns if a table that has got records was replaced or truncated since the last comparison.
+    /// Stops if another sink has filled the table. Other rows in a table of the user are expected.
+    pub async fn check_owner(&mut self, session: &mut S) -> Result<(), OperatorError> {
+        let offsets = self.settings.offsets_table();
+        let has_foreign_rows = async {
+            let Some(table) = session.describe(&self.name).await? else {
+                return Ok(false);
+            };
+            let sql = format!(
+                "SELECT connector, topic_id FROM {} WHERE table_name = {}",
+                offsets.quoted::<S>(),
+                S::literal(&self.name.name)
+            );
+            let writers = match session.describe(&offsets).await? {
+                Some(_) => session.run("list the writers of a table", &sql).await?,
+                None => Vec::new(),
+            };
+            let own = [
+                self.context.connector.clone(),
+                self.context.topic_id.to_string(),
+            ]
+            .map(Some);
+            let is_foreign =
+                writers.iter().all(|it| *it != own) && (table.is_own || !writers.is_empty());
+            let sql = format!("SELECT 1 FROM {} LIMIT 1", self.name.quoted::<S>());
+            Ok(is_foreign && !session.run("look for a row", &sql).await?.is_empty())
+        };
+        self.drift.check_owner(has_foreign_rows).await
+    }
+
+    /// Returns whether the table may have changed since the last [`Self::compare_identity`].
+    pub async fn has_other_identity(&self, session: &mut S) -> Result<bool, OperatorError> {
+        Ok(self.read_identity(session).await? != self.identity)
+    }
+
+    /// Stops if a table that has got records was replaced or truncated since the last comparison.
     pub async fn compare_identity(&mut self, session: &mut S) -> Result<(), OperatorError> {
         let (mut now, mut change) = self.find_change(session).await?;
-        if change == Some(Change::Unknown) {
+        if change.is_some() {
             self.context.runtime.clock.sleep(IDENTITY_DELAY).await;
             (now, change) = self.find_change(session).await?;
         }
         if now.is_none() || now == self.identity {
             return Ok(());
         }
-        let may_lack_rows = match change {
-            Some(Change::Replaced | Change::Unknown) => true,
+        if change.is_some() && self.remembers(WRITTEN).await? {
+            let difference = format!(
+                "table {} may lack earlier rows and changes of topic {}, because it was replaced or truncated while its offsets stayed, or the setting `table` has changed",
+                self.name, self.context.topic
+            );
             // A table of appends may be emptied on purpose.
-            Some(Change::Rewritten) => {
-                self.context.is_compacted && !has_rows(session, &self.name.quoted::<S>()).await
+            let is_emptied =
+                self.drift.is_keyed().await? && !has_rows(session, &self.name.quoted::<S>()).await;
+            if change == Some(Change::Replaced) || is_emptied {
+                self.drift
+                    .stop(&self.drift.fact(WRITTEN), difference)
+                    .await?;
+            } else if change == Some(Change::Unknown) {
+                self.drift.warn(format!("{difference}. MySQL shows an ALTER TABLE or OPTIMIZE TABLE in the same way, which loses no rows")).await?;
             }
-            None => false,
-        };
-        if may_lack_rows && self.remembers("written").await? {
-            let doubt = match change {
-                Some(Change::Unknown) => {
-                    ". MySQL shows an ALTER TABLE or OPTIMIZE TABLE in the same way, which loses no rows"
-                }
-                _ => "",
-            };
-            self.drift.warn(format!(
-                "table {} may lack earlier rows and changes of topic {}, because it was replaced or truncated while its offsets stayed, or the setting `table` has changed{doubt}",
-                self.name,
-                self.context.topic
-            ))
-            .await?;
         }
         self.store_identity(now).await
     }
 
-    /// Warns of a missing table. The warning also covers the next table of that name.
-    pub async fn warn_of_lost_rows(&mut self) -> Result<(), OperatorError> {
-        self.drift.warn(format!(
+    /// Stops at a missing table. A warning instead also covers the next table of that name.
+    pub async fn stop_at_lost_rows(&mut self) -> Result<(), OperatorError> {
+        self.drift.stop(&self.drift.fact(WRITTEN), format!(
             "table {} lacks the earlier rows of topic {}, because the table that had them was dropped or the setting `table` has changed",
             self.name,
             self.context.topic
@@ -237,7 +264,10 @@ impl<S: Session> Target<S> {
             Some((table, _)) => Some(table.clone()),
             None => self.describe(session).await?,
         };
-        let mut layout = self.layout(changes, table.as_deref())?;
+        let layout = self.layout(changes, table.as_deref());
+        self.drift.has_key |= matches!(&layout, Ok(Ok(layout)) if layout.key_len > 0);
+        self.check_owner(session).await?;
+        let mut layout = layout?;
         if layout.as_ref().is_ok_and(|layout| {
             table
                 .as_ref()
@@ -261,12 +291,6 @@ impl<S: Session> Target<S> {
             table,
             layout,
         };
-        if !self.is_written {
-            let quoted = self.name.quoted::<S>();
-            let has_old_rows = async { mapped.table.is_own && has_rows(session, &quoted).await };
-            let target = format!("table {}", self.name);
-            self.drift.check_start(&target, has_old_rows).await?;
-        }
         self.note(&mapped).await?;
         self.store_fields(&mapped.layout).await?;
         mapped
@@ -277,10 +301,10 @@ impl<S: Session> Target<S> {
             self.compare_identity(session).await?;
             // The first of the topic's tasks to get here does so before any of them writes.
             let quoted = self.name.quoted::<S>();
-            if !self.remembers("written").await? && !has_rows(session, &quoted).await {
+            if !self.remembers(WRITTEN).await? && !has_rows(session, &quoted).await {
                 self.remember(&self.empty_start()).await?;
             }
-            self.remember("written").await?;
+            self.remember(WRITTEN).await?;
             self.is_written = true;
         }
         Ok(Ok(mapped))
@@ -331,6 +355,9 @@ impl<S: Session> Target<S> {
     ) -> Result<(), OperatorError> {
         let pool = self.pool.clone();
         let _guard = pool.definitions.lock().await;
+        // The facts are read first, because a task on another node may be defining the table.
+        let was_written = self.remembers(WRITTEN).await?;
+        let stored = self.drift.stored_columns().await?;
         let table = self.describe(session).await?;
         let Ok(layout) = self.layout(changes, table.as_deref())? else {
             return Ok(());
@@ -340,7 +367,7 @@ impl<S: Session> Target<S> {
                 return Ok(());
             };
             self.compare_identity(session).await?;
-            self.warn_of_dropped_columns(session, &layout).await?;
+            self.check_columns(session, &layout, &stored).await?;
             self.alter(session, alteration).await?;
             let altered = self.read_identity(session).await?;
             if let Some(identities) = self.identity.clone().zip(altered.clone()) {
@@ -353,14 +380,13 @@ impl<S: Session> Target<S> {
             return Ok(());
         }
         // The warning comes first, so that a crash cannot leave a new table without it.
-        let has_lost_rows = self.remembers("written").await?;
-        if has_lost_rows {
-            self.warn_of_lost_rows().await?;
+        if was_written {
+            self.stop_at_lost_rows().await?;
         }
         definition::create(session, &self.name, &definitions).await?;
         let created = self.read_identity(session).await?;
         self.store_identity(created).await?;
-        if offset > Offset(0) && !has_lost_rows {
+        if offset > Offset(0) && !was_written {
             self.notice(format!(
                 "table {} was created at offset {offset}, so it has no earlier records; `millstream connector reset {} --to earliest` writes those that the topic still has",
                 self.name, self.context.connector
@@ -369,13 +395,13 @@ impl<S: Session> Target<S> {
         Ok(())
     }
 
-    /// Warns before a column is added again, because the existing rows have lost its values.
-    async fn warn_of_dropped_columns(
+    /// Stops before a column is added again, because the existing rows have lost its values.
+    async fn check_columns(
         &self,
         session: &mut S,
         layout: &Layout<'_>,
+        stored: &BTreeSet<String>,
     ) -> Result<(), OperatorError> {
-        let stored = self.drift.stored_columns().await?;
         let is_dropped = |source: &&Source<'_>| {
             source.needs_column() && source.column.is_none() && stored.contains(source.name)
         };
@@ -384,7 +410,7 @@ impl<S: Session> Target<S> {
             return Ok(());
         }
         let target = format!("table {}", self.name);
-        self.drift.warn_of_columns(&target, &names).await
+        self.drift.check_columns(&target, &names).await
     }
 
     async fn store_fields(&mut self, layout: &Layout<'_>) -> Result<(), OperatorError> {

@@ -120,11 +120,17 @@ impl<S: Session> Operator for Writer<S> {
         if committed > Offset(0) && self.target.remembers(&fact).await? {
             self.require_offset_row().await?;
         }
-        let pool = &self.target.pool;
+        self.target.drift.check_topic(&mut self.reader).await?;
+        let pool = self.target.pool.clone();
         let mut lease = pool.lease().await?;
         let load = async {
+            self.target.check_owner(&mut *lease).await?;
+            if self.target.is_dropped(&mut *lease).await? {
+                self.target.stop_at_lost_rows().await?;
+            }
             let guard = pool.definitions.lock().await;
             self.offset_row.create_table(&mut *lease).await?;
+            self.target.compare_identity(&mut *lease).await?;
             drop(guard);
             self.offset_row.load(&mut *lease, committed).await
         };
@@ -285,7 +291,7 @@ impl<S: Session> Writer<S> {
                 .moved(ErrorKind::Fenced, self.stored, stored));
         }
         if is_dropped {
-            self.target.warn_of_lost_rows().await?;
+            self.target.stop_at_lost_rows().await?;
         }
         self.postpone_check();
         Ok(())
@@ -390,11 +396,14 @@ impl<S: Session> Writer<S> {
         if attempts.expects_schema && runs.iter().any(is_ahead) {
             return Ok(Attempt::Misfit);
         }
-        // An idle task checks rarely, and new rows would hide that its table was truncated.
+        // New rows would hide that the table was truncated.
         let now = self.target.context.runtime.clock.elapsed();
-        if now > self.active_at + CHECK_INTERVAL * 2
+        if (self.target.drift.has_key || now > self.active_at + CHECK_INTERVAL * 2)
+            && self.target.has_other_identity(session).await?
             && self.offset_row.peek(session).await? == Some(self.stored)
         {
+            let pool = self.target.pool.clone();
+            let _guard = pool.definitions.lock().await;
             self.target.compare_identity(session).await?;
         }
         // MySQL commits at each change of a table, so these come before the transaction.

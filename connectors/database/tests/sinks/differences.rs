@@ -100,10 +100,6 @@ async fn missed_tombstones_stop_the_sink_until_a_snapshot() {
     assert!(rig.host.stop().await);
     rig.host = rig.node.start();
     rig.host.resume(&key()).await.unwrap();
-    until("the sink has a status", || {
-        rig.host.deployment_status(&key()).is_some()
-    })
-    .await;
     assert_has(
         &rig.failure().await,
         &["deleted rows can have been missed", "connector snapshot c"],
@@ -147,22 +143,25 @@ async fn a_snapshot_keeps_rows_that_retention_has_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_warning_of_a_dropped_table_lasts_until_it_is_filled() {
+async fn a_dropped_table_stops_the_sink_until_it_is_filled() {
     let mut rig = twenty_rows().await;
     assert_eq!(rig.notices(), "");
     rig.sql("DROP TABLE t");
     rig.put("t", 3..4).await;
-    rig.settle("t").await;
-    assert_eq!(rig.sql(COUNT), "1");
-    restart(&mut rig).await;
-    assert_has(&rig.notices(), &["lacks the earlier rows", "snapshot c t"]);
-    assert_eq!(rig.status().task_warnings().len(), 1);
+    assert_has(
+        &rig.failure().await,
+        &["lacks the earlier rows", "snapshot c t"],
+    );
+    assert_eq!(rig.columns("t"), "");
     rig.host.refill(&key(), &[], false).await.unwrap();
-    until("the table is complete", || rig.sql(COUNT) == "20").await;
+    until("the table is complete", || {
+        !rig.columns("t").is_empty() && rig.sql(COUNT) == "20"
+    })
+    .await;
     assert_eq!(rig.notices(), "");
 
     rig.sql("DROP TABLE t");
-    until("the idle sink warns", || !rig.notices().is_empty()).await;
+    assert_has(&rig.failure().await, &["earlier rows"]);
     rig.sql("CREATE TABLE t (id int PRIMARY KEY)");
     rig.host.accept_warnings(&key()).await.unwrap();
     restart(&mut rig).await;
@@ -170,7 +169,7 @@ async fn the_warning_of_a_dropped_table_lasts_until_it_is_filled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_that_is_replaced_without_its_offsets_gets_a_warning() {
+async fn a_table_that_is_replaced_without_its_offsets_is_noticed() {
     let mut rig = twenty_rows().await;
     let replace = |rig: &Rig, table: &str, rows: &str| {
         let like = either(" INCLUDING ALL", "");
@@ -193,21 +192,26 @@ async fn a_table_that_is_replaced_without_its_offsets_gets_a_warning() {
     replace(&rig, "t", "id < 5");
     rig.host = rig.node.start();
     rig.put("t", 21..22).await;
-    until("the row arrives", || rig.sql(COUNT) == "6").await;
-    restart(&mut rig).await;
-    assert_has(&rig.notices(), &["replaced or truncated", "snapshot c t"]);
+    let message = if either(true, false) {
+        rig.failure().await
+    } else {
+        until("the row arrives", || rig.sql(COUNT) == "6").await;
+        restart(&mut rig).await;
+        rig.notices()
+    };
+    assert_has(&message, &["replaced or truncated", "snapshot c t"]);
     rig.host.refill(&key(), &[], false).await.unwrap();
     until("the table is complete", || rig.sql(COUNT) == "22").await;
     assert_eq!(rig.notices(), "");
 
     if either(true, false) {
         rig.sql("TRUNCATE t");
-        until("the idle sink warns", || !rig.notices().is_empty()).await;
+        assert_has(&rig.failure().await, &["earlier rows"]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_column_that_is_added_again_gets_a_warning() {
+async fn only_a_column_that_is_added_again_stops_the_sink() {
     let mut rig = Rig::new();
     for (topic, ids) in [("t", 0..1), ("u", 1..2)] {
         rig.compacted(topic).await;
@@ -230,27 +234,27 @@ async fn only_a_column_that_is_added_again_gets_a_warning() {
     rig.host = rig.node.start();
     rig.produce("t", &[(r#"{"id":3}"#, r#"{"id":3,"n":8}"#)])
         .await;
-    until("the row arrives", || rig.sql(COUNT) == "4").await;
-    restart(&mut rig).await;
-    assert_has(&rig.notices(), &["lost the columns (n)", "snapshot c t"]);
+    assert_has(
+        &rig.failure().await,
+        &["lost the columns (n)", "snapshot c t"],
+    );
     rig.host.refill(&key(), &[], false).await.unwrap();
     until("the column is complete", || {
-        rig.sql("SELECT sum(n) FROM t") == "15"
+        rig.columns("t").contains(", n ") && rig.sql("SELECT sum(n) FROM t") == "15"
     })
     .await;
     assert!(rig.status().task_warnings().is_empty(), "{}", rig.notices());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_of_a_deleted_topic_get_a_warning() {
+async fn rows_of_a_deleted_topic_stop_the_sink() {
     let mut rig = twenty_rows().await;
     assert!(rig.host.stop().await);
     rig.node.topics.delete_topic("t");
     rig.compacted("t").await;
     rig.put("t", 19..21).await;
     rig.host = rig.node.start();
-    until("the row arrives", || rig.sql(COUNT) == "21").await;
-    assert_has(&rig.notices(), &["created again", "snapshot c t"]);
+    assert_has(&rig.failure().await, &["created again", "snapshot c t"]);
     rig.host.refill(&key(), &[], false).await.unwrap();
     until("the table equals the topic", || rig.sql(COUNT) == "2").await;
     assert_eq!(rig.notices(), "");
@@ -380,6 +384,6 @@ async fn an_idle_sink_checks_rarely_and_again_before_its_next_write() {
     assert!(checks <= 4, "{checks} checks");
     rig.sql("TRUNCATE t");
     rig.put("t", 20..21).await;
-    until("the row arrives", || rig.sql(COUNT) == "1").await;
-    assert_has(&rig.notices(), &["replaced or truncated"]);
+    assert_has(&rig.failure().await, &["replaced or truncated"]);
+    assert_eq!(rig.sql(COUNT), "0");
 }

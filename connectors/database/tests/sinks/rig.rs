@@ -189,6 +189,10 @@ impl Rig {
 
     /// Waits until the sink has failed, and returns its message.
     pub async fn failure(&self) -> String {
+        until("the sink has a status", || {
+            self.host.deployment_status(&key()).is_some()
+        })
+        .await;
         until_state(&self.host, State::Failed)
             .await
             .error

@@ -119,6 +119,10 @@ pub struct SinkContext {
     pub topic: String,
     /// Id of the input topic, which changes if the topic is deleted and recreated.
     pub topic_id: TopicId,
+    /// Topics and patterns of the spec.
+    pub inputs: Vec<String>,
+    /// Place of the topic's rows, from [`Connector::target`].
+    pub target: Option<SinkTarget>,
     /// Input partition.
     pub partition: i32,
     /// Restores of the partition, for a sink that keeps offsets in its target.

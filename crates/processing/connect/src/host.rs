@@ -111,7 +111,7 @@ impl Kind for ConnectorHost {
             let effect = match direction {
                 _ if new.setting("url") == old.setting("url") => None,
                 Some(Direction::Sink) => Some(format!(
-                    "warning: another target lacks the earlier records, and a sink to another database waits for `millstream connector snapshot {name}`"
+                    "warning: another target lacks the earlier records, and a sink to another database waits for `millstream connector snapshot {name}`, which deletes the rows there"
                 )),
                 _ => self.is_measured(current).then(|| format!(
                     "warning: with another database it fails until `millstream connector reset {name} --to earliest`"
@@ -233,6 +233,12 @@ impl Kind for ConnectorHost {
                     Work::Source(self.source_plan(connector, spec, (tasks, create), secrets))
                 }
                 Factory::Sink(create) => {
+                    let types = self.types.clone();
+                    let kind = spec.kind.clone();
+                    let create: SinkFactory = Box::new(move |mut context| {
+                        context.target = types.get(&kind)?.target(&settings, &context.topic);
+                        create(context)
+                    });
                     let create = transformed_sink(create, transform);
                     Work::Operator(self.sink_plan(connector, &spec, create, secrets))
                 }
@@ -390,6 +396,7 @@ impl ConnectorHost {
         let skips_repeats = spec.repeats != Some(RepeatPolicy::Process);
         let shared = SharedState::default();
         let outgoing = self.outgoing();
+        let inputs = spec.topics.clone();
         Plan {
             inputs: spec.topics.clone(),
             outputs: Vec::new(),
@@ -421,6 +428,8 @@ impl ConnectorHost {
                     connector: connector.clone(),
                     topic: topic.name,
                     topic_id: topic.id,
+                    inputs: inputs.clone(),
+                    target: None,
                     partition: partition.partition.0,
                     history: History::new(topics.clone(), partition),
                     policy,

@@ -1,17 +1,19 @@
 //! Finds *drift*: a change after which the rows that a sink has written no longer match its topic,
 //! such as a topic that was created again or a target that was replaced. The sink cannot repair
-//! these rows, so it gives a warning that lasts until a user acts.
+//! these rows. If it keeps rows by key, it *stops* before its next write; otherwise it warns.
 //!
-//! Each check compares a stored fact with the present, stores the warning, and only then stores the
-//! new fact. So a crash loses no warning, and a warning that the user has accepted does not return.
+//! Each check compares a stored fact with the present. A stop leaves the fact as it is, so every
+//! start stops again, until the cause is undone or a command changes the fact. A warning is stored
+//! before the new fact, so a crash loses no warning, and an accepted one does not return.
 
 mod split_keys;
 
 use crate::changes::Reader;
-use crate::{OperatorError, Report, SinkContext, Spec};
-use millstream_task::{DeploymentSpec, TopicView, Topics};
-use millstream_types::{Offset, TopicId, TopicPartition};
+use crate::{OperatorError, Report, SinkContext, SinkTarget, Spec};
+use millstream_task::{DeploymentSpec, TopicView, Topics, matches_pattern};
+use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use split_keys::SplitKeys;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,6 +21,8 @@ use std::sync::Arc;
 const TARGET: &str = "id of the target";
 /// Name of the [`Origin`]. It outlasts a reset, as the rows do.
 const ORIGIN: &str = "lasting origin of the rows";
+/// Name of the fact that rows were written by key, which a task may see only in its records.
+const KEYED: &str = "rows have keys";
 
 /// The target and the topic of a task, as it has last compared them.
 pub struct TargetIdentity {
@@ -26,16 +30,19 @@ pub struct TargetIdentity {
     pub report: Option<Report>,
     /// Set if the settings, and not the topic, decide whether rows are replaced by their key.
     pub upserts: Option<bool>,
-    /// End of each warning.
-    pub remedy: String,
+    /// Set once the task has found that the target has, or is to have, one row for each key.
+    pub has_key: bool,
+    /// The command that refills the target.
+    snapshot: String,
     /// The policy at the start of the task, which it keeps to.
     was_compacted: bool,
     connector: String,
     topics: Arc<dyn Topics>,
     topic: String,
     topic_id: TopicId,
-    has_checked_start: bool,
-    started: Arc<Started>,
+    inputs: Vec<String>,
+    /// Place of the target, until this task has made it the sink's own.
+    unowned: Option<String>,
     has_rows: bool,
     has_envelopes: bool,
     known_target: Option<String>,
@@ -45,10 +52,6 @@ pub struct TargetIdentity {
     /// The unfinished search of the first partition's task.
     split_keys: Option<SplitKeys>,
 }
-
-/// The targets that the tasks of a connector have begun to write. Several topics can share one.
-#[derive(Default)]
-struct Started(tokio::sync::Mutex<BTreeSet<String>>);
 
 /// The topic that the target has rows of. Its field names are stored: never rename.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,20 +66,20 @@ impl TargetIdentity {
     /// Creates the identity of a target that the task has yet to look at.
     #[must_use]
     pub fn new(context: &SinkContext) -> Self {
+        let name = context.target.as_ref().map(SinkTarget::full_name);
+        let words = format!("{} {}", context.connector, name.unwrap_or_default());
         Self {
             report: None,
             upserts: None,
-            remedy: format!(
-                "`millstream connector snapshot {0}` empties the target and writes it again, and `millstream connector accept {0}` ends this warning",
-                context.connector
-            ),
+            has_key: false,
+            snapshot: format!("`millstream connector snapshot {}`", words.trim_end()),
             was_compacted: context.is_compacted,
             connector: context.connector.clone(),
             topics: context.topics.clone(),
             topic: context.topic.clone(),
             topic_id: context.topic_id,
-            has_checked_start: false,
-            started: context.shared.get_or_init(Started::default),
+            inputs: context.inputs.clone(),
+            unowned: context.target.as_ref().map(SinkTarget::place),
             has_rows: false,
             has_envelopes: false,
             known_target: None,
@@ -111,7 +114,7 @@ impl TargetIdentity {
         let stored: Option<String> = report.load_fact(TARGET).await?;
         if stored.as_deref() != Some(id) {
             if stored.is_some_and(|stored| !stored.is_empty()) {
-                self.warn(format!("{target} is not the one that got the earlier records, so it may lack their rows, or keep them after a change or delete")).await?;
+                self.stop(TARGET, format!("{target} is not the one that got the earlier records, so it may lack their rows, or keep them after a change or delete")).await?;
             }
             report.store_fact(TARGET, id.to_owned()).await?;
         }
@@ -119,33 +122,39 @@ impl TargetIdentity {
         Ok(())
     }
 
-    /// Warns if the copy of a table starts with rows, as after a view has got another key and a new
-    /// sink. Call it before each write; only the first call of a new sink awaits `has_rows`.
+    /// Stops a sink that keeps rows by key if its target has rows of another writer. The first rows
+    /// make the target its own, so call it at the start and before each change of the target.
+    /// `has_rows` is awaited only until then, and after the settings have named another target.
     ///
     /// # Errors
-    /// The log or the store of facts is unavailable.
-    pub async fn check_start(
+    /// The sink must stop, or the target or the store of facts is unavailable.
+    pub async fn check_owner(
         &mut self,
-        target: &str,
-        has_rows: impl Future<Output = bool>,
+        has_rows: impl Future<Output = Result<bool, OperatorError>>,
     ) -> Result<(), OperatorError> {
-        let Some(report) = self.report.as_ref().filter(|_| !self.has_checked_start) else {
+        let (Some(report), Some(place)) = (&self.report, &self.unowned) else {
             return Ok(());
         };
-        let fact = format!("{}has started", Report::PERMANENT);
-        if self.was_compacted
-            && !report.remembers(&fact).await?
-            && self.is_at_start().await?
-            && has_rows.await
-            // Another task may have written those rows meanwhile.
-            && !self.started.0.lock().await.contains(target)
-            && !report.remembers(&fact).await?
-        {
-            self.warn(format!("{target} had rows before this sink started, which stay even if the topic does not have them")).await?;
+        let own: Option<String> = report.load_fact(Report::OWN_TARGET).await?;
+        let is_keyed = self.is_keyed().await?;
+        let has_rows = own.as_ref() != Some(place) && is_keyed && has_rows.await?;
+        if has_rows {
+            self.check_rows(report, place).await?;
         }
-        report.remember(&fact).await?;
-        self.started.0.lock().await.insert(target.to_owned());
-        self.has_checked_start = true;
+        report.propose(Report::OWN_TARGET, None).await?;
+        if own.as_ref() != Some(place) && (self.has_rows || has_rows || own.is_some()) {
+            report.store_fact(Report::OWN_TARGET, place).await?;
+        }
+        if self.has_rows || own.is_some() {
+            let shared = report.shared(&self.topic);
+            shared.remember(&written_to(self.topic_id, place)).await?;
+        }
+        if self.has_rows {
+            if is_keyed {
+                report.remember(KEYED).await?;
+            }
+            self.unowned = None;
+        }
         Ok(())
     }
 
@@ -178,12 +187,13 @@ impl TargetIdentity {
         let stored: Option<Origin> = report.load_fact(ORIGIN).await?;
         self.has_envelopes |= stored.is_some_and(|it| it.topic == topic.id && it.has_envelopes);
         let now = self.origin(is_compacted);
+        self.has_key |= now.is_table || stored.is_some_and(|it| it.is_table);
         let name = &topic.name;
         let is_new = stored.is_none_or(|it| it.topic != topic.id);
-        if is_new && stored.is_some() && (now.is_table || is_of_source) {
-            self.warn(format!("topic {name} was deleted and created again, and the target has the rows of the former one")).await?;
+        if is_new && stored.is_some() && (now.is_table || is_of_source || self.is_keyed().await?) {
+            self.stop(ORIGIN, format!("topic {name} was deleted and created again, and the target has the rows of the former one")).await?;
         } else if stored.unwrap_or(self.origin(self.was_compacted)).is_table != now.is_table {
-            self.warn(format!("the rows of topic {name} have switched between one for each key and one for each record, as with another cleanup.policy, and the target has those of the earlier kind")).await?;
+            self.stop(ORIGIN, format!("the rows of topic {name} have switched between one for each key and one for each record, as with another cleanup.policy, and the target has those of the earlier kind")).await?;
         }
         if now.is_table {
             let starts_over = is_new || self.is_at_start().await?;
@@ -232,28 +242,108 @@ impl TargetIdentity {
         Ok(stored.unwrap_or_default())
     }
 
-    /// Warns of noted columns that the target lacks, if there are any, before they are added again.
+    /// Stops at noted columns that the target lacks, if there are any, before they are added again.
     ///
     /// # Errors
     /// The store of facts is unavailable.
-    pub async fn warn_of_columns(&self, target: &str, lost: &[&str]) -> Result<(), OperatorError> {
+    pub async fn check_columns(&self, target: &str, lost: &[&str]) -> Result<(), OperatorError> {
         if lost.is_empty() {
             return Ok(());
         }
         let lost = lost.join(", ");
-        self.warn(format!("{target} has lost the columns ({lost}). The sink adds them again, and earlier rows have NULL there")).await
+        self.stop(&self.fact("fields"), format!("{target} has lost the columns ({lost}). When the sink adds them again, earlier rows have NULL there")).await
     }
 
-    /// Gives a lasting warning that ends with [`Self::remedy`].
+    /// Returns whether the sink replaces rows by their key.
+    ///
+    /// # Errors
+    /// The store of facts is unavailable.
+    pub async fn is_keyed(&self) -> Result<bool, OperatorError> {
+        let is_keyed = self.was_compacted || self.has_envelopes || self.has_key;
+        match (self.upserts, &self.report) {
+            (None, Some(report)) if !is_keyed => report.remembers(KEYED).await,
+            (upserts, _) => Ok(upserts.unwrap_or(is_keyed)),
+        }
+    }
+
+    /// Stops a sink that keeps rows by key, and warns another. `connector accept` deletes `fact`,
+    /// without which the caller must no longer find the difference.
+    ///
+    /// # Errors
+    /// The sink must stop, or the store of facts is unavailable.
+    pub async fn stop(&self, fact: &str, difference: String) -> Result<(), OperatorError> {
+        let (Some(report), true) = (&self.report, self.is_keyed().await?) else {
+            return self.warn(difference).await;
+        };
+        for fact in [fact, &self.fact("fields"), KEYED] {
+            report.propose(fact, Some(Value::Null)).await?;
+        }
+        let Self {
+            connector,
+            snapshot,
+            ..
+        } = self;
+        let message = format!(
+            "{difference}. The sink has stopped before its next write. If you can undo the cause, do that and run `millstream connector resume {connector}`. Otherwise {snapshot} deletes all rows of the target, also those of other writers, and writes it again; or `millstream connector accept {connector}` goes on with the difference"
+        );
+        Err(OperatorError::new(ErrorKind::Invalid, message))
+    }
+
+    /// Gives a lasting warning that ends with the remedies.
     ///
     /// # Errors
     /// The store of facts is unavailable.
     pub async fn warn(&self, difference: String) -> Result<(), OperatorError> {
-        let message = format!("{difference}; {}", self.remedy);
+        let message = format!(
+            "{difference}; {} deletes all rows of the target and writes it again, and `millstream connector accept {}` ends this warning",
+            self.snapshot, self.connector
+        );
         match &self.report {
             Some(report) => report.warn(message).await,
             None => Ok(()),
         }
+    }
+
+    /// Stops unless the rows in the target come from the sink's topics: through another task, a
+    /// former sink, or the cluster that a promoted standby replaces.
+    async fn check_rows(&self, report: &Report, place: &str) -> Result<(), OperatorError> {
+        let is_promoted =
+            self.topics.is_copy(&self.topic) && self.topics.link_of(&self.topic).is_none();
+        let mut sources = Vec::from_iter(is_promoted.then_some(self.topic_id));
+        for topic in self.topics.topics() {
+            let is_read = self
+                .inputs
+                .iter()
+                .any(|it| matches_pattern(it, &topic.name));
+            if is_read
+                && report
+                    .shared(&topic.name)
+                    .remembers(&written_to(topic.id, place))
+                    .await?
+            {
+                sources.push(topic.id);
+            }
+        }
+        if sources.is_empty() {
+            report
+                .propose(Report::OWN_TARGET, Some(place.into()))
+                .await?;
+            let Self {
+                connector,
+                snapshot,
+                ..
+            } = self;
+            let message = format!(
+                "the target {place} has rows of another writer, such as another cluster with the same project, so the sink has stopped before its first write. Give it a target of its own, with `url` or with its table, index or prefix. Only if that writer is gone or its rows may be lost: `millstream connector accept {connector}` overwrites its rows that have equal keys, and {snapshot} deletes all its rows"
+            );
+            return Err(OperatorError::new(ErrorKind::Invalid, message));
+        }
+        // Another task of the topic may have written the rows meanwhile.
+        let own: Option<String> = report.load_fact(Report::OWN_TARGET).await?;
+        if own.as_deref() != Some(place) && sources.contains(&self.topic_id) {
+            self.warn(format!("the target {place} had rows before this sink started, which stay even if the topic does not have them")).await?;
+        }
+        Ok(())
     }
 
     /// Warns once of each reason why a read from the start may not give `latest(topic)`.
@@ -347,6 +437,11 @@ impl TargetIdentity {
     pub fn fact(&self, fact: &str) -> String {
         format!("{} {fact}", self.topic_id)
     }
+}
+
+/// Returns the shared fact that a sink has written a topic to a place.
+fn written_to(topic: TopicId, place: &str) -> String {
+    format!("{topic} was written to {place}")
 }
 
 pub(crate) async fn committed(

@@ -84,6 +84,12 @@ impl SinkTarget {
         Vec::from_iter(self.schema.iter().chain([&self.name]).map(String::as_str)).join(".")
     }
 
+    /// Returns the name with the server and the database. Facts store this text.
+    pub(crate) fn place(&self) -> String {
+        let (host, port) = self.server.clone().unwrap_or_default();
+        format!("{:?} at {host}:{port}/{}", self.full_name(), self.database)
+    }
+
     /// An unknown server or schema may be the same one.
     fn overlaps(&self, other: &Self) -> bool {
         let covers = |a: &Self, b: &Self| a.is_prefix && b.name.starts_with(&a.name);

@@ -37,7 +37,7 @@ impl SetupContext {
     #[must_use]
     pub fn foreign_rows(&self, target: &str) -> Finding {
         Finding::warning(format!(
-            "{target} has rows of another writer or a deleted sink, which stay even if the topic does not have them; for an exact copy, `millstream connector snapshot {}` deletes them all",
+            "{target} has rows of another writer or a deleted sink, which stay even if the topic does not have them; check that `url` and the target of connector {} are those of this environment",
             self.connector
         ))
         .because(FindingCause::ForeignRows)

@@ -19,12 +19,16 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
+const PROPOSAL: &str = "/fact/proposed ";
+
 /// Name of a note.
 #[derive(Clone, Copy)]
 pub(crate) enum Note<'a> {
     Tombstones(TopicPartition),
     Warnings(TopicPartition),
     Fact(&'a str),
+    /// The value that a fact gets if a user accepts it, in an array so that it can be null.
+    Proposal(&'a str),
 }
 
 impl Note<'_> {
@@ -33,6 +37,7 @@ impl Note<'_> {
             Self::Tombstones(partition) => format!("{topic}/{partition}/tombstones"),
             Self::Warnings(partition) => format!("{topic}/{partition}/warnings"),
             Self::Fact(name) => format!("{topic}/fact/{name}"),
+            Self::Proposal(name) => format!("{topic}{PROPOSAL}{name}"),
         }
     }
 
@@ -75,6 +80,13 @@ impl Notes {
         }
     }
 
+    /// Returns the notes that all deployments of this kind share. No command deletes them.
+    pub fn shared(&self) -> Self {
+        let mut shared = self.clone();
+        shared.owner.name = "notes:shared".to_owned();
+        shared
+    }
+
     pub async fn load<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Error> {
         if !self.exist() {
             return Ok(None);
@@ -98,6 +110,18 @@ impl Notes {
         }
         stored.push(message.to_owned());
         self.store(name, stored).await
+    }
+
+    /// Gives the facts their proposed values. The deployment must be stopped.
+    pub async fn accept_proposals(&self) -> Result<(), Error> {
+        let is_proposal = |name: &str| name.contains(PROPOSAL);
+        for name in self.names(is_proposal).await? {
+            if let Some([value]) = self.load::<[serde_json::Value; 1]>(&name).await? {
+                self.store(&name.replacen(PROPOSAL, "/fact/", 1), value)
+                    .await?;
+            }
+        }
+        self.forget(is_proposal).await
     }
 
     /// Returns the names that `is_chosen` accepts. The deployment must be stopped.

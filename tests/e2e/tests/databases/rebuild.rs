@@ -49,15 +49,7 @@ fn snapshots_follow_another_key_of_a_view_and_growth_warns() {
     for (sink, url) in &sinks {
         assert!(create(sink, url).contains("has rows"));
         let is_redis = *sink == "redis";
-        until_described(
-            &node,
-            sink,
-            if is_redis {
-                "had rows before"
-            } else {
-                "another key"
-            },
-        );
+        until_described(&node, sink, "another writer");
         let ended = node.run(&["connector", "snapshot", sink]);
         assert_eq!(ended.status.success(), is_redis, "{ended:?}");
         ok(&node, &format!("connector snapshot {sink} --yes"));

@@ -81,8 +81,8 @@ enum Verb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Dismiss a connector's stored warnings, such as that a table and its topic may differ. This
-    /// repairs nothing; `connector snapshot` copies the rows again.
+    /// Dismiss a connector's stored warnings, and let a sink go on that has stopped at a wrong target.
+    /// This repairs nothing; `connector snapshot` copies the rows again.
     Accept {
         /// The connector's name.
         name: String,

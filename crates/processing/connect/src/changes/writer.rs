@@ -34,6 +34,12 @@ pub trait RowTarget: Send + 'static {
         Ok(Vec::new())
     }
 
+    /// Returns whether the target has rows, unless it shows that this sink has written them. See
+    /// [`TargetIdentity::check_owner`].
+    async fn has_foreign_rows(&mut self) -> Result<bool, OperatorError> {
+        Ok(false)
+    }
+
     fn report_to(&mut self, report: Report) {
         drop(report);
     }
@@ -135,6 +141,9 @@ impl Operator for RowWriter {
             report.show_warnings().await?;
         }
         self.identity.check_topic(&mut self.reader).await?;
+        self.identity
+            .check_owner(self.target.has_foreign_rows())
+            .await?;
         let start = self.target.start_at(committed).await?;
         if let Some(report) = &self.report {
             report.recovered();
@@ -156,6 +165,9 @@ impl Operator for RowWriter {
             self.identity.note_rows(self.has_envelopes);
         }
         self.identity.check_topic(&mut self.reader).await?;
+        self.identity
+            .check_owner(self.target.has_foreign_rows())
+            .await?;
         self.assign_ids(&mut rows, keys).await?;
         let stop = failures.iter().map(|failure| failure.input).min();
         if let Some(stop) = stop.filter(|_| self.stops) {

@@ -74,7 +74,30 @@ impl Process {
     /// The message of a refusal.
     pub fn snapshot(&self, may_drop: bool) -> Result<(), String> {
         let refilled = self.block_on(self.host().refill(&key(), &[], may_drop));
-        refilled.map(drop).map_err(|error| error.message)
+        refilled.map_err(|error| error.message)?;
+        self.until_restarted();
+        Ok(())
+    }
+
+    /// Waits until the connector has stopped with this text in its error.
+    #[track_caller]
+    pub fn until_stopped(&self, part: &str) {
+        let message = self.until_error(State::Failed);
+        assert!(message.contains(part), "{part:?} is not in: {message}");
+    }
+
+    /// Runs `connector accept`.
+    pub fn accept(&self) {
+        self.block_on(self.host().accept_warnings(&key())).unwrap();
+        self.until_restarted();
+    }
+
+    /// Waits until the status no longer shows the failures from before a command.
+    fn until_restarted(&self) {
+        let restarts = self.host().deployment(&key()).unwrap().restarts;
+        assert!(wait_for(|| self
+            .status()
+            .is_some_and(|it| it.restarts == restarts)));
     }
 
     /// Appends one batch of keys and values to partition 0. An empty value is a tombstone.

@@ -153,7 +153,7 @@ pub fn check_sink(types: impl Fn() -> ConnectorTypes, target: &mut dyn Target) {
     }
 }
 
-/// Each change that stored rows depend on gives a warning, and a snapshot ends the difference.
+/// Each change that stored rows depend on gives a stop or a warning, and a snapshot ends the difference.
 fn check_drift(types: &impl Fn() -> ConnectorTypes, target: &mut dyn Target) {
     another_policy(&mut Case::new(types(), target, "policy", false));
     another_type(&mut Case::new(types(), target, "retyped", true));
@@ -170,7 +170,7 @@ fn another_policy(case: &mut Case<'_>) {
     case.assert_rebuilt(false);
     case.process.node.topics.set_policy(&case.topic, "compact");
     case.is_compacted = true;
-    case.until_warning("cleanup.policy");
+    case.process.until_stopped("cleanup.policy");
     case.assert_rebuilt(true);
 }
 
@@ -185,7 +185,7 @@ fn another_type(case: &mut Case<'_>) {
     case.register(SCHEMA);
     case.change_rows();
     case.process.restart();
-    case.until_warning("created again");
+    case.process.until_stopped("created again");
     if case.target.has_types() {
         assert_has(&case.refusal(), "--yes");
     }
@@ -223,9 +223,7 @@ fn truncated_topic(case: &mut Case<'_>) {
     case.until_warning("has deleted its first records");
     assert_has(&case.refusal(), "no longer has all records");
     let process = &case.process;
-    process
-        .block_on(process.host().accept_warnings(&key()))
-        .unwrap();
+    process.accept();
     process.until("the warning ends", || process.warnings().is_empty());
     process
         .block_on(process.host().reset(&key(), ResetTo::Earliest))
@@ -352,14 +350,15 @@ fn recreated_topic(case: &mut Case<'_>) {
     if case.target.guarantees().stops_at_recreated_topic {
         return assert_has(&case.process.until_error(State::Failed), "created again");
     }
-    case.assert_delivered();
     if case.has_latest_rows() {
         // The target keeps the other rows of the old topic, so it differs from the new one.
-        case.until_warning("created again");
-        if case.target.takes_snapshots() {
-            case.log.drain(..case.log.len() - 2);
-            case.assert_rebuilt(false);
-        }
+        case.process.until_stopped("created again");
+        case.process.accept();
+    }
+    case.assert_delivered();
+    if case.has_latest_rows() && case.target.takes_snapshots() {
+        case.log.drain(..case.log.len() - 2);
+        case.assert_rebuilt(false);
     }
 }
 
@@ -424,10 +423,7 @@ impl<'a> Case<'a> {
 
     /// Accepts the warnings, which must not come back.
     fn accept(&mut self) {
-        let process = &self.process;
-        process
-            .block_on(process.host().accept_warnings(&key()))
-            .unwrap();
+        self.process.accept();
         self.change_rows();
         self.assert_delivered();
         assert_eq!(self.process.warnings(), "");

@@ -1,11 +1,11 @@
 //! Operations for a sink whose target no longer matches its topics. A refill deletes the target's
-//! rows and writes the topics again. Accepting deletes only the warnings, and leaves the target as
+//! rows and writes the topics again. Accepting ends the warnings and stops, and leaves the target as
 //! it is.
 
 use super::Host;
 use crate::deployment::pending::{Action, Command, Refill};
 use crate::input::start;
-use crate::notes::Note;
+use crate::notes::{Note, Notes};
 use crate::{Deployment, DeploymentKey, Emptying, Error, Report, ResetTo, between_steps};
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 
@@ -87,7 +87,7 @@ impl Host {
     /// Checks that [`Self::refill`] could fill these tables with rows that have these key columns.
     ///
     /// # Errors
-    /// Those that it would have with `may_drop`.
+    /// Those that it would have with `may_drop`, or the sink has stopped at another writer's rows.
     pub async fn check_refill(
         &self,
         sink: &DeploymentKey,
@@ -103,13 +103,25 @@ impl Host {
             deployments,
         };
         let current = self.existing(sink)?;
-        self.kind(sink.kind)?
+        let notes = Notes::new(&self.inner.context, &self.inner.positions, sink);
+        for topic in self
+            .kind(sink.kind)?
             .empty_target(&current, request)
-            .await
-            .map(drop)
+            .await?
+        {
+            let stop = Note::Proposal(Report::OWN_TARGET).name(&topic);
+            if notes.load::<[String; 1]>(&stop).await?.is_some() {
+                let message = format!(
+                    "that would delete the rows of another writer: see `millstream connector describe {}`",
+                    sink.name
+                );
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
+        }
+        Ok(())
     }
 
-    /// Deletes the stored warnings of a sink, and restarts its tasks unless it is paused.
+    /// Ends the stored warnings and the stops of a sink, and restarts its tasks unless it is paused.
     ///
     /// # Errors
     /// `NotFound`, or an error of the log or the store.
@@ -117,6 +129,7 @@ impl Host {
         let current = self.existing(key)?;
         let notes = self.entry(&current)?.notes();
         let steps = async {
+            notes.accept_proposals().await?;
             Ok(vec![Action::ForgetNotes(
                 notes.names(Note::is_warnings).await?,
             )])

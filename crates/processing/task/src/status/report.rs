@@ -9,6 +9,7 @@ use millstream_telemetry::Counter;
 use millstream_types::TimestampMs;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use std::sync::Arc;
 
 /// Reports retries from the first failed attempt on, to the deployment's status, error log and
@@ -29,6 +30,9 @@ impl Report {
     pub const LASTING: &'static str = "lasting ";
     /// Start of the names of facts that also outlast the snapshot of a sink.
     pub const PERMANENT: &'static str = "lasting always ";
+    /// Name of the fact with the target that a sink has taken as its own. A proposal for it means
+    /// that the sink has stopped at the rows of another writer.
+    pub const OWN_TARGET: &'static str = "lasting always own target";
 
     /// Reports a failed attempt that the operator will retry. The status shows the error until
     /// [`Self::recovered`].
@@ -119,6 +123,37 @@ impl Report {
         match &self.notes {
             Some(notes) => Ok(notes.load(&self.name(Note::Fact(fact))).await?),
             None => Ok(None),
+        }
+    }
+
+    /// Stores the value that a fact gets if a user accepts the warnings. Null deletes the fact then,
+    /// and `None` withdraws the proposal.
+    ///
+    /// # Errors
+    /// The store is unavailable.
+    pub async fn propose(&self, fact: &str, value: Option<Value>) -> Result<(), OperatorError> {
+        let name = self.name(Note::Proposal(fact));
+        let value = value.map(|value| [value]);
+        match &self.notes {
+            Some(notes) if notes.load::<[Value; 1]>(&name).await? != value => {
+                Ok(notes.store(&name, value).await?)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns a handle for the facts about a topic that all deployments of this kind share, and
+    /// that outlast them.
+    #[must_use]
+    pub fn shared(&self, topic: &str) -> Self {
+        let topic = topic.to_owned();
+        Self {
+            input: Arc::new(Input {
+                topic,
+                ..*self.input
+            }),
+            notes: self.notes.as_ref().map(Notes::shared),
+            ..self.clone()
         }
     }
 
