@@ -172,7 +172,11 @@ impl Commits {
     }
 
     /// Deletes the old rows of tables without a key last, because that can't be undone.
-    async fn write_and_truncate(&self, changes: &Changes, checked: &Checked) -> Result<(), Error> {
+    pub(crate) async fn write_and_truncate(
+        &self,
+        changes: &Changes,
+        checked: &Checked,
+    ) -> Result<(), Error> {
         let ends = truncated_ends(changes);
         let Some(first) = changes
             .0

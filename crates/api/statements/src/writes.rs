@@ -145,14 +145,15 @@ impl Statements {
         if deletions.is_empty() {
             return self.commits.commit(changes).await;
         }
+        // The client can still cancel while the check waits for other writers.
+        let checked = self.commits.check(&changes).await?;
         let commits = self.commits.clone();
         let committed = caller.perform_steps(|steps| async move {
-            let audit = |_: &()| {
-                deletions
-                    .iter()
-                    .for_each(|(action, table)| steps.done(action, table))
-            };
-            Ok(commits.commit(changes).await.inspect(audit))
+            let written = commits.write_and_truncate(&changes, &checked).await;
+            for (action, table) in deletions.iter().filter(|_| written.is_ok()) {
+                steps.done(action, table);
+            }
+            Ok(written)
         });
         committed.await?
     }

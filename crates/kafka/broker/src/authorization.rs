@@ -40,7 +40,7 @@ impl Broker {
         let applies = match api {
             // Produce and Fetch make no changes that the audit log records.
             ApiKey::Produce | ApiKey::Fetch => self.authorizer.is_enforced(image),
-            _ => self.authorizer.is_available(image),
+            _ => self.authorizer.is_available(image) || image.has_users(),
         };
         let applies = applies && &*connection.listener != CLUSTER_LISTENER;
         Access {
@@ -265,6 +265,10 @@ impl Access {
                 &resource.to_string(),
             );
         }
+    }
+
+    pub(crate) const fn api(&self) -> ApiKey {
+        self.api
     }
 
     /// Audits changed options by their names. Values may be secret.

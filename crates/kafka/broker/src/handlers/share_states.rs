@@ -22,7 +22,7 @@ use millstream_protocol::messages::{
     ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse,
     WriteShareGroupStateRequest, WriteShareGroupStateResponse,
 };
-use millstream_protocol::{ResponseError, StrBytes};
+use millstream_protocol::{ApiKey, ResponseError, StrBytes};
 use millstream_types::TopicId;
 use std::future::Future;
 use std::sync::Arc;
@@ -292,7 +292,19 @@ async fn for_each_partition<P, T, F: Future<Output = Result<T, Failure>>>(
         async move { (topic, join_all(pending).await) }
     });
     let pending: Vec<_> = pending.collect();
-    join_all(pending).await
+    let results = join_all(pending).await;
+    let discards_state = matches!(
+        call.access.api(),
+        ApiKey::InitializeShareGroupState | ApiKey::DeleteShareGroupState
+    );
+    let has_changed = results
+        .iter()
+        .flat_map(|topic| &topic.1)
+        .any(|one| one.1.is_ok());
+    if discards_state && has_changed {
+        call.access.audit(Resource::group(&group));
+    }
+    results
 }
 
 fn check_partition_index(key: &ShareKey) -> Result<(), Failure> {
