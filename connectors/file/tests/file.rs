@@ -5,6 +5,8 @@
 
 #[path = "file/harness.rs"]
 mod harness;
+#[path = "file/json.rs"]
+mod json;
 #[path = "file/rotation.rs"]
 mod rotation;
 #[path = "file/text.rs"]

@@ -88,8 +88,12 @@ impl Client {
 
     fn url(&self, path: &str) -> Result<Url, Error> {
         let base = self.settings.url.trim_end_matches('/');
-        Url::parse(&format!("{base}/v1/{path}"))
-            .map_err(|error| failure(ErrorKind::Invalid, format!("settings.url: {error}")))
+        // Without a scheme, the password would count as the path, which messages show.
+        let url = Url::parse(&format!("{base}/v1/{path}")).ok();
+        url.filter(Url::has_host).ok_or_else(|| {
+            let message = "settings.url: expected a URL that begins with http:// or https://";
+            failure(ErrorKind::Invalid, message.to_owned())
+        })
     }
 
     async fn send<T: DeserializeOwned>(

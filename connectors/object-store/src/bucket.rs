@@ -206,6 +206,10 @@ impl Bucket {
         let invalid = |message| OperatorError::new(ErrorKind::Invalid, message);
         let location = Location::parse(&address.url)
             .map_err(|expected| invalid(format!("settings.url: expected {expected}")))?;
+        // The check of the spec has not seen the values of references.
+        if let Some((field, expected)) = address.s3.problem() {
+            return Err(invalid(format!("settings.{field}: expected {expected}")));
+        }
         let store: Arc<dyn ObjectStore> = match &location {
             Location::Folder(folder) if folder.is_dir() => Arc::new(
                 LocalFileSystem::new_with_prefix(folder)

@@ -72,7 +72,9 @@ impl S3Settings {
 /// Returns whether a text is an HTTP address, or a secret that is resolved later.
 fn is_endpoint(text: &str) -> bool {
     let is_http = |uri: http::Uri| {
-        matches!(uri.scheme_str(), Some("http" | "https")) && uri.query().is_none()
+        matches!(uri.scheme_str(), Some("http" | "https"))
+            && uri.query().is_none()
+            && reqwest::Url::parse(text).is_ok()
     };
     text.is_empty() || text.contains("${") || text.parse().is_ok_and(is_http)
 }

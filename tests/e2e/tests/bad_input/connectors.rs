@@ -368,3 +368,23 @@ fn already_expired_records_cause_a_warning() {
     let produce = |age: &str| warned(&["topic", "produce", "existing", &csv, "--timestamp", age]);
     assert_eq!((produce("6d"), produce("8d")), (0, 1));
 }
+
+#[test]
+fn misnamed_files_are_read_or_refused() {
+    let node = Node::start(&[]);
+    let folder = node.folder().display().to_string();
+    node.check_with("misnamed_files.py", &[&folder, &node.postgres]);
+}
+
+#[test]
+fn no_answer_or_log_shows_the_secret_of_an_address() {
+    let runner = |_: &Path| {
+        vec![
+            "env".to_owned(),
+            "MILLSTREAM_SECRET_A=HUSH-variable".to_owned(),
+        ]
+    };
+    let node = Node::start_with_runner(runner, &[]);
+    let folder = node.folder().display().to_string();
+    node.check_with("masked_urls.py", &[&folder, &node.postgres]);
+}
