@@ -21,6 +21,8 @@ use std::time::Duration;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Time after which a node that knows no controller sends its command through another member.
 const RELAY_AFTER: Duration = Duration::from_millis(500);
+/// Time for which a former controller can still answer.
+const DEPOSED_WAIT: Duration = Duration::from_secs(3);
 
 /// A command from another node.
 #[derive(Serialize, Deserialize)]
@@ -241,13 +243,13 @@ impl Handle {
         let Ok(body) = wire::to_json(forwarded) else {
             return Reply::NoController;
         };
-        match self
-            .shared()
-            .config
-            .peers
-            .call(address, Api::Forward, body, limit)
-            .await
-        {
+        let peers = &self.shared().config.peers;
+        let answer = tokio::select! {
+            biased;
+            answer = peers.call(address, Api::Forward, body, limit) => answer,
+            Some(()) = self.until_deposed(address) => return Reply::Unknown,
+        };
+        match answer {
             Ok(answer) => read_reply(&answer),
             Err(error) => {
                 tracing::debug!(address, %error, command = forwarded.request.name(), "the controller did not answer");
@@ -258,6 +260,19 @@ impl Handle {
                 }
             }
         }
+    }
+
+    /// Waits until the controller at `address` has a successor, and has had time to answer. A frozen
+    /// one keeps its connections open. Returns `None` for another member, or if this node stops.
+    async fn until_deposed(&self, address: &str) -> Option<()> {
+        let mut leaders = self.shared().raft.metrics();
+        let called = ControllerLocation::At(address.to_owned());
+        self.known_controller().filter(|known| *known == called)?;
+        while self.known_controller().is_none_or(|known| known == called) {
+            leaders.changed().await.ok()?;
+        }
+        self.shared().runtime.clock.sleep(DEPOSED_WAIT).await;
+        Some(())
     }
 
     /// Index of the last log entry that this node has applied.

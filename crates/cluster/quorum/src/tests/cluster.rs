@@ -135,6 +135,19 @@ fn a_broker_that_is_fenced_before_it_counts_as_active_returns() {
     });
 }
 
+#[test]
+fn a_command_does_not_wait_for_a_frozen_controller_with_a_successor() {
+    let disks = disks();
+    run_process(1, &disks[0], async |runtime| {
+        let cluster = three_nodes(&runtime, &disks).await;
+        cluster.net.isolate(1);
+        let asked = cluster.nodes[2].ask(topic("lost", 1));
+        let outcome = tokio::time::timeout(Duration::from_secs(10), asked).await;
+        assert!(matches!(outcome, Ok(Err(Error::Unknown))), "{outcome:?}");
+        cluster.nodes[2].ask(topic("next", 2)).await.unwrap();
+    });
+}
+
 /// Clock whose time of day is off by a number of minutes.
 struct WrongClock(Arc<dyn Clock>, i64);
 
