@@ -3,7 +3,7 @@
 The routes come from the node's OpenAPI document. The statements, the operations of AWS and Kafka's requests come from
 the tables that dispatch them. Each needs a case here, or a place in KEEPS_DATA.
 
-destructions.py FOLDER POSTGRES BINARY HTTP KAFKA, for a node without users.
+destructions.py POSTGRES BINARY HTTP KAFKA, for a node without users.
 """
 import base64
 import json
@@ -140,8 +140,8 @@ def routes():
         route(*row)
     component = http("PUT /v1/components", data=(ROOT / "tests/guests/hostile/hostile.wasm").read_bytes(), headers={"content-type": "application/wasm"}).json()
     for kind, body in {
-        "function": {"name": "input", "spec": {"component": component["component"], "inputs": ["idle"], "outputs": ["out"]}},
-        "connector": {"name": "input", "type": "object-store", "topics": ["idle"], "settings": {"url": f"file://{sys.argv[-5]}/out"}},
+        "function": {"name": "input", "spec": {"component": component["hash"], "inputs": ["idle"], "outputs": ["out"]}},
+        "connector": {"name": "input", "type": "http-sink", "topics": ["idle"], "settings": {"url": "http://127.0.0.1:1"}},
         "rule": {"name": "input", "spec": {"input": {"topic": "idle"}, "pattern": {"n": [1]}, "target": {"topic": "out"}}},
         "stream": {"sql": "CREATE STREAM copy AS SELECT _value FROM idle"},
         "delay": {"name": "input", "spec": {}},
@@ -221,7 +221,7 @@ def members():
     return {
         "http": [f"{method.upper()}:{re.sub('{.*?}', '{}', path)}" for path in paths for method in paths[path]],
         "sql": re.findall(r"^    ([A-Z]\w+)", "".join(enums), re.M),
-        "aws": re.findall(r'"([A-Z]\w+)" (?:=>|\|)', dispatch),
+        "aws": re.findall(r'"([A-Z]\w+)" (?:=>|\| )', dispatch),
         "kafka": re.findall(r"^    (\w+), \w+Request,", source("kafka/protocol/src/apis.rs"), re.M),
     }
 

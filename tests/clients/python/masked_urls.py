@@ -89,7 +89,7 @@ with ThreadPoolExecutor(8) as pool:
     list(pool.map(create, [(name, index) for name in [*OTHERS, *CONNECTORS] for index in range(len(FORMS))]))
 for name in [*OTHERS, *CONNECTORS]:
     assert any(path.endswith(f"/{name}-1") for path in stored), name
-for name in ("http-sink", "postgres", "iceberg"):
+for name in ("http-sink", "postgres", "iceberg", "link"):
     eventually(lambda: http("GET", f"/v1/connectors/{name}-1").json()["error"])
 for path in stored:
     http("GET", path)

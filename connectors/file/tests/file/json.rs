@@ -126,7 +126,7 @@ async fn a_restart_continues_within_an_array() {
     host.deploy(key(), spec(&path, settings, json!({})))
         .await
         .unwrap();
-    until(&host, |status| status.counts.records_out == 1).await;
+    until("the first row is there", || node.values().len() == 1).await;
     assert!(host.stop().await);
     let mut file = std::fs::File::options().append(true).open(&path).unwrap();
     file.write_all(b"0],\n[\n  3\n],\n{oops}]").unwrap();

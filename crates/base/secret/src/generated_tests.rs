@@ -43,13 +43,15 @@ fn with_references(text: &str) -> String {
         .replace("$F", "${file:/run/a@b/password}")
 }
 
-fn families() -> Vec<(&'static str, &'static str, Vec<String>)> {
+/// A name, a field, and texts for that field.
+type Family = (&'static str, &'static str, Vec<String>);
+
+fn in_user_info() -> Vec<Family> {
     let odd = Vec::from_iter(" !\"#$%&'()*+,/:;<=>?@[\\]^`{|}é".chars().map(String::from));
     let odd = Vec::from_iter(odd.iter().map(String::as_str));
     let delimiters = ["/", "?", "#", "@", ":", "=", "[", "://"];
     let login =
         |passwords: &[&str]| product(&[&SCHEMES, &USERS, &[":"], passwords, &["@"], &HOSTS, &ENDS]);
-    let web = |ends: &[&str]| product(&[&["https://"], &HOSTS, ends]);
     vec![
         ("password", "url", login(&["HUSH"])),
         (
@@ -90,6 +92,12 @@ fn families() -> Vec<(&'static str, &'static str, Vec<String>)> {
             "url",
             product(&[&SCHEMES, &["app:HUSH${env:HUSH@db"]]),
         ),
+    ]
+}
+
+fn in_other_places() -> Vec<Family> {
+    let web = |ends: &[&str]| product(&[&["https://"], &HOSTS, ends]);
+    vec![
         (
             "parameter",
             "url",
@@ -171,7 +179,7 @@ fn fault(field: &str, text: &str) -> Option<String> {
 #[test]
 fn no_address_shows_its_secret_and_each_is_restored() {
     let mut failed = Vec::new();
-    for (family, field, texts) in families() {
+    for (family, field, texts) in [in_user_info(), in_other_places()].concat() {
         let faults = Vec::from_iter(
             texts
                 .iter()

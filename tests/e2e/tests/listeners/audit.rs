@@ -253,6 +253,5 @@ fn the_use_of_a_revoked_token_names_the_token_of_the_revocation() {
 #[test]
 fn every_way_to_destroy_data_has_an_event() {
     let node = Node::start(&[]);
-    let folder = node.folder().display().to_string();
-    node.check_with("destructions.py", &[&folder, &node.postgres]);
+    node.check_with("destructions.py", &[&node.postgres]);
 }

@@ -36,6 +36,12 @@ impl Decoder {
 
     /// Adds data, and returns complete rows if enough has arrived.
     pub(crate) fn push(&mut self, data: &[u8]) -> Result<Vec<Row>, Error> {
+        // As in PostgreSQL. A tar archive or UTF-16 can otherwise pass as UTF-8.
+        if !self.options.is_binary() && data.contains(&0) {
+            return Err(malformed(
+                "the data has the byte 0x00, expected UTF-8 text: unpack or convert the file",
+            ));
+        }
         self.buffer.extend_from_slice(data);
         self.new_bytes += data.len();
         if self.new_bytes < CHUNK_BYTES {

@@ -140,7 +140,9 @@ impl SourceHandle {
     /// Shows an error in the source's status while the reader goes on. `None` removes it.
     pub fn show_error(&self, error: Option<&Error>) {
         let now = self.job.context.runtime.clock.now();
-        self.job.board.show_error(error, now);
+        let secrets = &self.job.plan.secrets;
+        let masked = error.map(|error| Error::new(error.kind, secrets.mask_in(&error.message)));
+        self.job.board.show_error(masked.as_ref(), now);
     }
 
     /// Returns the newest barrier if the reader has not passed it. The reader must then find the
