@@ -6,7 +6,7 @@ use arrow::array::{AsArray, BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Int64Type, SchemaRef};
 use async_trait::async_trait;
-use millstream_connect::changes::{ColumnNotes, wait_for_schema};
+use millstream_connect::changes::{ColumnNotes, SchemaWait};
 use millstream_connect::{
     ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext,
 };
@@ -185,7 +185,7 @@ impl Operator for Writer {
             .await
             .map_err(|lost| OperatorError::new(ErrorKind::Unavailable, lost.to_string()))?
             .map_err(|error| OperatorError::new(ErrorKind::Internal, error.to_string()))?;
-        wait_for_schema(unknown, input, self.context.runtime.clock.as_ref())?;
+        SchemaWait::new(&self.context).check(unknown, input)?;
         let offsets = self.cast(&mut rows, cast, &stored).await?;
         self.held.push((layout, rows.batch, offsets));
         self.last = input

@@ -8,10 +8,9 @@ use arrow::array::{
 };
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
 use bytes::Bytes;
-use millstream_connect::changes::wait_for_schema;
+use millstream_connect::changes::SchemaWait;
 use millstream_connect::{OperatorError, SinkContext};
 use millstream_record::{BinaryColumn, Columns};
-use millstream_runtime::Clock;
 use millstream_schema::{Decoder, Registered, SchemaLookup, TableSchema, value_subject};
 use millstream_types::{ErrorKind, TopicId};
 use parquet::arrow::ArrowWriter;
@@ -33,7 +32,7 @@ pub(crate) enum Encoding {
 
 /// Buffered records of a Parquet object.
 pub(crate) struct Parquet {
-    clock: Arc<dyn Clock>,
+    schema_wait: SchemaWait,
     topic_id: TopicId,
     partition: i32,
     text: bool,
@@ -89,7 +88,7 @@ impl Encoding {
         }
         let schema = Arc::new(Schema::new(fields));
         Ok(Self::Parquet(Parquet {
-            clock: context.runtime.clock.clone(),
+            schema_wait: SchemaWait::new(context),
             topic_id,
             partition,
             text: settings.text,
@@ -194,7 +193,7 @@ impl Parquet {
             let columns =
                 columns.map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
             let unknown = decoder.take_unknown_fields().pop_first();
-            wait_for_schema(unknown, records, self.clock.as_ref())?;
+            self.schema_wait.check(unknown, records)?;
             rejected.extend(
                 columns
                     .bad

@@ -185,9 +185,11 @@ fn the_tombstone_of_a_former_key_spares_the_new_row() {
     // The form of the keys outlasts the task.
     rig.deploy(json!({"ttl_ms": 600_000}));
     rig.produce(&[(r#"{"no":7}"#, r#"{"no":7}"#), (r#"{"id":7}"#, "")]);
+    rig.process.until_stopped(r#"the key {"no":7}"#);
+    assert_eq!(rig.redis.cli(&["KEYS", "t:*"]), "t:7");
+    rig.process.accept();
     rig.until_committed(3);
     assert_eq!(rig.redis.cli(&["KEYS", "t:*"]), r#"t:%{"no":7}"#);
-    assert_has(&rig.process.warnings(), &["differ in their fields"]);
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn tables_answer_as_the_origin_with_clickhouse() {
 }
 
 #[test]
-fn sinks_follow_changed_columns() {
+fn targets_follow_changed_columns() {
     let redis = Redis::start(&[]);
     let moto = Moto::start();
     run_changes(json!({"redis": redis.url(), "s3": format!("http://{}", moto.address)}));

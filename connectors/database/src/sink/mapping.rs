@@ -6,6 +6,9 @@ use millstream_connect::changes::{
 };
 use std::collections::BTreeSet;
 
+/// Continues a message about records whose key differs from that of the table.
+pub(super) const MIXED_KEYS: &str = ". If the topic has keys with different fields, no table fits all of them: let a new sink read `CREATE MATERIALIZED VIEW v WITH (key = 'row_key') AS SELECT _key AS row_key, COLUMNS FROM latest(TOPIC)`";
+
 /// Facts about a task that decide between upserts and appends.
 pub(super) struct Intent<'a> {
     pub settings: &'a Settings,
@@ -292,7 +295,7 @@ impl<'a> Layout<'a> {
         }
         let lacking = || {
             Unfit::Records(format!(
-                "it lacks the key ({}) of table {}",
+                "it lacks the key ({}) of table {}{MIXED_KEYS}",
                 key.join(", "),
                 table.name
             ))
@@ -404,32 +407,18 @@ fn missing_index<S: Session>(table: &Table, key: &[&str], schema: &RecordSchema)
             "table {name} has no primary key, which upserts need: add one, or set mode=append"
         );
     }
-    // Only a source replaces the records with the former key, so that a snapshot can succeed.
-    let present = table.keys.first().map_or(&[][..], Vec::as_slice);
-    let old = Vec::from_iter(present.iter().filter(|it| !key.contains(&it.as_str())));
-    let new = Vec::from_iter(
-        key.iter()
-            .filter(|it| table.columns.iter().all(|column| column.name != **it)),
-    );
-    let rename = match (old.as_slice(), new.as_slice()) {
-        ([old], [new]) if !(schema.is_of_source() && table.is_own) => format!(
-            " If the field was renamed, run `ALTER TABLE {} RENAME COLUMN {} TO {}` and resume. Otherwise:",
-            name.quoted::<S>(),
-            S::quote(old),
-            S::quote(new)
-        ),
-        _ => String::new(),
-    };
+    // A source replaces the records with its former key, but other producers may not.
+    let mixed = if schema.is_of_source() { "" } else { MIXED_KEYS };
     if table.is_own && !table.keys.is_empty() {
         return format!(
-            "table {name} was created for another key than ({}), which the records have now.{rename} `millstream connector snapshot NAME --yes` drops it and fills it again; if the keys have no registered schema, run DROP TABLE {} first",
+            "table {name} was created for another key than ({}), which the records have now{mixed}. For the new key alone, `millstream connector snapshot NAME --yes` drops the table and fills it again; if the keys have no registered schema, run DROP TABLE {} first",
             key.join(", "),
             name.quoted::<S>()
         );
     }
     let quoted: Vec<String> = key.iter().map(|column| S::quote(column)).collect();
     format!(
-        "table {name} has no primary key or unique index on ({}), the key of the records.{rename} Name other fields in the setting `key`, set mode=append, or run this and resume: ALTER TABLE {} ADD UNIQUE ({})",
+        "table {name} has no primary key or unique index on ({}), the key of the records. Name other fields in the setting `key`, set mode=append, or run this and resume: ALTER TABLE {} ADD UNIQUE ({})",
         key.join(", "),
         name.quoted::<S>(),
         quoted.join(", ")

@@ -1,6 +1,6 @@
 //! Converts changes to the values of a table's columns, and groups them into statements.
 
-use super::mapping::{Layout, Source};
+use super::mapping::{MIXED_KEYS, Layout, Source};
 use super::target::Mapped;
 use super::{Column, Table};
 use millstream_connect::Failure;
@@ -349,7 +349,7 @@ impl<'a> Rows<'a> {
             let cell = match found {
                 None if is_key => {
                     return Err(format!(
-                        "it lacks the key column {:?} of table {table}",
+                        "it lacks the key column {:?} of table {table}{MIXED_KEYS}",
                         column.name
                     ));
                 }

@@ -8,7 +8,7 @@ use super::rows::Rows;
 use super::target::{Mapped, Target};
 use super::{Mode, Refusal, Session, Settings, Violation, foreign_keys};
 use async_trait::async_trait;
-use millstream_connect::changes::{Changes, Reader, SCHEMA_DELAY_MAX};
+use millstream_connect::changes::{Changes, RecordSchema, Reader, SCHEMA_DELAY_MAX};
 use millstream_connect::{
     ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext,
 };
@@ -386,12 +386,7 @@ impl<S: Session> Writer<S> {
         let mut failures = Vec::new();
         let records = self.reader.read(input, &mut failures);
         self.target.latest = self.reader.declared().map(|it| it.value);
-        // The copy of a table needs no column for a field that its schema has removed.
-        let left_out = || match self.target.context.is_compacted {
-            true => self.reader.registered_names(),
-            false => Vec::new(),
-        };
-        let runs = Changes::split(&records, left_out, &mut failures);
+        let runs = Changes::split(&records, |schema| self.left_out(schema), &mut failures);
         let is_ahead = |run: &Changes<'_>| run.has_unknown_fields && run.value.is_of_source();
         if attempts.expects_schema && runs.iter().any(is_ahead) {
             return Ok(Attempt::Misfit);
@@ -435,6 +430,20 @@ impl<S: Session> Writer<S> {
             return Ok(attempt);
         }
         Ok(Attempt::Written(failures))
+    }
+
+    /// Returns the fields outside of a schema that get no column, or `None` for all of them.
+    fn left_out(&self, schema: &RecordSchema) -> Option<Vec<String>> {
+        let context = &self.target.context;
+        // A source's next schema is on its way, or its table has dropped the column again.
+        if schema.is_of_source() && !context.is_transformed {
+            return None;
+        }
+        // A view, which is the only writer of its topic, replaces the rows with its former columns.
+        let is_view = context.is_compacted
+            && context.topics.check_writable(&context.topic).is_err()
+            && !context.topics.is_copy(&context.topic);
+        Some(if is_view { self.reader.registered_names() } else { Vec::new() })
     }
 
     /// Maps changes to the table, or adds a failure for each.

@@ -19,6 +19,7 @@ mod metadata;
 mod reader;
 mod record_schema;
 mod rows;
+mod schema_wait;
 mod writer;
 
 pub use column_notes::{ColumnNotes, misreads};
@@ -29,12 +30,10 @@ pub use millstream_schema::{ColumnType, type_arguments};
 pub use reader::{Reader, Record};
 pub use record_schema::{Field, Native, RecordSchema};
 pub use rows::{Leaves, Row, RowField, Rows};
+pub use schema_wait::SchemaWait;
 pub use writer::{RowTarget, row_writer, target_name};
 
-use crate::{Failure, OperatorError};
-use millstream_record::Columns;
-use millstream_runtime::Clock;
-use millstream_types::ErrorKind;
+use crate::Failure;
 use reader::Part;
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,9 +92,10 @@ pub struct Change<'a> {
 impl<'a> Changes<'a> {
     /// Splits records where their schemas change. Adds a failure for each malformed record. The
     /// fields that a schema lacks are inferred, and need a column unless `left_out` names them.
+    /// If it returns `None`, they stay unknown.
     pub fn split(
         mut records: &'a [Record<'a>],
-        left_out: impl Fn() -> Vec<String>,
+        left_out: impl Fn(&RecordSchema) -> Option<Vec<String>>,
         failures: &mut Vec<Failure>,
     ) -> Vec<Self> {
         let mut runs = Vec::new();
@@ -106,11 +106,10 @@ impl<'a> Changes<'a> {
             let parts = || run.iter().filter_map(|record| record.value.as_ref());
             let failure_count = failures.len();
             let mut changes = Self::new(run, schema_of(parts()), failures);
-            // The schema of a source is on its way, or the table has dropped the column again.
-            if changes.has_unknown_fields && !changes.value.is_of_source() {
+            if changes.has_unknown_fields && let Some(left_out) = left_out(&changes.value) {
                 let schema = changes
                     .value
-                    .extended(inference::infer(parts()), &left_out());
+                    .extended(inference::infer(parts()), &left_out);
                 failures.truncate(failure_count);
                 changes = Self::new(run, Arc::new(schema), failures);
             }
@@ -193,26 +192,6 @@ impl<'a> Changes<'a> {
 
     fn width(&self) -> usize {
         self.key.fields.len() + self.value.fields.len()
-    }
-}
-
-/// Lets a task repeat a batch of a source while the schema of its `unknown` column may be on its way.
-///
-/// # Errors
-/// `Unavailable` until the batch is older than [`SCHEMA_DELAY_MAX`].
-pub fn wait_for_schema(
-    unknown: Option<String>,
-    input: &Columns,
-    clock: &dyn Clock,
-) -> Result<(), OperatorError> {
-    let is_recent =
-        |time_ms: &i64| Duration::from_millis(clock.now().0.abs_diff(*time_ms)) < SCHEMA_DELAY_MAX;
-    match unknown {
-        Some(name) if input.timestamps.iter().max().is_some_and(is_recent) => {
-            let message = format!("the sink waits for the schema of the new column {name:?}");
-            Err(OperatorError::new(ErrorKind::Unavailable, message))
-        }
-        _ => Ok(()),
     }
 }
 

@@ -133,6 +133,8 @@ pub struct SinkContext {
     pub is_compacted: bool,
     /// Set if a sink that can upsert must leave out repeats where it appends instead.
     pub skips_repeats: bool,
+    /// Set if a function changes the records before the sink gets them.
+    pub is_transformed: bool,
     /// Port to the log, for a sink that looks ahead in its partition.
     pub topics: Arc<dyn Topics>,
     /// The schema registry.

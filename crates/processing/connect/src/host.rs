@@ -393,6 +393,7 @@ impl ConnectorHost {
         let topics = self.topics.clone();
         let policy = spec.on_error;
         let schemas = self.schemas.clone();
+        let is_transformed = spec.transform.is_some();
         let skips_repeats = spec.repeats != Some(RepeatPolicy::Process);
         let shared = SharedState::default();
         let outgoing = self.outgoing();
@@ -420,6 +421,7 @@ impl ConnectorHost {
                 let context = SinkContext {
                     is_compacted: topic.is_compacted(),
                     skips_repeats,
+                    is_transformed,
                     topics: topics.clone(),
                     schemas: schemas.clone(),
                     shared: shared.clone(),

@@ -2,8 +2,11 @@
 
 A case writes the rows 1 and 2, changes its columns, and then writes the rows 2 and 3. In each cell the target must end
 equal to the origin. A sink may stop instead, before it has changed the target. Its error must name the column, and the
-test follows the advice in it. Each sink runs twice: `live` follows the change, and `late` starts after it.
+test follows the advice in it. A `live` sink follows the change, and a `late` one starts after it.
 
+By default each sink gets each change from one origin of each pair in `ORIGINS`, at one time. These variables change that:
+
+    MILLSTREAM_SCALE=2  all cells
     MILLSTREAM_CELLS    patterns ORIGIN/CHANGE/SINK/TIME with commas between them, such as `avro/*/redis/live`
 """
 import fnmatch
@@ -24,19 +27,21 @@ import requests
 
 import lake
 import targets
-from command_line import KAFKA, URL, run
-from servers import FOLDER, SERVERS, create, mysql, postgres
+from command_line import KAFKA, URL, equal, run
+from servers import FOLDER, SERVERS, create, millstream, mysql, postgres
 
 PATTERNS = os.environ.get("MILLSTREAM_CELLS", "*").split(",")
+HAS_ALL_CELLS = "MILLSTREAM_CELLS" in os.environ or int(os.environ.get("MILLSTREAM_SCALE", 1)) > 1
 BEFORE = {"id": "int", "amount": "int", "note": "text"}
 # The column that a change affects, the columns after it, and its clause for PostgreSQL and, if that differs, for MySQL.
 CHANGES = {
     "added": ("extra", BEFORE | {"extra": "text"}, ["ADD extra text"]),
     "dropped": ("note", {"id": "int", "amount": "int"}, ["DROP note"]),
     "renamed": ("remark", {"id": "int", "amount": "int", "remark": "text"}, ["RENAME COLUMN note TO remark"]),
-    "rekeyed": ("item_id", {"item_id": "int", "amount": "int", "note": "text"}, ["RENAME COLUMN id TO item_id"]),
+    "rekeyed": ("(item_)?id", {"item_id": "int", "amount": "int", "note": "text"}, ["RENAME COLUMN id TO item_id"]),
     "widened": ("amount", BEFORE | {"id": "bigint", "amount": "bigint"},
                 ["ALTER id TYPE bigint, ALTER amount TYPE bigint", "MODIFY id bigint, MODIFY amount bigint"]),
+    "text_key": ("id", BEFORE, ["ALTER id TYPE text", "MODIFY id varchar(9)"]),
 }
 producer = confluent_kafka.Producer({"bootstrap.servers": KAFKA})
 
@@ -86,8 +91,11 @@ class Captured(Case):
             self.insert(row)
 
     def alter(self):
+        # The registry would refuse these, and the source would hold the table back.
+        for part in {"rekeyed": ["key"], "text_key": ["key", "value"]}.get(self.change, []):
+            api("PUT", f"/config/{self.topic}-{part}", {"compatibility": "NONE"})
         self.execute(f"ALTER TABLE {self.name} {self.clauses[0 if self.origin == 'postgres' else -1]}")
-        key, *others = (f"{name} = {value!r}" for name, value in self.new[0].items())
+        key, *others = (f"{name} = '{value}'" for name, value in self.new[0].items())
         self.execute(f"UPDATE {self.name} SET {', '.join(others)} WHERE {key}")
         self.insert(self.new[1])
 
@@ -155,35 +163,30 @@ class Sink:
     def __init__(self, case, label, time):
         self.case, self.time, self.name = case, time, f"{case.name}_{label}_{time}"
         self.path, self.route = f"{case.origin}/{case.change}/{label}/{time}", f"/v1/connectors/{self.name}"
-        self.error = self.renamed_rows = None
+        self.error = None
 
-    def start(self):
-        create("connector", self.name, {"type": self.kind, "topics": [self.case.topic], "settings": self.settings()})
+    def start(self, topic=None):
+        api("POST", "/v1/connectors", {"name": self.name, "type": self.kind, "topics": [topic or self.case.topic], "settings": self.settings()})
 
     def settle(self):
         """Waits until the sink has written its topic or has stopped, and returns its error."""
-        try:
-            run(f"wait connector/{self.name}")
-        except AssertionError as error:
-            return str(error)
-        return None
+        answer = requests.post(f"{URL}/v1/wait", json={"names": [f"connector/{self.name}"]})
+        assert answer.status_code in (200, 409), answer.text
+        return None if answer.ok else answer.json()["error"]["message"]
 
     def check_stop(self):
         self.error = self.settle()
         if self.error:
-            assert self.case.column in self.error, f"the error lacks the column: {self.error}"
+            assert re.search(f'["(]{self.case.column}[")]', self.error), f"the error lacks the column: {self.error}"
             assert self.time == "late" or plain(self.read()) == plain(self.case.old), f"it has stopped after a write: {self.read()}"
 
     def follow_advice(self):
         case = self.case
-        advice = re.search(r"`(millstream (schema|connector) (?!resume)|ALTER )[^`]*`", self.error)
+        advice = re.search(r"`millstream ((schema|connector) (?!resume|describe).*?)`", self.error)
         assert advice, f"no way on: {self.error}"
-        command = advice[0].strip("`").removeprefix("millstream ")
-        if command.startswith("ALTER"):
-            self.execute(re.search(r"`(ALTER .*?)` and resume", self.error)[1])
-            self.renamed_rows = [dict(zip(case.after, case.old[0].values())), *case.new]
-        elif command.startswith("schema register"):
-            run(re.search(r"`millstream (schema delete .*?)`", self.error)[1] + " --yes")
+        command = advice[1]
+        if command.startswith("schema register"):
+            run(re.search(r"`millstream (schema delete .*?)`", self.error)[1])
             case.register("value", BEFORE | case.after)
         else:
             run(command.replace("NAME", self.name))
@@ -191,11 +194,22 @@ class Sink:
         error = self.settle()
         assert not error, f"after `{command}`: {error}"
 
+    def check_view(self):
+        """Follows the advice for a topic with two forms of keys."""
+        self.name += "_view"
+        statement = re.search("`(CREATE .*?)`", self.error)[1].replace("VIEW v", f"VIEW {self.name}")
+        columns = ", ".join(f"_value->>'{name}' AS {name}" for name in BEFORE | self.case.after)
+        millstream(statement.replace("COLUMNS", columns).replace("TOPIC", self.case.topic))
+        self.start(self.name)
+        check_settled(self)
+        equal(plain(row | {"row_key": None} for row in self.read()), plain(self.case.rows()))
+
     def check(self):
+        if self.error and "`CREATE" in self.error:
+            return self.check_view()
         if self.error:
             self.follow_advice()
         case, found = self.case, plain(self.read())
-        expected = plain(self.renamed_rows or case.rows())
         if self.appends:
             # A source's snapshot repeats rows, and its tombstones are empty ones.
             written = plain(case.old + case.new)
@@ -203,7 +217,7 @@ class Sink:
             assert all(row in found for row in written), f"{found}, expected {written}"
             assert all(row in [[], *written, *plain(copied)] for row in found), f"{found} has other rows than {written}"
         else:
-            assert found == expected, f"{found}, expected {expected}"
+            equal(found, plain(case.rows()))
 
     def by_id(self, rows):
         """Returns the rows of a store whose readers find a row by the value of its key."""
@@ -213,7 +227,7 @@ class Sink:
 
 
 class Postgres(Sink):
-    kind, execute = "postgres", staticmethod(postgres)
+    kind = "postgres"
 
     def settings(self):
         return {"url": SERVERS[self.kind], "table": self.name, "connections": 1}
@@ -223,7 +237,7 @@ class Postgres(Sink):
 
 
 class Mysql(Postgres):
-    kind, execute = "mysql", staticmethod(mysql)
+    kind = "mysql"
 
     def read(self):
         names = [row[0] for row in mysql(f"DESCRIBE {self.name}")]
@@ -281,7 +295,7 @@ class Parquet(Sink):
     kind, appends = "object-store", True
 
     def settings(self):
-        return {"url": f"file://{FOLDER / self.name}", "roll_ms": 100}
+        return {"url": f"file://{FOLDER / self.name}", "roll_ms": 100, "text": False}
 
     def read(self):
         return [row for file in (FOLDER / self.name).rglob("*.parquet") for row in pyarrow.parquet.ParquetFile(file).read().to_pylist()]
@@ -351,6 +365,17 @@ def run_origin(origin, cells):
     each(cells, lambda cell: requests.delete(URL + cell.route).raise_for_status())
 
 
+def is_chosen(cell):
+    origin, change, label, time = cell.path.split("/")
+    # Only the copy of a table can follow a key into another family of types.
+    if change == "text_key" and (cell.appends or ORIGINS[origin] is Produced):
+        return False
+    if HAS_ALL_CELLS:
+        return any(fnmatch.fnmatch(cell.path, pattern) for pattern in PATTERNS)
+    place = [*ORIGINS].index(origin) + [*CHANGES].index(change) + [*SINKS].index(label)
+    return place % 2 == 0 and time == ("late" if cell.appends else "live")
+
+
 def main():
     types = {one["name"] for one in api("GET", "/v1/connector-types") if one["direction"] == "sink"}
     assert types == {sink.kind for sink in SINKS.values()}, f"SINKS must have each of {types}"
@@ -361,7 +386,7 @@ def main():
     for origin, kind in ORIGINS.items():
         cases = [kind(origin, change) for change in CHANGES]
         cells = [SINKS[label](case, label, time) for case in cases for label in labels for time in ("live", "late")]
-        cells = [cell for cell in cells if any(fnmatch.fnmatch(cell.path, pattern) for pattern in PATTERNS)]
+        cells = list(filter(is_chosen, cells))
         if cells:
             run_origin(origin, cells)
         count, stops = count + len(cells), stops + sum(bool(cell.error) for cell in cells)

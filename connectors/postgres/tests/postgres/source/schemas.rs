@@ -23,13 +23,18 @@ impl Pipeline {
 async fn table_is_copied_again_only_if_its_rows_change_without_events() {
     let pipeline = Pipeline::new("columns", TABLE);
     pipeline.start(json!({})).await;
-    pipeline.sql("ALTER TABLE t ADD empty text, DROP v; INSERT INTO t VALUES (3, 'x')");
+    pipeline.sql("ALTER TABLE t ADD empty text; INSERT INTO t VALUES (3, 3, 'x')");
     pipeline.until_records("t", 3).await;
     assert_eq!(pipeline.property("empty")["millstream.native"], "text");
-    assert_eq!(pipeline.property("v")["deprecated"], true);
     pipeline.sql("INSERT INTO t VALUES (4)");
     pipeline.until_streaming().await;
     pipeline.until_records("t", 4).await;
+    pipeline.sql("ALTER TABLE t DROP v");
+    pipeline.until_records("t", 8).await;
+    assert_eq!(pipeline.property("v")["deprecated"], true);
+    pipeline.until_streaming().await;
+    pipeline.sql("BEGIN; ALTER TABLE t ADD brief int; UPDATE t SET brief = 1 WHERE id = 1; ALTER TABLE t DROP brief; COMMIT");
+    pipeline.until_records("t", 13).await;
     for change in [
         "ALTER TABLE t ADD v int; INSERT INTO t VALUES (5)",
         "BEGIN; ALTER TABLE t ADD filled int DEFAULT 7; ALTER TABLE t ALTER filled DROP DEFAULT; COMMIT",

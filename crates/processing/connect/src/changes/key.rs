@@ -4,7 +4,8 @@
 //! collide. A source that changes its key writes such pairs, and the tombstone of the former key
 //! would delete the new row. So only one form of keys per topic gets the short ids.
 
-use super::KEY;
+use super::{ColumnType, Field, KEY};
+use super::encoding::Encoding;
 use super::document::Documents;
 use super::members::{for_each_member, unquote};
 use super::reader::Part;
@@ -38,10 +39,16 @@ impl Key {
             .unwrap_or_else(|| Self::plain(part.row()))
     }
 
-    /// Returns whether the key has exactly these fields.
-    pub fn has_names<'a>(&self, names: impl Iterator<Item = &'a String>) -> bool {
-        let own = Vec::from_iter(self.values.iter().map(|value| &value.name));
-        own == Vec::from_iter(names)
+    /// Returns whether the key has exactly these fields of a source, as numbers or strings like them.
+    pub fn has_fields(&self, fields: &[Field]) -> bool {
+        let is_string = |field: &Field| match field.kind {
+            _ if field.encoding != Encoding::Plain => None,
+            ColumnType::Integer(_) | ColumnType::Decimal { precision: ..=38, .. } => Some(false),
+            ColumnType::Numeric | ColumnType::Uuid => Some(true),
+            _ => field.kind.is_text().then_some(true),
+        };
+        let form = fields.iter().map(|it| (it.name.as_str(), is_string(it)));
+        fits(form, self)
     }
 
     fn of_object(json: String) -> Result<Self, String> {
@@ -85,7 +92,7 @@ impl KeyForm {
         let fields = self
             .0
             .get_or_insert_with(|| key.values.iter().map(unknown).collect());
-        if fits(fields, key) {
+        if fits(borrowed(fields), key) {
             for ((_, is_string), value) in fields.iter_mut().zip(&key.values) {
                 *is_string = is_string.or(value.is_string);
             }
@@ -94,7 +101,7 @@ impl KeyForm {
 
     /// Returns the short id of a key of this form.
     pub fn id(&self, key: &Key) -> Option<String> {
-        self.0.as_ref().filter(|fields| fits(fields, key))?;
+        self.0.as_ref().filter(|fields| fits(borrowed(fields), key))?;
         let mut id = String::new();
         for (at, value) in key.values.iter().enumerate() {
             let is_followed = at + 1 < key.values.len();
@@ -111,9 +118,13 @@ impl KeyForm {
     }
 }
 
-fn fits(fields: &[(String, Option<bool>)], key: &Key) -> bool {
+fn borrowed(fields: &[(String, Option<bool>)]) -> impl ExactSizeIterator<Item = (&str, Option<bool>)> {
+    fields.iter().map(|it| (it.0.as_str(), it.1))
+}
+
+fn fits<'a>(fields: impl ExactSizeIterator<Item = (&'a str, Option<bool>)>, key: &Key) -> bool {
     fields.len() == key.values.len()
-        && fields.iter().zip(&key.values).all(|(field, value)| {
+        && fields.zip(&key.values).all(|(field, value)| {
             let both = field.1.zip(value.is_string);
             field.0 == value.name && both.is_none_or(|(known, is_string)| known == is_string)
         })

@@ -10,7 +10,7 @@ use crate::{ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, Sink
 use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_runtime::{Backoff, Clock};
-use millstream_types::{LeaderEpoch, Offset};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,6 +68,7 @@ pub fn row_writer(context: &SinkContext, target: impl RowTarget) -> Box<dyn Oper
         clock: context.runtime.clock.clone(),
         report: None,
         identity: TargetIdentity::new(context),
+        connector: context.connector.clone(),
         topic: context.topic.clone(),
         topic_id: context.topic_id.to_string(),
         partition: context.partition,
@@ -76,6 +77,7 @@ pub fn row_writer(context: &SinkContext, target: impl RowTarget) -> Box<dyn Oper
         has_envelopes: false,
         stops: context.policy == ErrorPolicy::Fail,
         form: KeyForm::default(),
+        takes_other_forms: false,
         metadata: None,
         learning: context.shared.get_or_init(Learning::default),
     })
@@ -99,6 +101,7 @@ struct RowWriter {
     clock: Arc<dyn Clock>,
     report: Option<Report>,
     identity: TargetIdentity,
+    connector: String,
     topic: String,
     topic_id: String,
     partition: i32,
@@ -109,6 +112,8 @@ struct RowWriter {
     /// Set if the task stops at the first failure.
     stops: bool,
     form: KeyForm,
+    /// Set once the task knows that a user has accepted keys of other forms.
+    takes_other_forms: bool,
     /// Set at the first batch of a topic that is not compacted.
     metadata: Option<Vec<MetadataColumn>>,
     learning: Arc<Learning>,
@@ -324,20 +329,45 @@ impl RowWriter {
             }
             self.form = form;
         }
-        let mut has_others = false;
         for (row, key) in rows.iter_mut().zip(keys) {
             let Some(key) = key else { continue };
             let short = self.form.id(&key);
-            has_others |= short.is_none() && row.document.is_some() && !is_former(row, &key);
+            // The delete of a former key can precede the new key, which has another partition.
+            let has_changed = match (&short, &row.document) {
+                (None, Some(_)) => !is_former(row, &key),
+                (Some(_), None) => is_former(row, &key),
+                _ => false,
+            };
+            if has_changed && !self.takes_other_forms {
+                self.stop_at_form(row, &key).await?;
+            }
             row.id = short.unwrap_or_else(|| format!("%{}", key.json));
             row.key = key.json;
         }
-        if has_others {
-            self.identity.warn(format!(
-                "the keys of topic {} differ in their fields or types. Only one form has short ids, and the others have `%` and the whole key. A snapshot gives the short ids to the present key of a captured table",
-                self.topic
-            )).await?;
+        Ok(())
+    }
+
+    /// Stops before rows get ids that their readers do not expect, unless a user has accepted those.
+    async fn stop_at_form(&mut self, row: &Row, key: &Key) -> Result<(), OperatorError> {
+        let fact = format!("{}keys of {} may differ", Report::LASTING, self.topic_id);
+        if let Some(report) = &self.report
+            && report.load_fact(&fact).await? != Some(true)
+        {
+            report.propose(&fact, Some(true.into())).await?;
+            let Self { connector, topic, .. } = &*self;
+            let (key, remedy) = match row.key_schema.as_deref().filter(|it| it.is_of_source()) {
+                Some(schema) => (
+                    format!("{:?}", Vec::from_iter(schema.fields.iter().map(|it| &it.name))),
+                    format!("`millstream connector snapshot {connector} topic/{topic} --yes` deletes all rows of the target, and writes them again with short ids of the new key"),
+                ),
+                None => (key.json.clone(), "Let a new sink read a materialized view with one key for all rows".to_owned()),
+            };
+            let message = format!(
+                "the key {key:.200} of topic {topic} has other fields or types than the earlier keys, so its rows cannot have short ids like theirs, and the sink has stopped. {remedy}; or `millstream connector accept {connector}` goes on, with `%` and the whole key as the id of such a row"
+            );
+            return Err(OperatorError::new(ErrorKind::Invalid, message));
         }
+        self.takes_other_forms = true;
         Ok(())
     }
 }
@@ -356,7 +386,7 @@ fn learned(mut form: KeyForm, rows: &[Row], keys: &[Option<Key>]) -> KeyForm {
 /// Returns whether the source of the topic has replaced this key, and so deletes its row.
 fn is_former(row: &Row, key: &Key) -> bool {
     row.key_schema.as_deref().is_some_and(|schema| {
-        schema.is_of_source() && !key.has_names(schema.fields.iter().map(|field| &field.name))
+        schema.is_of_source() && !key.has_fields(&schema.fields)
     })
 }
 
