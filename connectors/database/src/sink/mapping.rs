@@ -408,7 +408,11 @@ fn missing_index<S: Session>(table: &Table, key: &[&str], schema: &RecordSchema)
         );
     }
     // A source replaces the records with its former key, but other producers may not.
-    let mixed = if schema.is_of_source() { "" } else { MIXED_KEYS };
+    let mixed = if schema.is_of_source() {
+        ""
+    } else {
+        MIXED_KEYS
+    };
     if table.is_own && !table.keys.is_empty() {
         return format!(
             "table {name} was created for another key than ({}), which the records have now{mixed}. For the new key alone, `millstream connector snapshot NAME --yes` drops the table and fills it again; if the keys have no registered schema, run DROP TABLE {} first",

@@ -1,6 +1,6 @@
 //! Converts changes to the values of a table's columns, and groups them into statements.
 
-use super::mapping::{MIXED_KEYS, Layout, Source};
+use super::mapping::{Layout, MIXED_KEYS, Source};
 use super::target::Mapped;
 use super::{Column, Table};
 use millstream_connect::Failure;

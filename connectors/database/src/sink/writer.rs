@@ -8,7 +8,7 @@ use super::rows::Rows;
 use super::target::{Mapped, Target};
 use super::{Mode, Refusal, Session, Settings, Violation, foreign_keys};
 use async_trait::async_trait;
-use millstream_connect::changes::{Changes, RecordSchema, Reader, SCHEMA_DELAY_MAX};
+use millstream_connect::changes::{Changes, Reader, RecordSchema, SCHEMA_DELAY_MAX};
 use millstream_connect::{
     ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext,
 };
@@ -443,7 +443,11 @@ impl<S: Session> Writer<S> {
         let is_view = context.is_compacted
             && context.topics.check_writable(&context.topic).is_err()
             && !context.topics.is_copy(&context.topic);
-        Some(if is_view { self.reader.registered_names() } else { Vec::new() })
+        Some(if is_view {
+            self.reader.registered_names()
+        } else {
+            Vec::new()
+        })
     }
 
     /// Maps changes to the table, or adds a failure for each.

@@ -106,10 +106,10 @@ impl<'a> Changes<'a> {
             let parts = || run.iter().filter_map(|record| record.value.as_ref());
             let failure_count = failures.len();
             let mut changes = Self::new(run, schema_of(parts()), failures);
-            if changes.has_unknown_fields && let Some(left_out) = left_out(&changes.value) {
-                let schema = changes
-                    .value
-                    .extended(inference::infer(parts()), &left_out);
+            if changes.has_unknown_fields
+                && let Some(left_out) = left_out(&changes.value)
+            {
+                let schema = changes.value.extended(inference::infer(parts()), &left_out);
                 failures.truncate(failure_count);
                 changes = Self::new(run, Arc::new(schema), failures);
             }

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod archive;
 mod avro_columns;
 mod decoded;
 mod inference;

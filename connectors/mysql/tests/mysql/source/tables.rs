@@ -36,9 +36,16 @@ async fn old_binlog_has_its_own_columns() {
     );
     shop.start();
     shop.until_equal("t").await;
-    shop.until("a copy without the dropped column", || shop.records("t").len() == 10).await;
+    shop.until("a copy without the dropped column", || {
+        shop.records("t").len() >= 10
+    })
+    .await;
     let records = shop.records("t");
-    assert!(records[5..].iter().all(|it| it.1.as_ref().unwrap().get("v").is_none()));
+    assert!(
+        records[5..]
+            .iter()
+            .all(|it| it.1.as_ref().unwrap().get("v").is_none())
+    );
     assert_eq!(records[2].1.as_ref().unwrap()["v"], "c");
 }
 

@@ -4,11 +4,11 @@
 //! collide. A source that changes its key writes such pairs, and the tombstone of the former key
 //! would delete the new row. So only one form of keys per topic gets the short ids.
 
-use super::{ColumnType, Field, KEY};
-use super::encoding::Encoding;
 use super::document::Documents;
+use super::encoding::Encoding;
 use super::members::{for_each_member, unquote};
 use super::reader::Part;
+use super::{ColumnType, Field, KEY};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -43,7 +43,10 @@ impl Key {
     pub fn has_fields(&self, fields: &[Field]) -> bool {
         let is_string = |field: &Field| match field.kind {
             _ if field.encoding != Encoding::Plain => None,
-            ColumnType::Integer(_) | ColumnType::Decimal { precision: ..=38, .. } => Some(false),
+            ColumnType::Integer(_)
+            | ColumnType::Decimal {
+                precision: ..=38, ..
+            } => Some(false),
             ColumnType::Numeric | ColumnType::Uuid => Some(true),
             _ => field.kind.is_text().then_some(true),
         };
@@ -101,7 +104,9 @@ impl KeyForm {
 
     /// Returns the short id of a key of this form.
     pub fn id(&self, key: &Key) -> Option<String> {
-        self.0.as_ref().filter(|fields| fits(borrowed(fields), key))?;
+        self.0
+            .as_ref()
+            .filter(|fields| fits(borrowed(fields), key))?;
         let mut id = String::new();
         for (at, value) in key.values.iter().enumerate() {
             let is_followed = at + 1 < key.values.len();
@@ -118,7 +123,9 @@ impl KeyForm {
     }
 }
 
-fn borrowed(fields: &[(String, Option<bool>)]) -> impl ExactSizeIterator<Item = (&str, Option<bool>)> {
+fn borrowed(
+    fields: &[(String, Option<bool>)],
+) -> impl ExactSizeIterator<Item = (&str, Option<bool>)> {
     fields.iter().map(|it| (it.0.as_str(), it.1))
 }
 

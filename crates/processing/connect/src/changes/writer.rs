@@ -354,13 +354,23 @@ impl RowWriter {
             && report.load_fact(&fact).await? != Some(true)
         {
             report.propose(&fact, Some(true.into())).await?;
-            let Self { connector, topic, .. } = &*self;
+            let Self {
+                connector, topic, ..
+            } = &*self;
             let (key, remedy) = match row.key_schema.as_deref().filter(|it| it.is_of_source()) {
                 Some(schema) => (
-                    format!("{:?}", Vec::from_iter(schema.fields.iter().map(|it| &it.name))),
-                    format!("`millstream connector snapshot {connector} topic/{topic} --yes` deletes all rows of the target, and writes them again with short ids of the new key"),
+                    format!(
+                        "{:?}",
+                        Vec::from_iter(schema.fields.iter().map(|it| &it.name))
+                    ),
+                    format!(
+                        "`millstream connector snapshot {connector} topic/{topic} --yes` deletes all rows of the target, and writes them again with short ids of the new key"
+                    ),
                 ),
-                None => (key.json.clone(), "Let a new sink read a materialized view with one key for all rows".to_owned()),
+                None => (
+                    key.json.clone(),
+                    "Let a new sink read a materialized view with one key for all rows".to_owned(),
+                ),
             };
             let message = format!(
                 "the key {key:.200} of topic {topic} has other fields or types than the earlier keys, so its rows cannot have short ids like theirs, and the sink has stopped. {remedy}; or `millstream connector accept {connector}` goes on, with `%` and the whole key as the id of such a row"
@@ -385,9 +395,9 @@ fn learned(mut form: KeyForm, rows: &[Row], keys: &[Option<Key>]) -> KeyForm {
 
 /// Returns whether the source of the topic has replaced this key, and so deletes its row.
 fn is_former(row: &Row, key: &Key) -> bool {
-    row.key_schema.as_deref().is_some_and(|schema| {
-        schema.is_of_source() && !key.has_fields(&schema.fields)
-    })
+    row.key_schema
+        .as_deref()
+        .is_some_and(|schema| schema.is_of_source() && !key.has_fields(&schema.fields))
 }
 
 /// Writes the last change of each id. If the target refuses it, the change before it is written, as
