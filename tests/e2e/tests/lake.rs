@@ -8,6 +8,7 @@ mod erasure;
 mod glue;
 mod harness;
 mod hold;
+mod periods;
 mod queries;
 mod readers;
 mod rebuild;

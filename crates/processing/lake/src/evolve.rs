@@ -8,6 +8,7 @@ use crate::Error;
 use crate::comment::{Comment, JSON, NANOSECONDS, PRESENCE, TIME_OF_DAY};
 use crate::decimals::FROM_TEXT;
 use crate::raw::shown_name;
+use crate::time_spec::FIELD_NAMES;
 use arrow::datatypes::{
     DataType, Field, FieldRef, Fields, Schema as ArrowSchema, SchemaRef, TimeUnit,
 };
@@ -146,6 +147,7 @@ impl Evolution {
             .partition(|old| new.find(wanted_name(old)).is_some());
         let is_kept = |field: &&NestedFieldRef| old.iter().any(|old| old.id == field.id);
         let mut names = Names::default();
+        names.all.extend(FIELD_NAMES.map(str::to_owned));
         for field in fields.iter().filter(is_kept).chain(&dropped) {
             names.add(field);
         }

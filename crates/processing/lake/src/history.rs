@@ -3,7 +3,13 @@
 //! A row group has the rows of all partitions, so a reader decodes it once and caches it. Each
 //! partition copies its next records to a buffer, which outlasts that cache if the partitions drift
 //! apart. Files never change and are known by name, so no cache survives a merge or an erasure.
+//!
+//! With `lake.partition.by`, the next offset can be in any file. A buffer then takes its records
+//! from all row groups that overlap its offsets, and sorts them.
 
+mod buffer;
+
+use self::buffer::{Buffer, RECORD_BYTES, size, sort};
 use crate::checksums::Verified;
 use crate::folder::Folder;
 use crate::scan::{Visitor, metadata};
@@ -27,10 +33,14 @@ const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(1);
 const GROUPS_BYTES_MAX: u64 = 96 << 20;
 /// Total size of the buffers of a topic. Each one has room for one read at least.
 const BUFFERS_BYTES: usize = 32 << 20;
+/// Offsets that a buffer can need. Files beyond them are not opened yet.
+const BUFFER_OFFSETS_MAX: i64 = (BUFFERS_BYTES / RECORD_BYTES) as i64;
+/// Size of the files after which a buffer takes only row groups that overlap its earlier ones.
+const SOURCES_BYTES: u64 = 1 << 20;
 /// Entries in all cached [`Spans`].
-const SPANS_MAX: u64 = 200_000;
-/// Memory of a record without its payload.
-const RECORD_BYTES: usize = 32;
+const SPANS_MAX: u64 = 1_000_000;
+/// Memory of a partition in a cached row group, without its records.
+const COLUMNS_BYTES: usize = 1024;
 
 impl Lake {
     /// Returns the port through which tasks read tables.
@@ -66,8 +76,10 @@ impl History for Tables {
         let Some(snapshot) = reader.snapshot(of).await? else {
             return Ok(false);
         };
-        let found = reader.find(of, &snapshot, 0, Offset::ZERO..offset).await?;
-        Ok(found.is_some())
+        let found = reader
+            .find(of, &snapshot, 0, &mut (Offset::ZERO..offset))
+            .await?;
+        Ok(!found.is_empty())
     }
 
     async fn read(
@@ -101,12 +113,22 @@ struct Reader {
 
 type Records = BTreeMap<PartitionIndex, Columns>;
 
-/// The first records of a partition from the offset `from` on.
-#[derive(Default)]
-struct Buffer {
-    from: Offset,
-    file: String,
-    records: Columns,
+/// A row group with records for the buffer of one partition.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    partition: TopicPartition,
+    file: &'a File,
+    group: usize,
+    /// Least and greatest offset of the partition in the group.
+    span: (i64, i64),
+}
+
+/// The read for which buffers are filled.
+struct Fill<'a> {
+    of: &'a HistoryOf,
+    snapshot: &'a Arc<Snapshot>,
+    /// Size of one buffer.
+    share: usize,
 }
 
 impl Reader {
@@ -139,52 +161,133 @@ impl Reader {
             return Ok(None);
         };
         let end = served(&snapshot, of).end;
-        let known = snapshot.files.iter().position(|it| it.name == buffer.file);
-        let known = known.filter(|_| buffer.from <= from);
-        if known.is_none() || buffer.records.offsets.last() < Some(&from.0) {
-            let found = self.find(of, &snapshot, known.unwrap_or(0), from..end);
-            let Some((file, group)) = found.await? else {
-                return Ok(Some((Columns::default(), end)));
-            };
-            let all = self.group(of, &snapshot, file, group).await?;
+        let is_source = |file: &File| buffer.files.contains(&file.name);
+        let live = snapshot.files.iter().filter(|file| is_source(file)).count();
+        let is_valid = live == buffer.files.len() && buffer.offsets.start <= from;
+        if !is_valid || buffer.records.offsets.last() < Some(&from.0) {
+            let passed = snapshot.files.iter().position(is_source);
+            let skipped = passed
+                .filter(|_| is_valid && snapshot.is_ordered)
+                .unwrap_or(0);
+            buffer = Buffer::new(from..end);
+            let sources = self
+                .find(of, &snapshot, skipped, &mut buffer.offsets)
+                .await?;
             let share = bytes_max.max(BUFFERS_BYTES / of.topic.partitions.unsigned_abs() as usize);
-            buffer = Buffer {
-                from,
-                file: file.name.clone(),
-                records: part(&all[&of.partition.partition], from..end, share),
-            };
+            buffer = self
+                .fill(
+                    Fill {
+                        of,
+                        snapshot: &snapshot,
+                        share,
+                    },
+                    buffer,
+                    sources,
+                )
+                .await?;
         }
-        let records = part(&buffer.records, from..end, bytes_max);
-        let next = records.offsets.last().map_or(end, |last| Offset(last + 1));
+        let records = buffer.read(from..end, bytes_max);
+        let next = buffer.next;
         if next < end {
             self.buffers.insert(of.partition, buffer);
         }
         Ok(Some((records, next)))
     }
 
-    /// Returns the first row group after `skipped` files whose span overlaps `offsets`.
+    /// Fills a new buffer from its `sources`.
+    ///
+    /// Overlapping row groups can exceed the cache together. So the half-read buffers of the other
+    /// partitions are filled in the same round, which decodes each group once for all of them.
+    async fn fill<'a>(
+        &mut self,
+        Fill {
+            of,
+            snapshot,
+            share,
+        }: Fill<'a>,
+        buffer: Buffer,
+        mut sources: Vec<Source<'a>>,
+    ) -> Result<Buffer, Error> {
+        let mut buffers = BTreeMap::from([(of.partition, buffer)]);
+        let is_due = |partition: &TopicPartition, other: &mut Buffer| {
+            sources.len() > 1 && partition.topic == of.topic.id && other.is_half_read()
+        };
+        for (partition, old) in Vec::from_iter(self.buffers.extract_if(.., is_due)) {
+            let position = snapshot.progress.partitions.get(&partition.partition);
+            let mut new = Buffer::new(old.next..position.map_or(old.next, |it| it.next));
+            let other = HistoryOf {
+                partition,
+                topic: of.topic.clone(),
+                ..*of
+            };
+            sources.extend(self.find(&other, snapshot, 0, &mut new.offsets).await?);
+            buffers.insert(partition, new);
+        }
+        sources.sort_by_key(|source| (&source.file.name, source.group));
+        let mut groups = Vec::from_iter(
+            sources.chunk_by(|a, b| (&a.file.name, a.group) == (&b.file.name, b.group)),
+        );
+        // Early groups lower the ends of the buffers, and so make later ones unnecessary.
+        let distance = |it: &Source<'_>| Offset(it.span.0) - buffers[&it.partition].next;
+        groups.sort_by_cached_key(|sources| sources.iter().map(distance).min());
+        for source in groups.concat() {
+            if let Some(buffer) = buffers.get_mut(&source.partition)
+                && source.span.0 < buffer.offsets.end.0
+            {
+                let all = self.group(of, snapshot, source.file, source.group).await?;
+                buffer.add(&source.file.name, &all[&source.partition.partition], share);
+            }
+        }
+        for buffer in buffers.values_mut() {
+            buffer.trim(share);
+        }
+        let own = buffers.remove(&of.partition).unwrap_or_default();
+        self.buffers.append(&mut buffers);
+        Ok(own)
+    }
+
+    /// Lowers the end of `offsets` to those that one buffer reads, and returns all row groups after
+    /// `skipped` files that overlap them.
     async fn find<'a>(
         &mut self,
         of: &HistoryOf,
         snapshot: &'a Snapshot,
         skipped: usize,
-        offsets: Range<Offset>,
-    ) -> Result<Option<(&'a File, usize)>, Error> {
-        let overlaps = |span: &(i64, i64)| span.0 < offsets.end.0 && offsets.start.0 <= span.1;
-        let index = of.partition.partition.0;
+        offsets: &mut Range<Offset>,
+    ) -> Result<Vec<Source<'a>>, Error> {
+        let partition = of.partition;
+        let index = partition.partition.0;
         let has_partition = |span: &(i64, i64)| (span.0..=span.1).contains(&i64::from(index));
+        let mut sources = Vec::new();
         for file in &snapshot.files[skipped..] {
-            if file.bounds.get(OFFSET).is_none_or(overlaps)
-                && file.bounds.get(PARTITION).is_none_or(has_partition)
+            let Range { start, end } = *offsets;
+            let overlaps = |span: &(i64, i64)| span.0 < end.0 && start.0 <= span.1;
+            if !file.bounds.get(OFFSET).is_none_or(overlaps)
+                || !file.bounds.get(PARTITION).is_none_or(has_partition)
             {
-                let groups = self.spans(of, snapshot, file).await?;
-                let is_wanted = |group: &Spans| group.0.get(&index).is_some_and(overlaps);
-                if let Some(group) = groups.iter().position(is_wanted) {
-                    return Ok(Some((file, group)));
+                continue;
+            }
+            for (group, spans) in self.spans(of, snapshot, file).await?.iter().enumerate() {
+                let Some(span) = spans.0.get(&index).copied().filter(overlaps) else {
+                    continue;
+                };
+                sources.push(Source {
+                    partition,
+                    file,
+                    group,
+                    span,
+                });
+                if snapshot.is_ordered {
+                    offsets.end = end.min(Offset(span.1 + 1));
+                    return Ok(sources);
                 }
+                offsets.end = offsets
+                    .end
+                    .min(start.max(Offset(span.0)) + BUFFER_OFFSETS_MAX);
             }
         }
-        Ok(None)
+        end_at_gap(&mut sources, offsets);
+        Ok(sources)
     }
 
     async fn spans(
@@ -225,8 +328,10 @@ impl Reader {
         let (folder, opened) = self.open(of, file).await?;
         let decoded = Decoded(snapshot.clone(), Records::new());
         let decoded = folder.scan_group(&opened, Some(group), &columns, decoded);
-        let records = Arc::new(decoded.await?.1);
-        let bytes = GROUPS_BYTES_MAX.min(records.values().map(size).sum::<usize>() as u64);
+        let mut records = decoded.await?.1;
+        records.values_mut().for_each(sort);
+        let records = Arc::new(records);
+        let bytes = GROUPS_BYTES_MAX.min(group_bytes(&records) as u64);
         self.groups.insert(key, records.clone(), bytes);
         Ok(records)
     }
@@ -238,7 +343,7 @@ impl Reader {
     }
 }
 
-/// First and last offset of each partition in a row group. Its statistics mix the partitions.
+/// Least and greatest offset of each partition in a row group. Its statistics mix the partitions.
 #[derive(Default)]
 struct Spans(BTreeMap<i32, (i64, i64)>);
 
@@ -247,7 +352,8 @@ impl Visitor for Spans {
         let partitions = batch.column(0).as_primitive::<Int32Type>().values();
         let offsets = batch.column(1).as_primitive::<Int64Type>().values();
         for (partition, offset) in partitions.iter().zip(offsets) {
-            self.0.entry(*partition).or_insert((*offset, *offset)).1 = *offset;
+            let span = self.0.entry(*partition).or_insert((*offset, *offset));
+            *span = (span.0.min(*offset), span.1.max(*offset));
         }
         Ok(())
     }
@@ -278,21 +384,24 @@ fn served(snapshot: &Snapshot, of: &HistoryOf) -> Range<Offset> {
     position.raw_start().max(position.whole_from).min(end)..end
 }
 
-/// Copies the first records within `offsets`, up to the one that reaches `bytes_max`.
-fn part(all: &Columns, offsets: Range<Offset>, bytes_max: usize) -> Columns {
-    let index = |offset: Offset| all.offsets.partition_point(|one| *one < offset.0);
-    let mut part = Columns::default();
-    for at in index(offsets.start)..index(offsets.end) {
-        part.push_from(all, at);
-        if size(&part) >= bytes_max {
-            break;
+/// Ends `offsets` before the first row group that can be read later without a second read of
+/// another. Otherwise a partition with few records would decode the whole table for one buffer.
+fn end_at_gap(sources: &mut Vec<Source<'_>>, offsets: &mut Range<Offset>) {
+    sources.sort_by_key(|source| source.span);
+    let mut bytes = 0;
+    let mut last = i64::MIN;
+    for source in &*sources {
+        if bytes >= SOURCES_BYTES && source.span.0 > last {
+            offsets.end = offsets.end.min(Offset(source.span.0));
         }
+        bytes += source.file.bytes;
+        last = last.max(source.span.1);
     }
-    part
+    sources.retain(|source| source.span.0 < offsets.end.0);
 }
 
-fn size(records: &Columns) -> usize {
-    records.payload_bytes() + records.len() * RECORD_BYTES
+fn group_bytes(records: &Records) -> usize {
+    records.values().map(|one| size(one) + COLUMNS_BYTES).sum()
 }
 
 fn table_id(of: &HistoryOf) -> TableId {

@@ -90,7 +90,7 @@ impl Lake {
         }
         let (loaded, manifests) = folder.read_from(newest.clone(), true).await?;
         let snapshot = Arc::new(Snapshot::new(table, &loaded, &manifests)?);
-        let weight = SNAPSHOT_WEIGHT + snapshot.files.len() as u64;
+        let weight = SNAPSHOT_FILES_MAX.min(SNAPSHOT_WEIGHT + snapshot.files.len() as u64);
         let mut snapshots = self.0.snapshots.lock();
         snapshots.insert(table.clone(), (newest, snapshot.clone()), weight);
         Ok(Some(snapshot))

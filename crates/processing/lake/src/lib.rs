@@ -44,6 +44,7 @@ mod scan;
 mod snapshot;
 mod sweep;
 mod table;
+mod time_spec;
 mod writer;
 
 pub use cast::Cast;

@@ -8,6 +8,7 @@ use crate::plan::{self, FileSize, SnapshotAge};
 use crate::publish::Change;
 use crate::rewrite::{Keep, Row};
 use crate::sweep::Sweep;
+use crate::time_spec::is_ordered;
 use crate::{Error, Table};
 use millstream_schema::layout::{OFFSET, TIMESTAMP};
 use millstream_types::{Offset, PartitionIndex};
@@ -15,8 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Files that one call of [`Table::maintain`] writes for merges, and as many for retention.
+/// Commits of merges in one call of [`Table::maintain`], and files that it writes for retention.
 const REWRITES_PER_CALL: usize = 4;
+const MERGES_PER_COMMIT: usize = 128;
+/// A period whose newest row has this age expects no more rows.
+const FINISHED_AGE_MS: i64 = 3_600_000;
 /// Time after which a damaged file is read again, because it may have been restored.
 const DAMAGE_RECHECK: Duration = Duration::from_secs(300);
 /// Least time between two searches for old rows while the log starts stay.
@@ -104,30 +108,50 @@ impl Table {
 
     /// Returns whether more merges are due.
     async fn merge(&mut self, folder: &Folder, retention: &Retention) -> Result<bool, Error> {
-        let mut merges = 0;
-        loop {
-            let files = self.files();
-            let sizes: Vec<FileSize> = files
-                .iter()
-                .map(|file| self.size_of(file, retention))
-                .collect();
-            let Some(range) = plan::merge(&sizes) else {
+        for _ in 0..REWRITES_PER_CALL {
+            let merges = self.due_merges(retention);
+            if merges.is_empty() {
                 return Ok(false);
-            };
-            if merges == REWRITES_PER_CALL {
-                return Ok(true);
             }
-            merges += 1;
             let mut change = self.change();
             change.is_merge = true;
-            match self
-                .rewrite(folder, &files[range], None, &mut change.files)
-                .await
-            {
-                Ok(()) => self.publish(change).await?,
-                Err(error) => self.note_damage(error)?,
+            for files in merges {
+                if let Err(error) = self.rewrite(folder, &files, None, &mut change.files).await {
+                    self.note_damage(error)?;
+                }
+            }
+            if !change.files.is_empty() {
+                self.publish(change).await?;
             }
         }
+        Ok(!self.due_merges(retention).is_empty())
+    }
+
+    /// Returns the merges of the next commit: at most one for each partition value.
+    fn due_merges(&self, retention: &Retention) -> Vec<Vec<Live>> {
+        let mut files = self.files();
+        files.sort_by_cached_key(Live::period);
+        let finished_micros = (self.runtime.clock.now().0 - FINISHED_AGE_MS).saturating_mul(1000);
+        let is_finished = |file: &Live| {
+            file.period().is_some() && self.bounds(file, TIMESTAMP).1 < finished_micros
+        };
+        let mut merges = Vec::new();
+        let mut bytes = 0;
+        for files in files.chunk_by(|a, b| a.period() == b.period()) {
+            let sizes = Vec::from_iter(files.iter().map(|file| self.size_of(file, retention)));
+            let last = || plan::last_merge(&sizes).filter(|_| files.iter().all(is_finished));
+            if let Some(range) = plan::merge(&sizes).or_else(last) {
+                bytes += sizes[range.clone()]
+                    .iter()
+                    .map(|size| size.bytes)
+                    .sum::<u64>();
+                merges.push(files[range].to_vec());
+            }
+            if merges.len() == MERGES_PER_COMMIT || bytes >= plan::MERGED_BYTES {
+                break;
+            }
+        }
+        merges
     }
 
     fn size_of(&self, file: &Live, retention: &Retention) -> FileSize {
@@ -204,8 +228,8 @@ impl Table {
                 .remove_rows_of(folder, &file, (starts, cutoff), &mut change)
                 .await
             {
-                Ok(true) => {}
-                Ok(false) => break,
+                Ok(false) if is_ordered(self.metadata()) => break,
+                Ok(_) => {}
                 Err(error) => self.note_damage(error)?,
             }
         }
@@ -222,7 +246,7 @@ impl Table {
     }
 
     /// Removes the rows of a file that are below the log starts and older than `cutoff`. Returns
-    /// false if the log has all of its rows, which ends the search.
+    /// false if the log has all of its rows, which ends the search in an ordered table.
     async fn remove_rows_of(
         &self,
         folder: &Folder,
@@ -240,7 +264,9 @@ impl Table {
         let keep: Keep = Arc::new(move |row: &Row| {
             let stays = is_kept(row);
             if !stays {
-                noted.lock().insert(row.partition, row.offset + 1);
+                let mut ends = noted.lock();
+                let end: &mut Offset = ends.entry(row.partition).or_default();
+                *end = (row.offset + 1).max(*end);
             }
             stays
         });

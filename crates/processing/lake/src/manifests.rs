@@ -9,8 +9,8 @@ use crate::name::{Kind, Name};
 use bytes::Bytes;
 use iceberg::io::FileIO;
 use iceberg::spec::{
-    DataFile, DataFileBuilder, FormatVersion, Manifest, ManifestContentType, ManifestFile,
-    ManifestList, ManifestListWriter, PrimitiveLiteral, Schema, TableMetadata,
+    DataFile, DataFileBuilder, FormatVersion, Literal, Manifest, ManifestContentType, ManifestFile,
+    ManifestList, ManifestListWriter, PartitionSpecRef, PrimitiveLiteral, Schema, TableMetadata,
 };
 use millstream_runtime::Random;
 use stand_in::StandIn;
@@ -64,7 +64,7 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    /// Returns the data files among `entries` in the order of their rows.
+    /// Returns the data files among `entries` in the order in which they were first added.
     pub fn all<'a>(entries: impl Iterator<Item = &'a Entry>) -> Vec<Self> {
         let (mut data, deletes): (Vec<&Entry>, Vec<&Entry>) =
             entries.partition(|entry| entry.name.kind == Kind::Data);
@@ -76,6 +76,14 @@ impl Live {
             deletes: deletes.remove(&data.name.order).cloned(),
         });
         live.collect()
+    }
+
+    /// Returns the partition value in a topic's own table: the number of an hour, day or month.
+    pub fn period(&self) -> Option<i32> {
+        match self.data.file.partition().iter().next()?? {
+            Literal::Primitive(PrimitiveLiteral::Int(period)) => Some(*period),
+            _ => None,
+        }
     }
 
     pub fn deleted_rows(&self) -> u64 {
@@ -171,6 +179,8 @@ impl Folder {
 pub(crate) struct Draft {
     pub metadata: Arc<TableMetadata>,
     pub schema: Arc<Schema>,
+    /// Spec of the live files. The removed ones have that of `metadata`.
+    pub spec: PartitionSpecRef,
     pub snapshot_id: i64,
     /// URL of the folder of manifests.
     pub folder: String,
@@ -202,7 +212,9 @@ impl Draft {
         ] {
             let (live, removed) = self.take_entries(&mut manifests, &change, (kind, content));
             let mut chunks: Vec<&[Entry]> = live.chunks(MANIFEST_FILES).collect();
-            if chunks.is_empty() && !removed.is_empty() {
+            // A manifest has only one spec.
+            let is_spec_new = self.spec.spec_id() != self.metadata.default_partition_spec_id();
+            if (chunks.is_empty() || is_spec_new) && !removed.is_empty() {
                 chunks.push(&[]);
             }
             let count = chunks.len();
@@ -266,7 +278,10 @@ impl Draft {
         let memory = FileIO::new_with_memory();
         let stand_in = StandIn {
             schema: &self.schema,
-            spec: self.metadata.default_partition_spec(),
+            spec: match live {
+                [] => self.metadata.default_partition_spec(),
+                _ => &self.spec,
+            },
         };
         let builder = stand_in.builder(memory.new_output(SCRATCH)?, self.snapshot_id)?;
         let mut writer = match content {
@@ -288,6 +303,7 @@ impl Draft {
                 .content(file.content_type())
                 .file_path(file.file_path().to_owned())
                 .file_format(file.file_format())
+                .partition(file.partition().clone())
                 .record_count(file.record_count())
                 .file_size_in_bytes(file.file_size_in_bytes())
                 .referenced_data_file(file.referenced_data_file())

@@ -35,7 +35,7 @@ impl Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
     pub kind: Kind,
-    /// Data files ascend in the order of their rows. A delete file has the number of its data file.
+    /// Each new data file gets the next number. A delete file has the number of its data file.
     pub order: u64,
     pub id: Uuid,
     /// The tail of a manifest is all of it.

@@ -5,7 +5,7 @@ use std::ops::Range;
 /// A file of this size is merged no further.
 const FINAL_BYTES: u64 = 32 << 20;
 /// Neighbours of this size together become a final file.
-const MERGED_BYTES: u64 = 40 << 20;
+pub(crate) const MERGED_BYTES: u64 = 40 << 20;
 const MERGED_FILES_MIN: usize = 8;
 const MERGED_FILES_MAX: usize = 64;
 /// A merge makes its largest file at least this many times larger, so a row is rewritten few times.
@@ -42,6 +42,19 @@ pub(crate) fn merge(files: &[FileSize]) -> Option<Range<usize>> {
         let index = files.iter().position(is_sparse)?;
         Some(index..index + 1)
     })
+}
+
+/// Returns the last small files of a period that expects no more rows, if they are worth a merge.
+/// Their largest file must grow by half, so that each late row does not rewrite the period.
+pub(crate) fn last_merge(files: &[FileSize]) -> Option<Range<usize>> {
+    let is_worth = |start: &usize| {
+        let rest = &files[*start..];
+        let total: u64 = rest.iter().map(|file| file.bytes).sum();
+        let grows = |file: &FileSize| !file.is_damaged && file.bytes * 3 <= total * 2;
+        total < MERGED_BYTES && rest.iter().all(grows)
+    };
+    let mut starts = files.len().saturating_sub(MERGED_FILES_MAX)..files.len();
+    Some(starts.find(is_worth)?..files.len())
 }
 
 /// Returns the length of the longest prefix that is worth a merge.
@@ -117,6 +130,21 @@ mod tests {
         for (sizes, expected) in cases {
             let files: Vec<FileSize> = sizes.iter().map(|size| file(size * MIB)).collect();
             assert_eq!(merge(&files), expected, "{sizes:?}");
+        }
+    }
+
+    #[test]
+    fn a_late_row_does_not_rewrite_a_finished_period() {
+        let cases: [(&[u64], _); 5] = [
+            (&[1], None),
+            (&[2, 1], Some(0..2)),
+            (&[9, 1], None),
+            (&[9, 1, 1], Some(1..3)),
+            (&[64, 64, 3, 1, 1], Some(2..5)),
+        ];
+        for (sizes, expected) in cases {
+            let files: Vec<FileSize> = sizes.iter().map(|size| file(size * MIB)).collect();
+            assert_eq!(last_merge(&files), expected, "{sizes:?}");
         }
     }
 

@@ -202,9 +202,9 @@ impl Position {
         self.exact_from = self.exact_from.min(to);
         self.erased_to = self.erased_to.min(to);
         self.bad.0.retain(|span| span.start < to.0);
-        if let Some(last) = self.bad.0.last_mut() {
-            last.end = last.end.min(to.0);
-            last.count = last.count.min(last.width());
+        for span in &mut self.bad.0 {
+            span.end = span.end.min(to.0);
+            span.count = span.count.min(span.width());
         }
         self.bad_rows = self.bad.count();
     }
@@ -228,7 +228,7 @@ impl Span {
 }
 
 impl BadRows {
-    /// Adds an offset that is higher than all others.
+    /// Adds an offset that it does not have yet, in any order.
     pub fn add(&mut self, offset: Offset) {
         self.push(Span {
             start: offset.0,

@@ -5,8 +5,8 @@ use crate::manifests::{Built, Draft, Entry, FileChange, Listed, parse_list};
 use crate::name::Kind;
 use crate::{Error, Loaded, Progress, Table};
 use iceberg::spec::{
-    MAIN_BRANCH, Operation, Schema, Snapshot, SnapshotReference, SnapshotRetention, Summary,
-    TableMetadataBuilder,
+    MAIN_BRANCH, Operation, PartitionSpecRef, Schema, Snapshot, SnapshotReference,
+    SnapshotRetention, Summary, TableMetadataBuilder,
 };
 use iceberg::{TableRequirement, TableUpdate};
 use millstream_store::Error as StoreError;
@@ -49,6 +49,7 @@ pub(crate) struct Change {
     pub is_merge: bool,
     pub progress: Progress,
     pub schema: Option<Schema>,
+    pub spec: Option<PartitionSpecRef>,
     pub location: Option<String>,
     /// Ids of snapshots.
     pub expired: Vec<i64>,
@@ -174,6 +175,12 @@ impl Table {
                 return Ok((updates, None));
             }
         }
+        if let Some(spec) = &change.spec {
+            let spec_id = spec.spec_id();
+            let spec = spec.as_ref().clone().into_unbound();
+            updates.push(TableUpdate::AddSpec { spec });
+            updates.push(TableUpdate::SetDefaultSpec { spec_id });
+        }
         if let Some(location) = change.location.clone() {
             updates.push(TableUpdate::SetLocation { location });
         }
@@ -238,6 +245,7 @@ impl Table {
         let draft = Draft {
             metadata: self.loaded.metadata.clone(),
             schema: self.schema().clone(),
+            spec: self.spec().clone(),
             snapshot_id,
             folder: format!("{}/{folder}", self.location()),
             merges_manifests: self.folder.is_some(),

@@ -125,7 +125,7 @@ impl Table {
     }
 
     /// Adds to `change` the replacement of neighbours by one file, without their deleted rows and
-    /// those that `keep` refuses.
+    /// those that `keep` refuses. The files must have the same partition value.
     pub(crate) async fn rewrite(
         &self,
         folder: &Folder,
@@ -133,9 +133,14 @@ impl Table {
         keep: Option<&Keep>,
         change: &mut FileChange,
     ) -> Result<(), Error> {
+        let Some(first) = files.first() else {
+            return Ok(());
+        };
         let _turn = folder.lake.0.rewriting.lock().await;
         let columns = stored_schema(self.metadata().current_schema())?;
-        let mut encoder = self.encoder()?;
+        let mut encoder = self
+            .encoder()?
+            .with_partition(first.data.file.partition().clone());
         for file in files {
             let deleted = folder.deleted(file).await?;
             let copy = Copier {
@@ -146,7 +151,7 @@ impl Table {
             encoder = folder.scan(&file.data, &columns, copy).await?.encoder;
         }
         let encoded = compute(&self.runtime, async move { encoder.finish() }).await?;
-        if let Some(first) = files.first().filter(|_| encoded.rows > 0) {
+        if encoded.rows > 0 {
             let entry = self.upload(encoded, first.data.name.order, None).await?;
             change.added.push(entry);
         }

@@ -2,7 +2,7 @@
 
 use crate::evolve::{stored_schema, topic_name, wanted_name};
 use crate::manifests::{Listed, Live};
-use crate::{Error, Loaded, Progress, TableId, folder, former, raw};
+use crate::{Error, Loaded, Progress, TableId, folder, former, raw, time_spec};
 use arrow::datatypes::{Fields, SchemaRef};
 use iceberg::spec::Schema;
 use millstream_types::{Offset, TimestampMs};
@@ -17,7 +17,9 @@ pub struct Snapshot {
     pub updated: TimestampMs,
     pub progress: Progress,
     pub schema: Schema,
-    /// The offsets of a partition ascend within each file, and from file to file.
+    /// Set if the offsets of a partition ascend within each file, and from file to file. That ends
+    /// with the first use of `lake.partition.by`.
+    pub is_ordered: bool,
     pub files: Vec<File>,
 }
 
@@ -51,6 +53,7 @@ impl Snapshot {
             updated: TimestampMs(loaded.metadata.last_updated_ms()),
             progress: Progress::of(&loaded.metadata, table)?,
             schema: schema.as_ref().clone(),
+            is_ordered: time_spec::is_ordered(&loaded.metadata),
             files: files.iter().map(|file| File::new(file, schema)).collect(),
         })
     }

@@ -9,7 +9,8 @@ use crate::publish::Change;
 use crate::{Advance, Catalog, Encoded, Encoder, Error, Lake, Loaded, Progress};
 use crate::{Partitioner, Snapshot, TableId};
 use arrow::datatypes::SchemaRef;
-use iceberg::spec::{FormatVersion, Schema, TableMetadata};
+use futures::future::try_join_all;
+use iceberg::spec::{FormatVersion, PartitionSpecRef, Schema, TableMetadata};
 use millstream_runtime::Runtime;
 use millstream_types::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
@@ -53,6 +54,8 @@ pub struct Table {
 /// A rebuild in progress. Meanwhile commits only change the progress in memory.
 pub(crate) struct Rebuild {
     schema: Arc<Schema>,
+    /// Set if the rebuild changes the spec.
+    pub spec: Option<PartitionSpecRef>,
     pub published: Progress,
 }
 
@@ -178,7 +181,7 @@ impl Table {
     /// # Errors
     /// The partition spec does not fit the schema.
     pub fn partitioner(&self) -> Result<Partitioner, Error> {
-        Partitioner::new(self.schema(), self.metadata().default_partition_spec())
+        Partitioner::new(self.schema(), self.spec())
     }
 
     /// Starts a data file.
@@ -194,16 +197,25 @@ impl Table {
     /// # Errors
     /// Those of the store, and [`Error::Moved`].
     pub async fn add(&mut self, file: Encoded) -> Result<(), Error> {
+        self.add_all(vec![file]).await
+    }
+
+    /// Uploads several files at the same time.
+    ///
+    /// # Errors
+    /// Those of [`Self::add`].
+    pub async fn add_all(&mut self, mut files: Vec<Encoded>) -> Result<(), Error> {
         self.require_writable()?;
-        if file.rows == 0 {
-            return Ok(());
-        }
+        files.retain(|file| file.rows > 0);
         let committed = self.manifests.iter().flat_map(|one| one.entries.iter());
         let entries = committed.chain(&self.staged.files.added);
         let order = entries.map(|entry| entry.name.order + 1).max().unwrap_or(0);
-        self.staged.clamped += file.clamped;
-        let entry = self.upload(file, order, None).await?;
-        self.staged.files.added.push(entry);
+        self.staged.clamped += files.iter().map(|file| file.clamped).sum::<u64>();
+        let uploads = (order..)
+            .zip(files)
+            .map(|(order, file)| self.upload(file, order, None));
+        let entries = try_join_all(uploads).await?;
+        self.staged.files.added.extend(entries);
         Ok(())
     }
 
@@ -268,7 +280,11 @@ impl Table {
         self.progress.partitions = restarted.collect();
         self.progress.clamped_values = 0;
         self.progress.set_decoder(&self.columns.decoder);
-        self.rebuild = Some(Rebuild { schema, published });
+        self.rebuild = Some(Rebuild {
+            schema,
+            spec: None,
+            published,
+        });
         Ok(())
     }
 
@@ -281,6 +297,7 @@ impl Table {
         change.files = std::mem::take(&mut self.staged.files);
         let is_new = self.schema().schema_id() != self.metadata().current_schema_id();
         change.schema = is_new.then(|| self.schema().as_ref().clone());
+        change.spec = self.rebuild.as_ref().and_then(|one| one.spec.clone());
         change.location = self.is_moved().then(|| self.location().to_owned());
         self.publish(change).await?;
         self.rebuild = None;

@@ -6,6 +6,7 @@
 mod cursor;
 mod decoding;
 mod erase;
+mod files;
 mod follower;
 mod history;
 mod notes;

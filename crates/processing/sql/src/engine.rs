@@ -479,7 +479,7 @@ async fn start(
         .plan(&state, parse_query(sql)?, crate::Purpose::Read)
         .await
         .map_err(|error| context.explain(error))?;
-    execute_plan(state, context, plan)
+    execute_plan(state, context, plan, crate::Purpose::Read)
         .await
         .map_err(|error| context.explain(error))
 }
@@ -489,11 +489,15 @@ pub(crate) async fn execute_plan(
     mut state: SessionState,
     context: &Arc<Context>,
     mut logical: LogicalPlan,
+    purpose: crate::Purpose,
 ) -> Result<SendableRecordBatchStream, DataFusionError> {
     if !context.bindings.is_continuous.load(Ordering::Relaxed) {
         logical = files::plan::with_tables(logical)?;
     }
     context.fix_offsets().await?;
+    if matches!(purpose, crate::Purpose::Write | crate::Purpose::NewTable) {
+        logical = files::plan::in_log_order(&mut state, logical).await?;
+    }
     // With half the threads, half as many wait, and a parallel build would take twice as long.
     share_hash_tables(&mut state, (THREADS_MAX / threads_max()).pow(2));
     let attempts = Attempts {

@@ -3,6 +3,7 @@
 
 use super::cursor::Cursor;
 use super::decoding::Decoding;
+use super::files::Files;
 use super::notes::{COMPACTED, Change, Form, Notes, PartitionNotes, former_rows};
 use super::pass::{Pass, Tally};
 use super::publication::Publication;
@@ -11,6 +12,7 @@ use super::schedule::{Backlog, duration, poll_interval};
 use super::{Writer, internal, topic_deleted};
 use crate::{Advance, Claim, Decimals, Position, Retention, Table};
 use futures::future::try_join_all;
+use iceberg::spec::Transform;
 use millstream_connect::History;
 use millstream_task::{Bounds, Error, LakeContent, LakeRebuild, LakeTask, TombstoneWatch};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicConfig, TopicPartition};
@@ -158,10 +160,11 @@ impl<'a> Follower<'a> {
         };
         backlog.is_due(&self.config)
             || self.latest_id() != self.decoding.id
+            || self.table.time_transform() != self.time_transform()
             || self.notes.policy_changes != self.policy_changes
     }
 
-    /// Reads and commits the records of one file.
+    /// Reads and commits the records of one pass.
     pub async fn step(&mut self) -> Result<Outcome, Error> {
         let Writer { ports, slots, .. } = self.writer;
         let _slot = slots.acquire().await.map_err(internal)?;
@@ -173,8 +176,7 @@ impl<'a> Follower<'a> {
         self.remove_lost_rows().await?;
         self.follow_schema().await?;
         let mut cursors = self.cursors().await?;
-        let encoder = self.table.encoder()?;
-        let pass = Pass::new(ports, &self.decoding, encoder);
+        let pass = Pass::new(ports, &self.decoding, Files::new(&self.table)?);
         let mut pass = pass.read(ports, self.task, &mut cursors).await?;
         if let Some(dropped) = self.notes.newest_dropped.filter(|_| cursors.len() > 1) {
             pass = pass.recall(ports, self.task, &cursors, dropped).await?;
@@ -188,7 +190,7 @@ impl<'a> Follower<'a> {
         cursors
             .iter()
             .try_for_each(|one| self.require_no_gap(one))?;
-        let tally = pass.stage(ports, &mut self.table, starts).await?;
+        let tally = pass.stage(&mut self.table, starts).await?;
         self.commit(&cursors, tally).await?;
         if let Some(damage) = cursors.iter().find_map(|cursor| cursor.damage.clone()) {
             self.report()?;
@@ -203,7 +205,7 @@ impl<'a> Follower<'a> {
         })
     }
 
-    /// Gives the table the latest columns, or begins a rebuild if they make its rows wrong.
+    /// Gives the table the latest columns and partitions, or begins a rebuild if they need one.
     async fn follow_schema(&mut self) -> Result<(), Error> {
         let Writer { ports, table, .. } = self.writer;
         if self.latest_id() != self.decoding.id {
@@ -223,9 +225,19 @@ impl<'a> Follower<'a> {
         self.note_former_rows();
         self.note_compaction();
         let has_history = self.has_history();
+        let transform = self.time_transform();
+        let needs_other_files =
+            transform != self.table.time_transform() && !self.table.files().is_empty();
         let form = self.notes.form.as_ref();
         match form.map_or(Change::Keep, |old| old.change_to(&self.form(), has_history)) {
-            Change::Keep => Ok(self.table.set_columns(self.decoding.columns()).await?),
+            Change::Keep if needs_other_files => {
+                let cause = "its lake.partition.by changed";
+                self.start_again(true, cause).await
+            }
+            Change::Keep => {
+                self.table.partition_by(transform).await?;
+                Ok(self.table.set_columns(self.decoding.columns()).await?)
+            }
             Change::Convert(cause) => self.start_again(true, cause).await,
             Change::Clear(cause) => self.start_again(false, cause).await,
             Change::Refuse => {
@@ -571,6 +583,13 @@ impl<'a> Follower<'a> {
             has_schema: self.decoding.layout.values.is_some(),
             decoder: self.decoding.id.clone(),
         }
+    }
+
+    /// Returns the transform of `lake.partition.by`. An upsert table has none, even if a node's
+    /// default has made a topic with that option compacted.
+    pub fn time_transform(&self) -> Option<Transform> {
+        let name = self.config.lake_partition_by.as_ref()?;
+        name.parse().ok().filter(|_| !self.decoding.is_upsert)
     }
 
     fn latest_id(&self) -> String {

@@ -34,11 +34,12 @@ impl Visitor for Converter {
                 self.decode(&run, &rows)?;
                 continue;
             }
-            let rows = convert_batch(&rows, &self.pass.encoder.stored)?;
+            let rows = convert_batch(&rows, self.pass.files.stored())?;
             let rows = former::filled(&rows.into(), self.layout.schema.fields())?;
-            self.pass.encoder.write(&rows.into())?;
-            let end = run.records.offsets.last().map_or(0, |last| last + 1);
-            self.former_ends.insert(run.partition.0, Offset(end));
+            self.pass.files.write(&rows.into())?;
+            let end = self.former_ends.entry(run.partition.0).or_default();
+            let ends = run.records.offsets.iter().map(|offset| Offset(offset + 1));
+            *end = ends.fold(*end, Offset::max);
         }
         Ok(())
     }

@@ -2,10 +2,11 @@
 
 use super::cursor::{Cursor, take_oldest};
 use super::decoding::Decoding;
+use super::files::Files;
 use super::schedule::PASS_BYTES;
 use super::upsert::Keys;
 use super::{WriterPorts, internal};
-use crate::{BadRows, Decimals, Encoder, Pick, Table, raw};
+use crate::{BadRows, Decimals, Pick, Table, raw};
 use arrow::array::RecordBatch;
 use arrow::error::ArrowError;
 use futures::future::try_join_all;
@@ -55,7 +56,7 @@ impl Tally {
 
 pub(super) struct Pass {
     builder: RowBuilder,
-    pub encoder: Encoder,
+    pub files: Files,
     /// Set for an upsert table.
     keys: Option<Keys>,
     pub keeps_bytes: bool,
@@ -64,7 +65,7 @@ pub(super) struct Pass {
 }
 
 impl Pass {
-    pub fn new(ports: &WriterPorts, decoding: &Decoding, encoder: Encoder) -> Self {
+    pub fn new(ports: &WriterPorts, decoding: &Decoding, files: Files) -> Self {
         let layout = match decoding.is_upsert {
             true => decoding.layout.with_tombstones(),
             false => decoding.layout.clone(),
@@ -78,7 +79,7 @@ impl Pass {
         }
         Self {
             builder: builder.with_null_misfits(&[]),
-            encoder,
+            files,
             keys: decoding.is_upsert.then(keys),
             keeps_bytes: decoding.keeps_bytes,
             has_schema: layout.values.is_some(),
@@ -162,25 +163,18 @@ impl Pass {
         Ok(self)
     }
 
-    /// Stages the file in `table`. In an upsert table it also stages the deletion of the rows that
+    /// Stages the files in `table`. In an upsert table it also stages the deletion of the rows that
     /// are replaced, or below `starts`: the log starts by partition if one of them has moved.
-    pub async fn stage(
-        self,
-        ports: &WriterPorts,
-        table: &mut Table,
-        starts: Vec<i64>,
-    ) -> Result<Tally, Error> {
+    pub async fn stage(self, table: &mut Table, starts: Vec<i64>) -> Result<Tally, Error> {
         let Self {
-            encoder,
+            files,
             keys,
             builder,
             mut tally,
             ..
         } = self;
         tally.unknown_fields = builder.unknown_fields().cloned().collect();
-        tally.rows = encoder.rows();
-        let file = ports.runtime.compute.run(async move { encoder.finish() });
-        table.add(file.await.map_err(internal)??).await?;
+        tally.rows = files.stage(table).await?;
         let Some(mut keys) = keys.filter(|keys| !keys.is_empty() || !starts.is_empty()) else {
             return Ok(tally);
         };
@@ -205,17 +199,17 @@ impl Pass {
 
     fn is_full(&self) -> bool {
         self.tally.bytes >= PASS_BYTES
-            || self.encoder.is_full()
+            || self.files.is_full()
             || self.keys.as_ref().is_some_and(Keys::is_full)
     }
 
     fn write(&mut self, rows: &RecordBatch) -> Result<(), crate::Error> {
         let mut decimals = Decimals::default();
-        let rows = decimals.convert(rows, &self.encoder.stored)?;
+        let rows = decimals.convert(rows, self.files.stored())?;
         self.tally.rounded_columns.extend(decimals.rounded);
         let nulled = decimals.unfit.into_keys().map(|(_, column)| column);
         self.tally.nulled_columns.extend(nulled);
-        self.encoder.write(&rows)
+        self.files.write(&rows)
     }
 
     fn encode_again(&mut self, partition: i32, records: &Columns) -> Result<(), Error> {

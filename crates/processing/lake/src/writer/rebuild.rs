@@ -3,14 +3,17 @@
 //! readers see the old table. After an error or a crash its cause still holds, so it starts again.
 
 use super::cursor::Cursor;
+use super::files::Files;
 use super::follower::{Follower, Outcome};
 use super::history::Converter;
 use super::notes::Notes;
 use super::pass::Pass;
 use super::schedule::poll_interval;
+use crate::checksums::Verified;
 use crate::evolve::stored_schema;
 use crate::manifests::Live;
 use crate::rewrite::Row;
+use crate::scan::metadata;
 use crate::{Error as TableError, Progress};
 use millstream_schema::layout::OFFSET;
 use millstream_task::Error;
@@ -151,6 +154,7 @@ impl Follower<'_> {
         let columns = self.decoding.columns();
         self.table
             .start_rebuild(columns, &ends, keeps_old_columns)?;
+        self.table.partition_by(self.time_transform()).await?;
         // Only a user's rebuild accepts a gap.
         if self.notes.last_gap.is_some() {
             for (index, position) in &mut self.table.progress.partitions {
@@ -159,7 +163,10 @@ impl Follower<'_> {
         }
         let mut former_ends = BTreeMap::new();
         for file in &files {
-            former_ends.extend(self.convert(file, &old, &ends, accepts_loss).await?);
+            for (index, end) in self.convert(file, &old, &ends, accepts_loss).await? {
+                let known = former_ends.entry(index).or_insert(end);
+                *known = end.max(*known);
+            }
         }
         for (index, notes) in &mut self.notes.partitions {
             let end = former_ends.get(index).copied().unwrap_or_default();
@@ -189,18 +196,18 @@ impl Follower<'_> {
         let _turn = ports.lake.0.rewriting.lock().await;
         let ends = ends.clone();
         let converter = Converter {
-            pass: Pass::new(ports, &self.decoding, self.table.encoder()?),
+            pass: Pass::new(ports, &self.decoding, Files::new(&self.table)?),
             layout: self.decoding.layout.clone(),
             keep: Arc::new(move |row: &Row| row.is_below(&ends)),
             progress: old.clone(),
             accepts_loss,
             former_ends: BTreeMap::new(),
         };
-        let columns = stored_schema(self.table.metadata().current_schema())?;
-        let folder = self.table.own_folder()?;
-        let converter = match folder.scan(&file.data, &columns, converter).await {
+        let staged = self.table.staged.files.added.len();
+        let converter = match self.scan(file, converter).await {
             Err(error @ TableError::Damaged { .. }) if accepts_loss => {
                 tracing::warn!(%error, "a rebuild removes a damaged file from its table");
+                self.table.staged.files.added.truncate(staged);
                 let end = Offset(self.table.bounds(file, OFFSET).1.saturating_add(1));
                 for position in self.table.progress.partitions.values_mut() {
                     position.whole_from = position.whole_from.max(end.min(position.next));
@@ -219,10 +226,7 @@ impl Follower<'_> {
             }
             outcome => outcome?,
         };
-        let mut tally = converter
-            .pass
-            .stage(ports, &mut self.table, Vec::new())
-            .await?;
+        let mut tally = converter.pass.stage(&mut self.table, Vec::new()).await?;
         // The count sends queries to the log, which does not have these records.
         self.table.staged.clamped = 0;
         for (index, position) in &mut self.table.progress.partitions {
@@ -230,5 +234,27 @@ impl Follower<'_> {
         }
         self.notes.add(&mut tally, ports.runtime.clock.now());
         Ok(converter.former_ends)
+    }
+
+    /// Passes a file to `converter`. Its rows can be too large to hold, so full files are staged.
+    async fn scan(
+        &mut self,
+        file: &Live,
+        mut converter: Converter,
+    ) -> Result<Converter, TableError> {
+        let columns = stored_schema(self.table.metadata().current_schema())?;
+        let folder = self.table.own_folder()?;
+        let bytes = file.data.file.file_size_in_bytes();
+        let file = Verified::open(&folder, file.data.name, bytes).await?;
+        for group in 0..metadata(&file)?.num_row_groups() {
+            if converter.pass.files.is_full() {
+                let full = std::mem::replace(&mut converter.pass.files, Files::new(&self.table)?);
+                full.stage(&mut self.table).await?;
+            }
+            converter = folder
+                .scan_group(&file, Some(group), &columns, converter)
+                .await?;
+        }
+        Ok(converter)
     }
 }

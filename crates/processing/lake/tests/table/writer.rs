@@ -2,6 +2,8 @@
 
 #[path = "backfill.rs"]
 mod backfill;
+#[path = "periods.rs"]
+mod periods;
 #[path = "rebuild.rs"]
 mod rebuild;
 

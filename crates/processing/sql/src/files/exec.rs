@@ -30,7 +30,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::Poll;
 
-/// With one stream, the rows of each partition come in the order of their offsets.
+/// With one stream, the rows of each partition come in the order of their offsets, if the files have
+/// that order.
 #[derive(Debug, Clone)]
 pub(crate) struct FileExec {
     pub(super) scan: Arc<FileScan>,

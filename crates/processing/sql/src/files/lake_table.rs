@@ -60,6 +60,16 @@ impl LakeTable {
         }
     }
 
+    pub(super) async fn open(&self) -> Result<Option<&Arc<OpenTable>>, Error> {
+        let TopicTable { context, topic, .. } = &self.table;
+        let open = || async {
+            let opened = context.files.open_table(&topic.name, topic.id).await;
+            opened.map(|table| table.map(Arc::new))
+        };
+        let opened = self.open.get_or_init(open).await;
+        opened.as_ref().map(Option::as_ref).map_err(Error::clone)
+    }
+
     /// Plans the scan, or returns `None` if no file has rows for it. `scans` are the ranges of the
     /// log that the query would read without the table.
     async fn plan(
@@ -70,12 +80,7 @@ impl LakeTable {
         scans: &[Scan],
     ) -> Result<Option<FileExec>, Error> {
         let TopicTable { context, topic, .. } = &self.table;
-        let open = || async {
-            let opened = context.files.open_table(&topic.name, topic.id).await;
-            opened.map(|table| table.map(Arc::new))
-        };
-        let opened = self.open.get_or_init(open).await;
-        let Some(open) = opened.as_ref().map_err(Error::clone)? else {
+        let Some(open) = self.open().await? else {
             return self.without_table().map(|()| None);
         };
         let split = self.split(open, scans).await?;

@@ -15,9 +15,12 @@ use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::datasource::{provider_as_source, source_as_provider};
-use datafusion::logical_expr::{Expr, LogicalPlan, TableProviderFilterPushDown};
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::{
+    Expr, LogicalPlan, LogicalPlanBuilder, TableProviderFilterPushDown, col,
+};
 use datafusion::physical_plan::ExecutionPlan;
-use millstream_schema::layout::Rows;
+use millstream_schema::layout::{OFFSET, Rows};
 use millstream_task::TopicView;
 use millstream_types::TopicConfig;
 use std::any::Any;
@@ -67,6 +70,48 @@ pub(crate) fn keeps_order(plan: &LogicalPlan) -> Result<bool> {
         Ok(TreeNodeRecursion::Continue)
     })?;
     Ok(has_files && !combines_rows(plan)?)
+}
+
+/// Sorts the rows of partitioned tables for a copy into another topic, where the last record of a
+/// key must stay the last. Other queries do not pay for that.
+pub(crate) async fn in_log_order(
+    state: &mut SessionState,
+    plan: LogicalPlan,
+) -> Result<LogicalPlan> {
+    if !keeps_order(&plan)? {
+        return Ok(plan);
+    }
+    let table_of = |node: &LogicalPlan| {
+        let LogicalPlan::TableScan(scan) = node else {
+            return None;
+        };
+        let provider: Arc<dyn Any + Send + Sync> = source_as_provider(&scan.source).ok()?;
+        provider.downcast::<LakeTable>().ok()
+    };
+    let mut tables = Vec::new();
+    plan.apply(|node| {
+        tables.extend(table_of(node));
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    let mut is_ordered = true;
+    for table in tables {
+        // The scan reports an error.
+        if let Ok(Some(open)) = table.open().await {
+            is_ordered &= open.snapshot.is_ordered;
+        }
+    }
+    if is_ordered {
+        return Ok(plan);
+    }
+    state.config_mut().options_mut().execution.target_partitions = 1;
+    let sorted = plan.transform_up(|node| {
+        if table_of(&node).is_none() {
+            return Ok(Transformed::no(node));
+        }
+        let sorted = LogicalPlanBuilder::from(node).sort_by([col(OFFSET)])?;
+        sorted.build().map(Transformed::yes)
+    });
+    Ok(sorted?.data)
 }
 
 /// Returns whether a plan reads rows that can be large.

@@ -111,6 +111,7 @@ impl Planner {
         goal: Goal,
     ) -> Result<SendableRecordBatchStream, DataFusionError> {
         let mut state = self.state()?;
+        let purpose = request.purpose;
         let plan = match &goal {
             Goal::ParameterTypes => {
                 // Many functions cannot be planned with an argument of unknown type.
@@ -135,7 +136,7 @@ impl Planner {
         }
         if matches!(goal, Goal::Rows | Goal::RowsAndLookup) {
             self.is_planned.store(true, Ordering::Relaxed);
-            return execute_plan(state, &self.context, plan).await;
+            return execute_plan(state, &self.context, plan, purpose).await;
         }
         let analyzed =
             state

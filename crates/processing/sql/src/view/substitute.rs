@@ -95,7 +95,7 @@ fn run(
         }
         let state = engine.session(&context)?;
         let plan = logical(&state, &spec.query, &context, Target::View).await?;
-        execute_plan(state, &context, plan).await
+        execute_plan(state, &context, plan, crate::Purpose::Read).await
     })
 }
 
