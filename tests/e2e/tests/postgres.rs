@@ -1,5 +1,5 @@
 //! PostgreSQL's clients against a node: psql, the JDBC driver, psycopg, SQLAlchemy, asyncpg, pgx,
-//! pandas, polars, ADBC, dbt, postgres_fdw, Ibis, Django, Sequelize and Superset.
+//! pandas, polars, ADBC, dbt, postgres_fdw, Ibis, Django, Sequelize, TypeORM, Drizzle and Superset.
 
 use millstream_connector_database::testing::{Database, Engine};
 use millstream_e2e::{Cluster, Node, binary, clients_folder, eventually, run_program};
@@ -433,6 +433,16 @@ fn known_queries_equal_postgres() {
 }
 
 #[test]
+fn nested_casts_joins_and_far_times_equal_postgres() {
+    compare_with_postgres(&["nested", "casts", "joins", "times"]);
+}
+
+#[test]
+fn odd_json_hides_no_other_member() {
+    script(&Node::start(&[]), "odd_json.py");
+}
+
+#[test]
 fn generated_queries_equal_postgres() {
     compare_with_postgres(&["queries", &seed_range(200)]);
 }
@@ -476,14 +486,18 @@ fn apps_ibis_superset_and_django_read_tables_and_views() {
 
 #[test]
 #[ignore = "a further client; cargo xtask test --all runs it"]
-fn apps_sequelize_reads_tables_and_views() {
-    let node = shop();
-    let mut command = client("node", &node);
-    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients/node/with-sequelize.js"));
-    run_program(
-        command.env("NODE_PATH", clients_folder().join("node/node_modules")),
-        "",
-    );
+fn apps_sequelize_typeorm_and_drizzle_read_views_and_write() {
+    for name in ["sequelize", "typeorm", "drizzle"] {
+        let node = shop();
+        let mut command = client("node", &node);
+        command.arg(
+            Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../clients/node/with-{name}.js")),
+        );
+        run_program(
+            command.env("NODE_PATH", clients_folder().join("node/node_modules")),
+            "",
+        );
+    }
 }
 
 #[test]

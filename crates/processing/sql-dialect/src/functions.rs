@@ -17,10 +17,12 @@ mod interval_product;
 mod json_build;
 mod json_forms;
 mod json_functions;
+mod json_lookup;
 mod json_members;
 mod json_path;
 mod json_values;
 mod label;
+mod microseconds;
 mod milliseconds;
 mod modulo;
 mod operators;
@@ -36,6 +38,7 @@ mod timestamp_diff;
 mod to_char;
 mod widened;
 
+pub(crate) use array_text::parsed_array;
 pub(crate) use comparison::{exact_decimal, needs_exact_number};
 pub(crate) use difference::length as interval_length;
 pub(crate) use json_build::nested_as_json;
@@ -52,13 +55,15 @@ pub use time_zone::{parse_instant, wall_clock_text};
 
 use crate::jsonb;
 use crate::semantics::json::JSONB_CAST;
-use arrow::datatypes::{DataType, Field, FieldRef};
+use arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
 use datafusion::common::Result;
 use datafusion::execution::{FunctionRegistry, SessionState};
 use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
-use datafusion::sql::sqlparser::ast::{DataType as SqlType, ExactNumberInfo};
-use millstream_schema::JSON_TEXT;
+use datafusion::sql::sqlparser::ast::{
+    ArrayElemTypeDef, DataType as SqlType, ExactNumberInfo, TimezoneInfo,
+};
+use millstream_schema::{JSON_TEXT, UTC};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -88,7 +93,7 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     let definitions = json_functions::ALL.into_iter().chain(text_functions::ALL);
     let definitions = definitions
         .chain(bytes::ALL)
-        .chain([timestamp_diff::TIMESTAMP_DIFF]);
+        .chain([timestamp_diff::TIMESTAMP_DIFF, text_form::TIME_OF_DAY]);
     for definition in definitions.chain([array_text::TEXT_AS_ARRAY, text_form::INTERVAL_WORDS]) {
         state.register_udf(Arc::new(by_row::ByRow::new(definition).into()))?;
     }
@@ -129,6 +134,11 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
         let function = common_types::CommonType(state.udf(name)?);
         state.register_udf(Arc::new(ScalarUDF::new_from_impl(function)))?;
     }
+    for name in microseconds::FUNCTIONS {
+        state.register_udf(Arc::new(
+            microseconds::InMicroseconds(state.udf(name)?).into(),
+        ))?;
+    }
     for (name, aliases) in SCALAR_ALIASES {
         let function = state.udf(name)?.as_ref().clone();
         state.register_udf(Arc::new(function.with_aliases(aliases.iter().copied())))?;
@@ -144,9 +154,13 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
 
 /// Maximum precision of `FLOAT(p)`, in bits, that has the type REAL.
 const REAL_BITS_MAX: u64 = 24;
+/// Mark with the length of `varchar(n)[]`.
+pub(crate) const CUT_LENGTH: &str = "millstream.varchar";
+/// Mark with the length of `char(n)[]`.
+pub(crate) const CUT_PADDED: &str = "millstream.char";
 
 /// Maps PostgreSQL's types that DataFusion lacks or understands differently: JSON and JSONB are
-/// marked text, and FLOAT is DOUBLE PRECISION.
+/// marked text, FLOAT is DOUBLE PRECISION, and timestamps have microseconds.
 #[derive(Debug)]
 pub(crate) struct PostgresTypes;
 
@@ -162,6 +176,11 @@ impl TypePlanner for PostgresTypes {
             SqlType::Float(ExactNumberInfo::Precision(bits)) if *bits <= REAL_BITS_MAX => {
                 DataType::Float32
             }
+            SqlType::Timestamp(None, zone) => {
+                let has_zone = matches!(zone, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone);
+                DataType::Timestamp(TimeUnit::Microsecond, has_zone.then(|| UTC.into()))
+            }
+            SqlType::Array(_) => return Ok(cut_texts(sql_type).map(Arc::new)),
             SqlType::Float(_) => DataType::Float64,
             SqlType::Character(_) | SqlType::CharacterVarying(_) | SqlType::CharVarying(_) => {
                 DataType::Utf8
@@ -170,6 +189,21 @@ impl TypePlanner for PostgresTypes {
         };
         Ok(Some(Arc::new(Field::new("", data_type, true))))
     }
+}
+
+/// Returns the field of an array of texts with a length.
+fn cut_texts(sql_type: &SqlType) -> Option<Field> {
+    if let SqlType::Array(ArrayElemTypeDef::SquareBracket(inner, _)) = sql_type {
+        let field = cut_texts(inner)?;
+        let list = DataType::new_list(field.data_type().clone(), true);
+        return Some(field.with_data_type(list));
+    }
+    let (length, is_padded) = crate::syntax::forms::length(sql_type)?;
+    let mark = if is_padded { CUT_PADDED } else { CUT_LENGTH };
+    Some(
+        Field::new("", DataType::Utf8, true)
+            .with_metadata([(mark.to_owned(), length.to_string())].into()),
+    )
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! text in any spelling, whose field has the mark [`JSON_TEXT`].
 
 use crate::Error;
+use crate::json_text::{is_json_text, paired};
 use arrow::datatypes::{DataType, Field, FieldRef};
 use jiter::{Jiter, JiterError, Peek};
 use millstream_schema::JSON_TEXT;
@@ -56,6 +57,7 @@ impl From<JiterError> for Malformed {
 impl Jsonb {
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         let whole = || -> Result<Self, Malformed> {
+            let text = paired(text);
             let mut parser = Jiter::new(text.as_bytes());
             let kind = parser.peek()?;
             let value = Self::read(&mut parser, kind, 0)?;
@@ -64,6 +66,10 @@ impl Jsonb {
         };
         whole().map_err(|Malformed(reason)| {
             let start: String = text.chars().take(40).collect();
+            if is_json_text(text) {
+                let reason = format!("the value {start:?} is beyond the limits of jsonb: {reason}; read its members with -> or ->>");
+                return Error::Invalid { reason };
+            }
             Error::Invalid {
                 reason: format!(
                     "the text {start:?} is not JSON: {reason}; a JSON string has double quotes, as in '\"a\"', and ->> returns text"

@@ -16,6 +16,7 @@ mod foreign;
 mod functions;
 mod grammar;
 mod guards;
+mod json_text;
 mod jsonb;
 mod lateral;
 mod limits;

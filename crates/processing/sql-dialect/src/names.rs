@@ -200,25 +200,39 @@ impl Resolver {
     }
 
     fn resolve_joins(&mut self, from: &mut TableWithJoins) -> ControlFlow<Error> {
-        let mut left = Relation::joined(&self.relations.of_table(&from.relation));
+        let mut tables = self.relations.of_table(&from.relation);
+        let mut left = Relation::of_factor(&from.relation, &mut tables.iter());
         for join in &mut from.joins {
-            let right = Relation::joined(&self.relations.of_table(&join.relation));
+            let added = self.relations.of_table(&join.relation);
+            let right = Relation::of_factor(&join.relation, &mut added.iter());
+            tables.extend(added);
             if let Some((_, constraint)) = using::parts(&mut join.join_operator) {
                 if matches!(constraint, JoinConstraint::Natural) && self.require_tables() {
                     *constraint = natural_constraint(&left, &right)?;
                 }
-                if let JoinConstraint::Using(names) = constraint {
-                    let names = Vec::from_iter(names.iter().filter_map(relations::last_name));
-                    let columns = left.columns.iter().chain(&right.columns);
-                    for (_, origin) in columns.filter(|one| names.contains(&one.0)) {
-                        self.name(*origin);
-                    }
+                if let JoinConstraint::Using(paths) = constraint {
+                    paths
+                        .iter_mut()
+                        .for_each(|path| self.use_merged(path, &tables));
                 }
             }
-            left.is_complete &= right.is_complete;
-            left.columns.extend(right.columns);
+            left = left.join(right, join);
         }
         ControlFlow::Continue(())
+    }
+
+    /// Notes a column of `USING`, and puts its owners before it, as [`using`] needs them.
+    fn use_merged(&mut self, path: &mut ObjectName, tables: &[Relation]) {
+        let name = relations::last_name(path).unwrap_or_default();
+        let columns = tables.iter().flat_map(|table| &table.columns);
+        columns
+            .filter(|one| one.0 == name)
+            .for_each(|one| self.name(one.1));
+        if tables.len() > 2 && self.require_tables() {
+            let owners = tables.iter().filter(|table| table.has(&name));
+            let parts = owners.map(|table| &table.name).chain([&name]);
+            *path = Vec::from_iter(parts.map(|part| Ident::with_quote('"', part))).into();
+        }
     }
 
     /// Returns the number of the first parts of a path that name a column of an outer query.
@@ -362,15 +376,9 @@ fn natural_constraint(left: &Relation, right: &Relation) -> ControlFlow<Error, J
         let what = "NATURAL JOIN with a table function or unnamed VALUES";
         return ControlFlow::Break(unsupported(what, "name the columns with USING"));
     }
-    let mut names: Vec<ObjectName> = Vec::new();
-    for (name, origin) in &left.columns {
-        let mut others = right.columns.iter().filter(|other| other.0 == *name);
-        let column = ObjectName::from(vec![Ident::with_quote('"', name)]);
-        if others.any(|other| [*origin, other.1] != [Origin::Hidden; 2]) && !names.contains(&column)
-        {
-            names.push(column);
-        }
-    }
+    let shared = left.shared(right).into_iter();
+    let names =
+        Vec::from_iter(shared.map(|name| ObjectName::from(vec![Ident::with_quote('"', name)])));
     ControlFlow::Continue(match names.is_empty() {
         true => JoinConstraint::On(Expr::value(Value::Boolean(true))),
         false => JoinConstraint::Using(names),

@@ -6,8 +6,9 @@ use crate::{
     result_types, semantics, subqueries, syntax,
 };
 use datafusion::common::Result;
+use datafusion::common::tree_node::Transformed;
 use datafusion::execution::{SessionState, SessionStateBuilder};
-use datafusion::logical_expr::LogicalPlan;
+use datafusion::logical_expr::{Cast, Expr, LogicalPlan};
 use datafusion::sql::parser::Statement;
 use std::sync::Arc;
 
@@ -26,6 +27,7 @@ pub fn build_session(builder: SessionStateBuilder) -> Result<SessionState> {
 /// Converts a statement to a plan that is not yet optimized. The passes over the syntax tree come
 /// first, then DataFusion's planner, then the passes over its plan.
 pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
+    syntax::scalar_tables::rewrite(&mut statement, state);
     let joined = names::resolve_names(state, &mut statement).await?;
     syntax::rewrite(&mut statement)?;
     syntax::time_series::rewrite(&mut statement);
@@ -48,9 +50,30 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
 /// Optimizes the plan of a batch query.
 pub fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
     let optimized = state.optimize(plan)?;
+    let optimized = optimized
+        .transform_up_with_subqueries(align_recursion)?
+        .data;
     let optimized = functions::parse_json_once(optimized)?;
     if matches!(optimized, LogicalPlan::Explain(_)) {
         return Ok(optimized);
     }
     orders::rewrite(opaque_filters::rewrite(guards::rewrite(optimized)?)?)
+}
+
+/// Gives both terms of a recursive query the metadata of its columns, as DataFusion requires.
+fn align_recursion(mut plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let LogicalPlan::RecursiveQuery(query) = &mut plan else {
+        return Ok(Transformed::no(plan));
+    };
+    for term in [&mut query.static_term, &mut query.recursive_term] {
+        semantics::columns::replace_columns(term, |index, column, schema| {
+            let own = schema.field(index).as_ref().clone();
+            let field = own.with_metadata(query.schema.field(index).metadata().clone());
+            Ok(Some(Expr::Cast(Cast::new_from_field(
+                Box::new(column.clone()),
+                Arc::new(field),
+            ))))
+        })?;
+    }
+    Ok(Transformed::yes(plan))
 }

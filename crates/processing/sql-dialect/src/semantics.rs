@@ -2,10 +2,12 @@
 
 pub(crate) mod columns;
 mod decimals;
+mod elements;
 mod intervals;
 pub(crate) mod json;
 pub(crate) mod local_time;
 mod text_forms;
+mod timestamps;
 
 use self::local_time::Zone;
 use crate::source_types::record_texts;
@@ -63,11 +65,14 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
     let mut is_changed = false;
     let convert = |value: &Expr, schema: &DFSchema, other: &Field| -> Result<Option<Expr>> {
         let instant = || zone.as_ref()?.like(value, schema, other);
-        Ok(text_forms::like(value, schema, other).or_else(instant))
+        let time = || timestamps::like(value, schema, other.data_type());
+        Ok(text_forms::like(value, schema, other)
+            .or_else(instant)
+            .or_else(time))
     };
     let plan = json::rewrite(plan)?.data;
     let rewritten = plan.transform_up_with_subqueries(|node| {
-        let node = decimals::rewrite_values(node)?;
+        let node = decimals::rewrite_values(node)?.transform_data(timestamps::rewrite_values)?;
         is_changed |= node.transformed;
         let node = node.data;
         let schema = merge_schema(&node.inputs());
@@ -98,9 +103,9 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
                     | columns::subquery_test(&mut expr, &schema, &intervals::compared)?
                     | local_time::dates_as_times(&mut expr, &schema, zone.is_none())
                     | columns::subquery_test(&mut expr, &schema, &convert)?
-                    | zone
-                        .as_ref()
-                        .is_some_and(|zone| zone.rewrite(&mut expr, &schema));
+                    | elements::rewrite(&mut expr, &schema, state)?
+                    | zone.as_ref().is_some_and(|zone| zone.rewrite(&mut expr, &schema))
+                    | timestamps::rewrite(&mut expr, &schema);
                 Ok(Transformed::new_transformed(expr, changed))
             })?;
             Ok(rewritten.update_data(|expr| name.restore(expr)))
@@ -126,13 +131,17 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
 
 /// Gives a condition on rows of `schema` the meaning that it has after WHERE.
 pub fn rewrite_condition(condition: Expr, schema: &DFSchema, state: &SessionState) -> Result<Expr> {
+    let rewritten = rewrite(selection(condition, schema)?, state)?;
+    Ok(rewritten.expressions().swap_remove(0).unalias())
+}
+
+/// Returns a plan that computes one value from rows of `schema`.
+fn selection(value: Expr, schema: &DFSchema) -> Result<LogicalPlan> {
     let rows = LogicalPlan::EmptyRelation(EmptyRelation {
         produce_one_row: false,
         schema: Arc::new(schema.clone()),
     });
-    let selected = Projection::try_new(vec![condition], Arc::new(rows))?;
-    let rewritten = rewrite(LogicalPlan::Projection(selected), state)?;
-    Ok(rewritten.expressions().swap_remove(0).unalias())
+    Projection::try_new(vec![value], Arc::new(rows)).map(LogicalPlan::Projection)
 }
 
 /// Returns whether any part needs a rewrite in UTC, which takes quadratic time
@@ -160,6 +169,7 @@ fn may_change(expr: &Expr, schema: &DFSchema) -> Result<bool> {
                     | DataType::Decimal256(..)
                     | DataType::List(_)
                     | DataType::Date32
+                    | DataType::Timestamp(..)
                     | DataType::Interval(_)
                     | DataType::Binary
                     | DataType::BinaryView

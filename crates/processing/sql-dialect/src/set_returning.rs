@@ -218,7 +218,7 @@ pub fn call_with(name: &str, args: impl IntoIterator<Item = Expr>) -> Expr {
     )
 }
 
-fn call(name: &str, args: Vec<FunctionArg>) -> Expr {
+pub(crate) fn call(name: &str, args: Vec<FunctionArg>) -> Expr {
     Expr::Function(Function {
         name: ObjectName::from(vec![Ident::new(name)]),
         uses_odbc_syntax: false,

@@ -9,6 +9,7 @@ pub(crate) mod forms;
 mod json_calls;
 mod named_windows;
 mod row_values;
+pub(crate) mod scalar_tables;
 pub(crate) mod schemas;
 mod sort_keys;
 pub(crate) mod table_calls;
@@ -168,6 +169,21 @@ impl VisitorMut for Rewriter {
             });
         }
         ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
+        arrays::cast_each(expr);
+        match expr {
+            Expr::Cast {
+                expr,
+                data_type: DataType::Text | DataType::Varchar(_),
+                ..
+            } if row_values::fields(expr).is_some() => ControlFlow::Break(unsupported(
+                "the text of a row",
+                "use concat_ws or to_jsonb",
+            )),
+            _ => ControlFlow::Continue(()),
+        }
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {

@@ -189,10 +189,7 @@ impl Session {
                 .await?
                 .head();
         }
-        typed_values::rewrite(
-            &insert.query,
-            &records::target_columns(insert, self.engine.schemas().as_ref())?,
-        )
+        typed_values::rewrite(insert, self.engine.schemas().as_ref())
     }
 
     /// Checks that the query of a new view can be planned, and that the view does not read itself.

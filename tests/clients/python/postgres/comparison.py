@@ -1,6 +1,7 @@
 """Compares the node's answers with those of the PostgreSQL at the URL in the first argument.
 
 comparison.py URL known            the queries of known_queries.sql, and the names of stored columns
+comparison.py URL nested casts     the cases of these functions of nested.py
 comparison.py URL queries 0..500   the generated queries with these seeds
 comparison.py URL views 0..20      the same as materialized views
 """
@@ -15,6 +16,7 @@ from pathlib import Path
 import psycopg
 from psycopg.types.json import set_json_loads
 
+import nested
 import queries
 from client import eventually
 
@@ -110,11 +112,11 @@ def by_query(sql, is_ordered):
 
 
 def by_view(sql, _):
-    node.execute(f"CREATE MATERIALIZED VIEW answer AS {sql}")
     try:
+        node.execute(f"CREATE MATERIALIZED VIEW answer AS {sql}")
         return rows(node, "SELECT * FROM answer", False)
     finally:
-        node.execute("DROP MATERIALIZED VIEW answer")
+        node.execute("DROP MATERIALIZED VIEW IF EXISTS answer")
 
 
 def by_stream(sql, _):
@@ -127,11 +129,24 @@ def by_stream(sql, _):
     return rows(node, select, False)
 
 
-def known():
-    for line in (Path(__file__).parent / "known_queries.sql").read_text().splitlines():
+def fails(connection, sql):
+    try:
+        connection.execute(sql)
+    except psycopg.Error as error:
+        return error
+
+
+def known(lines):
+    for line in lines:
         sql, _, note = line.partition("-- ")
-        if sql.startswith(("CREATE", "INSERT", "SET")):
-            both(sql)
+        if sql.startswith(("CREATE", "INSERT", "UPDATE", "SET")):
+            postgres.execute(sql)
+            if error := fails(node, sql):
+                report("statement", sql, error)
+        elif sql and "invalid" in note:
+            assert fails(postgres, sql), sql
+            if not fails(node, sql):
+                report("query", sql, "expected an error")
         elif sql:
             compare("query", sql, bool(re.search(r"ORDER BY [^()]*$", sql)), by_query, "refused" in note)
             for kind, answer in [("view", by_view), ("stream", by_stream)]:
@@ -181,7 +196,10 @@ def generated(seeds, answer):
 
 if sys.argv[2] == "known":
     names()
-    known()
+    known((Path(__file__).parent / "known_queries.sql").read_text().splitlines())
+elif sys.argv[2] == "nested":
+    for name in sys.argv[3:]:
+        known(getattr(nested, name)())
 else:
     generated(range(*map(int, sys.argv[3].split(".."))), by_view if sys.argv[2] == "views" else by_query)
 assert not faults, f"{len(faults)} answers differ"

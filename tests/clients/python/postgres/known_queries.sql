@@ -357,3 +357,27 @@ SELECT d FROM generate_series(TIMESTAMPTZ '2024-03-09 00:00', TIMESTAMPTZ '2024-
 SELECT * FROM generate_series(DATE '2024-03-09', DATE '2024-03-11', INTERVAL '12 hours')
 SELECT * FROM generate_series(TIMESTAMP '2024-03-09', TIMESTAMP '2024-03-11', '1 day'::interval) AS days (day)
 SELECT max(d)::date = current_date FROM generate_series(current_date - 2, current_date, INTERVAL '1 day') d
+SET TIME ZONE 'UTC'
+SELECT * FROM current_schema()
+SELECT "current_schema".*, abs FROM pg_catalog.current_schema(), abs(-1)
+SELECT u, u.u AS again, t.n FROM upper('a') u, length('abc') AS t (n)
+SELECT * FROM coalesce(NULL, 1), to_jsonb(2), string_to_array('a,b', ',')
+SELECT count(*) FROM now(), version(), current_database(), current_date, current_user
+CREATE TABLE defaults (id int PRIMARY KEY, s text, n numeric(4, 1), at timestamptz, l int[], j jsonb, b boolean, "default" int)
+INSERT INTO defaults VALUES (1, DEFAULT, DEFAULT, DEFAULT, DEFAULT, DEFAULT, default, DEFAULT), (2, 'default', 1, '2024-01-01', ARRAY[1], '{}', true, 4)
+INSERT INTO defaults (s, id, n) VALUES ('x', 3, DEFAULT), (DEFAULT, 4, 2)
+SELECT * FROM defaults
+SELECT id, u FROM defaults, upper(s) u -- view
+SELECT id, twice FROM defaults d LEFT JOIN LATERAL abs(d.id * 2) twice ON true
+INSERT INTO defaults (id, s) VALUES (4, DEFAULT) ON CONFLICT (id) DO UPDATE SET n = DEFAULT
+UPDATE defaults SET s = DEFAULT, n = "default", at = DEFAULT, l = DEFAULT, j = default /* none */, b = DEFAULT WHERE id = 2
+SELECT * FROM defaults
+CREATE TABLE blank (a int, b text)
+INSERT INTO blank DEFAULT VALUES
+INSERT INTO blank VALUES (DEFAULT, DEFAULT)
+SELECT * FROM blank
+CREATE MATERIALIZED VIEW ids AS SELECT id, s FROM defaults
+WITH RECURSIVE r (n) AS (SELECT id::bigint FROM ids UNION ALL SELECT n + 1 FROM r WHERE n < 4) SELECT * FROM r
+WITH RECURSIVE r (n) AS (SELECT 1::bigint UNION ALL SELECT id::bigint FROM r JOIN ids ON id = n + 1) SELECT * FROM r
+WITH RECURSIVE r (n, t) AS (SELECT id, s FROM ids UNION SELECT n + 1, t || 'x' FROM r WHERE n < 4) SELECT * FROM r
+WITH RECURSIVE r (n) AS (SELECT id::bigint FROM ids UNION SELECT id::bigint FROM r JOIN defaults ON id = n + 1) SELECT count(*) FROM r

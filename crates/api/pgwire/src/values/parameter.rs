@@ -51,8 +51,7 @@ pub(crate) fn engine_type(data_type: &Type) -> String {
     }
     match *data_type {
         Type::OID => "bigint".to_owned(),
-        // Nanoseconds, the engine's default, end in the year 2262.
-        Type::TIMESTAMP | Type::TIMESTAMPTZ => format!("{}(6)", data_type.name()),
+        Type::TIMESTAMP | Type::TIMESTAMPTZ => data_type.name().to_owned(),
         Type::BOOL | Type::BYTEA | Type::DATE | Type::TIME | Type::INTERVAL => {
             types::sql_name(data_type, -1)
         }

@@ -1,9 +1,10 @@
 //! PostgreSQL's text form of an array. Arrow casts a text to a list with that text as its only
 //! element.
 
-use super::by_row::{Definition, Row, Type, invalid, text_list, texts_field};
+use super::by_row::{ByRow, Definition, Row, Type, invalid, text_list, texts_field};
 use crate::Error;
 use datafusion::common::ScalarValue;
+use datafusion::logical_expr::{Expr, ScalarUDF};
 
 /// Maximum number of elements of an array that a client writes.
 pub const ARRAY_ELEMENTS_MAX: usize = 65_536;
@@ -17,6 +18,10 @@ pub(super) const TEXT_AS_ARRAY: Definition = Definition {
     returns: texts_field,
     body: text_as_array,
 };
+
+pub(crate) fn parsed_array(text: Expr) -> Expr {
+    ScalarUDF::new_from_impl(ByRow::new(TEXT_AS_ARRAY)).call(vec![text])
+}
 
 /// Parses an array of one dimension, such as `{a,"b c",NULL}`.
 #[must_use]

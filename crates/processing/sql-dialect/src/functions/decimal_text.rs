@@ -1,9 +1,9 @@
 //! Casts of floats and texts to decimals. Arrow multiplies in floating point, which turns 19999999.99
 //! into 19999999.9899999968, and reads no exponent. So both go through their plain digits.
 
-use arrow::array::{Array, ArrayRef, AsArray, ListArray, StringArray, new_empty_array};
+use arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, Field, Float64Type};
+use arrow::datatypes::{DataType, Float64Type};
 use datafusion::common::utils::take_function_args;
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
@@ -27,14 +27,8 @@ pub(super) fn decimal_text(number: &Expr) -> Option<Expr> {
     }
 }
 
-/// Converts floats, texts or lists of them to texts without an exponent.
+/// Converts floats or texts to texts without an exponent.
 pub fn plain_digits(numbers: &dyn Array) -> Result<ArrayRef> {
-    if let Some(lists) = numbers.as_list_opt::<i32>() {
-        let (_, offsets, items, nulls) = lists.clone().into_parts();
-        let items = plain_digits(&items)?;
-        let field = Arc::new(Field::new_list_field(items.data_type().clone(), true));
-        return Ok(Arc::new(ListArray::try_new(field, offsets, items, nulls)?));
-    }
     if let Some(floats) = numbers.as_primitive_opt::<Float64Type>() {
         let text = |float: f64| {
             if float.abs() < MAGNITUDE_MIN {
@@ -97,9 +91,8 @@ impl ScalarUDFImpl for DecimalText {
         &self.0
     }
 
-    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
-        let [number] = take_function_args(NAME, types)?;
-        Ok(plain_digits(&new_empty_array(number))?.data_type().clone())
+    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Utf8)
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {

@@ -6,6 +6,7 @@ use super::decimal_text::DecimalText;
 use super::difference::Length;
 use super::interval_product::IntervalProduct;
 use super::json_forms::JsonForm;
+use super::json_lookup::Lookup;
 use super::json_members::JsonMembers;
 use super::postgres_semantics::RoundEven;
 use super::text_form::{self, TextForm};
@@ -40,7 +41,7 @@ pub fn internal_function(name: &str, parameters: &[String]) -> Option<ScalarUDF>
         text_form::NAME => TextForm::new().into(),
         _ => match JsonForm::named(name) {
             Some(form) => form.into(),
-            None => return crate::source_types::function(name),
+            None => return Lookup::named(name).or_else(|| crate::source_types::function(name)),
         },
     })
 }

@@ -1,6 +1,8 @@
 //! The function behind `->`, and the functions with which [`crate::semantics`] makes JSON text
 //! behave as `jsonb`.
 
+use super::json_lookup::values_at;
+use crate::json_text::is_json_text;
 use crate::jsonb::{self, Jsonb};
 use arrow::array::{AsArray, StringArray};
 use arrow::compute::cast;
@@ -12,7 +14,6 @@ use datafusion::logical_expr::{
     Volatility,
 };
 use datafusion_functions_json::udfs::json_get_json_udf;
-use serde_json::value::RawValue;
 use std::sync::{Arc, LazyLock};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -58,7 +59,7 @@ impl JsonForm {
         Ok(match self {
             Self::Indexed if !text.trim_start().starts_with(['[', '{']) => format!("[{text}]"),
             Self::Member | Self::Text | Self::Indexed => text.to_owned(),
-            Self::Json if serde_json::from_str::<&RawValue>(text).is_ok() => text.to_owned(),
+            Self::Json if is_json_text(text) => text.to_owned(),
             Self::Json | Self::Jsonb => Jsonb::parse(text)?.to_string(),
             Self::Canonical => Jsonb::parse(text)?.canonical().to_string(),
             Self::SortKey => Jsonb::parse(text)?.sort_key(),
@@ -101,11 +102,11 @@ impl ScalarUDFImpl for JsonForm {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         if *self == Self::Member {
-            return json_get_json_udf().invoke_with_args(args);
+            return values_at(&args, |value| Some(value.into()));
         }
         let rows = args.number_rows;
         let values = if *self == Self::Indexed && args.args.len() > 1 {
-            json_get_json_udf().invoke_with_args(args)?
+            values_at(&args, |value| Some(value.into()))?
         } else {
             let [values] = take_function_args(self.name(), args.args)?;
             values

@@ -3,6 +3,7 @@
 use super::by_row::Type::{Boolean, Integer, Json, Text, Texts};
 use super::by_row::{Definition, Row, field, invalid, list, text_field, text_list, texts_field};
 use crate::Error;
+use crate::json_text::is_json_text;
 use crate::jsonb::{self, Jsonb};
 use arrow::array::{ArrayRef, StringArray, StructArray};
 use arrow::datatypes::{DataType, Field, FieldRef, Fields};
@@ -171,8 +172,16 @@ pub(super) const ALL: [Definition; 18] = [
 ];
 
 fn test(row: &Row<'_>, holds: impl FnOnce(Jsonb) -> Result<bool, Error>) -> Answer {
-    let result = row.json(0).ok().map(holds).transpose()?;
+    let result = document(row)?.map(holds).transpose()?;
     Ok(result.map(ScalarValue::from))
+}
+
+/// Returns the first argument, or `None` if it is not JSON.
+fn document(row: &Row<'_>) -> Result<Option<Jsonb>, Error> {
+    match row.json(0) {
+        Err(_) if !is_json_text(row.text(0)) => Ok(None),
+        parsed => parsed.map(Some),
+    }
 }
 
 fn spelled(json: &Jsonb) -> Option<ScalarValue> {
@@ -321,10 +330,7 @@ fn extract(row: &Row<'_>) -> Result<Option<Jsonb>, Error> {
         _ => None,
     };
     let path = row.texts(1)?;
-    Ok(row
-        .json(0)
-        .ok()
-        .and_then(|json| path.into_iter().try_fold(json, child)))
+    Ok(document(row)?.and_then(|json| path.into_iter().try_fold(json, child)))
 }
 
 /// Replaces the value at a path, or deletes it without `new`.

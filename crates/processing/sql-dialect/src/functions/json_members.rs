@@ -1,6 +1,7 @@
 //! Parses a JSON value once for all `->>` of a projection. The optimizer has moved these operators
 //! into one projection above the scan, where each of them would parse the value again.
 
+use crate::json_text::{Parts, as_text};
 use arrow::array::{ArrayRef, AsArray, StringBuilder, StructArray};
 use arrow::datatypes::{DataType, Field, Fields};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
@@ -11,7 +12,6 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable, LogicalPlan, Projection, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature, Volatility, ident,
 };
-use jiter::{Jiter, Peek};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -106,49 +106,20 @@ pub(super) struct JsonMembers {
 }
 
 impl JsonMembers {
-    /// Appends the members of one object and marks them in `found`. Stops at the first syntax
-    /// error, as `->>` does.
-    fn read(&self, json: &str, columns: &mut [StringBuilder], found: &mut [bool]) -> Option<()> {
-        let mut parser = Jiter::new(json.as_bytes());
-        let mut key = parser.next_object().ok()??;
-        loop {
-            match self
-                .fields
-                .iter()
-                .position(|field| field.name() == key)
-                .filter(|index| !found[*index])
+    /// Sets the value in `found` for each field that an object has.
+    fn read<'a>(&self, mut members: Parts<'a>, found: &mut [Option<&'a str>]) {
+        let names = || self.fields.iter().map(|field| field.name().as_str());
+        while let Some((name, value)) = members.next() {
+            if let Some(index) = names().position(|wanted| wanted == name)
+                && found[index].replace(value).is_none()
+                && !found.contains(&None)
+                && !names().any(|name| members.may_have(name))
             {
-                None => parser.next_skip().ok()?,
-                Some(index) => {
-                    append_text(json, &mut parser, &mut columns[index])?;
-                    found[index] = true;
-                    if !found.contains(&false) {
-                        return Some(());
-                    }
-                }
+                return;
             }
-            key = parser.next_key().ok()??;
         }
     }
-}
 
-/// Appends the next value: a string without its quotes, null as NULL, and anything else as JSON.
-fn append_text(json: &str, parser: &mut Jiter<'_>, column: &mut StringBuilder) -> Option<()> {
-    let kind = parser.peek().ok()?;
-    if kind == Peek::String {
-        column.append_value(parser.known_str().ok()?);
-    } else {
-        let start = parser.current_index();
-        parser.known_skip(kind).ok()?;
-        column.append_option(
-            json.get(start..parser.current_index())
-                .filter(|_| kind != Peek::Null),
-        );
-    }
-    Some(())
-}
-
-impl JsonMembers {
     pub(super) fn new<'a>(keys: impl IntoIterator<Item = &'a String>) -> Self {
         Self {
             fields: keys
@@ -189,18 +160,13 @@ impl ScalarUDFImpl for JsonMembers {
             return internal_err!("json_members reads text");
         };
         let mut columns: Vec<_> = self.fields.iter().map(|_| StringBuilder::new()).collect();
-        let mut found = vec![false; columns.len()];
+        let mut found = vec![None; columns.len()];
         for json in values {
-            found.fill(false);
-            if json
-                .and_then(|json| self.read(json, &mut columns, &mut found))
-                .is_none()
-            {
-                columns
-                    .iter_mut()
-                    .zip(&found)
-                    .filter(|(_, found)| !**found)
-                    .for_each(|(column, _)| column.append_null());
+            if let Some(members) = json.and_then(Parts::of) {
+                self.read(members, &mut found);
+            }
+            for (column, value) in columns.iter_mut().zip(&mut found) {
+                column.append_option(value.take().and_then(as_text));
             }
         }
         let columns = columns

@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::BinaryOperator;
 use datafusion_functions_json::udfs::json_as_text_udf;
 use std::sync::Arc;
 
-/// Maximum number of steps in a path. The JSON parser reads no deeper values.
+/// Maximum number of steps in a path.
 const STEPS_MAX: usize = 200;
 
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 //! `json_array_elements` returns rows. [`crate::set_returning`] replaces it by `unnest` of the list
 //! that the function of the same name returns here.
 
+use crate::json_text::as_text;
 use crate::{Error, jsonb};
 use arrow::array::{ArrayRef, AsArray, ListBuilder, StringBuilder};
 use arrow::compute::cast;
@@ -143,11 +144,9 @@ impl JsonValues {
     }
 
     fn element_text(&self, element: &RawValue) -> Option<String> {
-        let text = element.get();
-        match (self.function, type_of(text)) {
-            (Function::ElementsText, Some("null")) => None,
-            (Function::ElementsText, Some("string")) => serde_json::from_str(text).ok(),
-            _ => Some(text.to_owned()),
+        match self.function {
+            Function::ElementsText => as_text(element.get()).map(String::from),
+            _ => Some(element.get().to_owned()),
         }
     }
 }

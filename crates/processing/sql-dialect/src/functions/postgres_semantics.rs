@@ -1,17 +1,17 @@
 //! Rewrites expressions whose semantics differ between DataFusion and PostgreSQL. Runs before type
 //! coercion.
 
-use super::array_text::TEXT_AS_ARRAY;
 use super::by_row::ByRow;
-use super::comparison::{comparison, with_seconds};
+use super::comparison::comparison;
 use super::decimal_text::decimal_text;
 use super::difference::{epoch_of_interval, part_of_difference};
+use super::json_lookup::Lookup;
 use super::milliseconds::with_finer_constant;
 use super::modulo;
 use super::regular_expressions::with_pattern;
 use super::template::Template;
-use super::text_form::{self, INTERVAL_WORDS};
-use super::time_zone::wall_clock;
+use super::text_form::{self, INTERVAL_WORDS, TIME_OF_DAY};
+use super::time_zone::{wall_clock, with_all_parts};
 use crate::{Error, guards};
 use arrow::array::{AsArray, Float64Array};
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Float64Type, TimeUnit};
@@ -54,6 +54,7 @@ impl FunctionRewrite for PostgresSemantics {
                 .or_else(|| fractional_seconds(call))
                 .or_else(|| round_places(call))
                 .or_else(|| modulo::operator(call))
+                .or_else(|| Some(Lookup::named(call.name())?.call(call.args.clone())))
                 .or_else(|| age_today(call)),
             Expr::SimilarTo(like) => similar_to(like)?,
             Expr::BinaryExpr(binary) if binary.op.is_numerical_operators() => {
@@ -163,20 +164,11 @@ fn time_of_float(expr: &Expr, call: &ScalarFunction, schema: &DFSchema) -> Optio
     if call.func.name() != "to_timestamp" || seconds.get_type(schema).ok()? != DataType::Float64 {
         return None;
     }
-    let DataType::Timestamp(unit, zone) = expr.get_type(schema).ok()? else {
-        return None;
-    };
     let micros = cast(
         round().call(vec![seconds.clone() * lit(1e6)]),
         DataType::Int64,
     );
-    Some(cast(
-        cast(
-            micros,
-            DataType::Timestamp(TimeUnit::Microsecond, zone.clone()),
-        ),
-        DataType::Timestamp(unit, zone),
-    ))
+    Some(cast(micros, expr.get_type(schema).ok()?))
 }
 
 /// Returns whether DataFusion would cut the fraction off the default of `lag` or `lead`.
@@ -310,29 +302,16 @@ fn real_and_exact(binary: &BinaryExpr, schema: &DFSchema) -> Option<Expr> {
 
 /// Returns the operand with which DataFusion's cast gives PostgreSQL's result.
 fn before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
+    let applied =
+        |function| Some(ScalarUDF::new_from_impl(ByRow::new(function)).call(vec![expr.clone()]));
     match to {
-        DataType::Timestamp(_, Some(_)) => text(expr).and_then(with_seconds).map(lit),
-        DataType::Timestamp(_, None) | DataType::Date32 => expr
-            .get_type(schema)
-            .ok()?
-            .is_string()
-            .then(|| wall_clock(expr))?,
-        DataType::List(_) if expr.get_type(schema).ok()?.is_string() => {
-            let texts =
-                ScalarUDF::new_from_impl(ByRow::new(TEXT_AS_ARRAY)).call(vec![expr.clone()]);
-            before_cast(&texts, to, schema).or(Some(texts))
-        }
-        DataType::List(item) if item.data_type().is_decimal() => {
-            match expr.get_type(schema).ok()? {
-                DataType::List(from) if from.data_type().is_string() => decimal_text(expr),
-                _ => None,
-            }
-        }
-        DataType::Interval(_)
-            if text(expr).is_none() && expr.get_type(schema).ok()?.is_string() =>
-        {
-            Some(ScalarUDF::new_from_impl(ByRow::new(INTERVAL_WORDS)).call(vec![expr.clone()]))
-        }
+        _ if to.is_temporal() && expr.get_type(schema).ok()?.is_string() => match to {
+            DataType::Timestamp(_, Some(_)) => with_all_parts(expr),
+            DataType::Timestamp(_, None) | DataType::Date32 => wall_clock(expr),
+            DataType::Time64(_) => applied(TIME_OF_DAY),
+            DataType::Interval(_) if text(expr).is_none() => applied(INTERVAL_WORDS),
+            _ => None,
+        },
         DataType::Decimal256(_, ..=38) if expr.get_type(schema).ok()?.is_string() => {
             decimal_text(expr)
         }
@@ -341,7 +320,7 @@ fn before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
 }
 
 /// A cast to an integer rounds. Halves of DOUBLE PRECISION round to the nearest even number, those
-/// of constants away from zero.
+/// of decimals away from zero.
 fn round_before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
     if let DataType::Decimal128(_, scale @ 0..) = to {
         return match expr.get_type(schema).ok()? {
@@ -358,13 +337,13 @@ fn round_before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Ex
         return None;
     }
     match expr.get_type(schema).ok()? {
-        DataType::Float32 | DataType::Float64 if !expr.column_refs().is_empty() => {
-            Some(ScalarUDF::new_from_impl(RoundEven::new()).call(vec![expr.clone()]))
+        DataType::Float32 | DataType::Float64 => Some(
+            ScalarUDF::new_from_impl(RoundEven::new())
+                .call(vec![cast(expr.clone(), DataType::Float64)]),
+        ),
+        DataType::Decimal128(..) | DataType::Decimal256(..) => {
+            Some(round().call(vec![expr.clone()]))
         }
-        DataType::Float32
-        | DataType::Float64
-        | DataType::Decimal128(..)
-        | DataType::Decimal256(..) => Some(round().call(vec![expr.clone()])),
         _ => None,
     }
 }

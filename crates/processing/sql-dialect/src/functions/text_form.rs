@@ -1,11 +1,10 @@
 //! Conversions of times, intervals, numbers and arrays to text, which Arrow spells differently
 //! from PostgreSQL.
 
-use super::array_text::TEXT_AS_ARRAY;
-use super::by_row::{ByRow, Definition, Type, text_field};
+use super::array_text::parsed_array;
+use super::by_row::{Definition, Type, invalid, text_field};
 use crate::statement::unsupported;
-use crate::syntax::time_calls::clock_in_words;
-use crate::{Error, SqlState, value_text};
+use crate::{Error, SqlState, interval_text, time_text, value_text};
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use arrow::compute::cast;
 use arrow::datatypes::{
@@ -53,11 +52,24 @@ pub(super) const INTERVAL_WORDS: Definition = Definition {
     body: |row| {
         let text = row.text(0);
         Ok(Some(
-            clock_in_words(text)
+            interval_text(text)
                 .unwrap_or_else(|| text.to_owned())
                 .into(),
         ))
     },
+};
+
+/// Prepares the text of a time for Arrow's cast, which takes a number for nanoseconds.
+pub(super) const TIME_OF_DAY: Definition = Definition {
+    name: "time_of_day",
+    body: |row| match time_text(row.text(0)) {
+        Some(time) => Ok(Some(time.into())),
+        None => Err(invalid(format!(
+            "{:?} is not a time such as '10:30'",
+            row.text(0)
+        ))),
+    },
+    ..INTERVAL_WORDS
 };
 
 /// Returns the values as a cast to text spells them, or `None` if Arrow's cast does the same.
@@ -117,15 +129,14 @@ pub(crate) fn check(plan: &LogicalPlan) -> Result<()> {
 pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> bool {
     let type_of = |value: &Expr| value.get_type(schema).unwrap_or(DataType::Null);
     let has_such_elements = |array: &Expr| matches!(type_of(array), DataType::List(item) if !item.data_type().is_nested() && differs(item.data_type()));
-    let array = match expr {
-        Expr::Cast(cast) if matches!(cast.field.data_type(), DataType::List(item) if item.data_type().is_string()) => {
-            Some(cast.expr.as_mut())
-        }
-        Expr::ScalarFunction(call) if call.name() == "array_to_string" => call.args.first_mut(),
-        _ => None,
-    };
-    if let Some(array) = array.filter(|array| has_such_elements(array)) {
-        *array = ScalarUDF::new_from_impl(ByRow::new(TEXT_AS_ARRAY)).call(vec![text_form(array)]);
+    if let Expr::ScalarFunction(call) = expr
+        && call.name() == "array_to_string"
+        && let Some(array) = call
+            .args
+            .first_mut()
+            .filter(|array| has_such_elements(array))
+    {
+        *array = parsed_array(text_form(array));
         return true;
     }
     let operands = match expr {

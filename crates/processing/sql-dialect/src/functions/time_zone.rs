@@ -22,6 +22,8 @@ use std::sync::{Arc, LazyLock};
 
 /// Matches the end of a time of day, and the offset after it.
 const ZONE_PATTERN: &str = r"(:[0-9]{2}(?:\.[0-9]+)?) ?(?:[Zz]|[+-][0-9]{2}(?::?[0-9]{2})?)$";
+/// Matches a timestamp up to its minutes, if it has no seconds.
+const MINUTES_PATTERN: &str = r"^([0-9-]{10}[ T][0-9]{2}:[0-9]{2})($|[ Zz+-])";
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct AtTimeZone(Signature);
@@ -99,14 +101,29 @@ pub fn wall_clock_text(text: &str) -> String {
 
 /// Like [`wall_clock_text`], for the operand of a cast.
 pub(super) fn wall_clock(value: &Expr) -> Option<Expr> {
+    match text(value) {
+        Some(text) => Some(lit(wall_clock_text(text))),
+        None => {
+            Some(regexp_replace().call(vec![with_all_parts(value)?, lit(ZONE_PATTERN), lit("\\1")]))
+        }
+    }
+}
+
+/// Like [`with_seconds`], for the operand of a cast. Returns `None` if it needs no change.
+pub(super) fn with_all_parts(value: &Expr) -> Option<Expr> {
     match (value, text(value)) {
-        (_, Some(text)) => Some(lit(wall_clock_text(text))),
+        (_, Some(text)) => with_seconds(text).map(lit),
         (Expr::ScalarFunction(call), _)
-            if call.args.get(1).and_then(text) == Some(ZONE_PATTERN) =>
+            if matches!(
+                call.args.get(1).and_then(text),
+                Some(ZONE_PATTERN | MINUTES_PATTERN)
+            ) =>
         {
             None
         }
-        _ => Some(regexp_replace().call(vec![value.clone(), lit(ZONE_PATTERN), lit("\\1")])),
+        _ => {
+            Some(regexp_replace().call(vec![value.clone(), lit(MINUTES_PATTERN), lit("\\1:00\\2")]))
+        }
     }
 }
 

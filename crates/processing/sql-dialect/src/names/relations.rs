@@ -1,14 +1,15 @@
 //! Finds the names of the columns of everything after `FROM`, without planning it.
 
 use super::output::item_name;
-use crate::syntax::normalized;
+use crate::syntax::{normalized, using};
 use datafusion::common::TableReference;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast::{
-    ExcludeSelectItem, Expr, ObjectName, Query, Select, SelectItem,
+    ExcludeSelectItem, Expr, Join, JoinConstraint, ObjectName, Query, Select, SelectItem,
     SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableFactor, TableWithJoins,
 };
 use std::collections::HashMap;
+use std::slice::Iter;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
@@ -42,6 +43,52 @@ impl Relation {
             columns: parts.iter().flat_map(|part| part.columns.clone()).collect(),
             is_complete: parts.iter().all(|part| part.is_complete),
         }
+    }
+
+    /// Returns the columns of `*` over a table or a nested join, whose relations are next in `tables`.
+    pub(super) fn of_factor(table: &TableFactor, tables: &mut Iter<'_, Self>) -> Self {
+        match table {
+            TableFactor::NestedJoin {
+                table_with_joins,
+                alias: None,
+            } => Self::of_chain(table_with_joins, tables),
+            _ => tables.next().cloned().unwrap_or_default(),
+        }
+    }
+
+    /// Returns the columns of `*` over a join: the merged ones, and then the others of both sides.
+    pub(super) fn join(self, right: Self, join: &Join) -> Self {
+        let merged = match using::parts(&mut join.join_operator.clone()) {
+            Some((_, JoinConstraint::Using(names))) => names.iter().filter_map(last_name).collect(),
+            Some((_, JoinConstraint::Natural)) => self.shared(&right),
+            _ => Vec::new(),
+        };
+        let mut all = Self::joined(&[self, right]);
+        all.columns.retain(|(name, _)| !merged.contains(name));
+        all.columns
+            .splice(..0, merged.into_iter().map(|name| (name, Origin::Declared)));
+        all
+    }
+
+    /// Returns the columns of a natural join.
+    pub(super) fn shared(&self, right: &Self) -> Vec<String> {
+        let mut names = Vec::new();
+        for (name, origin) in &self.columns {
+            let mut others = right.columns.iter().filter(|other| other.0 == *name);
+            if others.any(|other| [*origin, other.1] != [Origin::Hidden; 2])
+                && !names.contains(name)
+            {
+                names.push(name.clone());
+            }
+        }
+        names
+    }
+
+    fn of_chain(from: &TableWithJoins, tables: &mut Iter<'_, Self>) -> Self {
+        let first = Self::of_factor(&from.relation, tables);
+        from.joins.iter().fold(first, |left, join| {
+            left.join(Self::of_factor(&join.relation, tables), join)
+        })
     }
 
     fn renamed(mut self, alias: &TableAlias) -> Self {
@@ -148,6 +195,15 @@ impl Relations {
         let inputs = self.of_select(select);
         let mut parts = Vec::new();
         for item in &select.projection {
+            if matches!(item, SelectItem::Wildcard(_)) {
+                let mut tables = inputs.iter();
+                let chains = select
+                    .from
+                    .iter()
+                    .map(|from| Relation::of_chain(from, &mut tables));
+                parts.extend(chains.filter_map(|chain| starred(item, &chain)));
+                continue;
+            }
             let Some(name) = item_name(item) else {
                 parts.extend(inputs.iter().filter_map(|input| starred(item, input)));
                 continue;

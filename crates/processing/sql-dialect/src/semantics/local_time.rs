@@ -133,7 +133,6 @@ impl<'a> Zone<'a> {
         match to {
             _ if parses => Some(self.zoned(value)),
             _ if to.is_string() => self.printed(value, schema),
-            DataType::List(item) if item.data_type().is_string() => self.printed(value, schema),
             _ if is_instant(to) => self.instant(value, schema),
             DataType::Date32 | DataType::Time64(_) | DataType::Timestamp(_, None) => {
                 self.wall_time(value, schema)

@@ -1,7 +1,7 @@
 //! Operations on arrays that DataFusion cannot plan: `ARRAY[...]` does not see the columns of outer
 //! queries, and a literal with a point does not mix with floats.
 
-use super::{column_names, for_each, standard_sql};
+use super::{column_names, for_each, standard_sql, string_of};
 use crate::set_returning::call_with;
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -11,7 +11,8 @@ use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExp
 use datafusion::logical_expr::{ExprSchemable, cast, lit};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Value,
+    ArrayElemTypeDef, BinaryOperator, CastKind, DataType as SqlType, Expr, FunctionArg,
+    FunctionArgExpr, FunctionArguments, Value,
 };
 
 /// The operator in `a BESIDE b`, which no text can contain. Its value is `a`, whose literals become
@@ -40,6 +41,43 @@ pub(crate) fn rewrite(statement: &mut Statement) {
             };
         }
     });
+}
+
+/// In `ARRAY[a, b]::t[]`, PostgreSQL casts each element without finding a common type first. It also
+/// ignores the size in `t[n]`.
+pub(super) fn cast_each(expr: &mut Expr) {
+    let Expr::Cast {
+        expr,
+        kind: CastKind::Cast | CastKind::DoubleColon,
+        data_type: SqlType::Array(ArrayElemTypeDef::SquareBracket(to, size)),
+        ..
+    } = expr
+    else {
+        return;
+    };
+    *size = None;
+    let Expr::Array(array) = expr.as_mut() else {
+        return;
+    };
+    // The long arrays of parameters have only texts or only whole numbers, and need no such casts.
+    let has_text = array.elem.iter().any(|one| string_of(one).is_some());
+    let is_mixed = |one: &Expr| {
+        has_point(one)
+            || (has_text
+                && matches!(one, Expr::Value(literal) if matches!(literal.value, Value::Number(..))))
+    };
+    if !array.elem.iter().any(is_mixed) {
+        return;
+    }
+    for element in &mut array.elem {
+        let own = match (&*element, &**to) {
+            (Expr::Array(_), plain) if !matches!(plain, SqlType::Array(_)) => {
+                SqlType::Array(ArrayElemTypeDef::SquareBracket(to.clone(), None))
+            }
+            (_, own) => own.clone(),
+        };
+        *element = super::calls::cast(element.clone(), own);
+    }
 }
 
 /// Returns the arrays and elements of an operation that need a common type.

@@ -155,7 +155,7 @@ fn is_text(expr: &Expr) -> bool {
 }
 
 /// Returns the length to which a cast cuts a text, and true for `char`.
-fn length(data_type: &DataType) -> Option<(u64, bool)> {
+pub(crate) fn length(data_type: &DataType) -> Option<(u64, bool)> {
     let (length, is_padded) = match data_type {
         DataType::Varchar(length)
         | DataType::CharacterVarying(length)

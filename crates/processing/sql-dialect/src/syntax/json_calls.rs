@@ -1,7 +1,7 @@
 //! Calls of the functions that build JSON, and JSON in `VALUES`.
 
 use super::calls::cast;
-use super::is_json_cast;
+use super::{is_json_cast, row_values, string};
 use crate::set_returning::call_with;
 use datafusion::sql::sqlparser::ast::{
     Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, SetExpr,
@@ -44,6 +44,7 @@ pub(super) fn replacement(call: &Function) -> Option<Expr> {
         let FunctionArg::Unnamed(FunctionArgExpr::Expr(arg)) = arg else {
             return None;
         };
+        *arg = with_field_names(arg);
         if is_json_cast(arg) {
             *arg = call_with("jsonb_in", [arg.clone()]);
         } else if converts_elements {
@@ -60,4 +61,16 @@ pub(super) fn replacement(call: &Function) -> Option<Expr> {
         "to_jsonb"
     };
     Some(call_with(outer, [Expr::Function(call)]))
+}
+
+/// Names the fields of a row `f1`, `f2` and so on.
+fn with_field_names(value: &Expr) -> Expr {
+    let Some(fields) = row_values::fields(value) else {
+        return value.clone();
+    };
+    let named = |(number, field)| [string(&format!("f{number}")), with_field_names(field)];
+    call_with(
+        "jsonb_build_object",
+        (1_usize..).zip(fields).flat_map(named),
+    )
 }

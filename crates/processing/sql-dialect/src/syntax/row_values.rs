@@ -56,7 +56,7 @@ pub(super) fn rewrite(expr: &Expr) -> Result<Option<Expr>, Error> {
     })
 }
 
-fn fields(row: &Expr) -> Option<Vec<&Expr>> {
+pub(super) fn fields(row: &Expr) -> Option<Vec<&Expr>> {
     match row {
         Expr::Tuple(fields) => Some(fields.iter().collect()),
         Expr::Nested(inner) => fields(inner),

@@ -7,7 +7,8 @@ use crate::statement::identifier;
 use crate::walk::walk_mut;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, TableAlias, TableFactor, VisitorMut,
+    Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, TableAlias, TableFactor,
+    TableFunctionArgs, VisitorMut,
 };
 use std::ops::ControlFlow;
 
@@ -15,6 +16,13 @@ use std::ops::ControlFlow;
 pub const LATEST_SUFFIX: &str = "$latest";
 /// Suffix of the table name that stands for `read_parquet(url)`.
 pub const PARQUET_SUFFIX: &str = "$parquet";
+/// Reserved words that call a function without parentheses.
+const BARE_FUNCTIONS: [&str; 4] = [
+    "current_date",
+    "current_schema",
+    "current_timestamp",
+    "current_user",
+];
 
 /// Rewrites all calls in a statement.
 pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
@@ -33,6 +41,19 @@ impl VisitorMut for Rewriter {
     type Break = Error;
 
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Error> {
+        super::using::select_from_named(table);
+        if let TableFactor::Table {
+            name,
+            args: args @ None,
+            ..
+        } = table
+            && BARE_FUNCTIONS.contains(&name.to_string().to_ascii_lowercase().as_str())
+        {
+            *args = Some(TableFunctionArgs {
+                args: Vec::new(),
+                settings: None,
+            });
+        }
         let TableFactor::Table {
             name,
             alias,

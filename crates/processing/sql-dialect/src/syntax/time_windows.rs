@@ -64,7 +64,7 @@ pub(crate) fn blank_flink_words(all: &mut [TokenWithSpan]) {
     }
 }
 
-fn is_window(name: &str) -> bool {
+pub(super) fn is_window(name: &str) -> bool {
     ["tumble", "hop", "session"]
         .iter()
         .any(|one| one.eq_ignore_ascii_case(name))

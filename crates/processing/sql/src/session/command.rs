@@ -215,11 +215,16 @@ fn insert(words: &mut Words<'_>) -> Result<Write, Error> {
     } else {
         Vec::new()
     };
+    let is_default = words.skip_over("DEFAULT VALUES");
     let mut insert = Insert {
         topic: table.table.clone(),
         columns,
-        query: words.query()?,
+        query: "VALUES (DEFAULT)".to_owned(),
     };
+    if is_default {
+        return words.end().map(|()| Write::Insert(insert));
+    }
+    insert.query = words.query()?;
     let source = words.text_until(&["ON CONFLICT"])?;
     if !words.skip_over("ON CONFLICT") {
         return Ok(Write::Insert(insert));

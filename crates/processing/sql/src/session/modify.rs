@@ -1,6 +1,7 @@
 //! `UPDATE` and `DELETE`. Both become an `INSERT` of a query over their table: of the changed rows,
 //! or of tombstones. A `DELETE` from the history of a topic is an erasure, which selects positions.
 
+use super::typed_values::is_default;
 use super::words::{quoted, topic_of};
 use super::{Insert, Words, records};
 use crate::Error;
@@ -83,6 +84,8 @@ impl Modify {
             let column = words.name()?;
             words.require("=")?;
             let value = words.text_until(&[",", "WHERE"])?;
+            let is_default = is_default(&Words::new(value)?.item());
+            let value = if is_default { "NULL" } else { value };
             self.assignments.push((column, value.to_owned()));
         }
         if words.skip_over("WHERE") {
@@ -199,8 +202,8 @@ fn sql_type(column: &DataType, value: &str) -> Option<String> {
         DataType::Decimal128(precision, scale) => format!("numeric({precision},{scale})"),
         // A cast would also accept a number, which the writer refuses as a time.
         DataType::Date32 if value.starts_with('$') => "date".to_owned(),
-        DataType::Timestamp(_, None) if value.starts_with(['$', '\'']) => "timestamp(6)".to_owned(),
-        DataType::Timestamp(..) if value.starts_with(['$', '\'']) => "timestamptz(6)".to_owned(),
+        DataType::Timestamp(_, None) if value.starts_with(['$', '\'']) => "timestamp".to_owned(),
+        DataType::Timestamp(..) if value.starts_with(['$', '\'']) => "timestamptz".to_owned(),
         _ => return None,
     })
 }

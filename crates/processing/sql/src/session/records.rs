@@ -7,8 +7,8 @@ use crate::Error;
 use crate::topic::layout::{KEY, Layout, METADATA, OFFSET, PARTITION, Part, TYPED_KEY, VALUE};
 use crate::topic::primary_key::{key_partitions, primary_key, with_primary_key};
 use arrow::array::{
-    Array, ArrayRef, AsArray, BinaryArray, ListBuilder, RecordBatch, StringArray, StringBuilder,
-    TimestampMicrosecondArray,
+    Array, ArrayRef, AsArray, BinaryArray, ListArray, ListBuilder, RecordBatch, StringArray,
+    StringBuilder, TimestampMicrosecondArray,
 };
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, FieldRef, Schema, TimeUnit, TimestampMillisecondType};
@@ -313,8 +313,15 @@ impl RecordWriter {
         column: &ArrayRef,
         target: &FieldRef,
     ) -> Result<StringArray, String> {
-        if let Some(lists) = array_literals(column, target.data_type())? {
-            return json(target, &lists);
+        if let DataType::List(item) = target.data_type()
+            && !item.data_type().is_nested()
+            && !item.metadata().contains_key(JSON_TEXT)
+            && let Some(lists) = lists_to_convert(column, item)?
+        {
+            let texts = lists
+                .iter()
+                .map(|list| list.map(|list| self.array_text(&list, item)).transpose());
+            return texts.collect();
         }
         let takes_json =
             target.data_type().is_nested() || target.metadata().contains_key(JSON_TEXT);
@@ -352,6 +359,14 @@ impl RecordWriter {
             );
         }
         self.scalar_texts(&cast(column, target.data_type())?, target)
+    }
+
+    /// Returns the JSON form of one array, whose elements are converted as a column of their type is.
+    fn array_text(&self, elements: &ArrayRef, item: &FieldRef) -> Result<String, String> {
+        let elements = spelled(self.zoned(elements, item.data_type())?, item)?;
+        let texts = self.json_texts(item, &elements, item)?;
+        let texts = Vec::from_iter(texts.iter().map(|text| text.unwrap_or("null")));
+        Ok(format!("[{}]", texts.join(",")))
     }
 
     /// Returns the result of `::text`, or `None` if Arrow's cast gives the same.
@@ -513,16 +528,15 @@ fn spelled(column: ArrayRef, target: &FieldRef) -> Result<ArrayRef, String> {
     Ok(Arc::new(spelled.collect::<Result<StringArray, _>>()?))
 }
 
-/// Reads texts such as `{a,b}` for a column of arrays. Returns `None` for other values, such as JSON.
-fn array_literals(column: &ArrayRef, to: &DataType) -> Result<Option<ArrayRef>, String> {
-    let DataType::List(item) = to else {
-        return Ok(None);
-    };
-    let element = item.data_type();
-    let is_plain = element.is_numeric()
-        || matches!(element, DataType::Boolean | DataType::Date32)
-        || (element.is_string() && !item.metadata().contains_key(JSON_TEXT));
-    if !is_plain || !column.data_type().is_string() {
+/// Returns arrays whose elements are not yet values of `item`, and reads texts such as `{a,b}`.
+/// Returns `None` for other values, such as JSON.
+fn lists_to_convert(column: &ArrayRef, item: &FieldRef) -> Result<Option<ListArray>, String> {
+    if let Some(lists) = column.as_list_opt::<i32>() {
+        let own = lists.value_type();
+        let differs = own != *item.data_type() || Comparison::of(item).is_some();
+        return Ok((differs && !own.is_nested()).then(|| lists.clone()));
+    }
+    if !column.data_type().is_string() {
         return Ok(None);
     }
     let mut lists = ListBuilder::new(StringBuilder::new());
@@ -533,11 +547,7 @@ fn array_literals(column: &ArrayRef, to: &DataType) -> Result<Option<ArrayRef>, 
             elements => lists.append_option(elements.flatten()),
         }
     }
-    let mut lists: ArrayRef = Arc::new(lists.finish());
-    if element.is_decimal() {
-        lists = plain_digits(&lists).map_err(|error| error.to_string())?;
-    }
-    cast(&lists, to).map(Some)
+    Ok(Some(lists.finish()))
 }
 
 fn value_columns(layout: &Layout) -> Vec<usize> {

@@ -10,7 +10,7 @@ use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     ExceptSelectItem, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, Query, Select,
     SelectItem, SelectItemQualifiedWildcardKind, SetExpr, Statement as Sql, TableFactor,
-    WildcardAdditionalOptions,
+    TableWithJoins, WildcardAdditionalOptions,
 };
 use millstream_sql_dialect::{LATEST_SUFFIX, identifier, merge_using_columns};
 use std::collections::BTreeSet;
@@ -45,16 +45,7 @@ pub(crate) fn narrow(statement: &mut Statement, context: &Context, is_stream: bo
 }
 
 fn narrow_select(select: &mut Select, context: &Context, is_merged: bool, is_stream: bool) {
-    let joined = select
-        .from
-        .iter()
-        .flat_map(|from| from.joins.iter().map(|join| &join.relation));
-    let factors: Vec<&TableFactor> = select
-        .from
-        .iter()
-        .map(|from| &from.relation)
-        .chain(joined)
-        .collect();
+    let factors = Vec::from_iter(select.from.iter().flat_map(tables));
     let topics: Vec<Relation> = factors
         .iter()
         .filter_map(|factor| match is_stream && factors.len() == 1 {
@@ -111,12 +102,8 @@ pub(crate) fn leave_out_values(select: &mut Select, added: impl Fn(&str) -> Vec<
             hidden.extend(columns.into_iter().map(|column| (alias_of(factor), column)));
         }
     }
-    let joins = || select.from.iter().flat_map(|from| &from.joins);
-    let first = select.from.iter().flat_map(|from| {
-        std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
-    });
-    let factors = Vec::from_iter(first);
-    let merges = joins().any(|join| using_columns(join).is_some());
+    let factors = Vec::from_iter(select.from.iter().flat_map(direct_tables));
+    let merges = select.from.iter().any(has_using);
     let aliases: Option<Vec<String>> = factors.iter().map(|factor| alias_of(factor)).collect();
     if let Some(aliases) = aliases.filter(|all| all.len() > 1 && !merges) {
         let items = select.projection.iter();
@@ -186,21 +173,40 @@ fn merge_using(query: &mut Query, context: &Context) -> bool {
     let SetExpr::Select(select) = query.body.as_ref() else {
         return false;
     };
-    let [from] = select.from.as_slice() else {
-        return false;
-    };
-    let mut factors = from
-        .joins
-        .iter()
-        .map(|join| &join.relation)
-        .chain(std::iter::once(&from.relation));
+    let mut factors = select.from.iter().flat_map(tables);
     let merges = factors.any(|factor| relation(factor, context).is_some())
-        && from.joins.iter().any(|join| using_columns(join).is_some());
+        && select.from.iter().any(has_using);
     let has_star = select
         .projection
         .iter()
         .any(|item| matches!(item, SelectItem::Wildcard(options) if is_plain(options)));
     merges && has_star && merge_using_columns(query).is_ok()
+}
+
+fn direct_tables(from: &TableWithJoins) -> impl Iterator<Item = &TableFactor> {
+    std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
+}
+
+/// Returns the joins in parentheses, unless an alias hides their tables.
+fn nested(table: &TableFactor) -> Option<&TableWithJoins> {
+    match table {
+        TableFactor::NestedJoin {
+            table_with_joins,
+            alias: None,
+        } => Some(table_with_joins),
+        _ => None,
+    }
+}
+
+fn tables(from: &TableWithJoins) -> Vec<&TableFactor> {
+    direct_tables(from)
+        .flat_map(|table| nested(table).map_or_else(|| vec![table], tables))
+        .collect()
+}
+
+fn has_using(from: &TableWithJoins) -> bool {
+    from.joins.iter().any(|join| using_columns(join).is_some())
+        || direct_tables(from).filter_map(nested).any(has_using)
 }
 
 fn is_plain(options: &WildcardAdditionalOptions) -> bool {

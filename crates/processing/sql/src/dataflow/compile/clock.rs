@@ -37,7 +37,7 @@ impl ScalarUDFImpl for Clock {
 }
 
 pub(super) fn clock_type() -> DataType {
-    DataType::Timestamp(TimeUnit::Nanosecond, Some(UTC.into()))
+    DataType::Timestamp(TimeUnit::Microsecond, Some(UTC.into()))
 }
 
 pub(super) fn is_clock(expr: &Expr) -> bool {
@@ -91,8 +91,8 @@ pub(super) fn replace_calls(plan: LogicalPlan, state: &SessionState) -> Result<L
     let clock = ScalarUDF::new_from_impl(Clock(Signature::nullary(Volatility::Volatile)));
     let clock = clock.call(Vec::new());
     let zone = state.config_options().execution.time_zone.as_deref();
-    let local = DataType::Timestamp(TimeUnit::Nanosecond, Some(zone.unwrap_or(UTC).into()));
-    let replaced = rewrite(plan, &|expr, schema| match expr {
+    let local = DataType::Timestamp(TimeUnit::Microsecond, Some(zone.unwrap_or(UTC).into()));
+    rewrite(plan, &|expr, schema| match expr {
         Expr::ScalarFunction(call) if matches!(call.name(), "now" | "current_date") => {
             let time = cast(clock.clone(), local.clone());
             Some(cast(time, expr.get_type(schema).ok()?))
@@ -104,36 +104,7 @@ pub(super) fn replace_calls(plan: LogicalPlan, state: &SessionState) -> Result<L
             Some(if range.negated { !within } else { within })
         }
         _ => None,
-    })?;
-    rewrite(replaced, &in_microseconds)
-}
-
-/// Avoids the cast of a row's time to the nanoseconds of `now()`, which fails for the year 9999.
-fn in_microseconds(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
-    let binary = comparison(expr).filter(|_| reads_clock(expr))?;
-    let sides: [&Expr; 2] = [binary.left.as_ref(), binary.right.as_ref()];
-    let Expr::Cast(widened) = sides.into_iter().find(|side| !reads_clock(side))? else {
-        return None;
-    };
-    let DataType::Timestamp(TimeUnit::Nanosecond, zone) = widened.field.data_type() else {
-        return None;
-    };
-    let is_coarser = match widened.expr.get_type(schema).ok()? {
-        DataType::Timestamp(unit, _) => unit != TimeUnit::Nanosecond,
-        other => other == DataType::Date32,
-    };
-    let [left, right] = sides.map(|side| {
-        let time: &Expr = if reads_clock(side) {
-            side
-        } else {
-            widened.expr.as_ref()
-        };
-        cast(
-            time.clone(),
-            DataType::Timestamp(TimeUnit::Microsecond, zone.clone()),
-        )
-    });
-    is_coarser.then(|| binary_expr(left, binary.op, right))
+    })
 }
 
 /// Applies the other conditions of a filter before those on the clock, which store their input.

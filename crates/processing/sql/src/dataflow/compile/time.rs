@@ -244,7 +244,11 @@ pub(super) fn time_function<'a>(
         Expr::Cast(cast) if *cast.field.data_type() == DataType::Date32 => {
             (TimeFunction::Bin(DAY_MS), &cast.expr)
         }
-        Expr::Cast(cast) if utc_unit(expr, schema)? >= utc_unit(&cast.expr, schema)? => {
+        // Cutting off nanoseconds leaves the millisecond as it is.
+        Expr::Cast(cast)
+            if utc_unit(expr, schema)?
+                >= utc_unit(&cast.expr, schema)?.min(TimeUnit::Microsecond) =>
+        {
             (TimeFunction::Shift(0), &cast.expr)
         }
         Expr::BinaryExpr(sum) => match (interval_ms(&sum.left), sum.op, interval_ms(&sum.right)) {

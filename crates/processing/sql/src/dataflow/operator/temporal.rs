@@ -9,7 +9,7 @@ use super::{Event, Step, sorted};
 use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::{Delta, Expression, take};
 use crate::dataflow::store::{Blob, Direction, Pair, Slot, Store, number};
-use arrow::array::{Array, ArrayRef, TimestampNanosecondArray};
+use arrow::array::{Array, ArrayRef, TimestampMicrosecondArray};
 use arrow::datatypes::SchemaRef;
 use datafusion::common::{HashMap, Result};
 use millstream_schema::UTC;
@@ -114,7 +114,7 @@ impl Temporal {
     }
 
     fn thresholds_at(&self, time_ms: i64) -> Result<Vec<ArrayRef>> {
-        let time = TimestampNanosecondArray::from(vec![time_ms.saturating_mul(1_000_000)]);
+        let time = TimestampMicrosecondArray::from(vec![time_ms.saturating_mul(1_000)]);
         let time: ArrayRef = Arc::new(time.with_timezone(UTC));
         let clock = Delta::new(&self.clock_schema, vec![time], vec![1])?;
         self.thresholds
