@@ -1,14 +1,13 @@
 //! The rows that the tasks of one topic have collected on this node, and their commit.
 
 use crate::catalog::RestTable;
-use crate::groups::Groups;
 use arrow::array::RecordBatch;
 use arrow::datatypes::{Schema, SchemaRef};
 use iceberg::spec::Struct;
 use millstream_connect::OperatorError;
 use millstream_lake::{
-    Advance, Claim, Columns, Decimals, Encoded, Error, OwnColumns, Partitioner, Position, Table,
-    TableId, compute, entry_bytes,
+    Advance, Claim, Columns, Decimals, Error, OwnColumns, Partitioner, Position, Table, TableId,
+    entry_bytes,
 };
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
@@ -17,10 +16,6 @@ use millstream_types::{ErrorKind, Offset, PartitionIndex};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Files are uploaded together when they reach this number or this size.
-const UPLOAD_FILES: usize = 64;
-const UPLOAD_BYTES: u64 = 8 << 20;
 
 pub(crate) struct Buffer {
     runtime: Runtime,
@@ -177,7 +172,7 @@ impl Buffer {
                 advances.insert(*partition, pending.advance.clone());
             }
         }
-        self.upload(&mut table, batches).await.map_err(of_table)?;
+        table.add_rows(batches).await.map_err(of_table)?;
         table.commit(&advances).await.map_err(of_table)?;
         self.values.clear();
         for pending in self
@@ -190,27 +185,6 @@ impl Buffer {
                 backlog_end: pending.backlog_end,
                 ..Pending::at(next, Some(next))
             };
-        }
-        Ok(())
-    }
-
-    async fn upload(&self, table: &mut Table, batches: Vec<RecordBatch>) -> Result<(), Error> {
-        let partitioner = self.partitioner.clone();
-        let grouping = async move { Groups::new(batches, &partitioner) };
-        let mut groups = compute(&self.runtime, grouping).await?;
-        let mut files = Vec::new();
-        while !groups.is_empty() {
-            let encoder = table.encoder()?;
-            let encoding = async move { Ok((groups.encode(encoder)?, groups)) };
-            let (file, rest) = compute(&self.runtime, encoding).await?;
-            groups = rest;
-            files.push(file);
-            let bytes: u64 = files.iter().map(Encoded::bytes).sum();
-            if groups.is_empty() || files.len() == UPLOAD_FILES || bytes >= UPLOAD_BYTES {
-                for file in std::mem::take(&mut files) {
-                    table.add(file).await?;
-                }
-            }
         }
         Ok(())
     }

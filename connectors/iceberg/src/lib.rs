@@ -10,7 +10,6 @@ mod buffer;
 mod catalog;
 mod client;
 mod files;
-mod groups;
 mod settings;
 mod sink;
 mod writer;

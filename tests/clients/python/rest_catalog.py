@@ -19,6 +19,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from pyiceberg import exceptions
 from pyiceberg.catalog.sql import SqlCatalog
+from pyiceberg.partitioning import PartitionSpec
 from pyiceberg.schema import Schema
 from pyiceberg.table import CommitTableRequest
 
@@ -116,7 +117,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             case "POST", ["namespaces", namespace, "tables"]:
                 request = json.loads(body)
                 name = (*namespace.split("\x1f"), request["name"])
-                return self.loaded(catalog.create_table(name, Schema.model_validate(request["schema"]), properties=request["properties"]))
+                spec = PartitionSpec.model_validate(request.get("partition-spec") or {})
+                return self.loaded(catalog.create_table(name, Schema.model_validate(request["schema"]), partition_spec=spec, properties=request["properties"]))
             case "GET", ["namespaces", namespace, "tables", name]:
                 return self.loaded(catalog.load_table((*namespace.split("\x1f"), name)))
             case "POST", ["namespaces", namespace, "tables", name]:

@@ -75,10 +75,7 @@ impl From<iceberg::Error> for Error {
 }
 
 /// Runs `work` on a compute thread.
-///
-/// # Errors
-/// Those of the work, and [`Error::Compute`].
-pub async fn compute<T: Send + 'static>(
+pub(crate) async fn compute<T: Send + 'static>(
     runtime: &Runtime,
     work: impl Future<Output = Result<T, Error>> + Send + 'static,
 ) -> Result<T, Error> {

@@ -52,7 +52,7 @@ pub use catalog::{Catalog, Loaded};
 pub use convert::{convert, convert_batch, field_id};
 pub use decimals::Decimals;
 pub use encode::{Encoded, Encoder};
-pub use error::{Error, compute};
+pub use error::Error;
 pub use evolve::outside::{OwnColumns, outside_schema};
 pub use foreign::foreign_fields;
 pub use former::{is_present, read_column, sources};

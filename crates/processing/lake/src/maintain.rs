@@ -1,5 +1,4 @@
-//! Maintenance of a table by its writer: merges, retention of rows, expiry of snapshots, and the
-//! removal of objects that no snapshot needs.
+//! Maintenance of a table by its writer: merges, retention of rows, and expiry of snapshots.
 
 use crate::folder::{Folder, version_in};
 use crate::manifests::Live;

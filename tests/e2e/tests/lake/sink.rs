@@ -158,6 +158,38 @@ fn a_foreign_table_keeps_its_columns_and_rows() {
     );
 }
 
+/// Runs cases of `partitioned_sink.py`, and starts the node again between them.
+fn check_partitioned(cases: &[&str]) {
+    let mut lake = Lake::on_s3(&["task.commit.interval.ms=20"]);
+    let store = lake.s3().unwrap();
+    let server = Interactive::script("rest_catalog.py", &[&store]);
+    let catalog = started(&lake, &server);
+    for (index, case) in cases.iter().enumerate() {
+        if index > 0 {
+            lake.node.kill_and_restart();
+        }
+        let pid = lake.node.pid().to_string();
+        let args = [*case, &pid, &store, catalog["uri"].as_str().unwrap()];
+        lake.node.check_with("partitioned_sink.py", &args);
+    }
+}
+
+#[test]
+fn partition_values_equal_those_of_pyiceberg() {
+    check_partitioned(&["kinds"]);
+}
+
+#[test]
+fn partitions_stay_exact_through_a_kill_and_new_specs() {
+    check_partitioned(&["kill", "after_kill"]);
+}
+
+#[test]
+#[ignore = "writes thousands of files; `cargo xtask test --all` runs it"]
+fn ten_years_of_partitions_need_little_memory_and_no_more_requests() {
+    check_partitioned(&["scattered"]);
+}
+
 #[test]
 fn a_hostile_manifest_list_stops_only_its_sink() {
     let lake = Lake::on_s3(&["task.commit.interval.ms=20"]);

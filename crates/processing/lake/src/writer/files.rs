@@ -1,4 +1,4 @@
-//! The data files of a pass: one for each partition value of its rows.
+//! The data files of a pass or of a sink's commit: one for each partition value of its rows.
 //!
 //! An open Parquet writer has buffers for every column, and scattered timestamps give thousands of
 //! values. So only the rows of one *main* value are encoded as they arrive. The other rows are
@@ -101,6 +101,25 @@ impl Files {
             table.add_all(files).await?;
         }
         Ok(rows)
+    }
+}
+
+impl Table {
+    /// Encodes rows, and uploads their files for the next commit.
+    ///
+    /// # Errors
+    /// Those of [`Encoder::write`] and [`Self::add`].
+    pub async fn add_rows(&mut self, batches: Vec<RecordBatch>) -> Result<(), Error> {
+        let mut files = Files::new(self)?;
+        for batch in batches {
+            let written = async move { files.write(&batch).map(|()| files) };
+            files = compute(&self.runtime, written).await?;
+            if files.is_full() {
+                files.stage(self).await?;
+                files = Files::new(self)?;
+            }
+        }
+        files.stage(self).await.map(drop)
     }
 }
 

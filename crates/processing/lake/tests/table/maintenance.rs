@@ -36,6 +36,36 @@ async fn many_commits_leave_few_files_and_no_orphan() {
     assert_eq!(harness.store.counters.stats(), before, "an idle table");
 }
 
+/// The orphan shows each listing of the table, whose pages the counters do not see.
+#[tokio::test(start_paused = true)]
+async fn own_files_go_by_name_and_orphans_daily() {
+    let harness = Harness::new(1);
+    let mut former = harness.open().await.unwrap();
+    let mut table = harness.open().await.unwrap();
+    maintain(&mut table).await.unwrap();
+    stage(&mut former, &rows(0..1, 0)).await.unwrap();
+    let seen = Arc::default();
+    for round in 0..12 {
+        // No snapshot will name the second data file or the first delete file.
+        let first = round * 10;
+        for offsets in [first..first + 9, first + 9..first + 10] {
+            stage(&mut table, &rows(offsets, 0)).await.unwrap();
+        }
+        for last_digit in [0, 1, 9] {
+            let goes = pick(&seen, move |offset| offset % 10 == last_digit);
+            table.delete_rows(&["_offset"], goes).await.unwrap();
+        }
+        table.commit(&up_to(first + 10)).await.unwrap();
+        tokio::time::advance(HOUR).await;
+        maintain(&mut table).await.unwrap();
+    }
+    let before = harness.objects("").await.len();
+    tokio::time::advance(12 * HOUR).await;
+    maintain(&mut table).await.unwrap();
+    assert_eq!(harness.objects("").await.len(), before - 1);
+    harness.assert_no_orphans().await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_commit_leaves_full_manifests_alone() {
     let harness = Harness::new(1);

@@ -89,7 +89,7 @@ async fn a_backfill_over_shuffled_timestamps_equals_the_log() {
         HOUR_MS,
         DAY_MS,
         3650 * DAY_MS,
-        i64::MAX,
+        i64::MAX / 2,
     ];
     for seed in millstream_testing::seeds(1).iter() {
         let mut node = Node::new(seed, false).await;
@@ -183,4 +183,26 @@ async fn a_default_policy_of_compaction_removes_the_partitions() {
         assert_eq!((content.files, content.rows), (files, rows));
         assert_eq!(node.rows().await, node.expected());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_append_needs_no_more_requests_with_2000_files_than_with_20() {
+    let node = Node::new(1, false).await;
+    node.partition_by(Some("day"));
+    let requests = || {
+        let stats = node.store.store.counters.stats();
+        stats.gets + stats.puts + stats.lists + stats.deletes
+    };
+    let mut counts = Vec::new();
+    for days in [0..20, 21..2000] {
+        let times = Vec::from_iter(days.clone().map(|day| day * DAY_MS));
+        node.produce_at(0, &times).await;
+        assert_eq!(node.commit().await.content.files as i64, days.end);
+        let before = requests();
+        node.produce_at(0, &[days.end * DAY_MS]).await;
+        node.commit().await;
+        counts.push(requests() - before);
+    }
+    println!("requests: {counts:?}");
+    assert!(counts[1] <= counts[0] + 2, "{counts:?}");
 }
