@@ -302,7 +302,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-wrong-targets",
-        "MILLSTREAM_SCALE=2 cargo test --workspace --test e2e sinks::wrong_targets:: -- \
+        "MILLSTREAM_SCALE=3 cargo test --workspace --test e2e sinks::wrong_targets:: -- \
          --include-ignored --skip with_",
     ),
     Check(

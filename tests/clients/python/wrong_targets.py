@@ -1,7 +1,7 @@
 """Crosses the modes of one sink with the events that make its target wrong, and with the advised ways on.
 
 Each cell has its own topic, connector and target. The table runs to its end, and lists all cells that fail.
-At MILLSTREAM_SCALE=1, only the first mode follows every way.
+At MILLSTREAM_SCALE=1, each event meets one mode and one way. At 2 it meets all modes, and above that all ways too.
 """
 import itertools
 import json
@@ -19,6 +19,8 @@ import requests
 TYPE, SETTINGS, STAGING, BINARY, PRODUCTION, KAFKA = sys.argv[1:]
 SETTINGS = json.loads(SETTINGS)
 URL = SETTINGS["url"]
+if "password" in SETTINGS or urlparse(URL).password:
+    SETTINGS |= {"url": re.sub(r":[^:/]*@", "@", URL), "password": "${env:MILLSTREAM_SECRET_TARGET}"}
 IS_DATABASE = TYPE in ("postgres", "mysql")
 NAMES = map("t{}x".format, itertools.count())
 TARGET = {"redis": "prefix", "search": "index"}.get(TYPE, "table")
@@ -75,24 +77,31 @@ class Sink:
         self.start = "earliest"
         self.rows = {}
 
-    def run(self, command, *words, stdin=""):
-        return subprocess.run([BINARY, *command.split(), *words], input=stdin, capture_output=True, text=True,
+    def run(self, command, *words):
+        return subprocess.run([BINARY, *command.split(), *words], input="", capture_output=True, text=True,
                               env=os.environ | {"MILLSTREAM_HTTP": self.node})
 
-    def ok(self, *command, **more):
-        ended = self.run(*command, **more)
+    def ok(self, *command):
+        ended = self.run(*command)
         assert ended.returncode == 0, f"{command}: {ended.stderr}"
 
+    def post(self, path, body):
+        answer = requests.post(f"http://{self.node}/v1/{path}", json=body)
+        assert answer.ok, f"{path}: {answer.text}"
+
+    def wait(self):
+        self.post("wait", {"names": [f"connector/{self.name}"]})
+
     def create_topic(self):
-        self.ok(f"topic create {self.topic} -p 2 -c cleanup.policy={self.policy}")
+        self.post("topics", {"name": self.topic, "partitions": 2, "configs": {"cleanup.policy": self.policy}})
         self.rows = {}
 
     def produce(self, rows):
-        def line(key, n):
+        def record(key, n):
             row = {"id": key, "n": n}
             value = {"before": None, "after": row, "source": {}, "op": "u"} if self.mode == "envelopes" else row
-            return f"{json.dumps({'id': key})}|{json.dumps(value)}\n"
-        self.ok(f"topic produce {self.topic} -K |", stdin="".join(itertools.starmap(line, rows.items())))
+            return {"key": json.dumps({"id": key}), "value": value}
+        self.post(f"topics/{self.topic}/records", {"records": [record(*row) for row in rows.items()]})
         self.rows |= rows
 
     def apply(self, *options, statements=""):
@@ -117,7 +126,7 @@ class Sink:
         return self.apply()
 
     def has(self, rows):
-        self.ok(f"wait connector/{self.name}")
+        self.wait()
         assert stored(self.target) == sorted(rows.items()), f"the target has {stored(self.target)} for {rows}"
 
 
@@ -238,16 +247,17 @@ def stops(mode, event, way):
     before = stored(sink.target) if sink is owner else sorted(OLD.items())
     sink.produce(NEW)
     stop_of(sink)
-    sink.run(f"connector restart {sink.name}")
+    sink.post(f"connectors/{sink.name}/restart", {})
     message = stop_of(sink)
     assert stored(sink.target) == before, "it has written"
     if sink is not owner:
         owner.produce({4: 1})
         owner.has(owner.rows)
+        before = stored(owner.target)
     if way == "undo":
         undo()
         sink.ok(f"connector resume {sink.name}")
-        sink.ok(f"wait connector/{sink.name}")
+        sink.wait()
         assert set(stored(sink.target)) == set(sink.rows.items()), stored(sink.target)
         return owner.has(owner.rows)
     if sink is not owner:
@@ -258,18 +268,18 @@ def stops(mode, event, way):
     # This event has two causes: the target is another one, and it has rows.
     if event is staging_moves_there and way == "accept" and sink.run(f"wait connector/{sink.name}").returncode:
         sink.ok(advised[1])
-    sink.ok(f"wait connector/{sink.name}")
+    sink.wait()
     rows = stored(sink.target)
     if way == "snapshot":
         assert dict(rows) == sink.rows, rows
     elif event is not column_lost:
-        assert dict(rows) == dict(before) | ({} if sink is owner else owner.rows) | NEW, rows
+        assert dict(rows) == dict(before) | NEW, rows
 
 
 def appends(mode, event):
     sink, _ = event(started(mode))
     sink.produce({7: 7})
-    sink.ok(f"wait connector/{sink.name}")
+    sink.wait()
 
 
 def renamed_sink():
@@ -288,7 +298,7 @@ def reset_sink():
 
 def another_name_of_the_server():
     sink = started("compacted")
-    sink.change({"url": URL.replace("127.0.0.1", "[::ffff:127.0.0.1]")})
+    sink.change({"url": SETTINGS["url"].replace("127.0.0.1", "[::ffff:127.0.0.1]")})
     return sink
 
 
@@ -319,7 +329,8 @@ def views_change():
     for one in (sink, other):
         one.ok("sql -c", f"CREATE TABLE {table} (id bigint, n bigint); INSERT INTO {table} VALUES (1, {5 if one is sink else 9})")
         apply(one, "sum(n)")
-    assert "another writer" in apply(other, "CAST(sum(n) AS text)").stderr
+    ended = apply(other, "CAST(sum(n) AS text)")
+    assert "delete the rows of another writer" in ended.stderr, ended
     sink.has({1: 5})
     sink.ok(f"stream reset {sink.name} --to earliest --yes")
     for value, n in [("sum(n) + 1", 6), ("CAST(count(*) AS int)", 1)]:
@@ -333,13 +344,14 @@ def cells():
     # Redis writes lost keys again, and only a database shows that a table was truncated.
     events = undone + [topic_created_again] + [target_dropped, target_replaced] * (TYPE != "redis")
     events += [target_truncated] * IS_DATABASE + [column_lost] * (TYPE not in ("redis", "search"))
-    is_long = int(os.environ.get("MILLSTREAM_SCALE", 1)) > 1
-    for (row, mode), (column, event) in itertools.product(enumerate(KEYED), enumerate(events)):
+    scale = int(os.environ.get("MILLSTREAM_SCALE", 1))
+    for column, event in enumerate(events):
+        modes = [mode for mode in KEYED if event is not policy_changed or KEYED[mode][0] == "compact"]
         ways = ["snapshot", "accept"] + ["undo"] * (event in undone)
-        if event is not policy_changed or KEYED[mode][0] == "compact":
-            for way in ways if is_long or row == 0 else [ways[(row + column) % len(ways)]]:
+        for row, mode in enumerate(modes if scale > 1 else [modes[column % len(modes)]]):
+            for way in ways if scale > 2 else [ways[(row + column) % len(ways)]]:
                 yield stops, mode, event, way
-    yield from itertools.product([appends], APPENDING, events)
+    yield from itertools.product([appends], APPENDING, events if scale > 1 else [staging_applies])
     yield from itertools.product([goes_on], [renamed_sink, reset_sink, another_name_of_the_server, promoted_standby])
     yield views_change,
 

@@ -46,8 +46,13 @@ fn check_database(sink: &str, engine: Engine) {
 }
 
 fn check(sink: &str, settings: &Value) {
-    let production = Node::start(&[]);
-    let staging = Node::start(&[]);
+    let password = settings["password"].as_str().unwrap_or(Database::PASSWORD);
+    let runner = [
+        "env".to_owned(),
+        format!("MILLSTREAM_SECRET_TARGET={password}"),
+    ];
+    let production = Node::start_with_runner(|_| runner.to_vec(), &[]);
+    let staging = Node::start_with_runner(|_| runner.to_vec(), &[]);
     production.check_with(
         "wrong_targets.py",
         &[sink, &settings.to_string(), &staging.http],
