@@ -18,12 +18,9 @@ use tokio::process::{Child, ChildStderr, Command};
 
 /// First argument with which the binary must call [`crate::run_worker`].
 pub const WORKER_COMMAND: &str = "sql-worker";
-/// Stack size of a worker's threads. Frames are several times larger without optimization.
-pub(super) const STACK_BYTES: usize = if cfg!(debug_assertions) {
-    256 << 20
-} else {
-    64 << 20
-};
+/// Stack size of a worker's threads. It exceeds the 128 MiB that compiling a schema asks for, because
+/// a second stack would count as the statement's memory.
+pub(super) const STACK_BYTES: usize = 256 << 20;
 /// Text that Rust prints before it aborts after a failed allocation.
 pub(super) const OUT_OF_MEMORY: &str = "memory allocation of";
 /// Text that Rust prints before it aborts after a stack overflow.
