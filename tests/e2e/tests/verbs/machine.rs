@@ -63,6 +63,17 @@ pub fn demo(line: &CommandLine, folder: &Path) {
     let rows = shell.rows(&["sql", "-c", "SELECT count(*) AS n FROM flights"]);
     assert_eq!(rows[0]["n"], took_off);
     assert_eq!(
+        demo.after("Open the web console at http://"),
+        demo.after("export MILLSTREAM_HTTP=")
+    );
+    let psql = format!("psql -XAt {}", demo.after("psql"));
+    let count = Command::new("sh").args(["-c", &psql]).output().unwrap();
+    assert_eq!(
+        count.stdout,
+        format!("{took_off}\n").as_bytes(),
+        "{count:?}"
+    );
+    assert_eq!(
         shell.rows(&["topic", "consume", "alerts", "-n", "3"]).len(),
         3
     );

@@ -100,7 +100,7 @@ pub async fn run(command: Demo) -> Result<(), Error> {
     };
     let outcome = unless_interrupted(demo.run(&mut report)).await;
     if outcome.is_ok() {
-        report.next_steps(&kafka, &bound.http.to_string(), command.keep);
+        report.next_steps(&kafka, command.keep.then_some(&bound));
     }
     if command.keep && outcome.is_ok() {
         shutdown_signal()?.await;
@@ -136,7 +136,6 @@ async fn run_on_cluster(
     report.begin(&format!("{count} nodes start"));
     let nodes = nodes::Nodes::start(count, folder).await?;
     let kafka = nodes.kafka();
-    let http = nodes.http().to_owned();
     report.finish(&format!(
         "each in its own process, with three copies of all data: {kafka}"
     ));
@@ -149,7 +148,7 @@ async fn run_on_cluster(
         view: Default::default(),
     };
     demo.run(report).await?;
-    report.next_steps(&kafka, &http, false);
+    report.next_steps(&kafka, None);
     Ok(())
 }
 

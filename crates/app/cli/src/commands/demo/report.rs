@@ -1,5 +1,6 @@
 //! The output of the demo: its steps with their durations.
 
+use millstream_server::Bound;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -47,10 +48,18 @@ impl Report {
     }
 
     /// Prints commands to try next.
-    pub fn next_steps(&self, kafka: &str, http: &str, kept: bool) {
+    pub fn next_steps(&self, kafka: &str, kept: Option<&Bound>) {
         println!("\nAll of it took {}.", duration(self.start.elapsed()));
-        if kept {
+        if let Some(Bound { http, postgres, .. }) = kept {
+            println!("Open the web console at http://{http}");
             println!("The node runs until Ctrl-C. Try in another terminal:");
+            if let Some(address) = postgres {
+                println!(
+                    "    psql -h {} -p {} -c 'SELECT count(*) FROM flights'",
+                    address.ip(),
+                    address.port()
+                );
+            }
             println!("    export MILLSTREAM_HTTP={http}");
             println!(
                 "    millstream sql -c 'SELECT carrier, count(*) FROM flights GROUP BY carrier ORDER BY 2 DESC'"
