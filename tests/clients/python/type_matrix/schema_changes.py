@@ -165,8 +165,8 @@ class Sink:
         self.path, self.route = f"{case.origin}/{case.change}/{label}/{time}", f"/v1/connectors/{self.name}"
         self.error = None
 
-    def start(self, topic=None):
-        api("POST", "/v1/connectors", {"name": self.name, "type": self.kind, "topics": [topic or self.case.topic], "settings": self.settings()})
+    def start(self, **spec):
+        api("POST", "/v1/connectors", {"name": self.name, "type": self.kind, "topics": [self.case.topic], "settings": self.settings()} | spec)
 
     def settle(self):
         """Waits until the sink has written its topic or has stopped, and returns its error."""
@@ -200,7 +200,7 @@ class Sink:
         statement = re.search("`(CREATE .*?)`", self.error)[1].replace("VIEW v", f"VIEW {self.name}")
         columns = ", ".join(f"_value->>'{name}' AS {name}" for name in BEFORE | self.case.after)
         millstream(statement.replace("COLUMNS", columns).replace("TOPIC", self.case.topic))
-        self.start(self.name)
+        self.start(topics=[self.name])
         check_settled(self)
         equal(plain(row | {"row_key": None} for row in self.read()), plain(self.case.rows()))
 
@@ -365,6 +365,20 @@ def run_origin(origin, cells):
     each(cells, lambda cell: requests.delete(URL + cell.route).raise_for_status())
 
 
+def check_transform():
+    """A sink's function adds a field to the rows of a captured table."""
+    script = FOLDER / "widen.js"
+    script.write_text("export function process(record, out) { out.json({...record.json(), more: 'x'}); }")
+    run("function deploy widen", script)
+    case = Captured("postgres", "added")
+    table, objects = (SINKS[label](case, label, "transformed") for label in ("postgres", "parquet"))
+    for cell in (table, objects):
+        cell.start(transform="widen")
+    check_settled(table)
+    equal(plain(table.read()), plain(row | {"more": "x"} for row in case.rows()))
+    assert '"more"' in str(objects.settle()) and not objects.read()
+
+
 def is_chosen(cell):
     origin, change, label, time = cell.path.split("/")
     # Only the copy of a table can follow a key into another family of types.
@@ -395,6 +409,8 @@ def main():
     print(json.dumps({"cells": count, "stops": stops, "failed": len(failures)}))
     assert count, "MILLSTREAM_CELLS selects no cell"
     assert not failures, f"{len(failures)} of {count} cells have failed"
+    if "parquet" in labels and PATTERNS == ["*"]:
+        check_transform()
 
 
 main()
