@@ -7,7 +7,7 @@ use millstream_connect::changes::{
 use std::collections::BTreeSet;
 
 /// Continues a message about records whose key differs from that of the table.
-pub(super) const MIXED_KEYS: &str = ". If the topic has keys with different fields, no table fits all of them: let a new sink read `CREATE MATERIALIZED VIEW v WITH (key = 'row_key') AS SELECT _key AS row_key, COLUMNS FROM latest(TOPIC)`";
+pub(super) const MIXED_KEYS: &str = ". If the topic has keys with different fields, no table fits all of them: let a new sink read `CREATE MATERIALIZED VIEW v WITH (key = 'row_key') AS SELECT md5(_key) AS row_key, COLUMNS FROM latest(TOPIC)`";
 
 /// Facts about a task that decide between upserts and appends.
 pub(super) struct Intent<'a> {
