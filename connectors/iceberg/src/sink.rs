@@ -10,7 +10,7 @@ use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, Operator, SetupContext, Sink, SinkContext,
 };
 use millstream_lake::{Catalog, Decimals, TableId, outside_schema};
-use millstream_schema::layout::{Layout, VALUE};
+use millstream_schema::layout::{Layout, Rows, VALUE};
 use millstream_types::{ErrorKind, TopicId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -143,7 +143,7 @@ async fn check_table(
     context: &SetupContext,
 ) -> Result<Option<Finding>, millstream_lake::Error> {
     if let Some(loaded) = table.load().await?
-        && let Ok(layout) = Layout::for_archive(topic, context.schemas.as_ref())
+        && let Ok(layout) = Layout::of(topic, Rows::Valid, context.schemas.as_ref())
     {
         if layout.values.is_none() {
             let waits = loaded
