@@ -1,5 +1,6 @@
 //! Converts text to UTF-8 after its decompression. Positions count the converted bytes.
 
+use crate::position::WINDOW_BYTES;
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use millstream_connect::FileKind;
 use std::collections::VecDeque;
@@ -38,6 +39,16 @@ impl<R> Utf8Reader<R> {
         self.given.is_none() && self.decoder.is_none() && self.decoded.is_empty()
     }
 
+    /// Recognizes content that is not text, before its conversion hides that from the reader of rows.
+    fn other_kind(&self) -> Option<FileKind> {
+        let head = &self.encoded[..self.encoded.len().min(WINDOW_BYTES)];
+        if foreign(head, self.given?)?.is_ascii_compatible() {
+            return FileKind::of_any(head);
+        }
+        // UTF-16 can have any byte.
+        FileKind::of(head).filter(|kind| *kind != FileKind::UTF16)
+    }
+
     fn decode(&mut self) {
         if let Some(given) = self.given.take() {
             self.decoder = foreign(&self.encoded, given).map(Encoding::new_decoder);
@@ -73,13 +84,7 @@ impl<R: Read> Read for Utf8Reader<R> {
             let read = self.inner.read(&mut block)?;
             self.encoded.extend_from_slice(&block[..read]);
             self.has_ended = read == 0;
-            // The conversion would hide a signature from the reader of rows.
-            if self
-                .given
-                .is_some_and(|given| foreign(&self.encoded, given).is_some())
-                && let Some(kind) =
-                    FileKind::of(&self.encoded).filter(|kind| *kind != FileKind::UTF16)
-            {
+            if let Some(kind) = self.other_kind() {
                 return Err(io::Error::new(
                     io::ErrorKind::Unsupported,
                     kind.refusal("it"),

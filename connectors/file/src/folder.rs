@@ -8,10 +8,9 @@ use std::fs::Metadata;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Extensions of compressed files. The source can read the first three.
-pub(crate) const COMPRESSED: [&str; 9] = [
-    ".gz", ".zst", ".zstd", ".xz", ".bz2", ".lz4", ".lzma", ".Z", ".zip",
-];
+/// Extensions of compressed files that the source can read, and of those that it cannot.
+const READABLE: [&str; 3] = [".gz", ".zst", ".zstd"];
+const UNREADABLE: [&str; 6] = [".xz", ".bz2", ".lz4", ".lzma", ".Z", ".zip"];
 
 /// Another file in the folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +27,7 @@ pub(crate) struct Sibling {
 impl Sibling {
     /// Returns whether the file is uncompressed or has a supported compression.
     pub fn is_readable(&self) -> bool {
-        !COMPRESSED[3..].iter().any(|end| self.name().ends_with(end))
+        !UNREADABLE.iter().any(|end| self.name().ends_with(end))
     }
 
     /// Sort key for the order in which files were written. If two files have the same modification
@@ -109,6 +108,14 @@ pub(crate) fn old_folders(path: &Path) -> Vec<String> {
         .collect()
 }
 
+/// Returns a name without the extension of its compression, if it has one.
+pub(crate) fn strip_compression(name: &str) -> Option<&str> {
+    READABLE
+        .iter()
+        .chain(&UNREADABLE)
+        .find_map(|end| name.strip_suffix(end))
+}
+
 /// Returns the path that the log would have in a folder next to it. Returns `None` if there is no
 /// such folder, or if it has a log of that name, to which its rotated files then belong.
 fn in_subfolder(path: &Path, folder: &str) -> Option<PathBuf> {
@@ -120,7 +127,7 @@ fn in_subfolder(path: &Path, folder: &str) -> Option<PathBuf> {
 /// Returns whether `other` is a rotated file of `name`: it has an additional number or date, before
 /// or after its extension, and may be compressed.
 fn is_rotated(name: &str, other: &str) -> bool {
-    let plain = COMPRESSED.iter().find_map(|end| other.strip_suffix(end));
+    let plain = strip_compression(other);
     let (stem, extension) = name
         .rfind('.')
         .filter(|at| *at > 0)
@@ -144,10 +151,7 @@ fn is_rotated(name: &str, other: &str) -> bool {
 /// successive targets of a link to the current log.
 fn has_other_date(name: &str, other: &str) -> bool {
     const DATE_DIGITS_MIN: usize = 6;
-    let other = COMPRESSED
-        .iter()
-        .find_map(|end| other.strip_suffix(end))
-        .unwrap_or(other);
+    let other = strip_compression(other).unwrap_or(other);
     let is_alike =
         |(one, two): (u8, u8)| one == two || one.is_ascii_digit() && two.is_ascii_digit();
     name.bytes().filter(u8::is_ascii_digit).count() >= DATE_DIGITS_MIN

@@ -1,6 +1,6 @@
 //! Settings of the file source.
 
-use crate::folder::COMPRESSED;
+use crate::folder::strip_compression;
 use encoding_rs::{Encoding, UTF_8};
 use millstream_connect::{Error, FileKind, Problem};
 use millstream_schema::ColumnType;
@@ -191,9 +191,7 @@ impl Settings {
         }
         // The file need not exist yet, so only its name can tell.
         let is_compressed = match self.compression {
-            Compression::Auto => COMPRESSED
-                .iter()
-                .any(|end| self.path.to_string_lossy().ends_with(end)),
+            Compression::Auto => strip_compression(&self.path.to_string_lossy()).is_some(),
             given => given != Compression::None,
         };
         if self.follow && is_compressed {

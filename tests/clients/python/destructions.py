@@ -21,7 +21,7 @@ from command_line import KAFKA, URL, eventually, parsed
 from confluent_kafka import TopicCollection
 from confluent_kafka import admin as kafka
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).resolve().parents[3]
 # They read, append, acknowledge, or change only definitions and rights, which audit.rs checks.
 KEEPS_DATA = {
     "http": r"""GET:.* POST:/ POST:/0+/{} POST:/compatibility/.* .*:/(config|mode)(/{})? POST:/subjects/{}(/versions)?

@@ -97,7 +97,7 @@ for path in stored:
 for path, methods in http("GET", "/openapi.json").json()["paths"].items():
     if "get" in methods and "{" not in path:
         http("GET", path)
-tables = (Path(__file__).parents[3] / "docs/reference/system-tables.md").read_text()
+tables = (Path(__file__).resolve().parents[3] / "docs/reference/system-tables.md").read_text()
 for table in set(re.findall(r"system\.\w+", tables)):
     http("POST", f"/v1/sql?{table}", {"query": f"SELECT * FROM {table}"})
 for line in (FOLDER / "node.log").read_text().splitlines():
