@@ -12,6 +12,7 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Intent};
 use millstream_connect::Spec;
 use millstream_operations::{AclCopy, LinkReport, LinkTopicState, Promotion, PromotionRequest};
+use millstream_secret::mask_field;
 use millstream_task::{Deployment, DeploymentSpec, State as RunState};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -161,11 +162,15 @@ async fn detail(node: &Node, stored: &Deployment) -> (LinkDetail, Option<u64>, O
         RunState::Running if error.is_some() => RunState::Retrying,
         state => state,
     };
-    let url = Spec::of(stored).and_then(|spec| spec.setting("url").as_str().map(str::to_owned));
+    let url = Spec::of(stored).map(|spec| mask_field("url", spec.setting("url")));
     let detail = LinkDetail {
         name: stored.key.name.clone(),
         state,
-        url: url.unwrap_or_default(),
+        url: url
+            .unwrap_or_default()
+            .as_str()
+            .unwrap_or_default()
+            .to_owned(),
         error: error.map(|error| error.message),
         report: node.links.report(&stored.key.name),
     };
