@@ -66,9 +66,8 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
     let convert = |value: &Expr, schema: &DFSchema, other: &Field| -> Result<Option<Expr>> {
         let instant = || zone.as_ref()?.like(value, schema, other);
         let time = || timestamps::like(value, schema, other.data_type());
-        Ok(text_forms::like(value, schema, other)
-            .or_else(instant)
-            .or_else(time))
+        let bytes = text_forms::like(value, schema, other);
+        Ok(bytes.or_else(instant).or_else(time))
     };
     let plan = json::rewrite(plan)?.data;
     let rewritten = plan.transform_up_with_subqueries(|node| {

@@ -380,4 +380,4 @@ CREATE MATERIALIZED VIEW ids AS SELECT id, s FROM defaults
 WITH RECURSIVE r (n) AS (SELECT id::bigint FROM ids UNION ALL SELECT n + 1 FROM r WHERE n < 4) SELECT * FROM r
 WITH RECURSIVE r (n) AS (SELECT 1::bigint UNION ALL SELECT id::bigint FROM r JOIN ids ON id = n + 1) SELECT * FROM r
 WITH RECURSIVE r (n, t) AS (SELECT id, s FROM ids UNION SELECT n + 1, t || 'x' FROM r WHERE n < 4) SELECT * FROM r
-WITH RECURSIVE r (n) AS (SELECT id::bigint FROM ids UNION SELECT id::bigint FROM r JOIN defaults ON id = n + 1) SELECT count(*) FROM r
+WITH RECURSIVE r (n) AS (SELECT id::bigint FROM ids UNION SELECT id::bigint FROM r JOIN defaults ON id = r.n + 1) SELECT count(*) FROM r

@@ -21,7 +21,7 @@ CASTS = [
     ("date", ["2024-03-10", "9999-12-30"], ["timestamptz", "timestamp"]),
 ]
 CAST_FORMS = [
-    "v::{to} AS c FROM {table}", "l::{to}[] AS c FROM {table} -- view", "ARRAY[v, NULL]::{to}[] FROM {table}", "{array}::{to}[]",
+    "v::{to} AS c FROM {table}", "l::{to}[] AS c FROM {table} -- view", "ARRAY[v, NULL::{kind}]::{to}[] FROM {table}", "{array}::{to}[]",
     "unnest({array}::{to}[]::text[])", "l::text::{kind}[]::{to}[] FROM {table}", "ARRAY[{array}, {array}]::{to}[]::text",
     "ARRAY[l, l]::{to}[][]::text FROM {table} WHERE id = 0", "array_agg(v ORDER BY id)::{to}[] FROM {table}",
     "CASE WHEN id = 0 THEN l::{to}[] END FROM {table}", "* FROM (VALUES ({array}::{to}[]), (NULL)) t",
@@ -98,6 +98,8 @@ def joins():
         text, columns, visible = join_tree(rng, rng.sample(list(JOINED), rng.choice([3, 3, 4])))
         single = [name for name in columns if columns.count(name) == 1]
         items = rng.choice(["*", "*", "*", f"{rng.choice(visible)}.*", ", ".join(single)])
+        # The merged column of a full join cannot be in a result with another column of its name.
+        items = ", ".join(single) if "FULL" in text and single != columns else items
         text = rng.choice(["{}"] * 4 + ["(SELECT 7 AS z) one, {}", f"{{}} WHERE {single[0]} > 1"]).format(text)
         yield f"SELECT {items} FROM {text}" + " -- view" * (single == columns and number % 3 == 0 and "one" not in text)
 

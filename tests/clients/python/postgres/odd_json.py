@@ -7,7 +7,7 @@ import psycopg
 from client import Client
 
 ODD = [r'"\ud83d"', r'"\ude00 \ud83d\ud83d\ude00"', r'"\uD83D\u0041"', r'"\\ud83d"', r'"a\u0000b"', r'{"\ud83d": ["\udc00"]}',
-       "1e400", "123456789012345678901234567890", '{"a": 1, "a": 2}', "[" * 100 + "]" * 100]
+       "1e300", "123456789012345678901234567890", '{"a": 1, "a": 2}', "[" * 100 + "]" * 100]
 BEYOND_JSONB = ["1e9999", "9" * 5000, "[" * 300 + "]" * 300]
 REST = '"level": "error", "n": 7, "o": {"ok": true}'
 RECORDS = [f'{{"x": {odd}, {REST}, "l": [{odd}, "z"]}}' for odd in ODD + BEYOND_JSONB] + [

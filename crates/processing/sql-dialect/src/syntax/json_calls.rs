@@ -1,27 +1,58 @@
 //! Calls of the functions that build JSON, and JSON in `VALUES`.
 
 use super::calls::cast;
-use super::{is_json_cast, row_values, string};
+use super::{is_json_cast, row_values, string, string_of};
 use crate::set_returning::call_with;
 use datafusion::sql::sqlparser::ast::{
-    Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, SetExpr,
+    ArrayElemTypeDef, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
+    Ident, SetExpr, TimezoneInfo, Value,
 };
 
 /// Casts all cells of a column to JSON if one is, because DataFusion needs the same mark on all.
+/// A quoted literal or NULL also takes the type of an array or a timestamp in its column.
 pub(super) fn cast_cells(body: &mut SetExpr) {
     let SetExpr::Values(values) = body else {
         return;
     };
     for index in 0..values.rows.first().map_or(0, |row| row.len()) {
-        let mut cells = values.rows.iter().filter_map(|row| row.get(index));
-        let Some(Expr::Cast { data_type, .. }) = cells.find(|cell| is_json_cast(cell)).cloned()
-        else {
-            continue;
-        };
+        let cells = || values.rows.iter().filter_map(|row| row.get(index));
+        let json = cells().find_map(json_type);
+        let stated = cells().filter_map(stated_type).max_by_key(|one| {
+            matches!(
+                one,
+                DataType::Timestamp(_, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone)
+            )
+        });
         for cell in values.rows.iter_mut().filter_map(|row| row.get_mut(index)) {
-            *cell = cast(cell.clone(), data_type.clone());
+            let is_untyped = string_of(cell).is_some()
+                || matches!(cell, Expr::Value(null) if null.value == Value::Null);
+            if let Some(to) = json.as_ref().or(stated.as_ref().filter(|_| is_untyped)) {
+                *cell = cast(cell.clone(), to.clone());
+            }
         }
     }
+}
+
+fn json_type(cell: &Expr) -> Option<DataType> {
+    match cell {
+        Expr::Cast { data_type, .. } if is_json_cast(cell) => Some(data_type.clone()),
+        Expr::Array(array) => {
+            let element = Box::new(array.elem.iter().find_map(json_type)?);
+            Some(DataType::Array(ArrayElemTypeDef::SquareBracket(
+                element, None,
+            )))
+        }
+        _ => None,
+    }
+}
+
+fn stated_type(cell: &Expr) -> Option<DataType> {
+    let stated = match cell {
+        Expr::Cast { data_type, .. } => data_type,
+        Expr::TypedString(literal) => &literal.data_type,
+        _ => return None,
+    };
+    matches!(stated, DataType::Array(_) | DataType::Timestamp(None, _)).then(|| stated.clone())
 }
 
 /// Marks the arguments that are cast to JSON, and expresses `jsonb_agg` by `array_agg`, which has
