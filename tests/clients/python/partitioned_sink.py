@@ -18,6 +18,7 @@ import fastavro
 import pyarrow.parquet as pq
 from confluent_kafka import Producer
 from pyiceberg import types as T
+from pyiceberg.avro import decoder, file as avro_file
 from pyiceberg.catalog import load_catalog
 from pyiceberg.expressions import EqualTo, IsNull
 from pyiceberg.partitioning import PartitionField, PartitionSpec
@@ -31,7 +32,7 @@ CASE, PID, STORE, URI = sys.argv[1:5]
 ACCESS = {"uri": URI, "token": "fixed-token", "s3": STORE}
 getcontext().prec = 50
 DAY = 86_400_000_000
-TIMES = [-DAY - 1, -DAY + 999_999, -DAY - 500_000, -1, 0, 11_017 * DAY - 1, -25_508 * DAY, 2_932_896 * DAY]
+TIMES = [11_017 * DAY - 1, -DAY - 1, -DAY + 999_999, -DAY - 500_000, -1, 0, -25_508 * DAY, 2_932_896 * DAY]
 
 
 def logical(base, name, **more):
@@ -42,14 +43,14 @@ def decimals(precision, *unscaled):
     return T.DecimalType(precision, 2), logical("bytes", "decimal", precision=precision, scale=2), [Decimal(it).scaleb(-2) for it in unscaled]
 
 
-# The type in Iceberg, the type in Avro, and values.
+# The type in Iceberg, the type in Avro, and values. Filters use the first, because DuckDB fails on some negative ones.
 COLUMNS = {
     "flag": (T.BooleanType(), "boolean", [True, False]),
     "small": (T.IntegerType(), "int", [-1, 0, -3, 4, 2**31 - 1, -2**31 + 2]),
     "large": (T.LongType(), "long", [-4, 0, 34, 2**63 - 1, -2**63 + 2]),
     "ratio": (T.FloatType(), "float", [-1.5, 0.0, float("inf"), float("nan")]),
     "score": (T.DoubleType(), "double", [0.1, 0.0, -1e300, float("nan")]),
-    "price": decimals(9, -1, 0, 127, 128, -128, -129, 10**9 - 1),
+    "price": decimals(9, 128, -1, 0, 127, -128, -129, 10**9 - 1),
     "fee": decimals(9, 1420, -32769),
     "wide": decimals(38, -1065, 10**38 - 1, 1 - 10**38),
     "day": (T.DateType(), logical("int", "date"), [-1, 0, -365, -366, 11_016, -719_162, 2_932_896]),
@@ -97,8 +98,8 @@ class Topic:
                 for at, (transform, column) in enumerate(fields, 1000)]
         return catalog.create_table(("shop", name), self.schema, partition_spec=PartitionSpec(*spec))
 
-    def sink(self, table, more=""):
-        run(f"connector create {table} --type iceberg --topic {self.name} --no-wait --set url={URI} --set namespace=shop --set table={table} "
+    def sink(self, table, more="", verb="create --no-wait"):
+        run(f"connector {verb} {table} --type iceberg --topic {self.name} --set url={URI} --set namespace=shop --set table={table} "
             f"--set bearer_token=fixed-token --set commit_ms=300 {more}")
 
 
@@ -185,6 +186,9 @@ def wrong_answers(table, rows, column, value):
         "DuckDB": lambda: lake.with_duckdb(ACCESS, sql=f'SELECT n FROM lake.shop."{table.name()[1]}" WHERE {quoted} {test}'),
         "pyiceberg": lambda: table.scan(IsNull(column) if value is None else EqualTo(column, value), ("n",)).to_arrow().to_pylist(),
     }
+    if isinstance(value, UUID):
+        # DuckDB computes other buckets than the specification, and pyiceberg compares a UUID with its bytes.
+        readers.pop({"bucket": "DuckDB", "identity": "pyiceberg"}.get(table.name()[1]), None)
     expected = [n for n, row in enumerate(rows) if value_of(row, column) == value]
     for reader, read in readers.items():
         try:
@@ -194,6 +198,8 @@ def wrong_answers(table, rows, column, value):
 
 
 def kinds():
+    # The compiled decoder rounds doubles to floats, also in the manifests of pyiceberg itself.
+    avro_file.new_decoder = decoder.StreamingBinaryDecoder
     topic = Topic("kinds", COLUMNS)
     rows = [{column: values[n % len(values)] for column, (_, _, values) in COLUMNS.items()} for n in range(len(TIMES))]
     topic.produce(rows + [{}] + rows)
@@ -230,7 +236,7 @@ def limits():
     equal(sorted(re.search('field "(.*)" is so low', error)[1] for error in errors), sorted(lowest))
     topic.table("none", ("bucket[0]", "small"))
     try:
-        refusal = topic.sink("none")
+        refusal = topic.sink("none", verb="validate")
     except AssertionError as error:
         refusal = error
     assert "bucket[0](small); expected" in str(refusal), refusal
@@ -269,7 +275,7 @@ def kill():
 
 
 def after_kill():
-    run(f"connector create orders --type iceberg --topic orders --replace --set endpoint={STORE}")
+    run(f"connector create orders --type iceberg --topic orders --replace --set bearer_token=fixed-token --set endpoint={STORE}")
     check_orders(catalog.load_table("shop.orders"))
     changed_spec()
 
