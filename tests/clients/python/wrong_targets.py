@@ -10,6 +10,7 @@ import re
 import subprocess
 import sys
 import tempfile
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlparse
@@ -24,6 +25,7 @@ if "password" in SETTINGS or urlparse(URL).password:
 IS_DATABASE = TYPE in ("postgres", "mysql")
 NAMES = map("t{}x".format, itertools.count())
 TARGET = {"redis": "prefix", "search": "index"}.get(TYPE, "table")
+CELL = threading.local()
 OLD, NEW = {1: 1, 2: 1}, {2: 2, 3: 2}
 
 # The cleanup policy and the settings of each mode.
@@ -75,6 +77,7 @@ class Sink:
         self.name = self.topic = self.target = name or next(NAMES)
         self.policy, self.settings = (KEYED | APPENDING)[mode]
         self.start = "earliest"
+        CELL.sinks.append(self)
         self.rows = {}
 
     def run(self, command, *words):
@@ -112,7 +115,8 @@ class Sink:
         lines += [f"settings.{name} = {json.dumps(value)}" for name, value in settings.items()]
         with tempfile.TemporaryDirectory() as folder:
             Path(folder, "project.toml").write_text("\n".join(lines))
-            Path(folder, "views.sql").write_text(statements)
+            Path(folder, "sql").mkdir()
+            Path(folder, "sql/views.sql").write_text(statements)
             return self.run("apply -C", folder, *options)
 
     def change(self, settings=None):
@@ -357,10 +361,15 @@ def cells():
 
 
 def failure(cell):
+    CELL.sinks = []
     try:
         cell[0](*cell[1:])
     except AssertionError as error:
         return f"{' / '.join(getattr(part, '__name__', part) for part in cell)}: {error}"
+    finally:
+        # The sinks of all cells would exceed the connections of a database.
+        for sink in CELL.sinks:
+            requests.delete(f"http://{sink.node}/v1/connectors/{sink.name}?force=true")
 
 
 with ThreadPoolExecutor(4) as pool:
