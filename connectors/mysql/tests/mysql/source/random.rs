@@ -47,6 +47,8 @@ async fn topic_equals_the_table_after_restarts() {
     ));
     let random = SeededRandom::new(millstream_testing::seed(1));
     let mut version = 0;
+    // The numbers of records before each dropped column, for which the table is copied once more.
+    let mut drops = Vec::new();
     shop.deploy(json!({})).await;
     shop.until("the first row", || !shop.records("t").is_empty())
         .await;
@@ -58,7 +60,10 @@ async fn topic_equals_the_table_after_restarts() {
         match round % 8 {
             2 => _ = shop.sql(&format!("ALTER TABLE t ADD c{round} int")),
             4 => _ = shop.sql("FLUSH BINARY LOGS"),
-            6 => _ = shop.sql(&format!("ALTER TABLE t DROP c{}", round - 4)),
+            6 => {
+                drops.push(shop.records("t").len());
+                shop.sql(&format!("ALTER TABLE t DROP c{}", round - 4));
+            }
             _ if round % 80 == 3 => shop.server_mut().restart(),
             _ if round % 80 == 43 => {
                 shop.server_mut().kill();
@@ -72,11 +77,12 @@ async fn topic_equals_the_table_after_restarts() {
     }
     shop.until_equal("t").await;
 
+    let records = shop.records("t");
     let headers = shop.node.topics.records("c.random.t", 0).headers;
     let mut versions = HashMap::new();
     let mut copied = HashSet::new();
     let mut changes = Vec::new();
-    for (index, (_, row)) in shop.records("t").into_iter().enumerate() {
+    for (index, (_, row)) in records.into_iter().enumerate() {
         let Some(row) = row else { continue };
         let [id, version] = ["id", "version"].map(|column| row[column].as_u64().unwrap());
         assert!(
@@ -87,7 +93,11 @@ async fn topic_equals_the_table_after_restarts() {
             .get(index)
             .any(|header| header == ("millstream.op", Some(b"r")))
         {
-            assert!(copied.insert(id), "{row} was copied twice");
+            let mut snapshots = 0..=drops.partition_point(|at| *at <= index);
+            assert!(
+                snapshots.any(|it| copied.insert((it, id))),
+                "{row} was copied twice"
+            );
         } else {
             changes.push(format!("{id}\t{version}"));
         }
