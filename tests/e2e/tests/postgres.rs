@@ -433,8 +433,14 @@ fn known_queries_equal_postgres() {
 }
 
 #[test]
-fn nested_casts_joins_and_far_times_equal_postgres() {
-    compare_with_postgres(&["nested", "casts", "joins", "times"]);
+fn chained_joins_and_far_times_equal_postgres() {
+    compare_with_postgres(&["nested", "joins", "times"]);
+}
+
+#[test]
+#[ignore = "long; cargo xtask test --all runs it"]
+fn generated_casts_equal_postgres() {
+    compare_with_postgres(&["nested", "casts"]);
 }
 
 #[test]

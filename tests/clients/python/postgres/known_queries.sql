@@ -381,3 +381,7 @@ WITH RECURSIVE r (n) AS (SELECT id::bigint FROM ids UNION ALL SELECT n + 1 FROM 
 WITH RECURSIVE r (n) AS (SELECT 1::bigint UNION ALL SELECT id::bigint FROM r JOIN ids ON id = n + 1) SELECT * FROM r
 WITH RECURSIVE r (n, t) AS (SELECT id, s FROM ids UNION SELECT n + 1, t || 'x' FROM r WHERE n < 4) SELECT * FROM r
 WITH RECURSIVE r (n) AS (SELECT id::bigint FROM ids UNION SELECT id::bigint FROM r JOIN defaults ON id = r.n + 1) SELECT count(*) FROM r
+SELECT ARRAY[0.9]::int[] AS a, ARRAY[1.5, 2.25, 3]::text[] AS b, ARRAY['1', 2.5]::int[] AS c, ARRAY[]::int[] AS d
+SELECT to_jsonb(ROW(0.9::int, ROW(ARRAY[0.9]::int[], 'a')))
+SELECT ROW(0.9::int, 'a')::text -- refused
+SELECT ARRAY[0.9]::int[1], to_jsonb(ARRAY[[0.9], [1.5]]::int[]), 1 = ANY (ARRAY[0.9]::int[])

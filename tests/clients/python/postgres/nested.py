@@ -59,10 +59,6 @@ def casts():
         yield f"SELECT * FROM stored_{number}"
     for value in ["'5'::time", "time '5'", "'{5}'::time[]", "id::text::time FROM casts_0 WHERE id = 1", "ARRAY[1e10]::int[]", "ARRAY['a']::jsonb[]"]:
         yield f"SELECT {value} -- invalid"
-    yield "SELECT ARRAY[0.9]::int[] AS a, ARRAY[1.5, 2.25, 3]::text[] AS b, ARRAY['1', 2.5]::int[] AS c, ARRAY[]::int[] AS d"
-    yield "SELECT to_jsonb(ROW(0.9::int, ROW(ARRAY[0.9]::int[], 'a')))"
-    yield "SELECT ROW(0.9::int, 'a')::text -- refused"
-    yield "SELECT ARRAY[0.9]::int[1], to_jsonb(ARRAY[[0.9], [1.5]]::int[]), 1 = ANY (ARRAY[0.9]::int[])"
 
 
 def join_tree(rng, tables):
