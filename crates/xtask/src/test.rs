@@ -214,6 +214,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SEEDS=20000 cargo test --workspace --test e2e generated_queries_equal_postgres -- --nocapture",
     ),
     Check(
+        "all-cast-answers",
+        "cargo test --workspace --test e2e generated_casts_equal_postgres -- --ignored",
+    ),
+    Check(
         "all-view-answers",
         "cargo test --workspace --test e2e generated_views_equal_postgres -- --ignored --nocapture",
     ),
