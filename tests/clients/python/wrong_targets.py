@@ -222,7 +222,6 @@ def target_replaced(sink):
 
 
 def target_truncated(sink):
-    next_second()
     sql(f"TRUNCATE {sink.target}")
     return sink, None
 
@@ -345,9 +344,9 @@ def views_change():
 
 def cells():
     undone = [staging_applies, staging_starts_at_latest, another_connector, staging_moves_there, policy_changed]
-    # Redis writes lost keys again, and only a database shows that a table was truncated.
+    # Redis writes lost keys again, and only PostgreSQL always shows that a table was truncated.
     events = undone + [topic_created_again] + [target_dropped, target_replaced] * (TYPE != "redis")
-    events += [target_truncated] * IS_DATABASE + [column_lost] * (TYPE not in ("redis", "search"))
+    events += [target_truncated] * (TYPE == "postgres") + [column_lost] * (TYPE not in ("redis", "search"))
     scale = int(os.environ.get("MILLSTREAM_SCALE", 1))
     for column, event in enumerate(events):
         modes = [mode for mode in KEYED if event is not policy_changed or KEYED[mode][0] == "compact"]
