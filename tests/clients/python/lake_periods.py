@@ -22,6 +22,7 @@ producer = Producer({"bootstrap.servers": KAFKA})
 rng = random.Random(1)
 # The timestamp of each record by its field `n`.
 times = {}
+failures = []
 
 
 def create():
@@ -47,12 +48,14 @@ def all_read(start, end):
     """Checks the rows of a period in all three engines."""
     low, high = ((EPOCH + datetime.timedelta(milliseconds=time)).isoformat() for time in (start, end))
     condition = f"_timestamp >= '{low}' AND _timestamp < '{high}'"
-    for rows in (
-        sql(f"SELECT n FROM {HISTORY} WHERE {condition}"),
-        lake.with_duckdb(CATALOG, sql=f"SELECT n FROM lake.public.events WHERE {condition}"),
-        table().scan(condition).to_arrow().to_pylist(),
-    ):
-        equal(sorted(row["n"] for row in rows), [n for n, time in times.items() if start <= time < end])
+    found = {
+        "millstream": sql(f"SELECT n FROM {HISTORY} WHERE {condition}"),
+        "duckdb": lake.with_duckdb(CATALOG, sql=f"SELECT n FROM lake.public.events WHERE {condition}"),
+        "pyiceberg": table().scan(condition).to_arrow().to_pylist(),
+    }
+    for engine, rows in found.items():
+        if sorted(row["n"] for row in rows) != [n for n, time in times.items() if start <= time < end]:
+            failures.append(f"{engine}: {len(rows)} rows for {condition} with {table().spec()}")
 
 
 def a_day_needs_only_its_files():
@@ -111,7 +114,11 @@ def readers():
         run("topic alter events -c", f"lake.partition.by={transform}" + "(_timestamp)" * (transform != "none"))
         run("lake commit events")
         equal([str(field.transform) for field in table().spec().fields] or ["none"], [transform])
-        for period in ((-9 * DAY, 2 * MARCH), (MARCH, MARCH + DAY), (-2 * DAY, -DAY)):
+        for field in table().spec().fields:
+            period_of = field.transform.transform(table().schema().find_type("_timestamp"))
+            equal({task.file.partition[0] for task in table().scan().plan_files()}, {period_of(time * 1000) for time in times.values()})
+        # DuckDB rounds a bound before 1970 up to the next month, so these periods start with one.
+        for period in ((-31 * DAY, 2 * MARCH), (MARCH, MARCH + DAY), (-31 * DAY, -DAY)):
             all_read(*period)
 
 
@@ -131,3 +138,4 @@ def scattered():
 
 create()
 {"readers": readers, "scattered": scattered}[sys.argv[1]]()
+equal(failures, [])
