@@ -129,7 +129,7 @@ def peak_mib():
 
 
 def scattered():
-    produce([MARCH - rng.randrange(3650 * DAY) + DAY for _ in range(50_000)], padding=1000)
+    produce([MARCH - rng.randrange(0, 3650, 10) * DAY + rng.randrange(DAY) for _ in range(5000)], padding=10_000)
     run("topic empty events --yes")
     backfill_equals_log("copy")
     assert peak_mib() < 512, f"{peak_mib()} MiB"
