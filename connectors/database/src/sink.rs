@@ -26,6 +26,7 @@ mod session;
 mod settings;
 mod setup;
 mod target;
+mod truncation;
 mod writer;
 
 pub use connector::{SinkType, connector};

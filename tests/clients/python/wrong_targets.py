@@ -299,6 +299,15 @@ def reset_sink():
     return sink
 
 
+def emptied_by_its_deletes():
+    sink = started("compacted")
+    sink.post(f"topics/{sink.topic}/records", {"records": [{"key": json.dumps({"id": key}), "value": None} for key in OLD]})
+    sink.has({})
+    sink.post(f"connectors/{sink.name}/restart", {})
+    sink.produce(OLD)
+    return sink
+
+
 def another_name_of_the_server():
     sink = started("compacted")
     sink.change({"url": SETTINGS["url"].replace("127.0.0.1", "[::ffff:127.0.0.1]")})
@@ -344,9 +353,9 @@ def views_change():
 
 def cells():
     undone = [staging_applies, staging_starts_at_latest, another_connector, staging_moves_there, policy_changed]
-    # Redis writes lost keys again, and only PostgreSQL always shows that a table was truncated.
+    # Redis writes lost keys again, and only a database shows that a table was truncated.
     events = undone + [topic_created_again] + [target_dropped, target_replaced] * (TYPE != "redis")
-    events += [target_truncated] * (TYPE == "postgres") + [column_lost] * (TYPE not in ("redis", "search"))
+    events += [target_truncated] * IS_DATABASE + [column_lost] * (TYPE not in ("redis", "search"))
     scale = int(os.environ.get("MILLSTREAM_SCALE", 1))
     for column, event in enumerate(events):
         modes = [mode for mode in KEYED if event is not policy_changed or KEYED[mode][0] == "compact"]
@@ -355,7 +364,7 @@ def cells():
             for way in ways if scale > 2 else [ways[(row + column) % len(ways)]]:
                 yield stops, mode, event, way
     yield from itertools.product([appends], APPENDING, events if scale > 1 else [staging_applies])
-    yield from itertools.product([goes_on], [renamed_sink, reset_sink, another_name_of_the_server, promoted_standby])
+    yield from itertools.product([goes_on], [renamed_sink, reset_sink, another_name_of_the_server, promoted_standby] + [emptied_by_its_deletes] * IS_DATABASE)
     yield views_change,
 
 

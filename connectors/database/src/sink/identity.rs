@@ -47,11 +47,15 @@ impl Identity {
         Ok(both.map(|(table, offsets)| Self { table, offsets }))
     }
 
+    pub const fn lacks_id(&self) -> bool {
+        self.table.id.is_none()
+    }
+
     /// A restore that replaces both tables is no change, because they fit each other.
     pub fn change_since(&self, before: &Self) -> Option<Change> {
         if self.offsets != before.offsets || self.table == before.table {
             None
-        } else if self.table.id.is_none() {
+        } else if self.lacks_id() {
             Some(Change::Unknown)
         } else if self.table.id == before.table.id {
             Some(Change::Rewritten)

@@ -175,6 +175,24 @@ impl OffsetRow {
     }
 }
 
+/// Returns each pair of a connector and a topic id that has written to a table.
+pub(super) async fn writers<S: Session>(
+    session: &mut S,
+    settings: &Settings,
+    table: &TableName,
+) -> Result<Lines, OperatorError> {
+    let offsets = settings.offsets_table();
+    if session.describe(&offsets).await?.is_none() {
+        return Ok(Vec::new());
+    }
+    let sql = format!(
+        "SELECT DISTINCT connector, topic_id FROM {} WHERE table_name = {}",
+        offsets.quoted::<S>(),
+        S::literal(&table.name)
+    );
+    session.run("list the writers of a table", &sql).await
+}
+
 /// Returns the FROM clause for the rows of a connector.
 pub(super) fn rows_of<S: Session>(table: &TableName, connector: &str) -> String {
     let table = table.quoted::<S>();

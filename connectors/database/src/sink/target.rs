@@ -6,7 +6,7 @@ use super::mapping::{Intent, Layout, Source, Unfit};
 use super::pool::Pool;
 use super::rows::Rows;
 use super::setup::has_rows;
-use super::{Mode, Session, Settings, Table, TableName, definition};
+use super::{Mode, Session, Settings, Table, TableName, definition, offsets};
 use millstream_connect::changes::{Changes, ColumnNotes, RecordSchema, UNAVAILABLE};
 use millstream_connect::{OperatorError, SinkContext, TargetIdentity};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
@@ -17,13 +17,13 @@ use std::time::Duration;
 /// Time after which a task reads its table's definition again, to notice changes by others.
 const DESCRIPTION_AGE_MAX: Duration = Duration::from_secs(5);
 /// Time in which a task on another node stores the identity of a table that it has altered.
-const IDENTITY_DELAY: Duration = Duration::from_millis(500);
+pub(super) const IDENTITY_DELAY: Duration = Duration::from_millis(500);
 /// Name of the fact that lists the fields that the source excludes.
 const EXCLUDED: &str = "excluded";
 /// Name of the stored [`Identity`] of the table.
 const IDENTITY: &str = "identity";
 /// Name of the fact that a table has got records of the topic.
-const WRITTEN: &str = "written";
+pub(super) const WRITTEN: &str = "written";
 
 /// The table of a task.
 pub(super) struct Target<S: Session> {
@@ -43,6 +43,8 @@ pub(super) struct Target<S: Session> {
     pub was_declared: bool,
     /// Set once it is stored that a table has got records of the topic.
     is_written: bool,
+    /// Set while this task knows it to be stored that the table has rows.
+    pub is_filled: bool,
     /// The identity that this task has last stored.
     identity: Option<Identity>,
     pub drift: TargetIdentity,
@@ -75,6 +77,7 @@ impl<S: Session> Target<S> {
             last_key: Vec::new(),
             was_declared: false,
             is_written: false,
+            is_filled: false,
             identity: None,
             drift,
             excluded: None,
@@ -109,20 +112,11 @@ impl<S: Session> Target<S> {
 
     /// Stops if another sink has filled the table. Other rows in a table of the user are expected.
     pub async fn check_owner(&mut self, session: &mut S) -> Result<(), OperatorError> {
-        let offsets = self.settings.offsets_table();
         let has_foreign_rows = async {
             let Some(table) = session.describe(&self.name).await? else {
                 return Ok(false);
             };
-            let sql = format!(
-                "SELECT connector, topic_id FROM {} WHERE table_name = {}",
-                offsets.quoted::<S>(),
-                S::literal(&self.name.name)
-            );
-            let writers = match session.describe(&offsets).await? {
-                Some(_) => session.run("list the writers of a table", &sql).await?,
-                None => Vec::new(),
-            };
+            let writers = offsets::writers(session, &self.settings, &self.name).await?;
             let own = [
                 self.context.connector.clone(),
                 self.context.topic_id.to_string(),
@@ -134,6 +128,11 @@ impl<S: Session> Target<S> {
             Ok(is_foreign && !session.run("look for a row", &sql).await?.is_empty())
         };
         self.drift.check_owner(has_foreign_rows).await
+    }
+
+    /// Returns whether the table exists in a database whose tables have no ids.
+    pub fn lacks_id(&self) -> bool {
+        self.identity.as_ref().is_some_and(Identity::lacks_id)
     }
 
     /// Returns whether the table may have changed since the last [`Self::compare_identity`].
@@ -303,6 +302,7 @@ impl<S: Session> Target<S> {
             let quoted = self.name.quoted::<S>();
             if !self.remembers(WRITTEN).await? && !has_rows(session, &quoted).await {
                 self.remember(&self.empty_start()).await?;
+                self.store_filled(false).await?;
             }
             self.remember(WRITTEN).await?;
             self.is_written = true;

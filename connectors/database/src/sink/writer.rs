@@ -8,7 +8,7 @@ use super::rows::Rows;
 use super::target::{Mapped, Target};
 use super::{Mode, Refusal, Session, Settings, Violation, foreign_keys};
 use async_trait::async_trait;
-use millstream_connect::changes::{Changes, Reader, RecordSchema, SCHEMA_DELAY_MAX};
+use millstream_connect::changes::{Changes, Reader, RecordSchema, SCHEMA_DELAY_MAX, has_transform};
 use millstream_connect::{
     ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report, SinkContext,
 };
@@ -121,6 +121,8 @@ impl<S: Session> Operator for Writer<S> {
             self.require_offset_row().await?;
         }
         self.target.drift.check_topic(&mut self.reader).await?;
+        self.target.drift.has_key = self.target.drift.is_keyed().await?;
+        let previous = self.stored;
         let pool = self.target.pool.clone();
         let mut lease = pool.lease().await?;
         let load = async {
@@ -136,6 +138,10 @@ impl<S: Session> Operator for Writer<S> {
         };
         self.stored = load.await.inspect_err(|_| pool.close_idle())?;
         pool.release(lease);
+        // A restore of the database can have emptied the table.
+        if self.stored < committed.max(previous) {
+            self.target.store_filled(false).await?;
+        }
         if self.offset_row.has_gone_back {
             self.target.warn(format!(
                 "the topic has lost records that were written to table {}, and their rows stay. If the topic is compacted, `millstream connector snapshot {}` makes the table equal to it",
@@ -202,7 +208,8 @@ impl<S: Session> Operator for Writer<S> {
     }
 
     async fn commit(&mut self, next: Offset, epoch: LeaderEpoch) -> Result<(), OperatorError> {
-        let pool = &self.target.pool;
+        let pool = self.target.pool.clone();
+        let has_rows = self.transaction.is_some();
         let mut lease = match self.transaction.take() {
             Some(lease) => lease,
             // The batch had only markers of transactions, or damaged records.
@@ -213,8 +220,14 @@ impl<S: Session> Operator for Writer<S> {
                 lease
             }
         };
-        let committed = self.offset_row.commit(&mut *lease, next, epoch).await;
-        committed.inspect_err(|_| pool.close_idle())?;
+        let commit = async {
+            self.offset_row.commit(&mut *lease, next, epoch).await?;
+            if has_rows {
+                self.target.note_commit(&mut *lease).await?;
+            }
+            Ok::<_, OperatorError>(())
+        };
+        commit.await.inspect_err(|_| pool.close_idle())?;
         self.stored = next;
         self.active_at = self.target.context.runtime.clock.elapsed();
         self.next_check = self.next_check.min(self.active_at + CHECK_INTERVAL);
@@ -272,6 +285,7 @@ impl<S: Session> Writer<S> {
             let stored = self.offset_row.peek(&mut *lease).await?;
             if stored == Some(self.stored) {
                 self.target.compare_identity(&mut *lease).await?;
+                self.target.check_truncation(&mut *lease).await?;
             }
             Ok::<_, OperatorError>((stored, self.target.is_dropped(&mut *lease).await?))
         };
@@ -394,9 +408,11 @@ impl<S: Session> Writer<S> {
         // New rows would hide that the table was truncated.
         let now = self.target.context.runtime.clock.elapsed();
         if (self.target.drift.has_key || now > self.active_at + CHECK_INTERVAL * 2)
-            && self.target.has_other_identity(session).await?
+            && (self.target.has_other_identity(session).await?
+                || self.target.has_lost_rows(session).await?)
             && self.offset_row.peek(session).await? == Some(self.stored)
         {
+            self.target.check_truncation(session).await?;
             let pool = self.target.pool.clone();
             let _guard = pool.definitions.lock().await;
             self.target.compare_identity(session).await?;
@@ -429,6 +445,7 @@ impl<S: Session> Writer<S> {
             session.run("end a transaction", end).await?;
             return Ok(attempt);
         }
+        self.target.allow_empty(session).await?;
         Ok(Attempt::Written(failures))
     }
 
@@ -436,7 +453,7 @@ impl<S: Session> Writer<S> {
     fn left_out(&self, schema: &RecordSchema) -> Option<Vec<String>> {
         let context = &self.target.context;
         // A source's next schema is on its way, or its table has dropped the column again.
-        if schema.is_of_source() && !context.is_transformed {
+        if schema.is_of_source() && !has_transform(context) {
             return None;
         }
         // A view, which is the only writer of its topic, replaces the rows with its former columns.

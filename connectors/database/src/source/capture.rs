@@ -286,7 +286,8 @@ impl Capture {
             self.register(context, &key_subject(&self.topic), &schemas.key())
                 .await?;
         }
-        self.register(context, &value_subject(&self.topic), &schemas.value(scope))
+        let value = schemas.value(scope, context.is_transformed);
+        self.register(context, &value_subject(&self.topic), &value)
             .await?;
         let mut shape = self.shape(&table, scope, D::LOGS_DDL);
         // The statement that drops a column starts no snapshot, so a new session must notice it.

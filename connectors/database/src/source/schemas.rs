@@ -4,6 +4,7 @@
 //! deprecated property, because older records have it and views may select it.
 
 use super::{Column, Encoding, Format, Scope, Table, Type, debezium};
+use millstream_connect::changes::TRANSFORMED;
 use millstream_schema::{Comparison, keyword};
 use serde_json::{Map, Value, json};
 
@@ -16,6 +17,8 @@ pub(super) struct Schemas<'a> {
     database: &'static str,
     /// Properties of the columns in the registered schema.
     registered: Map<String, Value>,
+    /// Set if the topic can have fields that a former transform has added.
+    was_transformed: bool,
 }
 
 impl<'a> Schemas<'a> {
@@ -39,6 +42,7 @@ impl<'a> Schemas<'a> {
             format,
             database,
             registered: properties().unwrap_or_default(),
+            was_transformed: registered.is_some_and(|text| text.contains(TRANSFORMED)),
         }
     }
 
@@ -67,7 +71,11 @@ impl<'a> Schemas<'a> {
         self.document(&format!(r#"{},"required":{required}"#, closed(properties)))
     }
 
-    pub fn value(&self, scope: &Scope) -> String {
+    pub fn value(&self, scope: &Scope, is_transformed: bool) -> String {
+        let mark = match is_transformed || self.was_transformed {
+            true => format!("{TRANSFORMED},"),
+            false => String::new(),
+        };
         let columns = self.table.columns.iter();
         let present = columns.map(|column| (&column.name, self.property(column, true)));
         let dropped = (self.registered.iter())
@@ -82,12 +90,12 @@ impl<'a> Schemas<'a> {
             });
         let row = closed(present.chain(dropped));
         if self.format == Format::Row {
-            return self.document(&row);
+            return self.document(&format!("{mark}{row}"));
         }
         let row = format!(r#"{{"type":["object","null"],{row}}}"#);
         let integer = r#"{"type":"integer"}"#;
         self.document(&format!(
-            r#""properties":{{"before":{row},"after":{row},"source":{{"type":"object"}},"transaction":{{}},"op":{{"type":"string"}},"ts_ms":{integer},"ts_us":{integer},"ts_ns":{integer}}}"#
+            r#"{mark}"properties":{{"before":{row},"after":{row},"source":{{"type":"object"}},"transaction":{{}},"op":{{"type":"string"}},"ts_ms":{integer},"ts_us":{integer},"ts_ns":{integer}}}"#
         ))
     }
 

@@ -204,10 +204,10 @@ async fn a_table_that_is_replaced_without_its_offsets_is_noticed() {
     until("the table is complete", || rig.sql(COUNT) == "22").await;
     assert_eq!(rig.notices(), "");
 
-    if either(true, false) {
-        rig.sql("TRUNCATE t");
-        assert_has(&rig.failure().await, &["earlier rows"]);
-    }
+    rig.put("t", 22..23).await;
+    rig.settle("t").await;
+    rig.sql("TRUNCATE t");
+    assert_has(&rig.failure().await, &["earlier rows"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

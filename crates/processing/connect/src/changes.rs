@@ -30,7 +30,7 @@ pub use millstream_schema::{ColumnType, type_arguments};
 pub use reader::{Reader, Record};
 pub use record_schema::{Field, Native, RecordSchema};
 pub use rows::{Leaves, Row, RowField, Rows};
-pub use schema_wait::SchemaWait;
+pub use schema_wait::{SchemaWait, TRANSFORMED, has_transform};
 pub use writer::{RowTarget, row_writer, target_name};
 
 use crate::Failure;

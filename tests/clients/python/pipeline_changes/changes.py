@@ -4,7 +4,7 @@ import json
 
 from node import eventually
 from project import CHOICES
-from steps import CUSTOMERS, ORDERS, Statement, Webhook
+from steps import CUSTOMERS, ORDERS, Statement, UpsertSink, Webhook
 
 
 class Inapplicable(Exception):
@@ -131,6 +131,11 @@ def revert(trial):
     earlier = pick(trial, [one for one in trial.earlier_projects if one.steps and one.steps != draft.steps][-2:])
     draft.steps = copy.deepcopy(earlier.steps)
     from_the_start(draft.steps)
+    # A sink that returns stops at its old rows if its topic was created again meanwhile.
+    in_use = {step.target for step in trial.project.declared()}
+    for step in draft.declared():
+        if isinstance(step, UpsertSink) and step.target not in in_use and step.source != ORDERS:
+            trial.database.execute(f"DROP TABLE IF EXISTS {step.target}")
     trial.deploy(draft)
 
 

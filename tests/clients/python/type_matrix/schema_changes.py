@@ -366,17 +366,20 @@ def run_origin(origin, cells):
 
 
 def check_transform():
-    """A sink's function adds a field to the rows of a captured table."""
+    """The function of a sink, or of the source, adds a field to the rows of a captured table."""
     script = FOLDER / "widen.js"
     script.write_text("export function process(record, out) { out.json({...record.json(), more: 'x'}); }")
     run("function deploy widen", script)
     case = Captured("postgres", "added")
-    table, objects = (SINKS[label](case, label, "transformed") for label in ("postgres", "parquet"))
-    for cell in (table, objects):
-        cell.start(transform="widen")
-    check_settled(table)
-    equal(plain(table.read()), plain(row | {"more": "x"} for row in case.rows()))
-    assert '"more"' in str(objects.settle()) and not objects.read()
+    create("connector", "wide", {"type": "postgres-cdc", "transform": "widen", "settings": {"url": SERVERS["postgres"], "tables": [case.name]}})
+    run("wait connector/wide")
+    for place, spec in {"sink": {"transform": "widen"}, "source": {"topics": [f"wide.public.{case.name}"]}}.items():
+        table, objects = (SINKS[label](case, label, place) for label in ("postgres", "parquet"))
+        for cell in (table, objects):
+            cell.start(**spec)
+        check_settled(table)
+        equal(plain(table.read()), plain(row | {"more": "x"} for row in case.rows()))
+        assert '"more"' in str(objects.settle()) and not objects.read()
 
 
 def is_chosen(cell):

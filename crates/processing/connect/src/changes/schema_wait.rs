@@ -4,8 +4,18 @@ use super::SCHEMA_DELAY_MAX;
 use crate::{OperatorError, SinkContext};
 use millstream_record::Columns;
 use millstream_runtime::Clock;
+use millstream_schema::value_subject;
 use millstream_types::ErrorKind;
 use std::sync::Arc;
+
+/// Member of the schema of a captured table whose source has or has had a transform. Stored.
+pub const TRANSFORMED: &str = r#""millstream.transformed":true"#;
+
+/// Returns whether a function of the sink or of the source can have added fields to captured rows.
+pub fn has_transform(context: &SinkContext) -> bool {
+    let schema = context.schemas.latest(&value_subject(&context.topic));
+    context.is_transformed || schema.is_some_and(|schema| schema.text.contains(TRANSFORMED))
+}
 
 pub struct SchemaWait {
     clock: Arc<dyn Clock>,
@@ -16,7 +26,7 @@ impl SchemaWait {
     pub fn new(context: &SinkContext) -> Self {
         Self {
             clock: context.runtime.clock.clone(),
-            is_transformed: context.is_transformed,
+            is_transformed: has_transform(context),
         }
     }
 
@@ -34,7 +44,7 @@ impl SchemaWait {
         }
         if self.is_transformed {
             let message = format!(
-                "the transform gives the field {name:?}, which the captured table lacks, so its values would be lost. Leave it out, or let the function write a topic of its own for the sink"
+                "a transform gives the field {name:?}, which the captured table lacks, so its values would be lost. Let the sink read a stream that selects its columns, or a topic that the function writes"
             );
             return Err(OperatorError::new(ErrorKind::Invalid, message));
         }
