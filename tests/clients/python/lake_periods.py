@@ -102,8 +102,14 @@ def readers():
         produce(rng.choices(edges, k=60))
     assert "replace" in [snapshot.summary.operation.value for snapshot in table().snapshots()]
     a_day_needs_only_its_files()
-    for name, source in (("copy", "events"), ("copy_of_history", HISTORY)):
-        run("sql -c", f"CREATE TABLE {name} AS SELECT n FROM {source} WHERE n >= 0")
+    for name, source in (
+        ("copy", "events WHERE n >= 0"),
+        ("copy_of_history", HISTORY),
+        ("united", "events WHERE n % 2 = 0 UNION ALL SELECT n FROM events WHERE n % 2 = 1"),
+        ("unnested", "events, unnest(ARRAY[n]) u"),
+        ("newer", "events WHERE n >= (SELECT min(n) FROM copy_of_history)"),
+    ):
+        run("sql -c", f"CREATE TABLE {name} AS SELECT n FROM {source}")
         has_order_of_log(name)
     for erased, transform in enumerate(("hour", "month", "none", "day")):
         run("topic empty events --yes")

@@ -8,6 +8,7 @@ use super::prune::Filter;
 use super::url_table::UrlTable;
 use crate::query::Context;
 use crate::topic::exec::TopicExec;
+use crate::topic::optimizer_rules::KeepSorts;
 use crate::topic::table::TopicTable;
 use crate::uncommitted::EXCLUDED;
 use arrow::datatypes::SchemaRef;
@@ -15,7 +16,7 @@ use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::datasource::{provider_as_source, source_as_provider};
-use datafusion::execution::SessionState;
+use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::logical_expr::{
     Expr, LogicalPlan, LogicalPlanBuilder, TableProviderFilterPushDown, col,
 };
@@ -78,7 +79,7 @@ pub(crate) async fn in_log_order(
     state: &mut SessionState,
     plan: LogicalPlan,
 ) -> Result<LogicalPlan> {
-    if !keeps_order(&plan)? {
+    if plan.exists(|node| Ok(is_combining(node)))? {
         return Ok(plan);
     }
     let table_of = |node: &LogicalPlan| {
@@ -103,6 +104,11 @@ pub(crate) async fn in_log_order(
     if is_ordered {
         return Ok(plan);
     }
+    let mut rules = state.physical_optimizers().to_vec();
+    rules.insert(0, Arc::new(KeepSorts));
+    *state = SessionStateBuilder::new_from_existing(state.clone())
+        .with_physical_optimizer_rules(rules)
+        .build();
     state.config_mut().options_mut().execution.target_partitions = 1;
     let sorted = plan.transform_up(|node| {
         if table_of(&node).is_none() {
@@ -211,14 +217,18 @@ fn is_kept_quarantine(table: &TopicTable) -> bool {
 }
 
 fn combines_rows(plan: &LogicalPlan) -> Result<bool> {
-    use LogicalPlan as P;
     let mut found = false;
     plan.apply_with_subqueries(|node| {
-        found |= matches!(
-            node,
-            P::Aggregate(_) | P::Distinct(_) | P::Join(_) | P::Sort(_) | P::Window(_)
-        );
+        found |= is_combining(node);
         Ok(TreeNodeRecursion::Continue)
     })?;
     Ok(found)
+}
+
+const fn is_combining(node: &LogicalPlan) -> bool {
+    use LogicalPlan as P;
+    matches!(
+        node,
+        P::Aggregate(_) | P::Distinct(_) | P::Join(_) | P::Sort(_) | P::Window(_)
+    )
 }

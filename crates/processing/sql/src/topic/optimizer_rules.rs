@@ -4,12 +4,13 @@ use super::exec::TopicExec;
 use crate::files::exec::FileExec;
 use crate::index::IndexRule;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::TreeNode;
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::error::DataFusionError;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
+use datafusion::physical_optimizer::output_requirements::OutputRequirements;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::filter::FilterExec;
@@ -60,6 +61,33 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
     all.extend(rules.map(except));
     all.push(Arc::new(IndexRule::Joins));
     all
+}
+
+/// Marks each sort as required. Later rules would remove one below `UNION ALL` or `unnest`.
+#[derive(Debug)]
+pub(crate) struct KeepSorts;
+
+impl PhysicalOptimizerRule for KeepSorts {
+    fn optimize(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        config: &ConfigOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+        let mark = OutputRequirements::new_add_mode();
+        let marked = plan.transform_up(|node| match node.is::<SortExec>() {
+            true => mark.optimize(node, config).map(Transformed::yes),
+            false => Ok(Transformed::no(node)),
+        });
+        Ok(marked?.data)
+    }
+
+    fn name(&self) -> &'static str {
+        "KeepSorts"
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
 }
 
 /// A rule that is not applied to plans with an operator for which `skips` is true.
