@@ -64,17 +64,27 @@ impl Start<'_> {
         }
     }
 
+    /// Returns whether an array without a line end so far can also be the first of many lines.
+    pub fn is_ambiguous(&self) -> bool {
+        let text = self.text.trim_ascii_start();
+        self.layout() == Layout::Values
+            && !self.is_named_json()
+            && !text.iter().any(|byte| matches!(byte, b'\n' | b'\r'))
+    }
+
+    fn is_named_json(&self) -> bool {
+        let name = self.name.rsplit('/').next().unwrap_or_default();
+        name.split('.')
+            .any(|part| part.eq_ignore_ascii_case("json"))
+    }
+
     /// Returns whether an array on the only known line has the rows, and is not the first row.
     fn has_rows_in_one_line(&self, array: &[u8]) -> bool {
-        let name = self.name.rsplit('/').next().unwrap_or_default();
-        let is_named_json = name
-            .split('.')
-            .any(|part| part.eq_ignore_ascii_case("json"));
         let has_objects = matches!(array[1..].trim_ascii_start(), [b'{' | b']', ..]);
         if self.may_grow {
-            is_named_json && has_objects
+            self.is_named_json() && has_objects
         } else {
-            is_named_json || has_objects
+            self.is_named_json() || has_objects
         }
     }
 }

@@ -242,6 +242,12 @@ impl RowReader {
                 is_final,
                 may_grow: self.may_grow,
             };
+            if is_overlong && start.is_ambiguous() {
+                return Err(invalid(format!(
+                    "{} starts with an array of more than {} bytes: end its name with .json if the elements are the rows, or raise `row_bytes_max`",
+                    self.rows.name, self.rows.settings.row_bytes_max
+                )));
+            }
             self.layout = start.layout();
         }
         match self.layout {

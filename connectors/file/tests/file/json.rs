@@ -115,6 +115,17 @@ fn a_large_array_or_an_endless_element_needs_little_memory() {
     );
     assert!(nested.error.unwrap().contains("raise `row_bytes_max`"));
     assert!(whole.buffered_max.max(nested.buffered_max) < 6 << 20);
+
+    let settings = serde_json::from_str("{}").unwrap();
+    let mut lines = RowReader::new(
+        &settings,
+        Format::JsonLines,
+        "a.jsonl".to_owned(),
+        &Arc::default(),
+    );
+    lines.buffer.extend(format!("[{{}},{array}").as_bytes());
+    let error = lines.next_rows(false).err().unwrap().message;
+    assert!(error.contains("end its name with .json"), "{error}");
 }
 
 #[tokio::test]

@@ -104,7 +104,7 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
                     | columns::subquery_test(&mut expr, &schema, &convert)?
                     | elements::rewrite(&mut expr, &schema, state)?
                     | zone.as_ref().is_some_and(|zone| zone.rewrite(&mut expr, &schema))
-                    | timestamps::rewrite(&mut expr, &schema);
+                    | timestamps::rewrite(&mut expr, &schema)?;
                 Ok(Transformed::new_transformed(expr, changed))
             })?;
             Ok(rewritten.update_data(|expr| name.restore(expr)))

@@ -2,27 +2,19 @@
 //! to nanoseconds, which only cover the years 1678 to 2261.
 
 use super::{case_tests, operands, replace, text_of, type_of};
+use crate::statement::unsupported;
 use arrow::datatypes::{DataType, IntervalUnit, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::utils::base_type;
 use datafusion::common::{DFSchema, Result};
-use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, cast};
+use datafusion::logical_expr::{Cast, Expr, LogicalPlan, LogicalPlanBuilder, TryCast, cast};
 
 /// Rewrites one expression, and returns whether it has changed.
-pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> bool {
-    match expr {
-        // A whole number counts seconds.
-        Expr::Cast(whole) => match whole.field.data_type() {
-            DataType::Timestamp(TimeUnit::Microsecond, zone) => {
-                replace([whole.expr.as_mut()], |number| {
-                    let seconds = DataType::Timestamp(TimeUnit::Second, zone.clone());
-                    type_of(number, schema)
-                        .is_integer()
-                        .then(|| cast(number.clone(), seconds))
-                })
-            }
-            _ => false,
-        },
+pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
+    Ok(match expr {
+        Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {
+            count_seconds(expr, field.data_type(), schema)?
+        }
         Expr::BinaryExpr(sum) if sum.op.is_numerical_operators() => {
             let sides = vec![sum.left.as_mut(), sum.right.as_mut()];
             let has = |wanted: DataType| sides.iter().any(|side| type_of(side, schema) == wanted);
@@ -35,7 +27,28 @@ pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema) -> bool {
             }
         }
         _ => unify(case_tests(expr), schema) | unify(operands(expr), schema),
+    })
+}
+
+/// A whole number that is cast to a timestamp counts seconds. Arrow takes any number for microseconds.
+fn count_seconds(value: &mut Expr, to: &DataType, schema: &DFSchema) -> Result<bool> {
+    let DataType::Timestamp(TimeUnit::Microsecond, zone) = to else {
+        return Ok(false);
+    };
+    let from = type_of(value, schema);
+    if from.is_integer() {
+        *value = cast(
+            value.clone(),
+            DataType::Timestamp(TimeUnit::Second, zone.clone()),
+        );
+    } else if from.is_numeric() {
+        return Err(unsupported(
+            "a cast of a float or numeric to a timestamp",
+            "use to_timestamp(seconds)",
+        )
+        .into());
     }
+    Ok(from.is_integer())
 }
 
 /// Converts a date or a text, or an array of them, that meets values of the type `other`.

@@ -60,10 +60,8 @@ fn value(parameter: &Parameter) -> Option<ScalarValue> {
                 .filter(|date: &NaiveDate| date.to_string() == text)?;
             ScalarValue::Date32(Some(Date32Type::from_naive_date(date)))
         }
-        "timestamp(6)" => {
-            ScalarValue::TimestampMicrosecond(Some(micros(&format!("{text}Z"))?), None)
-        }
-        "timestamptz(6)" => {
+        "timestamp" => ScalarValue::TimestampMicrosecond(Some(micros(&format!("{text}Z"))?), None),
+        "timestamptz" => {
             // PostgreSQL leaves out the minutes of an offset.
             let micros = micros(text).or_else(|| micros(&format!("{text}:00")))?;
             ScalarValue::TimestampMicrosecond(Some(micros), Some(UTC.into()))

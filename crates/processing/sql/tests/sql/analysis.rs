@@ -228,7 +228,7 @@ async fn using_merges_the_columns_of_both_sides() {
     .await;
     let error = raw()
         .await
-        .fails("SELECT * FROM raw c, raw a NATURAL FULL JOIN raw b")
+        .fails("SELECT * FROM raw a NATURAL FULL JOIN raw b LEFT SEMI JOIN raw c ON true")
         .await;
     assert!(error.to_string().contains("with ON"), "{error}");
 }
