@@ -143,6 +143,13 @@ pub const DIFFERENCES: &[Difference] = &[
         reason: "Kafka acknowledges it as a duplicate, so that librdkafka, which reuses the numbers after a lost response and an abort, commits a transaction without the new records",
     },
     Difference {
+        api: "Produce",
+        versions: "all",
+        field: "(the next batch after a late one) *",
+        behavior: "is accepted",
+        reason: "after an old batch between two transactions, Kafka refuses the right one, which ends the producer",
+    },
+    Difference {
         api: "UnregisterBroker",
         versions: "all",
         field: "(a broker that runs)",
