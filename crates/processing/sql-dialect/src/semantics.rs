@@ -1,5 +1,6 @@
 //! Settings that change the meaning of a statement, and the rewrite of plans that applies them.
 
+mod averages;
 pub(crate) mod columns;
 mod decimals;
 mod elements;
@@ -69,7 +70,7 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
         let bytes = text_forms::like(value, schema, other);
         Ok(bytes.or_else(instant).or_else(time))
     };
-    let plan = json::rewrite(plan)?.data;
+    let plan = averages::rewrite(json::rewrite(plan)?.data)?;
     let rewritten = plan.transform_up_with_subqueries(|node| {
         let node = decimals::rewrite_values(node)?.transform_data(timestamps::rewrite_values)?;
         is_changed |= node.transformed;

@@ -385,3 +385,6 @@ SELECT ARRAY[0.9]::int[] AS a, ARRAY[1.5, 2.25, 3]::text[] AS b, ARRAY['1', 2.5]
 SELECT to_jsonb(ROW(0.9::int, ROW(ARRAY[0.9]::int[], 'a')))
 SELECT ROW(0.9::int, 'a')::text -- refused
 SELECT ARRAY[0.9]::int[1], to_jsonb(ARRAY[[0.9], [1.5]]::int[]), 1 = ANY (ARRAY[0.9]::int[])
+SELECT avg(n)::int AS a, (-avg(n))::bigint AS b, coalesce(avg(n), 0)::int AS c, (avg(n) + 2)::int AS d, avg(n::float8)::int AS e FROM (VALUES (2), (3)) t (n) HAVING avg(n)::int = 3
+SELECT (avg(n) OVER ())::int AS a, (SELECT avg(m) FROM (VALUES (0), (1)) u (m))::int AS b FROM (VALUES (2), (3)) t (n)
+SELECT a::int AS a, f::int AS f FROM (SELECT k, avg(n) AS a FROM (VALUES (1, 2), (1, 3)) t (k, n) GROUP BY k) g JOIN (VALUES (1, 2.5::float8)) u (k, f) USING (k)
