@@ -296,9 +296,13 @@ def secrets():
     # With this user name, a password with = looks like a parameter of the URL.
     stored, crafted, same = ({"type": "postgres-cdc", "settings": {"tables": ["t"], "url": f"postgres://{login}@127.0.0.1:1/shop"}} for login in ["app:hunter2=", "x/?y:***", "app:***"])
     api("root", "POST connectors", {"name": "a.pg"} | stored)
-    for user, is_refused in [("reader", False), ("root", True)]:
+    api("root", "POST connectors", {"name": "a.plain"} | json.loads(json.dumps(stored).replace("hunter2=", "hunter2")))
+    for user in ["reader", "root"]:
         change = dry_run(user, "connector", "a.pg", crafted)
-        assert "hunter2" not in str(change) and bool(change["error"]) == is_refused, change
+        assert "hunter2" not in str(change) and change["error"], change
+        # The refusal must not reveal whether the password has a =.
+        plain = dry_run(user, "connector", "a.plain", crafted)
+        assert plain["action"] == "update" and plain["error"] == change["error"], plain
         assert dry_run(user, "connector", "a.pg", same)["action"] == "none"
 
     for user, call, status in [("writer", {}, 403), ("ann", {"query": {"k": SECRET}}, 403), ("ann", {"headers": {"Host": "other"}}, 403), ("ann", {}, 201)]:
