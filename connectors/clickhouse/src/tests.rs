@@ -178,7 +178,10 @@ fn a_reset_keeps_the_ids_with_clickhouse() {
     let (server, process) = start();
     process.deploy(spec(&server, json!({})));
     write(&process, &[(r#"{"id":1}"#, r#"{"n":1}"#)]);
-    write(&process, &[(r#"{"x":2}"#, r#"{"n":1}"#)]);
+    process.produce("t", &[(r#"{"x":2}"#, r#"{"n":1}"#)]);
+    process.until_stopped("other fields or types");
+    process.accept();
+    process.until_committed("t");
     let (host, connector) = (process.host(), key());
     let reset = host.reset(&connector, ResetTo::Latest);
     process.block_on(reset).unwrap();
