@@ -9,6 +9,7 @@ mod nodes;
 mod number_literals;
 mod plan;
 mod read_json;
+mod removed;
 mod resolve_json;
 mod shapes;
 mod text;

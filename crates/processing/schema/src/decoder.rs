@@ -159,7 +159,7 @@ impl Decoder {
         }
     }
 
-    /// Makes a row invalid if its JSON has a value that would get no column. A database source
+    /// Makes a row invalid if it has a value that would get no column. A database source
     /// registers its columns itself, so its rows stay valid; see [`Self::take_unknown_fields`].
     pub fn refuse_unknown_fields(&mut self, topic: &str) {
         self.collect_unknown();
@@ -172,6 +172,9 @@ impl Decoder {
             ),
         };
         self.unknown_remedy = self.table.source_text().is_none().then_some(remedy);
+        self.protobuf
+            .iter_mut()
+            .for_each(protobuf::Rows::refuse_unknown_fields);
     }
 
     /// Returns the paths of the first unknown fields of valid rows since the last call.
@@ -235,10 +238,8 @@ impl Decoder {
                     self.columns
                         .iter_mut()
                         .for_each(|column| column.truncate(rows.len()));
-                    bad.push(BadRow {
-                        index,
-                        reason: mismatch.message(),
-                    });
+                    let reason = self.reason(&mismatch);
+                    bad.push(BadRow { index, reason });
                 }
             }
         }
@@ -258,7 +259,17 @@ impl Decoder {
     pub fn check(&mut self, value: &[u8]) -> Result<(), String> {
         let outcome = self.row(Some(value), 0);
         self.columns.iter_mut().for_each(|it| it.truncate(0));
-        outcome.map_err(|mismatch| mismatch.message())
+        outcome.map_err(|mismatch| self.reason(&mismatch))
+    }
+
+    fn reason(&self, mismatch: &Mismatch) -> String {
+        let message = mismatch.message();
+        match &self.unknown_remedy {
+            Some(remedy) if mismatch.is_unknown_field => format!(
+                "{message}, so values would be lost. Add the missing fields with {remedy}, or let the sink read a stream that selects the other columns"
+            ),
+            _ => message,
+        }
     }
 
     fn row(&mut self, value: Option<&[u8]>, row: usize) -> DecodeResult {
@@ -275,12 +286,10 @@ impl Decoder {
         match &mut self.reader {
             Reader::JsonRecord(plan) => json_row(value, |cursor| {
                 plan.read(cursor, &mut self.columns, row, 0)?;
-                if let Some(remedy) = &self.unknown_remedy
-                    && !cursor.unknown.is_empty()
-                {
+                if self.unknown_remedy.is_some() && !cursor.unknown.is_empty() {
                     self.misfits.add(std::mem::take(&mut cursor.misfits))?;
-                    return Err(Mismatch::new(format!(
-                        "the topic's schema lacks its fields {:?}, whose values would be lost. Add them with {remedy}, or let the sink read a stream that selects the other columns",
+                    return Err(Mismatch::unknown_field(format!(
+                        "the topic's schema lacks its fields {:?}",
                         cursor.unknown
                     )));
                 }
@@ -308,7 +317,8 @@ impl Decoder {
                 one.read(cursor, column, 0)
             }),
             Reader::Avro(writers) => {
-                let (plan, payload) = writers.plan(value, &self.table)?;
+                let (plan, payload) =
+                    writers.plan(value, &self.table, self.unknown_remedy.is_some())?;
                 plan.read(payload, &mut self.columns)
             }
         }
@@ -355,6 +365,7 @@ impl Writers {
         &mut self,
         value: &'a [u8],
         table: &TableSchema,
+        is_strict: bool,
     ) -> DecodeResult<(Arc<avro::Plan>, &'a [u8])> {
         let framed = wire::split(value);
         let id = framed.id.ok_or_else(avro::no_schema_id)?;
@@ -364,10 +375,11 @@ impl Writers {
         if self.known.len() >= WRITERS_MAX {
             self.known.clear();
         }
-        let known = self
-            .known
-            .entry(id)
-            .or_insert_with(|| written_by(id, table, self.lookup.as_ref()));
+        let known = self.known.entry(id).or_insert_with(|| {
+            let mut plan = written_by(id, table, self.lookup.as_ref())?;
+            plan.is_strict = is_strict;
+            Some(Arc::new(plan))
+        });
         match known {
             Some(plan) => Ok((plan.clone(), framed.payload)),
             None => Err(Mismatch::new(format!(
@@ -378,7 +390,7 @@ impl Writers {
     }
 }
 
-fn written_by(id: i32, table: &TableSchema, lookup: &dyn SchemaLookup) -> Option<Arc<avro::Plan>> {
+fn written_by(id: i32, table: &TableSchema, lookup: &dyn SchemaLookup) -> Option<avro::Plan> {
     let registered = lookup
         .by_id(id)
         .filter(|registered| registered.schema_type == SchemaType::Avro)?;
@@ -388,10 +400,10 @@ fn written_by(id: i32, table: &TableSchema, lookup: &dyn SchemaLookup) -> Option
     ) else {
         return None;
     };
-    Some(Arc::new(avro::Plan::new(
+    Some(avro::Plan::new(
         Arc::new(writer.nodes),
         &reader.nodes,
         table.fields(),
         table.is_record(),
-    )))
+    ))
 }

@@ -106,8 +106,8 @@ impl Layout {
     /// [`Error::TopicSchema`].
     pub fn for_archive(topic: &str, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
         Self::new(topic, Rows::Valid, schemas, |table| {
-            let table = table.with_every_message();
-            table.with_removed_fields(&value_subject(topic), schemas)
+            let table = table.with_removed_fields(&value_subject(topic), schemas);
+            table.with_every_message()
         })
     }
 

@@ -9,6 +9,7 @@ pub(crate) type DecodeResult<T = ()> = Result<T, Box<Mismatch>>;
 pub(crate) struct Mismatch {
     path: Vec<String>,
     reason: String,
+    pub(crate) is_unknown_field: bool,
 }
 
 impl Mismatch {
@@ -17,7 +18,16 @@ impl Mismatch {
         Box::new(Self {
             path: Vec::new(),
             reason,
+            is_unknown_field: false,
         })
+    }
+
+    /// Creates the error for a value of a field that the schema lacks.
+    #[cold]
+    pub(crate) fn unknown_field(reason: String) -> Box<Self> {
+        let mut mismatch = Self::new(reason);
+        mismatch.is_unknown_field = true;
+        mismatch
     }
 
     /// Adds the name of the field that contains the value.

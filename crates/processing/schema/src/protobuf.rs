@@ -10,6 +10,7 @@ mod encoding;
 mod messages;
 mod print;
 mod read_json;
+mod removed;
 mod rows;
 mod shapes;
 mod well_known;
@@ -29,6 +30,7 @@ use encoding::Input;
 use prost_reflect::FileDescriptor;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use write_json::Unknown;
 
 /// Maximum nesting depth of a value, as in Google's libraries.
 const DEPTH_MAX: usize = 100;
@@ -119,18 +121,23 @@ impl Parsed {
 
     /// Decodes a message to JSON text. Skips fields that the schema does not have.
     pub(crate) fn to_json(&self, message: &Message, bytes: &[u8]) -> DecodeResult<Vec<u8>> {
-        write_json::whole(&self.messages, message, bytes, false)
+        write_json::whole(&self.messages, message, bytes, Unknown::Skip)
     }
 
     /// Decodes a value without a prefix as the first message. Many texts are valid messages of
     /// unknown fields, so these are an error.
     pub(crate) fn bare_to_json(&self, value: &[u8]) -> DecodeResult<Vec<u8>> {
-        write_json::whole(&self.messages, self.first()?, value, true)
+        write_json::whole(
+            &self.messages,
+            self.first()?,
+            value,
+            Unknown::SkipExtensions,
+        )
     }
 
     /// Checks that `bytes` are a message without unknown fields.
     pub(crate) fn check(&self, message: &Message, bytes: &[u8]) -> DecodeResult {
-        write_json::whole(&self.messages, message, bytes, true).map(drop)
+        write_json::whole(&self.messages, message, bytes, Unknown::SkipExtensions).map(drop)
     }
 
     /// Encodes JSON text as a message, after `header`.

@@ -14,6 +14,8 @@ use std::sync::Arc;
 pub(crate) struct Plan {
     writer: Arc<Nodes>,
     root: Step,
+    /// Whether a field without a column must be null.
+    pub(crate) is_strict: bool,
 }
 
 enum Step {
@@ -62,7 +64,11 @@ impl Plan {
                 absent: Vec::new(),
             })
         };
-        Self { writer, root }
+        Self {
+            writer,
+            root,
+            is_strict: false,
+        }
     }
 
     /// Reads a value and adds it as a row to `columns`.
@@ -148,6 +154,7 @@ impl Plan {
         for (step, child, name) in &record.written {
             let done = match (step, child.and_then(|child| columns.get_mut(child))) {
                 (step, Some(column)) => self.step(step, datum, column, depth + 1),
+                (Step::Skip(node), None) if self.is_strict => self.expect_null(*node, datum),
                 (Step::Skip(node), None) => datum.skip(&self.writer, *node, depth + 1),
                 _ => Err(unexpected_column()),
             };
@@ -160,6 +167,16 @@ impl Plan {
             default::push(value.as_ref(), shape, column);
         }
         Ok(())
+    }
+
+    fn expect_null(&self, node: usize, datum: &mut Datum<'_>) -> DecodeResult {
+        match self.writer.get(node) {
+            Node::Null => Ok(()),
+            Node::Union(all) => self.expect_null(all[datum.index(all.len(), "branch")?], datum),
+            _ => Err(Mismatch::unknown_field(
+                "the topic's schema lacks it".to_owned(),
+            )),
+        }
     }
 }
 

@@ -5,17 +5,17 @@ use super::print::{declared_fields, map_fields};
 use prost_reflect::{EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use std::collections::{BTreeMap, HashMap};
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Messages {
     pub(crate) list: Vec<Message>,
     pub(crate) enums: Vec<Enum>,
     /// Messages at the top level of the schema's own file.
     pub(crate) top_level: Vec<usize>,
-    by_name: HashMap<String, usize>,
+    pub(super) by_name: HashMap<String, usize>,
     enums_by_name: HashMap<String, usize>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Message {
     /// Full name.
     pub(crate) name: String,
@@ -49,7 +49,7 @@ pub(crate) enum Form {
     Decimal,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Field {
     pub(crate) name: String,
     pub(crate) number: u32,
@@ -93,7 +93,7 @@ pub(crate) enum Type {
     Message(usize),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Enum {
     name: String,
     pub(super) symbols: BTreeMap<i32, String>,

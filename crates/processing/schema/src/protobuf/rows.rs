@@ -2,6 +2,7 @@
 //! schema is needed only for the name of the message.
 
 use super::shapes::MESSAGE;
+use super::write_json::{Unknown, whole};
 use super::{MessageColumns, Parsed};
 use crate::mismatch::{DecodeResult, Mismatch};
 use crate::schema::{Body, Schema};
@@ -20,6 +21,7 @@ pub(crate) struct Rows {
     messages: Vec<MessageColumns>,
     lookup: Arc<dyn SchemaLookup>,
     writers: HashMap<i32, Body>,
+    unknown: Unknown,
 }
 
 impl Rows {
@@ -30,14 +32,27 @@ impl Rows {
             messages: table.messages.clone(),
             lookup,
             writers: HashMap::new(),
+            unknown: Unknown::Skip,
         }
+    }
+
+    pub(crate) const fn refuse_unknown_fields(&mut self) {
+        self.unknown = Unknown::Refuse;
     }
 
     /// Returns a value as JSON with the names of the table's columns.
     pub(crate) fn json(&mut self, value: &[u8]) -> DecodeResult<Vec<u8>> {
         let framed = wire::split(value);
         let Some(id) = framed.id else {
-            let json = self.table.bare_to_json(value)?;
+            let json = match self.unknown {
+                Unknown::Refuse => whole(
+                    &self.table.messages,
+                    self.table.first()?,
+                    value,
+                    self.unknown,
+                )?,
+                _ => self.table.bare_to_json(value)?,
+            };
             return as_row(json, self.messages.first());
         };
         self.load(id);
@@ -61,7 +76,10 @@ impl Rows {
                 written.name, first.name
             )));
         };
-        as_row(self.table.to_json(read, bytes)?, columns)
+        as_row(
+            whole(&self.table.messages, read, bytes, self.unknown)?,
+            columns,
+        )
     }
 
     fn load(&mut self, id: i32) {

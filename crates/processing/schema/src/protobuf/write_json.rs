@@ -12,16 +12,25 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use std::collections::BTreeMap;
 
-/// Returns a message as text. With `is_strict`, a field that the schema lacks is an error.
+/// Handling of the fields that the schema lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unknown {
+    Skip,
+    /// An error, unless the message allows extensions.
+    SkipExtensions,
+    Refuse,
+}
+
+/// Returns a message as text.
 pub(super) fn whole(
     messages: &Messages,
     message: &Message,
     bytes: &[u8],
-    is_strict: bool,
+    unknown: Unknown,
 ) -> DecodeResult<Vec<u8>> {
     let mut writer = Writer {
         messages,
-        is_strict,
+        unknown,
         out: Vec::with_capacity(128 + 2 * bytes.len()),
     };
     writer.message(message, bytes, 0)?;
@@ -33,7 +42,7 @@ type Occurrence<'a> = (usize, Raw<'a>);
 
 struct Writer<'a> {
     messages: &'a Messages,
-    is_strict: bool,
+    unknown: Unknown,
     out: Vec<u8>,
 }
 
@@ -80,13 +89,14 @@ impl Writer<'_> {
                     chosen.extend(message.fields[index].oneof.map(|oneof| (oneof, index)));
                     found.push((index, raw));
                 }
-                None if self.is_strict && !message.is_extensible => {
+                None if self.unknown == Unknown::Skip => {}
+                None if self.unknown == Unknown::SkipExtensions && message.is_extensible => {}
+                None => {
                     let name = &message.name;
-                    return Err(Mismatch::new(format!(
+                    return Err(Mismatch::unknown_field(format!(
                         "{name} has no field number {number}"
                     )));
                 }
-                None => {}
             }
         }
         found.retain(|(index, _)| {

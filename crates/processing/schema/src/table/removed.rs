@@ -2,80 +2,43 @@
 //! archives records needs them, or it would lose the values that a renamed field had before.
 
 use super::TableSchema;
-use crate::{FieldShape, Registered, SchemaLookup, SchemaType, Shape};
-use serde_json::{Value, json};
+use crate::schema::Body;
+use crate::{FieldShape, SchemaLookup, Shape};
+use std::sync::Arc;
 
 /// Id of a schema that has written no record.
 const UNREGISTERED_ID: i32 = i32::MAX;
 
 impl TableSchema {
-    /// Appends the removed fields. Protobuf needs none, because a renamed field keeps its number.
+    /// Appends the removed fields, at any depth.
     #[must_use]
     pub fn with_removed_fields(mut self, subject: &str, lookup: &dyn SchemaLookup) -> Self {
         // The schema of a database source keeps its dropped columns.
         if !self.is_record || self.source_text().is_some() {
             return self;
         }
-        for (version, _) in lookup.version_ids(subject).into_iter().rev() {
-            let earlier = lookup.by_version(subject, version);
-            let Some(earlier) = earlier.filter(|it| it.schema_type == self.schema_type()) else {
-                continue;
-            };
-            if earlier.schema_type == SchemaType::Avro {
-                let root: Value = serde_json::from_str(&earlier.text).unwrap_or_default();
-                for field in root["fields"].as_array().into_iter().flatten() {
-                    self = self.with_avro_field(field, subject, lookup).unwrap_or(self);
+        let versions = lookup.version_ids(subject).into_iter().rev();
+        let tables = versions.filter_map(|(version, _)| {
+            Self::of(&lookup.by_version(subject, version)?, lookup).ok()
+        });
+        for earlier in tables.filter(|it| it.is_record) {
+            let has_grown = match (&mut self.schema.body, &earlier.schema.body) {
+                (Body::Avro(own), Body::Avro(old)) => own.nodes.add_removed_fields(&old.nodes),
+                (Body::Protobuf(own), Body::Protobuf(old)) => {
+                    Arc::make_mut(&mut own.messages).add_removed_fields(&old.messages)
                 }
-            } else if earlier.schema_type == SchemaType::Json
-                && let Ok(table) = Self::of(&earlier, lookup)
-                && table.is_record
-            {
-                add_fields(&mut self.fields, table.fields);
+                (Body::Json(_), Body::Json(_)) => {
+                    add_fields(&mut self.fields, earlier.fields);
+                    false
+                }
+                _ => false,
+            };
+            if has_grown {
+                self.id = UNREGISTERED_ID;
+                self.fields = self.schema.fields().0;
             }
         }
         self
-    }
-
-    /// Returns the schema with a further, optional field, unless a name or an alias covers it.
-    fn with_avro_field(
-        &self,
-        field: &Value,
-        subject: &str,
-        lookup: &dyn SchemaLookup,
-    ) -> Option<Self> {
-        let name = &field["name"];
-        if self.fields.iter().any(|it| *name == it.name) {
-            return None;
-        }
-        let root: Value = serde_json::from_str(self.schema.text()).ok()?;
-        let mut aliases = root["fields"]
-            .as_array()?
-            .iter()
-            .filter_map(|it| it["aliases"].as_array());
-        if aliases.any(|all| all.contains(name)) {
-            return None;
-        }
-        let kind = &field["type"];
-        let mut branches = kind.as_array().cloned().unwrap_or(vec![kind.clone()]);
-        branches.retain(|it| it != "null");
-        branches.insert(0, json!("null"));
-        // Avro defines a named type only once, and the field's successor may do that.
-        let names = Vec::from_iter(
-            branches
-                .iter()
-                .map(|it| it.get("name").unwrap_or(it).clone()),
-        );
-        [names, branches].into_iter().find_map(|union| {
-            let mut root = root.clone();
-            let optional = json!({"name": name, "type": union, "default": null});
-            root["fields"].as_array_mut()?.push(optional);
-            let merged = Registered {
-                id: UNREGISTERED_ID,
-                text: root.to_string(),
-                ..lookup.latest(subject)?
-            };
-            Self::of(&merged, lookup).ok()
-        })
     }
 }
 
