@@ -388,3 +388,8 @@ SELECT ARRAY[0.9]::int[1], to_jsonb(ARRAY[[0.9], [1.5]]::int[]), 1 = ANY (ARRAY[
 SELECT avg(n)::int AS a, (-avg(n))::bigint AS b, coalesce(avg(n), 0)::int AS c, (avg(n) + 2)::int AS d, avg(n::float8)::int AS e FROM (VALUES (2), (3)) t (n) HAVING avg(n)::int = 3
 SELECT (avg(n) OVER ())::int AS a, (SELECT avg(m) FROM (VALUES (0), (1)) u (m))::int AS b FROM (VALUES (2), (3)) t (n)
 SELECT a::int AS a, f::int AS f FROM (SELECT k, avg(n) AS a FROM (VALUES (1, 2), (1, 3)) t (k, n) GROUP BY k) g JOIN (VALUES (1, 2.5::float8)) u (k, f) USING (k)
+SELECT a::int AS a, b::int AS b, c::int AS c FROM (SELECT avg(n) AS a, 1 AS b, avg(n) AS c FROM (VALUES (2), (3)) t (n) UNION SELECT 7, avg(n), 4.5::float8 FROM (VALUES (0), (1)) u (n)) v
+SELECT (CASE WHEN count(*) = 0 THEN 0 ELSE avg(n) END)::int AS a, (CASE WHEN true THEN avg(n) ELSE 0.5 END)::int AS b, (CASE WHEN true THEN avg(n) ELSE 0::float8 END)::int AS c, (avg(n) > 2)::int AS d FROM (VALUES (2), (3)) t (n)
+SELECT abs(avg(n))::int AS a, nullif(avg(n), 0)::int AS b, greatest(1, avg(n))::int AS c, least(avg(n), 9)::int AS d, round(avg(n), 1)::int AS e, trunc(avg(n), 1)::int AS f, (avg(n)::int + avg(n) + 1)::int AS g FROM (VALUES (2), (3)) t (n)
+WITH g AS (SELECT DISTINCT avg(n) AS a FROM (VALUES (2), (3)) t (n)) SELECT a::int AS a, min(a)::int AS b, sum(a)::int AS c, avg(a)::int AS d, (first_value(a) OVER ())::int AS e FROM g GROUP BY g.a
+SELECT a::int AS r, count(*) AS n FROM (SELECT DISTINCT ON (k) avg(n) AS a FROM (VALUES (1, 2), (1, 3)) t (k, n) GROUP BY k) g JOIN (VALUES (3)) u (m) ON m = a::int GROUP BY ROLLUP (a::int)

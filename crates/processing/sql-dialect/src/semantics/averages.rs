@@ -2,81 +2,150 @@
 //! must therefore round a half away from zero, and not to the even neighbour.
 
 use super::type_of;
-use datafusion::common::Result;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use arrow::datatypes::DataType;
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::{Column, DFSchema, Result};
 use datafusion::functions::math::round;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{Distinct, Expr, LogicalPlan};
+use std::cell::LazyCell;
+use std::collections::HashMap;
+use std::iter::zip;
+
+/// Ordered so that a mix of values has their maximum.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    NotFloat,
+    /// A float that is a `numeric` in PostgreSQL.
+    Average,
+    Float,
+}
+
+/// The columns that a node of a plan reads.
+struct Inputs {
+    schema: DFSchema,
+    kinds: HashMap<Column, Kind>,
+}
 
 pub(super) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan.transform_up_with_subqueries(round_casts)?.data)
 }
 
 fn round_casts(node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
-    let [input] = node.inputs()[..] else {
+    let mut casts = Vec::new();
+    let inputs = LazyCell::new(|| Inputs::of(&node));
+    node.apply_expressions(|expr| {
+        expr.apply(|part| {
+            if let Expr::Cast(cast) = part
+                && cast.field.data_type().is_integer()
+                && inputs.kind(&cast.expr) == Kind::Average
+            {
+                casts.push(part.clone());
+            }
+            Ok(TreeNodeRecursion::Continue)
+        })
+    })?;
+    drop(inputs);
+    if casts.is_empty() {
         return Ok(Transformed::no(node));
-    };
-    let input = input.clone();
-    let needs_rounding = |expr: &Expr| {
-        matches!(expr, Expr::Cast(cast) if cast.field.data_type().is_integer()
-            && type_of(&cast.expr, input.schema()).is_floating()
-            && is_exact(&cast.expr, &input))
-    };
+    }
     let names = NamePreserver::new(&node);
-    node.map_expressions(|expr| {
-        if matches!(expr, Expr::GroupingSet(_)) || !expr.exists(|part| Ok(needs_rounding(part)))? {
-            return Ok(Transformed::no(expr));
-        }
+    let round_parts = |expr: Expr| {
         let name = names.save(&expr);
-        let rounded = expr.transform_up(|part| match needs_rounding(&part) {
+        let rounded = expr.transform_down(|part| match casts.contains(&part) {
             true => part.map_children(|value| Ok(Transformed::yes(round().call(vec![value])))),
             false => Ok(Transformed::no(part)),
         })?;
         Ok(rounded.update_data(|expr| name.restore(expr)))
+    };
+    node.map_expressions(|expr| match expr {
+        Expr::GroupingSet(_) => expr.map_children(round_parts),
+        _ => round_parts(expr),
     })
 }
 
-/// Returns whether PostgreSQL computes a value from the rows of `input` without floats.
-fn is_exact(value: &Expr, input: &LogicalPlan) -> bool {
-    let all = |args: &[Expr]| args.iter().all(|arg| is_exact(arg, input));
-    match value {
-        Expr::Alias(alias) => is_exact(&alias.expr, input),
-        Expr::Negative(value) => is_exact(value, input),
-        Expr::BinaryExpr(both) => is_exact(&both.left, input) && is_exact(&both.right, input),
-        _ if !type_of(value, input.schema()).is_floating() => true,
-        Expr::AggregateFunction(call) => call.func.name() == "avg" && all(&call.params.args),
-        Expr::WindowFunction(call) => call.fun.name() == "avg" && all(&call.params.args),
-        Expr::ScalarFunction(call) => call.name() == "coalesce" && all(&call.args),
-        Expr::ScalarSubquery(query) => is_exact_column(&query.subquery, 0),
-        Expr::Column(column) => {
-            let index = input.schema().maybe_index_of_column(column);
-            index.is_some_and(|index| is_exact_column(input, index))
+impl Inputs {
+    fn of(plan: &LogicalPlan) -> Self {
+        let inputs = plan.inputs();
+        let columns = |it: &&LogicalPlan| it.schema().columns().into_iter().zip(column_kinds(it));
+        Self {
+            schema: merge_schema(&inputs),
+            kinds: inputs.iter().flat_map(columns).collect(),
         }
-        _ => false,
+    }
+
+    fn kind(&self, value: &Expr) -> Kind {
+        let kind = match value {
+            Expr::Alias(alias) => self.mix([alias.expr.as_ref()]),
+            Expr::Negative(value) => self.mix([value.as_ref()]),
+            Expr::BinaryExpr(both) if both.op.is_numerical_operators() => {
+                self.mix([both.left.as_ref(), both.right.as_ref()])
+            }
+            Expr::BinaryExpr(_) => Some(Kind::NotFloat),
+            Expr::Case(case) => {
+                let results = case.when_then_expr.iter().map(|(_, then)| then.as_ref());
+                self.mix(results.chain(case.else_expr.as_deref()))
+            }
+            Expr::AggregateFunction(call) => self.call(call.func.name(), &call.params.args),
+            Expr::WindowFunction(call) => self.call(call.fun.name(), &call.params.args),
+            Expr::ScalarFunction(call) => self.call(call.name(), &call.args),
+            Expr::ScalarSubquery(query) => column_kinds(&query.subquery).pop(),
+            Expr::Column(column) => self.kinds.get(column).copied(),
+            _ => None,
+        };
+        kind.unwrap_or_else(|| kind_of(&type_of(value, &self.schema)))
+    }
+
+    fn mix<'a>(&self, values: impl IntoIterator<Item = &'a Expr>) -> Option<Kind> {
+        values.into_iter().map(|value| self.kind(value)).max()
+    }
+
+    fn call(&self, name: &str, args: &[Expr]) -> Option<Kind> {
+        match (name, args) {
+            ("avg", [value]) if type_of(value, &self.schema).is_integer() => {
+                self.mix(args).max(Some(Kind::Average))
+            }
+            ("avg" | "sum" | "min" | "max" | "first_value" | "last_value" | "nth_value", _)
+            | ("lag" | "lead" | "abs" | "coalesce" | "nullif" | "greatest" | "least", _)
+            | ("round" | "trunc", [_, _]) => self.mix(args),
+            _ => None,
+        }
     }
 }
 
-fn is_exact_column(plan: &LogicalPlan, index: usize) -> bool {
-    use LogicalPlan as P;
-    let from_end = plan.schema().fields().len().saturating_sub(index + 1);
-    let among_last = |values: &[Expr]| {
-        Some(is_exact(
-            values.iter().nth_back(from_end)?,
-            plan.inputs()[0],
-        ))
-    };
-    let passed = || is_exact_column(plan.inputs()[0], index);
-    match plan {
-        P::Projection(rows) => among_last(&rows.expr).unwrap_or(false),
-        P::Aggregate(groups) => among_last(&groups.aggr_expr).unwrap_or(false),
-        P::Window(window) => among_last(&window.window_expr).unwrap_or_else(passed),
-        P::Filter(_) | P::Sort(_) | P::Limit(_) | P::SubqueryAlias(_) => passed(),
-        P::Join(join) => {
-            let column = Expr::from(plan.schema().qualified_field(index));
-            [&join.left, &join.right].into_iter().any(|side| {
-                type_of(&column, side.schema()).is_floating() && is_exact(&column, side)
-            })
+fn column_kinds(plan: &LogicalPlan) -> Vec<Kind> {
+    let computed: &[Expr] = match plan {
+        LogicalPlan::Union(_) | LogicalPlan::SubqueryAlias(_) => {
+            let inputs = plan.inputs().into_iter().map(column_kinds);
+            let mixed =
+                inputs.reduce(|one, other| zip(one, other).map(|it| it.0.max(it.1)).collect());
+            return mixed.unwrap_or_default();
         }
-        _ => false,
+        LogicalPlan::Projection(rows) => &rows.expr,
+        LogicalPlan::Distinct(Distinct::On(rows)) => &rows.select_expr,
+        LogicalPlan::Aggregate(groups) => &groups.aggr_expr,
+        LogicalPlan::Window(window) => &window.window_expr,
+        _ => &[],
+    };
+    let inputs = Inputs::of(plan);
+    let schema = plan.schema();
+    let passed = zip(schema.columns(), schema.fields())
+        .take(schema.fields().len().saturating_sub(computed.len()))
+        .map(|(column, field)| {
+            *inputs
+                .kinds
+                .get(&column)
+                .unwrap_or(&kind_of(field.data_type()))
+        });
+    passed
+        .chain(computed.iter().map(|value| inputs.kind(value)))
+        .collect()
+}
+
+fn kind_of(data_type: &DataType) -> Kind {
+    match data_type.is_floating() {
+        true => Kind::Float,
+        false => Kind::NotFloat,
     }
 }
