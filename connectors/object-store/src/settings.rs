@@ -46,8 +46,8 @@ pub struct Settings {
 #[serde(rename_all = "kebab-case")]
 pub enum Format {
     /// Parquet with the columns `_partition`, `_offset`, `_timestamp`, `_key`, and those of the
-    /// topic's registered schema, or `_value` without one. Headers, and fields that the schema does
-    /// not name, are not stored.
+    /// topic's registered schema, or `_value` without one. Headers are not stored, and a field that
+    /// the schema lacks fails its record.
     #[default]
     Parquet,
     /// One value per line. Values must be JSON, or Avro or Protobuf with a registered schema.

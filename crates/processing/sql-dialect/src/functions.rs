@@ -51,6 +51,7 @@ pub use arithmetic::unchecked_formula;
 pub use array_text::{ARRAY_ELEMENTS_MAX, text_array};
 pub use bytes::parse_bytea;
 pub use decimal_text::{plain_digits, without_exponent};
+pub use microseconds::date_bin;
 pub use time_zone::{parse_instant, wall_clock_text};
 
 use crate::jsonb;

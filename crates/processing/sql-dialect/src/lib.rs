@@ -46,8 +46,8 @@ pub use foreign::refuse_foreign_definition;
 pub use functions::internal::{function_parameters, internal_function};
 pub use functions::text_form::postgres_texts;
 pub use functions::{
-    ARRAY_ELEMENTS_MAX, parse_bytea, parse_instant, plain_digits, text_array, unchecked_formula,
-    wall_clock_text, without_exponent,
+    ARRAY_ELEMENTS_MAX, date_bin, parse_bytea, parse_instant, plain_digits, text_array,
+    unchecked_formula, wall_clock_text, without_exponent,
 };
 pub use grammar::Postgres;
 pub use guards::{guard_condition, guard_expression};

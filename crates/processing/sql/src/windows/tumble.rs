@@ -2,8 +2,8 @@
 
 use super::{Call, END, START, usage_error};
 use datafusion::common::{Result, ScalarValue};
-use datafusion::functions::datetime::date_bin;
 use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder, col, lit};
+use millstream_sql_dialect::date_bin;
 
 pub(super) fn plan(call: Call) -> Result<LogicalPlan> {
     let size_ms = call.length_ms(0, "size")?;

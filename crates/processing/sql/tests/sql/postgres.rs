@@ -287,6 +287,10 @@ async fn expressions_invalid_in_postgresql_fail() {
         ("sum(amount) / sum(0.0::float8) FROM t", "division by zero"),
         ("id / 0 FROM t", "division by zero"),
         ("ln(0)", "ln(0.0) is undefined"),
+        (
+            "date_bin(interval '1 month', timestamp '9999-12-31')",
+            "1678 to 2261",
+        ),
         ("ln(amount) FROM t", "ln(-2.7) is undefined"),
         ("log(id - 1) FROM t", "is undefined"),
         ("pow(amount, 0.5) FROM t", "power(-2.7, 0.5) is undefined"),
@@ -485,4 +489,19 @@ async fn now_prunes_reads() {
         .rows("SELECT flight FROM flights WHERE _timestamp < now() - interval '1 hour'")
         .await;
     assert_eq!(all.len(), 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn far_times_have_their_bins_and_windows() {
+    let harness = orders().await;
+    for kind in ["timestamp", "timestamp(3)"] {
+        for unit in ["minute", "hour", "day"] {
+            let query = format!(
+                "WITH far AS (SELECT at::{kind} AS at FROM (VALUES ('0001-02-03 04:05:06'), ('2024-01-01 01:01:01'), ('9999-12-30 23:59:59')) v (at))
+                 SELECT count(*) AS n FROM tumble(far, at, interval '1 {unit}')
+                 WHERE window_start = date_trunc('{unit}', at) AND window_start = date_bin(interval '1 {unit}', at) AND at < window_end"
+            );
+            assert_eq!(harness.rows(&query).await, [json!({"n": 3})], "{query}");
+        }
+    }
 }
