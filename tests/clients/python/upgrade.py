@@ -31,6 +31,8 @@ CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 PROTOCOLS = ["classic", "consumer"]
 # The states of this many keys do not fit into the memory of `count` and `spilled`.
 KEYS = 500
+# A manifest with this many segments has a page.
+SEGMENTS = 130
 # Time in which `create` must pause the deployments whose timers it has set.
 TIMER_SECONDS = 10
 # A node forgets producers whose last record is old.
@@ -57,7 +59,14 @@ tasks = {}
 sequenced = { configs = { "message.timestamp.after.max.ms" = 9223372036854775807 } }
 compacted = { configs = { "cleanup.policy" = "compact", "segment.ms" = 1, "min.cleanable.dirty.ratio" = 0 } }
 cold = { configs = { "remote.storage.enable" = true } }
+paged = { configs = { "remote.storage.enable" = true, "segment.bytes" = 100 } }
 history = { configs = { "lake.enable" = true } }
+readings = { partitions = 2, configs = { "lake.enable" = true, "lake.partition.by" = "hour(_timestamp)" } }
+sensors = {}
+[function.script]
+source = "script.js"
+inputs = ["readings"]
+outputs = ["sensors"]
 [function.count]
 source = "guest.wasm"
 inputs = ["events"]
@@ -114,9 +123,11 @@ operation = "read"
 resource_type = "topic"
 name = "cold"
 """.replace("TIMER_MS", str(TIMER_SECONDS * 1000))
+SCRIPT = "export function process(record, out) { out.json({ sensor: record.text() }); }"
 STATEMENTS = """
 CREATE TABLE stock (id bigint PRIMARY KEY, name text);
 CREATE FUNCTION shout(a text) RETURNS text AS 'upper';
+CREATE FUNCTION twice(a bigint) RETURNS bigint LANGUAGE javascript AS $$ return 2 * a; $$;
 CREATE STREAM large AS SELECT id FROM orders WHERE amount > 5;
 CREATE VIEW large_ids AS SELECT id FROM large;
 CREATE MATERIALIZED VIEW totals AS
@@ -126,6 +137,12 @@ CREATE MATERIALIZED VIEW totals AS
 CREATE MATERIALIZED VIEW sessions WITH (lateness = '1 hour') AS
   SELECT item, window_start, count(*) AS n FROM session(orders, ordered_at, INTERVAL '1 minute', item) GROUP BY 1, 2, window_end;
 CREATE MATERIALIZED VIEW spilled WITH (state_bytes = 32768) AS SELECT _key AS k, count(*) AS n FROM events GROUP BY 1;
+CREATE MATERIALIZED VIEW hours WITH (lateness = '1 minute', emit = 'final') AS
+  SELECT date_trunc('hour', t) AS since, count(*) AS n
+  FROM (SELECT _timestamp AS t, row_number() OVER (PARTITION BY _value->>'sensor', date_trunc('hour', _timestamp) ORDER BY _timestamp) AS place FROM sensors)
+  WHERE place = 1 GROUP BY 1;
+CREATE MATERIALIZED VIEW pairs AS
+  SELECT a.id, b.id AS earlier FROM orders a ASOF JOIN orders b MATCH_CONDITION (a.ordered_at > b.ordered_at) ON a.amount = b.amount;
 CREATE TABLE payments (account uuid, amount numeric(10, 2), receipt bytea);
 CREATE MATERIALIZED VIEW balances AS SELECT account, receipt, sum(amount) AS balance FROM payments GROUP BY 1, 2;
 """
@@ -217,6 +234,16 @@ def write_transactions(n):
         end(60)
 
 
+def write_readings(n):
+    """Completes the hour `n`, and begins the next. One sensor reports in every round, and one only in this."""
+    producer = client(Producer)
+    for minute in [60 * n + 40, 60 * n + 80]:
+        for partition, sensor in enumerate(["every", str(n)]):
+            producer.produce("readings", sensor, partition=partition, timestamp=60_000 * minute)
+        assert producer.flush(60) == 0
+    run("lake commit readings")
+
+
 def consume_in_groups(n):
     """Each group and the queue must get the record of this round, and none that they had before."""
     send("work", [(None, str(n))])
@@ -252,6 +279,9 @@ def write_round(n):
     consume_in_groups(n)
     send("cold", [(None, str(n))])
     run("tier offload cold --drop-local")
+    send("paged", [(None, str(n))] * SEGMENTS, batch_num_messages=1, max_in_flight=1)
+    run("tier offload paged --drop-local")
+    write_readings(n)
     send("history", [(None, json.dumps({"round": n}))])
     run("lake commit history")
     with open(FOLDER / "files/lines.txt", "a") as file:
@@ -267,9 +297,13 @@ def check_rounds(n):
     assert (found := read("packed")) == [f"{one} {codec} " * 50 for one in rounds for codec in CODECS], found
     for topic in ["ledger", "sequenced", "cold"]:
         assert (found := read(topic)) == rounds, (topic, found)
+    assert (found := read("paged")) == sorted(rounds * SEGMENTS), found
     until_equal("compaction", lambda: read("compacted"), ["last"] * (n - 1) + [str(n), "last"])
     until_rows("SELECT * FROM totals", [f"item 1,{2 * n},{10 * n},5.0,11,2"])
     until_rows("SELECT n FROM sessions", [2 * n])
+    until_rows("SELECT n FROM hours ORDER BY since", [2, 3][:n])
+    until_rows("SELECT id, earlier FROM pairs ORDER BY 1", ["11,", "19,", "21,11", "29,19"][: 2 * n])
+    until_rows("SELECT twice(max(id)) FROM stock", [2 * n])
     until_rows("SELECT n, count(*) FROM spilled GROUP BY 1", [f"{n},{KEYS}"])
     until_rows("SELECT id FROM large_ids ORDER BY 1", [f"{one}9" for one in rounds])
     until_rows("SELECT shout(name) FROM stock ORDER BY 1", [f"ITEM {one}" for one in rounds])
@@ -277,6 +311,7 @@ def check_rounds(n):
         until_rows(f"SELECT _value->>'count', count(*) FROM {counts} GROUP BY 1 ORDER BY 1", [f"{one},{KEYS}" for one in rounds])
     until_rows("SELECT account, encode(receipt, 'hex'), balance FROM balances", [f"{ACCOUNT},ff00,{n}.0{n}"])
     until_rows('SELECT "round" FROM "history$history" ORDER BY 1', rounds)
+    until_rows("""SELECT count(*) FROM "readings$history" WHERE _timestamp >= '1970-01-01T02:00:00Z'""", [4 * n - 2])
     until_equal("the file source", lambda: read("lines"), rounds)
     until_equal("the generator", lambda: [str(json.loads(value)["n"]) for value in read("numbers")], rounds)
     until_equal("the rule", lambda: [json.loads(value)["id"] for value in read("pushes")], rounds)
@@ -290,7 +325,7 @@ def check_rounds(n):
 def create(source):
     """`source` is the address of a second node, for the link."""
     project = FOLDER / "project"
-    files = {"project.toml": PROJECT, "sql/all.sql": STATEMENTS, **{f"schemas/{name}": text for name, text in SCHEMAS.items()}}
+    files = {"project.toml": PROJECT, "script.js": SCRIPT, "sql/all.sql": STATEMENTS, **{f"schemas/{name}": text for name, text in SCHEMAS.items()}}
     for name, text in files.items():
         (project / name).parent.mkdir(parents=True, exist_ok=True)
         (project / name).write_text(text)
@@ -321,9 +356,10 @@ def create(source):
     write_round(1)
     check_rounds(1)
     assert len(list(FOLDER.glob("data/local-copies/*"))) >= 2
+    assert any(FOLDER.glob("bucket/paged/**/*.page"))
     # Without these inputs, a result that is right must come from the stored state.
-    run("wait view/totals view/sessions view/spilled view/balances stream/large function/count function/sharded connector/objects")
-    for topic in ["orders", "events", "clicks", "payments", "history"]:
+    run("wait view/totals view/sessions view/hours view/pairs view/spilled view/balances stream/large function/count function/sharded connector/objects")
+    for topic in ["orders", "events", "clicks", "payments", "history", "readings", "sensors"]:
         run(f"topic empty {topic} --yes")
     set_timers()
     run("tier backup")
