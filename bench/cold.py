@@ -141,12 +141,10 @@ class Bench:
         self.node = node
         self.proxy = proxy
         self.bucket = s3(proxy.upstream)
-        self.table = results.Table("Tiered storage", "| figure | measured | compared with | ratio | goal |")
+        self.table = results.Table("Requests to the bucket", "| figure | measured | goal |")
 
-    def row(self, name, measured, goal, other=None):
-        comparison = [results.number(other), results.number(measured / other)] if other else ["", ""]
-        shown = str(measured) if isinstance(measured, int) else results.number(measured)
-        self.table.add(results.line([name, shown, *comparison, goal]))
+    def row(self, name, measured, goal):
+        self.table.add(f"| {name} | {measured:g} | {goal} |")
 
     def create(self, topic, *more):
         self.node.run("topic", "create", topic, "-p", "1", "-c", "remote.storage.enable=true", *more)
@@ -178,6 +176,7 @@ class Bench:
         until(lambda: cold() > before, "an upload")
 
     def uploads_and_deletions(self, segments):
+        """Returns the seconds of five uploads: alone, and beside the deletion of a topic."""
         for topic, count in [("small", 12), ("expired", segments), ("deleted", segments)]:
             # Each record fills a segment.
             self.create(topic, "-c", "segment.bytes=11000")
@@ -194,8 +193,9 @@ class Bench:
         self.row(f"requests to delete {segments} segments", increase(self.proxy.requests, expire), "15")
         alone = seconds_of(five)
         self.node.run("topic", "delete", "deleted", "--yes")
-        self.row("s for five uploads, with and without the deletion of a topic", seconds_of(five), "ratio 1.5", alone)
+        beside = seconds_of(five)
         until(lambda: not self.logs("deleted"), "the deletion")
+        return alone, beside
 
     def download_seconds(self):
         client = s3(self.proxy.port)
@@ -213,6 +213,7 @@ class Bench:
         return sorted(times)[len(times) * 99 // 100] * 1000
 
     def replay(self, megabytes):
+        """Returns the p99 of a producer in ms: alone, and beside the replay."""
         count = megabytes * 1_000_000 // len(RECORD)
         self.node.run("topic", "create", "live", "-p", "1")
         self.create("history")
@@ -229,9 +230,11 @@ class Bench:
         with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             replay = pool.submit(consume, self.node.bootstrap, count)
             beside = self.p99_ms(lambda _: replay.done())
-        self.row(f"MB/s of a replay of {megabytes} MB, and of the plain download", megabytes / replay.result(), "ratio 0.8", ruler)
         self.row("most GETs at once in the replay", self.proxy.most_gets.value, "at least 8")
-        self.row("p99 ms of a producer, with and without the replay", beside, "ratio 1.5", alone)
+        table = results.Comparison("Replay from the bucket", "plain download, 8 GETs at once")
+        remark = f"{megabytes:,} MB, with up to {self.proxy.most_gets.value} GETs at once; goal: a cost of 1.25"
+        table.add("one partition", "MB per second", ruler, megabytes / replay.result(), remark=remark)
+        return alone, beside
 
 
 def main():
@@ -247,8 +250,11 @@ def main():
         try:
             node.start()
             bench = Bench(node, proxy)
-            bench.uploads_and_deletions(options.segments)
-            bench.replay(options.megabytes)
+            uploads = bench.uploads_and_deletions(options.segments)
+            producer = bench.replay(options.megabytes)
+            table = results.Comparison("Delays from tiered storage", "without that work")
+            table.add("five uploads during the deletion of a topic", "s", *uploads, remark="goal: a cost of 1.5")
+            table.add("p99 of a producer during the replay", "ms", *producer, remark="goal: a cost of 1.5")
         finally:
             node.wipe()
 

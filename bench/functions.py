@@ -57,6 +57,7 @@ class Java:
     """Runs the Java programs of peers/streams and Digest.java with Kafka's jars."""
 
     def __init__(self, peer):
+        peer.sh("install")
         streams = broker.PEERS / "streams" / "streams.sh"
         libs = pathlib.Path(peer.env["PEERS_DIR"]) / "libs"
         libs.parent.mkdir(parents=True, exist_ok=True)

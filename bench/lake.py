@@ -2,7 +2,7 @@
 """Measures SQL over the Iceberg tables of topics against DuckDB on the same files, and compares the results.
 
     lake.py [--scale 1] [--events 10000000] [--runs 3] [--log-runs 1] [--only q1,count]
-    lake.py [--scale 1] [--memory 268435456] [--nodes 1,3,5] [--set NAME=VALUE] [--only q1,q9]
+    lake.py [--scale 1] [--memory 268435456] [--nodes 1,3,5] [--bind] [--set NAME=VALUE] [--only q1,q9]
 
 It loads TPC-H (--scale 0 skips it) and generated events (--events 0 skips them) as JSON, queries the log, converts the topics, and
 queries the tables. The figures are CPU seconds: for Millstream those of the node and its workers, after one run that warms the caches.
@@ -11,7 +11,8 @@ On the tables, both sides take their runs in turn, and the medians count.
 
 The second form runs each query of TPC-H once: on one node with --memory as sql.memory.bytes, and on clusters of the sizes in --nodes
 with the lowest threshold for distribution. It reports whether the answer is DuckDB's, whether the query spilled or was distributed,
-the CPU seconds of all nodes and workers, and the bytes between the nodes. The rows are only in the tables, so new nodes copy no log.
+its wall time, the CPU seconds of all nodes and workers, and the bytes between the nodes. The rows are only in the tables, so new nodes
+copy no log. With --bind, each node and its workers have one core of their own, so the wall times show whether more nodes are faster.
 The nodes would have used the idle part of the CPU time also without the query; it grows on a busy machine.
 BENCH_DIR keeps the tables in the folder tpch-SCALE for later runs. This form needs `unshare` and `ip`, to count bytes in its own network.
 
@@ -19,7 +20,9 @@ Environment: MILLSTREAM_BINARY and BENCH_DIR as for broker.py, with 6 GB free.
 Needs `pip install duckdb==1.5.5 duckdb-extension-tpch==1.5.5 duckdb-extension-avro==1.5.5 duckdb-extension-iceberg==1.5.5`.
 """
 import argparse
+import contextlib
 import decimal
+import glob
 import http.client
 import importlib
 import json
@@ -28,6 +31,7 @@ import os
 import pathlib
 import pickle
 import shutil
+import signal
 import statistics
 import subprocess
 import sys
@@ -58,9 +62,12 @@ EVENT_QUERIES = {
     "like": "SELECT count(*) FROM events WHERE page LIKE '%777%'",
     "top 10 of many groups": "SELECT page, count(*) FROM events GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 10",
 }
-FIGURES = "equal | spilled | distributed | CPU s | of which idle | MiB between nodes"
-CELLS = "{:d} | {:d} | {:d} | {:.2f} | {:.2f} | {:,.1f}"
+FIGURES = "equal | spilled | distributed | wall s | CPU s | of which idle | MiB between nodes"
+CELLS = "{:d} | {:d} | {:d} | {:.2f} | {:.2f} | {:.2f} | {:,.1f}"
 TYPES = {"VARCHAR": "text", "DOUBLE": "double precision"}
+CORES = sorted(os.sched_getaffinity(0))
+# A worker needs a moment after its answer until it can take the next query.
+RESET_S = 0.5
 
 
 class Node(functions.Node):
@@ -233,15 +240,45 @@ def traffic():
     return int(pathlib.Path("/proc/net/dev").read_text().partition("lo:")[2].split()[0]), int(values[names.index("PassiveOpens")])
 
 
-def attempt(node, processes, sql, expected, idle_rate=0):
+def bind(process, cores):
+    """Sets the cores of all threads of a node and its workers. Any of them can end meanwhile."""
+    for pid in broker.family(process.pid):
+        for thread in glob.glob(f"/proc/{pid}/task/*"):
+            with contextlib.suppress(ProcessLookupError):
+                os.sched_setaffinity(int(os.path.basename(thread)), cores)
+
+
+@contextlib.contextmanager
+def own_cores(node, processes):
+    """Binds each node with new workers to one core. They start first, because a worker that has started on one core distributes no query."""
+    for process in processes:
+        for worker in broker.family(process.pid).keys() - {process.pid}:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(worker, signal.SIGKILL)
+    time.sleep(RESET_S)
+    node.ask("SELECT sum(l_tax) FROM lineitem")
+    time.sleep(RESET_S)
+    try:
+        for process, core in zip(processes, CORES):
+            bind(process, [core])
+        yield
+    finally:
+        for process in processes:
+            bind(process, CORES)
+
+
+def attempt(node, processes, sql, expected, idle_rate=0, is_bound=False):
     """Runs a query. Returns its figures in the order of FIGURES, and a remark."""
     plan, lines, notices, failure = "", [], "", ""
-    before = cpu_s_of(processes), time.monotonic(), *traffic()
+    seconds = elapsed = sent = connections = 0
     try:
-        try:
-            lines, notices = node.ask(sql)
-        finally:
-            seconds, elapsed, sent, connections = (now - then for now, then in zip((cpu_s_of(processes), time.monotonic(), *traffic()), before))
+        with own_cores(node, processes) if is_bound else contextlib.nullcontext():
+            before, start = (cpu_s_of(processes), *traffic()), time.monotonic()
+            try:
+                lines, notices = node.ask(sql)
+            finally:
+                elapsed = time.monotonic() - start
+                seconds, sent, connections = (now - then for now, then in zip((cpu_s_of(processes), *traffic()), before))
         check("differs", parse(lines), expected)
         plan = parse(node.ask(f"EXPLAIN {sql}")[0])[-1][-1] if len(processes) > 1 else ""
     except urllib.error.HTTPError as error:
@@ -252,7 +289,7 @@ def attempt(node, processes, sql, expected, idle_rate=0):
     is_distributed = "Network" in plan and "ran again" not in notices and connections >= 2 * len(processes) - 1
     mib = (sent - sum(map(len, lines)) - len(lines)) / 2**20 if len(processes) > 1 else 0
     remark = failure or plan.partition("Runs on one node: ")[2] or notices
-    figures = not failure, "ran again with the disk" in notices, is_distributed, seconds, idle_rate * elapsed, mib
+    figures = not failure, "ran again with the disk" in notices, is_distributed, elapsed, seconds, idle_rate * elapsed, mib
     return figures, " ".join(remark.replace("|", "/").split())[:300]
 
 
@@ -268,7 +305,7 @@ def run_on(node, folder, title, count, settings, args):
         idle_rate = until_quiet(processes)
         table, rows = results.Table(f"TPC-H on {title}", f"| query | {FIGURES} | remarks |"), []
         for name in args.only.split(",") if args.only else answers:
-            figures, remark = attempt(node, processes, *answers[name], idle_rate)
+            figures, remark = attempt(node, processes, *answers[name], idle_rate, args.bind)
             table.add(f"| {name} | {CELLS.format(*figures)} | {remark} |")
             rows.append(figures)
     sums = [sum(column) for column in zip(*rows)]
@@ -285,11 +322,13 @@ def scale_out(args):
     folder = prepare(node, args.scale)
     clusters = {f"1 node with {args.memory / 2**20:g} MiB": (1, [f"sql.memory.bytes={args.memory}"])} if args.memory else {}
     clusters |= {f"{count} node{'s' * (count > 1)}": (count, ["sql.distributed.min.records=1"]) for count in args.nodes}
-    totals = {title: run_on(node, folder, title, *one, args) for title, one in clusters.items()}
+    ending = ", a core for each node" * args.bind
+    totals = {title: run_on(node, folder, title + ending, *one, args) for title, one in clusters.items()}
     shutil.rmtree(node.store)
-    table = results.Table("TPC-H by cluster", f"| cluster | queries | {FIGURES} |")
-    for title, (queries, *sums) in totals.items():
-        table.add(f"| {title} | {queries} | {CELLS.format(*sums)} |")
+    if len(totals) > 1:
+        table = results.Table(f"TPC-H by cluster{ending}", f"| cluster | queries | {FIGURES} |")
+        for title, (queries, *sums) in totals.items():
+            table.add(f"| {title} | {queries} | {CELLS.format(*sums)} |")
     sys.exit(any(equal < queries for queries, equal, *_ in totals.values()))
 
 
@@ -303,7 +342,10 @@ def main():
     parser.add_argument("--memory", type=int)
     parser.add_argument("--nodes", type=lambda text: list(map(int, text.split(","))), default=[])
     parser.add_argument("--set", action="append", default=[])
+    parser.add_argument("--bind", action="store_true")
     args = parser.parse_args()
+    if args.bind and not 0 < max(args.nodes, default=0) <= len(CORES):
+        parser.error(f"--bind needs --nodes with at most {len(CORES)}, the number of cores")
     if args.memory or args.nodes:
         scale_out(args)
     node = Node()

@@ -6,15 +6,17 @@
 Both read the same JSON topics of one node, query by query in turn. For a view, CPU time covers the node and its workers, including
 planning and the exactly-once writes of changelog and results. For Flink, it covers Flink's process from the first record on, plus the node
 as its broker. Flink has the settings of the Nexmark kit, and writes its results at least once, or discards them if they are updates
-(q15 to q17). One JVM runs everything, after a warm-up, and its best pass counts. The view runs before each of these passes, and its median
-counts. Short runs favor the views, because each job has new code to compile.
+(q4, q9, q15 to q18). One JVM runs everything, after a warm-up, and its best pass counts. The view runs before each of these passes, and its
+median counts. Short runs favor the views, because each job has new code to compile.
 
 The memory is the largest sample of node and workers. To compare two binaries quickly: --passes 0 --queries q0,q3,q5,q17.
 The remarks compare the numbers of result rows: the view's with those of the batch query and of Flink.
+q4, q9, q18 and q20 keep much state. They have their own table, so a run of only these leaves the other table as it is.
 
 Environment: BENCH_DIR as for broker.py. Needs Java 17 or later, and Maven for the first run. Nothing else should run meanwhile.
 """
 import argparse
+import functools
 import json
 import re
 import statistics
@@ -31,7 +33,8 @@ SOURCES, FLINK = broker.PEERS / "flink", broker.DIR / "flink"
 PARTITIONS, SIDE_ROWS = 2, 10_000
 # Persons and auctions are 8 % of the events, so they come from a longer run of the generator.
 RARE_FACTOR = 6
-DISCARDED = ("q15", "q16", "q17")
+DISCARDED = ("q4", "q9", "q15", "q16", "q17", "q18")
+MUCH_STATE = ("q4", "q9", "q18", "q20")
 # Queries that Flink runs first without being measured: JSON in and out, and windows.
 WARM_UP = ("q0", "q12")
 # The last windows close when the inputs are idle.
@@ -108,21 +111,27 @@ def run_flink(node, flink, name, number):
     return seconds, rows
 
 
+@functools.cache
+def table_for(has_much_state, has_peer):
+    title = "Nexmark with much state" if has_much_state else "Nexmark"
+    if has_peer:
+        return results.Comparison(title, f"Flink SQL {results.version('flink')}")
+    return results.Table(f"{title}, alone", "| query | records per CPU second | remarks |")
+
+
 def compare(node, flink, args):
-    """Writes the table. Returns whether all views have as many rows as their batch queries."""
+    """Writes the tables. Returns whether all views have as many rows as their batch queries."""
     lines = [line for line in (broker.HERE / "nexmark.txt").read_text().replace("\n ", " ").splitlines() if not line.startswith("#")]
     sizes, is_right = load(node, lines, args.events), True
     if args.passes:
-        table = results.Comparison("Nexmark", f"Flink SQL {results.version('flink')}")
         for name in WARM_UP:
             run_flink(node, flink, name, "warm")
-    else:
-        table = results.Table("Nexmark, alone", "| query | records per CPU second | remarks |")
     for words, query in (line.split(";") for line in lines if ";" in line):
         name = words.split()[0]
         if args.queries and name not in args.queries.split(","):
             continue
-        records = sum(count for topic, count in sizes.items() if re.search(rf"(FROM|JOIN) (\w+\()?{topic}\b", query))
+        table = table_for(name in MUCH_STATE, args.passes > 0)
+        records = sum(count for topic, count in sizes.items() if re.search(rf"(FROM|JOIN|FROM \w+ \w+,) (\w+\()?{topic}\b", query))
         views, passes = [], []
         for number in range(args.passes or 1):
             views.append(run_view(node, name, words, query, records))

@@ -30,7 +30,12 @@ FIGURES = (
     Figure("JSON filter in JavaScript", "Kafka Streams", "functions", "JSON filter, exactly-once", "JavaScript"),
     Figure("PostgreSQL changes", "Debezium, Connect and Kafka", "databases", "PostgreSQL", "changes", "Connectors"),
     Figure("Nexmark as views", "Flink SQL", "nexmark", "Nexmark", None, "SQL"),
+    Figure("Nexmark with much state", "Flink SQL", "nexmark", "Nexmark with much state"),
     Figure("TPC-H on Iceberg tables", "DuckDB", "lake", "TPC-H on tables"),
+    Figure("search for a text in a topic", "DuckDB", "sql", "Searches in the log", "a text, with a schema"),
+    Figure("lookup by key in a view", "PostgreSQL", "sql", "Queries by key", "view, one key"),
+    Figure("lookups from 32 clients", "PostgreSQL", "sql", "Queries by key", "view, one key, 32 clients"),
+    Figure("replay from a bucket", "8 parallel GETs", "cold", "Replay from the bucket", "one partition"),
     Figure("queue, single messages", "ElasticMQ", "queues", "Queues", "CPU, 1 per request"),
     Figure("queue, ten per request", "ElasticMQ", "queues", "Queues", "CPU, 10 per request"),
     Figure("link, p99 of the lag", "MirrorMaker 2", "link", "The link", "1,000 records a second: lag, p99"),
@@ -38,6 +43,8 @@ FIGURES = (
 # Scripts with a page of their own.
 PAGES = ("functions", "databases")
 LOSSES_NAMED = 3
+# The profile of releases, and its name until 0.2.
+OPTIMIZED = ("release", "dist")
 # The chart has its own background, for dark pages.
 PAPER, INK, WIN, LOSS = "#fafbfc", "#30363d", "#0b7a62", "#c2410c"
 
@@ -66,10 +73,12 @@ def front_page(found):
     for figure, row, run in found:
         if figure.area:
             lines.append(line([f"**{figure.area}**: {figure.label}", figure.peer, row["unit"], number(row["theirs"]), number(row["ours"]), cost_text(row)]))
-            areas.setdefault(origin(run), []).append(figure.area)
-    if len(areas) == 1:
-        return "\n".join([*lines, "", f"All four: {next(iter(areas))}."])
-    return "\n".join([*lines, "", *(f"{', '.join(names)}: {text}." for text, names in areas.items())])
+            if run["binary"]["profile"] not in OPTIMIZED or run["binary"]["commit"] == "unknown":
+                sys.exit(f"report.py: README's figure for {figure.area} is from the {origin(run)}: measure a release build of a known commit")
+            areas.setdefault(f"{run['date']}, commit {run['binary']['commit']}", []).append(figure.area)
+    *others, most = sorted(areas, key=lambda text: len(areas[text]))
+    exceptions = (f"{', '.join(areas[text])}: {text}." for text in others)
+    return "\n".join([*lines, "", *exceptions, f"{'Others' if others else 'All'}: {most}."])
 
 
 def is_loss(row):

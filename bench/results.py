@@ -3,8 +3,8 @@
 A file has a table for each title. A run replaces a whole table, so its rows always come from one binary, which the table names.
 The file is written after each row.
 
-Environment: BENCH_COMMIT and BENCH_PROFILE describe a binary outside of this clone's `target`. BENCH_RESULTS is another folder
-for the files, for trials.
+Environment: BENCH_COMMIT and BENCH_PROFILE describe a binary outside of this clone's `target`. The commit is otherwise HEAD,
+so also set BENCH_COMMIT if commits have followed the build. BENCH_RESULTS is another folder for the files, for trials.
 """
 import datetime
 import json

@@ -157,7 +157,8 @@ def measure_by_key(node, database, args):
             last = min(first + INSERT_ROWS, args.records) - 1
             connection.execute(f"INSERT INTO t SELECT i, 'user-' || i, i / 2 FROM generate_series({first}, {last}) AS numbers(i)")
     theirs.execute("REFRESH MATERIALIZED VIEW v; CREATE UNIQUE INDEX ON v (id); ANALYZE")
-    databases.until(lambda: ours.execute("SELECT count(*) FROM v").fetchone() == (args.records,), "the view has all rows")
+    node.call("POST", "/v1/wait", {"timeout_ms": 240_000})
+    assert ours.execute("SELECT count(*) FROM v").fetchone() == (args.records,), "the view lacks rows"
     table = results.Comparison("Queries by key", f"PostgreSQL {theirs.info.server_version // 10_000}")
 
     def add(name, sql):

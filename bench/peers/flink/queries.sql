@@ -78,7 +78,7 @@ CREATE TABLE sink WITH (${TO}) AS
 CREATE TABLE sink WITH (${TO}) AS
   SELECT b.auction, b.bidder, b.price, b.`dateTime`, s.label FROM bid b JOIN side s ON MOD(b.auction, 10000) = s.id;
 
---- q15 bids per day. Flink's updates in q15 to q17 are discarded.
+--- q15 bids per day. The connector blackhole discards Flink's updates.
 CREATE TABLE sink WITH ('connector' = 'blackhole') AS
   SELECT CAST(ts AS DATE) AS `day`,
   count(*) AS bids, count(*) FILTER (WHERE price < 10000) AS low_bids,
@@ -114,3 +114,31 @@ CREATE TABLE sink WITH ('connector' = 'blackhole') AS
   count(*) FILTER (WHERE price >= 1000000) AS high_bids,
   MIN(price) AS lowest, MAX(price) AS highest, AVG(price) AS average, SUM(price) AS total
   FROM bid GROUP BY auction, CAST(ts AS DATE);
+
+--- q4 the average winning price of each category
+CREATE TABLE sink WITH ('connector' = 'blackhole') AS
+  SELECT category, AVG(price) AS average FROM (
+    SELECT MAX(b.price) AS price, a.category FROM auction a, bid b
+    WHERE a.id = b.auction AND b.`dateTime` BETWEEN a.`dateTime` AND a.expires GROUP BY a.id, a.category
+  ) GROUP BY category;
+
+--- q9 the winning bid of each auction
+CREATE TABLE sink WITH ('connector' = 'blackhole') AS
+  SELECT id, itemName, `dateTime`, expires, seller, category, extra, auction, bidder, price, bid_time, bid_extra FROM (
+    SELECT a.id, a.itemName, a.`dateTime`, a.expires, a.seller, a.category, a.extra,
+    b.auction, b.bidder, b.price, b.`dateTime` AS bid_time, b.extra AS bid_extra,
+    ROW_NUMBER() OVER (PARTITION BY a.id ORDER BY b.price DESC, b.`dateTime`) AS n
+    FROM auction a, bid b WHERE a.id = b.auction AND b.`dateTime` BETWEEN a.`dateTime` AND a.expires
+  ) WHERE n <= 1;
+
+--- q18 the last bid of each bidder in each auction
+CREATE TABLE sink WITH ('connector' = 'blackhole') AS
+  SELECT auction, bidder, price, channel, url, `dateTime`, extra FROM (
+    SELECT *, ROW_NUMBER() OVER (PARTITION BY bidder, auction ORDER BY ts DESC) AS n FROM bid
+  ) WHERE n <= 1;
+
+--- q20 the bids of one category with their auctions
+CREATE TABLE sink WITH (${TO}) AS
+  SELECT auction, bidder, price, channel, url, b.`dateTime`, b.extra, itemName, description, initialBid, reserve,
+  a.`dateTime` AS auction_time, expires, seller, category, a.extra AS auction_extra
+  FROM bid b JOIN auction a ON b.auction = a.id WHERE a.category = 10;

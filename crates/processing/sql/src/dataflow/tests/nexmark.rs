@@ -13,7 +13,7 @@ async fn views_equal_the_batch_answer() {
     lines.extend(read_lines("src/dataflow/tests/nexmark.txt"));
     let random = SeededRandom::new(1);
     let records: Vec<Record> = (0..EVENTS).map(|number| event(number, &random)).collect();
-    assert_eq!(suite::check(&lines, &records).await, 19);
+    assert_eq!(suite::check(&lines, &records).await, 20);
 }
 
 /// Of 20 events one is a person, one a row of the side input, three are auctions and the others
