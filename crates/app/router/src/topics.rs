@@ -129,6 +129,12 @@ impl Topics for Router {
         })
     }
 
+    fn fenced_nodes(&self) -> usize {
+        let image = self.quorum.image();
+        let others = image.brokers().filter(|it| it.id != self.quorum.node_id());
+        others.filter(|it| it.fenced).count()
+    }
+
     fn topic(&self, name: &str) -> Option<TopicView> {
         self.quorum
             .image()

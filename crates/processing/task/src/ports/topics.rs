@@ -212,6 +212,11 @@ pub trait Topics: Send + Sync + 'static {
         None
     }
 
+    /// Returns the number of other nodes that are fenced.
+    fn fenced_nodes(&self) -> usize {
+        0
+    }
+
     /// Creates a topic. Returns `Conflict` if the name exists.
     async fn create(
         &self,

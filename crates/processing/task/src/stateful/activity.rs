@@ -17,6 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Time from the failure of a node or link until the controller has fenced a node, with a reserve.
+const DETECTION: Duration = Duration::from_secs(20);
+/// Time for which a producer can wait for a lost node. librdkafka gives up after 60 s.
+const FAILOVER: Duration = Duration::from_secs(75);
+
 pub(super) type OriginSet = BTreeSet<InputPartition>;
 
 #[derive(Default)]
@@ -32,6 +37,9 @@ pub(super) struct Activity {
     /// Set if all origins were quiet at the start of the last round, and still are.
     pub is_asleep: bool,
     lookup: Option<Lookup>,
+    fenced_nodes: usize,
+    /// The last time at which that number rose.
+    fenced_at: Option<Duration>,
 }
 
 /// Circumstances of the last search for the origins.
@@ -67,6 +75,27 @@ impl Activity {
         let all = self.active_at.iter();
         let quiet = all.filter(|(_, at)| now.saturating_sub(**at) >= timeout);
         quiet.map(|(origin, _)| *origin).collect()
+    }
+
+    /// Returns the quiet origins whose producers may wait for a lost node, while others go on.
+    pub fn stalled(&self, now: Duration, timeout: Duration) -> OriginSet {
+        let Some(fenced_at) = self.fenced_at.filter(|at| now < *at + FAILOVER) else {
+            return OriginSet::new();
+        };
+        let mut quiet = self.quiet(now, timeout);
+        let has_active = quiet.len() < self.active_at.len();
+        let since = fenced_at.saturating_sub(timeout).saturating_sub(DETECTION);
+        quiet.retain(|origin| has_active && self.active_at[origin] >= since);
+        quiet
+    }
+
+    /// Notes the number of fenced nodes, and returns whether it has risen.
+    pub fn observe_nodes(&mut self, fenced: usize, now: Duration) -> bool {
+        let has_risen = std::mem::replace(&mut self.fenced_nodes, fenced) < fenced;
+        if has_risen {
+            self.fenced_at = Some(now);
+        }
+        has_risen
     }
 
     /// Returns whether each origin is quiet, or has a processed record from after the backlog. Any
@@ -223,5 +252,42 @@ impl StatefulTask<'_> {
             origins.direct.extend(&expected);
         }
         (origins, expected)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_origin_that_stops_at_the_loss_of_a_node_is_stalled() {
+        let seconds = Duration::from_secs;
+        // Fenced nodes from second 100 on, the last record of each origin, now, and the stalled ones.
+        let cases: [(usize, [u64; 3], u64, &[i32]); 6] = [
+            (0, [98, 10, 160], 160, &[]),
+            (1, [98, 10, 160], 160, &[0]),
+            (1, [88, 101, 110], 110, &[0, 1]),
+            (1, [158, 10, 160], 160, &[]),
+            (1, [98, 10, 120], 160, &[]),
+            (1, [98, 10, 175], 175, &[]),
+        ];
+        for (fenced, records, now, expected) in cases {
+            let origin = |partition| InputPartition {
+                input: 0,
+                partition,
+            };
+            let mut activity = Activity {
+                active_at: (0..).map(origin).zip(records.map(seconds)).collect(),
+                ..Activity::default()
+            };
+            assert_eq!(activity.observe_nodes(fenced, seconds(100)), fenced > 0);
+            assert!(!activity.observe_nodes(fenced, seconds(now)));
+            let stalled = activity.stalled(seconds(now), seconds(5));
+            assert_eq!(
+                Vec::from_iter(stalled.iter().map(|it| it.partition)),
+                expected,
+                "{records:?} at {now}"
+            );
+        }
     }
 }

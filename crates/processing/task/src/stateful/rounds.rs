@@ -192,6 +192,16 @@ impl StatefulTask<'_> {
             InputTime::Clock | InputTime::Writer => true,
         };
         round.horizon.find_ends(&self.cursors, is_wanted).await?;
+        let context = &self.job.context;
+        if self
+            .activity
+            .observe_nodes(context.topics.fenced_nodes(), context.idle_time())
+        {
+            // The lost node can be the cause of this round's quiet origins.
+            self.rounds.is_requested = true;
+            self.rounds.postponed = Some(Duration::ZERO);
+            return Ok(());
+        }
         if !round.horizon.is_passed(&self.cursors) {
             self.rounds.open = Some(round);
             return Ok(());
@@ -215,7 +225,8 @@ impl StatefulTask<'_> {
 
     fn note(&self) -> Note {
         let now = self.job.context.idle_time();
-        let mut quiet = self.activity.quiet(now, self.plan.idle_timeout);
+        let stalled = self.activity.stalled(now, self.plan.idle_timeout);
+        let mut quiet = &self.activity.quiet(now, self.plan.idle_timeout) - &stalled;
         let mut positions = BTreeMap::new();
         for (at, cursor) in self.cursors.iter().enumerate() {
             if self.plan.inputs[cursor.id.input].time.is_event_time() {
@@ -226,7 +237,9 @@ impl StatefulTask<'_> {
             }
         }
         let has_caught_up = |is_final| self.cursors.iter().all(|it| it.has_caught_up(is_final));
-        let is_final = has_caught_up(true) && self.activity.has_caught_up(&quiet, &self.cursors);
+        let is_final = stalled.is_empty()
+            && has_caught_up(true)
+            && self.activity.has_caught_up(&quiet, &self.cursors);
         Note {
             positions,
             quiet,
