@@ -24,7 +24,6 @@ use std::sync::Arc;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
 /// An HTTP receiver with scripted responses that records its requests.
@@ -622,7 +621,7 @@ async fn a_receiver_with_its_own_authority_needs_the_setting_tls() {
     let ca_file = folder.path().join("ca.pem");
     std::fs::write(&ca_file, certified.cert.pem()).unwrap();
     let private = PrivateKeyDer::Pkcs8(certified.signing_key.serialize_der().into());
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(millstream_tls::provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

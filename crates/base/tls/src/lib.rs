@@ -10,6 +10,7 @@ pub mod der;
 mod tests;
 mod verifier;
 
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -18,6 +19,16 @@ use std::sync::Arc;
 use verifier::Verifier;
 
 pub use rustls::ClientConfig;
+
+/// Returns the cryptography of all clients and servers. It has no post-quantum key exchange.
+#[must_use]
+#[expect(
+    deprecated,
+    reason = "our other libraries use ring too, and aws-lc would be a second build of C"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
 
 /// An invalid setting or an unusable file.
 #[derive(Debug, thiserror::Error)]
@@ -82,7 +93,7 @@ impl ClientTls {
         if let Some(expected) = self.problem() {
             return Err(Error(format!("can't set up TLS: expected {expected}")));
         }
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = provider();
         let trusted = match self.pinned_file.as_ref().or(self.ca_file.as_ref()) {
             Some(path) => certificates(path)?,
             None if verification < Verification::Chain => Vec::new(),
@@ -95,7 +106,7 @@ impl ClientTls {
             verification,
             algorithms: provider.signature_verification_algorithms,
         };
-        let builder = ClientConfig::builder_with_provider(Arc::new(provider))
+        let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| Error(format!("can't set up TLS: {error}")))?
             .dangerous()

@@ -2,7 +2,7 @@
 
 use super::*;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
-use rustls::crypto::ring::{default_provider, sign::any_supported_type};
+use rustls::crypto::ring::sign::any_supported_type;
 use rustls::{ClientConnection, Connection, ServerConfig, ServerConnection};
 use tempfile::NamedTempFile;
 
@@ -52,7 +52,7 @@ fn assert_outcome(client: &ClientConfig, server: &str, words: &str) {
         let chain = vec![CertificateDer::from_pem_slice(server.as_bytes()).unwrap()];
         let key = PrivateKeyDer::from_pem_slice(server.as_bytes()).unwrap();
         let identity = CertifiedKey::new(chain, any_supported_type(&key).unwrap());
-        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[*version])
             .unwrap()
             .with_no_client_auth()

@@ -1,6 +1,7 @@
 //! TLS between nodes. The certificate only carries a key: the nodes authenticate each other by the
 //! cluster's secret, see [`crate::greeting`].
 
+use millstream_tls::provider;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -66,10 +67,6 @@ pub fn exporter_value(stream: &TlsStream<TcpStream>) -> io::Result<[u8; EXPORTER
         }
     };
     exporter_value.map_err(io::Error::other)
-}
-
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// Accepts every certificate, because the greeting authenticates the peer.

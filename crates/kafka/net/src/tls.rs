@@ -295,7 +295,7 @@ fn configure(
     let refused = |reason| unusable(listener, &files.keystore, reason);
     let chain = chain(&contents.keystore).map_err(refused)?;
     let key = key(&contents.keystore).map_err(refused)?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = millstream_tls::provider();
     let verifier = verifier(listener, files, contents)?;
     let builder = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -331,7 +331,7 @@ fn verifier(
             .add(certificate)
             .map_err(|error| refused(format!("a certificate in it can't be used: {error}")))?;
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = millstream_tls::provider();
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
     let builder = match files.client_auth {
         ClientAuth::None => return Ok(WebPkiClientVerifier::no_client_auth()),

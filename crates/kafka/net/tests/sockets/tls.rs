@@ -104,7 +104,7 @@ impl Secure {
         roots
             .add(CertificateDer::from_pem_slice(self.authority.pem.as_bytes()).unwrap())
             .unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = millstream_tls::provider();
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap();
