@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub(crate) struct Plan {
     writer: Arc<Nodes>,
     root: Step,
-    /// Whether a field without a column must be null.
+    /// A strict plan refuses a field that has a value but no column.
     pub(crate) is_strict: bool,
 }
 
