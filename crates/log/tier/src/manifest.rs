@@ -153,6 +153,12 @@ impl Manifest {
         (!lacking.is_empty()).then_some(lacking)
     }
 
+    /// Raises the log start to the first entry, after its predecessor has left the root. The offsets
+    /// between the two have no records, but [`Self::lacks`] would now take them for lost.
+    pub(crate) fn skip_leading_gap(&mut self) {
+        self.log_start = self.start().unwrap_or(self.log_start);
+    }
+
     /// Appends a segment.
     pub fn push(&mut self, segment: Entry) {
         // Another replica may still have had records whose loss was accepted.

@@ -56,8 +56,12 @@ impl Shared {
         start: Offset,
     ) -> Result<(), Error> {
         let start = start.max(root.log_start);
+        let was_covered = root.start().is_some_and(|first| first <= start);
         root.log_start = start;
         root.entries.retain(|entry| entry.end > start);
+        if was_covered {
+            root.skip_leading_gap();
+        }
         root.holes.retain(|hole| hole.offsets.end > start);
         let begun = root.epochs.partition_point(|(_, first)| *first <= start);
         root.epochs.drain(..begun.saturating_sub(1));
@@ -76,6 +80,7 @@ impl Shared {
         end: Offset,
     ) -> Result<(), Error> {
         let before = root.end();
+        let was_covered = root.start() == Some(root.log_start);
         while let Some(last) = root.entries.pop_if(|last| last.end > end) {
             if last.base.max(root.log_start) >= end || root.is_in_hole(&last) {
                 continue;
@@ -87,6 +92,9 @@ impl Shared {
             } else {
                 root.entries.push(last.ended_at(end));
             }
+        }
+        if was_covered {
+            root.skip_leading_gap();
         }
         root.end_holes_at(end);
         root.log_start = root.log_start.min(end);

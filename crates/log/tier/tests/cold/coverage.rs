@@ -63,6 +63,31 @@ async fn lost_records_stop_reads_and_uploads_until_their_loss_is_accepted() {
 }
 
 #[tokio::test]
+async fn an_accepted_loss_stays_accepted_when_retention_reaches_it() {
+    // With three later segments a page spans the gap, and the loss of a local one unfolds that page.
+    for (later, start) in [1, 3].into_iter().flat_map(|n| [(n, 30), (n, 45), (n, 60)]) {
+        let mut harness = Harness::paged(&[]).await;
+        harness.offloaded().await;
+        harness.offloaded().await;
+        harness.delete("/manifest/00000000000000000002").await;
+        harness.tier = harness.new_tier("restarted");
+        let Harness { tier, source, .. } = &harness;
+        tier.accept_loss(source).await.unwrap();
+        harness.segments(later, 10).await;
+        harness.offload().await;
+        source.log.delete_before(Offset(start)).await.unwrap();
+        tier.maintain(source).await.unwrap();
+
+        harness.segments(1, 10).await;
+        assert_eq!(harness.offload().await, 1);
+        harness.delete("-60-").await;
+        assert_eq!(tier.accept_loss(source).await.unwrap(), []);
+        assert_eq!(harness.offload().await, later + 1);
+        assert!(read_all(tier, Offset(start), 1 << 20).await == harness.local().await);
+    }
+}
+
+#[tokio::test]
 async fn a_new_leader_with_an_old_manifest_finds_the_newer_one() {
     let harness = Harness::new(&[]).await;
     let other = harness.new_tier("other");
