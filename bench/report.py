@@ -24,10 +24,10 @@ FIGURES = (
     Figure("start to the first record", "Apache Kafka", "broker", "Start and many partitions", "start to the first acknowledged record"),
     Figure("memory of an idle new node", "Apache Kafka", "broker", "Start and many partitions", "memory, idle and new"),
     Figure("failover after kill -9", "Apache Kafka", "cluster", "Failover", "until all partitions acknowledge again"),
-    Figure("keyed count in Rust", "Kafka Streams", "functions", "Count by key and minute, exactly-once", "Rust", "Functions"),
+    Figure("keyed count in Rust", "Kafka Streams", "functions", "Count by key and minute, exactly-once", "Rust"),
     Figure("keyed count in JavaScript", "Kafka Streams", "functions", "Count by key and minute, exactly-once", "JavaScript"),
     Figure("JSON filter in Rust", "Kafka Streams", "functions", "JSON filter, exactly-once", "Rust"),
-    Figure("JSON filter in JavaScript", "Kafka Streams", "functions", "JSON filter, exactly-once", "JavaScript"),
+    Figure("JSON filter in JavaScript", "Kafka Streams", "functions", "JSON filter, exactly-once", "JavaScript", "Functions"),
     Figure("PostgreSQL changes", "Debezium, Connect and Kafka", "databases", "PostgreSQL", "changes", "Connectors"),
     Figure("Nexmark as views", "Flink SQL", "nexmark", "Nexmark", None, "SQL"),
     Figure("Nexmark with much state", "Flink SQL", "nexmark", "Nexmark with much state"),
@@ -35,7 +35,7 @@ FIGURES = (
     Figure("search for a text in a topic", "DuckDB", "sql", "Searches in the log", "a text, with a schema"),
     Figure("lookup by key in a view", "PostgreSQL", "sql", "Queries by key", "view, one key"),
     Figure("lookups from 32 clients", "PostgreSQL", "sql", "Queries by key", "view, one key, 32 clients"),
-    Figure("replay from a bucket", "8 parallel GETs", "cold", "Replay from the bucket", "one partition"),
+    Figure("replay from a bucket", "8 parallel GETs", "cold", "Replay from the bucket", "one partition", "Tiered storage"),
     Figure("queue, single messages", "ElasticMQ", "queues", "Queues", "CPU, 1 per request"),
     Figure("queue, ten per request", "ElasticMQ", "queues", "Queues", "CPU, 10 per request"),
     Figure("link, p99 of the lag", "MirrorMaker 2", "link", "The link", "1,000 records a second: lag, p99"),
@@ -72,7 +72,7 @@ def front_page(found):
     lines, areas = [head(["", "peer", "unit", "peer's", "ours", "cost"])], {}
     for figure, row, run in found:
         if figure.area:
-            lines.append(line([f"**{figure.area}**: {figure.label}", figure.peer, row["unit"], number(row["theirs"]), number(row["ours"]), cost_text(row)]))
+            lines.append(line([f"**{figure.area}**: {figure.label}", figure.peer, row["unit"], number(row["theirs"]), number(row["ours"]), marked_cost(row)]))
             if run["binary"]["profile"] not in OPTIMIZED or run["binary"]["commit"] == "unknown":
                 sys.exit(f"report.py: README's figure for {figure.area} is from the {origin(run)}: measure a release build of a known commit")
             areas.setdefault(f"{run['date']}, commit {run['binary']['commit']}", []).append(figure.area)
@@ -83,6 +83,10 @@ def front_page(found):
 
 def is_loss(row):
     return row["ours"] < row["theirs"] if results.is_rate(row["unit"]) else row["ours"] > row["theirs"]
+
+
+def marked_cost(row):
+    return f"**{cost_text(row)}, a loss**" if is_loss(row) else cost_text(row)
 
 
 def listed(files, is_wanted, describe):
@@ -99,8 +103,7 @@ def listed(files, is_wanted, describe):
 def summary(files, found):
     lines = [head(["", "peer", "unit", "peer's", "ours", "cost", "measured with"])]
     for figure, row, run in found:
-        ratio = f"**{cost_text(row)}, a loss**" if is_loss(row) else cost_text(row)
-        lines.append(line([figure.label, figure.peer, row["unit"], number(row["theirs"]), number(row["ours"]), ratio, origin(run)]))
+        lines.append(line([figure.label, figure.peer, row["unit"], number(row["theirs"]), number(row["ours"]), marked_cost(row), origin(run)]))
     losses = listed(files, is_loss, lambda row: f"{row['name']} ({number(row['ours'])} against {number(row['theirs'])} {row['unit']})")
     lines += ["", "**Losses** in all tables, each with its worst rows:", "", *(list(losses) or ["- None."])]
     if unsteady := list(listed(files, lambda row: not results.is_steady(row), lambda row: row["name"])):
