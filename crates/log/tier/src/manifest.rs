@@ -155,6 +155,7 @@ impl Manifest {
 
     /// Raises the log start to the first entry, after its predecessor has left the root. The offsets
     /// between the two have no records, but [`Self::lacks`] would now take them for lost.
+    /// That predecessor must have reached back to the log start, or this hides a real loss.
     pub(crate) fn skip_leading_gap(&mut self) {
         self.log_start = self.start().unwrap_or(self.log_start);
     }

@@ -134,7 +134,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "File with initial users, one NAME:PASSWORD per line. Only the node should be able to read it.",
     ),
     ConfigDef::new("sql.concurrency", Int, "8", "Maximum number of concurrent queries. A further query waits for its turn, or replaces one whose client has stopped reading.").min(1),
-    ConfigDef::new("sql.distributed.min.records", Long, "9223372036854775807", "A query that scans at least this many records runs on all nodes of a cluster. The default keeps every query on one node, because a distributed query costs up to twice the CPU time.").min(1),
+    ConfigDef::new("sql.distributed.min.records", Long, "9223372036854775807", "A query that scans at least this many records runs on all nodes of a cluster. The default keeps every query on one node, because a distributed query costs about twice the CPU time.").min(1),
     ConfigDef::new(
         "sql.memory.bytes",
         Long,
