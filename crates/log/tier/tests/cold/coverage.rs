@@ -64,9 +64,13 @@ async fn lost_records_stop_reads_and_uploads_until_their_loss_is_accepted() {
 
 #[tokio::test]
 async fn an_accepted_loss_stays_accepted_when_retention_reaches_it() {
-    // With three later segments a page spans the gap, and the loss of a local one unfolds that page.
-    for (later, start) in [1, 3].into_iter().flat_map(|n| [(n, 30), (n, 45), (n, 60)]) {
+    // With three or five later segments a page spans the gap, and the loss of a local one unfolds
+    // that page. With five, a segment between the gap and the lost one stays in the store.
+    let layouts = [(2, 1, "-60-", 2), (2, 3, "-60-", 4), (3, 5, "-90-", 5)];
+    let cases = [30, 45, 60].map(|start| layouts.map(|layout| (start, layout)));
+    for (start, (page_entries, later, lost, uploaded_again)) in cases.into_iter().flatten() {
         let mut harness = Harness::paged(&[]).await;
+        harness.config.page_entries = page_entries;
         harness.offloaded().await;
         harness.offloaded().await;
         harness.delete("/manifest/00000000000000000002").await;
@@ -80,9 +84,9 @@ async fn an_accepted_loss_stays_accepted_when_retention_reaches_it() {
 
         harness.segments(1, 10).await;
         assert_eq!(harness.offload().await, 1);
-        harness.delete("-60-").await;
+        harness.delete(lost).await;
         assert_eq!(tier.accept_loss(source).await.unwrap(), []);
-        assert_eq!(harness.offload().await, later + 1);
+        assert_eq!(harness.offload().await, uploaded_again);
         assert!(read_all(tier, Offset(start), 1 << 20).await == harness.local().await);
     }
 }
