@@ -1,5 +1,5 @@
 //! Installs the Kafka clients for the end-to-end tests into a cache folder. An installation is
-//! repeated only when its requirements change.
+//! repeated only when its requirements change or its files are gone.
 
 use crate::command::passes;
 use crate::test::Set;
@@ -20,6 +20,7 @@ pub fn install(root: &Path, set: Set) -> Result<(), String> {
     step(
         &cache,
         "node",
+        "node/node_modules",
         &read(&sources.join("node/package.json"))?,
         || {
             let node = cache.join("node");
@@ -55,7 +56,7 @@ pub fn install_python(root: &Path, name: &str, source: &str) -> Result<PathBuf, 
     let cache = folder()?;
     let python = cache.join(name);
     let requirements = root.join(format!("tests/clients/{source}/requirements.txt"));
-    step(&cache, name, &read(&requirements)?, || {
+    step(&cache, name, name, &read(&requirements)?, || {
         passes(
             Command::new("python3")
                 .args(["-m", "venv", "--clear"])
@@ -78,7 +79,7 @@ fn install_moto_tests(cache: &Path, sources: &Path) -> Result<(), String> {
         .lines()
         .find_map(|line| line.strip_prefix("moto[server]=="))
         .ok_or("requirements.txt names no version of moto[server]")?;
-    step(cache, "moto-tests", version, || {
+    step(cache, "moto-tests", "moto-tests", version, || {
         let folder = cache.join("moto-tests");
         // Removes the tests of another version.
         let _ = fs::remove_dir_all(&folder);
@@ -100,7 +101,7 @@ fn install_moto_tests(cache: &Path, sources: &Path) -> Result<(), String> {
 
 fn install_pgx(cache: &Path, source: &Path) -> Result<(), String> {
     let wanted = read(&source.join("main.go"))? + &read(&source.join("go.mod"))?;
-    step(cache, "pgx", &wanted, || {
+    step(cache, "pgx", "go/pgx", &wanted, || {
         passes(
             Command::new("go")
                 .args(["build", "-o"])
@@ -122,7 +123,7 @@ fn install_go(cache: &Path, go: &Path) -> Result<(), String> {
     ]
     .map(|program| read(&go.join(program)));
     let wanted = programs.into_iter().collect::<Result<String, _>>()? + &module;
-    step(cache, "go", &wanted, || {
+    step(cache, "go", "go/client", &wanted, || {
         passes(
             Command::new("go")
                 .args(["build", "-o"])
@@ -135,7 +136,8 @@ fn install_go(cache: &Path, go: &Path) -> Result<(), String> {
 
 /// Builds the tests of franz-go.
 fn install_go_tests(cache: &Path, go: &Path) -> Result<(), String> {
-    step(cache, "go-tests", &read(&go.join("go.mod"))?, || {
+    let module = read(&go.join("go.mod"))?;
+    step(cache, "go-tests", "go/franz-go.test", &module, || {
         let compile = ["test", "-c", "-o"];
         let tests = "github.com/twmb/franz-go/pkg/kgo";
         passes(
@@ -153,7 +155,8 @@ fn install_java(root: &Path) -> Result<(), String> {
     let cache = folder()?;
     let java = root.join("tests/clients/java");
     let libraries = cache.join("java/libs");
-    step(&cache, "java-libs", &read(&java.join("pom.xml"))?, || {
+    let wanted = read(&java.join("pom.xml"))?;
+    step(&cache, "java-libs", "java/libs", &wanted, || {
         let target = format!("-DoutputDirectory={}", libraries.display());
         passes(
             Command::new("mvn")
@@ -185,6 +188,7 @@ fn install_programs(clients: &Path, sources: &Path) -> Result<(), String> {
     step(
         clients,
         "java-programs",
+        "java/programs.jar",
         &(read(&sources.join("pom.xml"))? + &wanted),
         || {
             let java = clients.join("java");
@@ -252,6 +256,7 @@ fn install_kafka_tests(clients: &Path, sources: &Path) -> Result<(), String> {
     step(
         clients,
         "java-kafka-tests",
+        "java/kafka-tests",
         &(read(&sources.join("pom.xml"))? + &wanted),
         || {
             let java = clients.join("java");
@@ -318,9 +323,10 @@ pub fn install_spark(root: &Path) -> Result<PathBuf, String> {
 pub fn install_connect_plugins(root: &Path) -> Result<PathBuf, String> {
     let cache = folder()?;
     let example = root.join("examples/kafka-connect");
-    let plugins = cache.join("connect-plugins");
+    let name = "connect-plugins";
+    let plugins = cache.join(name);
     let wanted = read(&example.join("pom.xml"))?;
-    step(&cache, "connect-plugins", &wanted, || {
+    step(&cache, name, name, &wanted, || {
         // Removes the jars of other versions.
         let _ = fs::remove_dir_all(&plugins);
         passes(Command::new(example.join("install-plugins.sh")).arg(&plugins))
@@ -340,6 +346,7 @@ fn install_java_program(
     step(
         clients,
         &format!("java-{name}"),
+        &format!("java/{name}"),
         &(read(&sources.join("pom.xml"))? + &read(&program)?),
         || {
             let folder = clients.join("java").join(name);
@@ -363,7 +370,7 @@ pub fn install_azurite() -> Result<PathBuf, String> {
     const PACKAGE: &str = "azurite@3.37.0";
     let cache = folder()?;
     let prefix = cache.join("azurite");
-    step(&cache, "azurite", PACKAGE, || {
+    step(&cache, "azurite", "azurite", PACKAGE, || {
         let mut npm = Command::new("npm");
         npm.args([
             "install",
@@ -387,7 +394,7 @@ pub fn install_conda(name: &str, packages: &[&str]) -> Result<PathBuf, String> {
             Err(_) => folder()?,
         };
     let prefix = cache.join(name);
-    step(&cache, name, &packages.join(" "), || {
+    step(&cache, name, name, &packages.join(" "), || {
         let mut create = Command::new("micromamba");
         create.args(["create", "-q", "-y", "-c", "conda-forge", "-p"]);
         passes(create.arg(&prefix).args(packages))
@@ -406,17 +413,22 @@ pub fn folder() -> Result<PathBuf, String> {
     Ok(folder)
 }
 
-/// Runs `work` unless it has already succeeded with the same `wanted` text.
+/// Runs `work` unless it has already succeeded with the same `wanted` text, and the path `output`
+/// that it creates in `cache` still exists.
 fn step(
     cache: &Path,
     name: &str,
+    output: &str,
     wanted: &str,
     work: impl FnOnce() -> Result<(), String>,
 ) -> Result<(), String> {
     let marker = cache.join(format!("{name}.done"));
-    if fs::read_to_string(&marker).is_ok_and(|done| done == wanted) {
+    let is_done = fs::read_to_string(&marker).is_ok_and(|done| done == wanted);
+    if is_done && cache.join(output).exists() {
         return Ok(());
     }
+    // An interrupted installation must not count as the earlier one.
+    let _ = fs::remove_file(&marker);
     eprintln!("installing the {name} clients (once)");
     times::step(&format!("  install {name}"), work)?;
     fs::write(&marker, wanted).map_err(|error| format!("{}: {error}", marker.display()))
@@ -424,4 +436,33 @@ fn step(
 
 fn read(path: &Path) -> Result<String, String> {
     fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_installation_is_repeated_unless_it_is_whole() {
+        let cache = std::env::temp_dir().join(format!("millstream-clients-{}", std::process::id()));
+        fs::create_dir_all(&cache).unwrap();
+        let output = cache.join("output");
+        let runs = |wanted: &str, result: Result<(), String>| {
+            let mut has_run = false;
+            let _ = step(&cache, "client", "output", wanted, || {
+                has_run = true;
+                fs::write(&output, "").unwrap();
+                result
+            });
+            has_run
+        };
+        assert!(runs("1", Ok(())));
+        assert!(!runs("1", Ok(())));
+        fs::remove_file(&output).unwrap();
+        assert!(runs("1", Ok(())), "its files were deleted");
+        assert!(runs("2", Err("interrupted".to_owned())));
+        assert!(runs("1", Ok(())), "another version overwrote a part");
+        assert!(!runs("1", Ok(())));
+        fs::remove_dir_all(&cache).unwrap();
+    }
 }
