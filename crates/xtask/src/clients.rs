@@ -444,12 +444,11 @@ mod tests {
 
     #[test]
     fn an_installation_is_repeated_unless_it_is_whole() {
-        let cache = std::env::temp_dir().join(format!("millstream-clients-{}", std::process::id()));
-        fs::create_dir_all(&cache).unwrap();
-        let output = cache.join("output");
+        let cache = tempfile::tempdir().unwrap();
+        let output = cache.path().join("output");
         let runs = |wanted: &str, result: Result<(), String>| {
             let mut has_run = false;
-            let _ = step(&cache, "client", "output", wanted, || {
+            let _ = step(cache.path(), "client", "output", wanted, || {
                 has_run = true;
                 fs::write(&output, "").unwrap();
                 result
@@ -463,6 +462,5 @@ mod tests {
         assert!(runs("2", Err("interrupted".to_owned())));
         assert!(runs("1", Ok(())), "another version overwrote a part");
         assert!(!runs("1", Ok(())));
-        fs::remove_dir_all(&cache).unwrap();
     }
 }
