@@ -1,9 +1,10 @@
-//! Checks the rules that the compiler does not: dependencies between crates, patches, sizes, names,
-//! links in Markdown, the list of pages, the budget of the tests, and that the engine of scripts
-//! was built from its current sources.
+//! Checks the rules that the compiler does not: dependencies between crates, their features,
+//! patches, sizes, names, links in Markdown, the list of pages, the budget of the tests, and that the
+//! engine of scripts was built from its current sources.
 
 pub mod contents;
 mod dependencies;
+mod features;
 pub mod links;
 mod patches;
 mod sources;
@@ -29,7 +30,9 @@ const SKIPPED_FOLDERS: [&str; 5] = [
 /// # Errors
 /// Returns one line per violation.
 pub fn run(root: &Path) -> Result<(), String> {
-    let mut violations = dependencies::check(root)?;
+    let packages = dependencies::packages(root)?;
+    let mut violations = dependencies::check(root, &packages)?;
+    violations.extend(features::check(root, &packages)?);
     let manifest = files::read(&root.join("Cargo.toml"))?;
     let lock = files::read(&root.join("Cargo.lock"))?;
     violations.extend(patches::check(&manifest, &lock));

@@ -31,24 +31,28 @@ const PARTS: [(&str, &[&str]); 7] = [
 /// Folder of the connectors, and their name in ARCHITECTURE.md.
 const CONNECTORS: &str = "connectors";
 /// Crates outside the product. They may depend on any crate, and no crate may depend on them.
-const TOOLS: [&str; 3] = ["e2e", "fuzz", "xtask"];
+const TOOLS: [&str; 4] = ["e2e", "features", "fuzz", "xtask"];
 
 #[derive(Deserialize)]
 struct Metadata {
     packages: Vec<Package>,
 }
 
+/// A crate's `Cargo.toml`, as `cargo metadata` prints it.
 #[derive(Deserialize)]
-struct Package {
-    name: String,
+pub struct Package {
+    pub name: String,
     manifest_path: PathBuf,
-    dependencies: Vec<Dependency>,
+    pub dependencies: Vec<Dependency>,
 }
 
 #[derive(Deserialize)]
-struct Dependency {
-    name: String,
-    kind: Option<String>,
+pub struct Dependency {
+    pub name: String,
+    /// `dev`, `build`, or none for a dependency of the product.
+    pub kind: Option<String>,
+    pub optional: bool,
+    pub features: Vec<String>,
 }
 
 /// A crate of this repository.
@@ -63,11 +67,8 @@ struct Crate<'a> {
 /// The column "may use" of ARCHITECTURE.md by crate: names of crates and of parts.
 type Rows<'a> = BTreeMap<&'a str, Vec<&'a str>>;
 
-/// Returns one line per violation.
-pub fn check(root: &Path) -> Result<Vec<String>, String> {
-    let architecture = std::fs::read_to_string(root.join("ARCHITECTURE.md"))
-        .map_err(|error| format!("ARCHITECTURE.md: {error}"))?;
-    let rows = rows(&architecture);
+/// Returns the members of the workspace.
+pub fn packages(root: &Path) -> Result<Vec<Package>, String> {
     let metadata = output(
         plain("cargo")
             .args(["metadata", "--no-deps", "--format-version", "1"])
@@ -75,14 +76,21 @@ pub fn check(root: &Path) -> Result<Vec<String>, String> {
     )?;
     let metadata: Metadata =
         serde_json::from_str(&metadata).map_err(|error| format!("cargo metadata: {error}"))?;
-    let crates: BTreeMap<&str, Crate<'_>> = metadata
-        .packages
+    Ok(metadata.packages)
+}
+
+/// Returns one line per violation.
+pub fn check(root: &Path, packages: &[Package]) -> Result<Vec<String>, String> {
+    let architecture = std::fs::read_to_string(root.join("ARCHITECTURE.md"))
+        .map_err(|error| format!("ARCHITECTURE.md: {error}"))?;
+    let rows = rows(&architecture);
+    let crates: BTreeMap<&str, Crate<'_>> = packages
         .iter()
         .filter_map(|package| Some((package.name.as_str(), package.place()?)))
         .collect();
 
     let mut violations = Vec::new();
-    for package in &metadata.packages {
+    for package in packages {
         let Some(&from) = crates.get(package.name.as_str()) else {
             continue;
         };
