@@ -243,9 +243,10 @@ impl Table {
         let misfits = Vec::from_iter(topic.fields().filter_map(misfit));
         let lost = "the columns, indexes, projections, TTL and settings that were added to it";
         let table = self.name.quoted();
-        Ok(match self.is_own && refill.drops(&name, &misfits, lost)? {
-            true => format!("DROP TABLE {table} SETTINGS check_referential_table_dependencies = 1"),
-            false => format!("TRUNCATE TABLE {table}"),
+        Ok(if self.is_own && refill.drops(&name, &misfits, lost)? {
+            format!("DROP TABLE {table} SETTINGS check_referential_table_dependencies = 1")
+        } else {
+            format!("TRUNCATE TABLE {table}")
         })
     }
 

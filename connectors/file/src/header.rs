@@ -162,9 +162,10 @@ impl Header {
         match (text, &column.kind) {
             (None, _) => out.extend_from_slice(b"null"),
             (Some(text), Some(ColumnType::Json)) if is_embedded(&column.field) => {
-                match cell::is_json(text) {
-                    true => out.extend_from_slice(text.as_bytes()),
-                    false => cell::push_string(out, text),
+                if cell::is_json(text) {
+                    out.extend_from_slice(text.as_bytes())
+                } else {
+                    cell::push_string(out, text)
                 }
             }
             (Some(text), Some(kind))
@@ -243,15 +244,15 @@ impl Header {
     fn remedy(&self, table: &Table, place: usize) -> String {
         let column = &table.columns[place];
         let set = format!("for another type, set `types.{}`", column.field.name());
-        match table.is_private {
-            _ if column.is_foreign => {
-                "the topic's schema says so, and wins over `types`".to_owned()
-            }
-            true => set,
-            false => format!(
+        if column.is_foreign {
+            "the topic's schema says so, and wins over `types`".to_owned()
+        } else if table.is_private {
+            set
+        } else {
+            format!(
                 "{set}; for more than a wider number, also {}",
                 self.target.remedy
-            ),
+            )
         }
     }
 }
@@ -298,8 +299,9 @@ fn merged(known: &Field, new: &Field, has_long: bool) -> Option<Field> {
             wider => return Some(wider.field(known.name())),
         },
     };
-    Some(match layout == *known.data_type() {
-        true => known.clone(),
-        false => Field::new(known.name(), layout, known.is_nullable()),
+    Some(if layout == *known.data_type() {
+        known.clone()
+    } else {
+        Field::new(known.name(), layout, known.is_nullable())
     })
 }

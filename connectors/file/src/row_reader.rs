@@ -333,10 +333,12 @@ impl RowReader {
     fn parse_rows(&mut self, end: usize, is_complete: bool) -> Parsed {
         let has_more = self.splitter.scanned() + 1 < self.buffer.len();
         let has_all = !self.may_grow && self.needs_sample();
-        let sample_end = match std::mem::replace(&mut self.is_sampled, true) {
-            true => end,
-            false if is_complete || has_all => self.buffer.len(),
-            false => self.splitter.scan(&self.buffer),
+        let sample_end = if std::mem::replace(&mut self.is_sampled, true) {
+            end
+        } else if is_complete || has_all {
+            self.buffer.len()
+        } else {
+            self.splitter.scan(&self.buffer)
         };
         self.rows.sample(&self.buffer[..sample_end]);
         let mut parsed = self.rows.parse(

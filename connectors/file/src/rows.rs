@@ -97,17 +97,21 @@ impl Rows {
     /// Takes the column names from the first row, or from the settings. Returns false if the row
     /// is an empty line, or Excel's line such as `sep=;`.
     pub fn take_header(&mut self, row: &[u8]) -> Result<bool, OperatorError> {
-        let mut names = match self.settings.header {
-            true => self.names(row).map_err(invalid)?,
-            false => self.settings.columns.clone(),
+        let mut names = if self.settings.header {
+            self.names(row).map_err(invalid)?
+        } else {
+            self.settings.columns.clone()
         };
         if names.is_empty() {
             return Ok(false);
         }
         number(&mut names);
-        let field = |name: String| match self.settings.infer {
-            true => Field::new(name, DataType::Null, true),
-            false => Field::new(name, DataType::Utf8, true),
+        let field = |name: String| {
+            if self.settings.infer {
+                Field::new(name, DataType::Null, true)
+            } else {
+                Field::new(name, DataType::Utf8, true)
+            }
         };
         let fields = names.into_iter().map(field).collect();
         let header = Header::new(&self.settings, &self.target, &self.name, fields);

@@ -90,9 +90,10 @@ impl Session {
 
     /// Notes that a connection of this age has ended with an error.
     pub fn disconnected(&mut self, client_id: &str, age: Duration) {
-        self.short_connections = match age < SHORT_CONNECTION {
-            true => SHORT_CONNECTIONS_MAX.min(self.short_connections + 1),
-            false => 0,
+        self.short_connections = if age < SHORT_CONNECTION {
+            SHORT_CONNECTIONS_MAX.min(self.short_connections + 1)
+        } else {
+            0
         };
         if self.short_connections == SHORT_CONNECTIONS_MAX {
             self.warn(format!(

@@ -86,9 +86,10 @@ impl Settings {
                 expected: "no placeholders other than {topic}, {schema} and {table}; the row's id follows the prefix".to_owned(),
             });
         }
-        match problems.is_empty() {
-            true => Ok(()),
-            false => Err(Error::Spec(problems)),
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Spec(problems))
         }
     }
 

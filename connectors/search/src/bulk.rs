@@ -90,9 +90,10 @@ pub(crate) fn body(rows: &[&Row], wrapped: &BTreeSet<String>) -> String {
         if document.contains("\"_") || !wrapped.is_empty() {
             let member = |(name, json): (String, &str)| {
                 let label = Value::from(field_name(&name));
-                match wrapped.contains(&name) && needs_object(json) {
-                    true => format!("{label}:{{\"value\":{json}}}"),
-                    false => format!("{label}:{json}"),
+                if wrapped.contains(&name) && needs_object(json) {
+                    format!("{label}:{{\"value\":{json}}}")
+                } else {
+                    format!("{label}:{json}")
                 }
             };
             let members = Vec::from_iter(row.members().into_iter().map(member));

@@ -19,9 +19,10 @@ pub(crate) fn initial(metadata: &[MetadataColumn]) -> Value {
         .map(|it| RowField::declared(it.field(), false));
     let properties =
         Map::from_iter(fields.filter_map(|it| Some((it.name.clone(), of_field(&it, "")?))));
-    match properties.is_empty() {
-        true => json!({}),
-        false => json!({"properties": properties}),
+    if properties.is_empty() {
+        json!({})
+    } else {
+        json!({"properties": properties})
     }
 }
 
@@ -132,9 +133,10 @@ pub(crate) fn updates(mapping: &Value, fields: &[RowField], flat: &str) -> Vec<V
 /// Returns the update for an index that no user has mapped. One that the sink has created gets the
 /// mark of [`is_own`].
 pub(crate) fn mark(is_created: bool) -> Value {
-    match is_created {
-        true => json!({"_meta": {"created_by": "millstream"}, "date_detection": false}),
-        false => json!({"date_detection": false}),
+    if is_created {
+        json!({"_meta": {"created_by": "millstream"}, "date_detection": false})
+    } else {
+        json!({"date_detection": false})
     }
 }
 

@@ -27,16 +27,15 @@ pub fn output(command: &mut Command) -> Result<String, String> {
     let output = command
         .output()
         .map_err(|error| format!("{command:?}: {error}; is it installed?"))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => {
-            let errors = String::from_utf8_lossy(&output.stderr);
-            Err(format!(
-                "{command:?} failed ({}): {}",
-                output.status,
-                errors.trim()
-            ))
-        }
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    } else {
+        let errors = String::from_utf8_lossy(&output.stderr);
+        Err(format!(
+            "{command:?} failed ({}): {}",
+            output.status,
+            errors.trim()
+        ))
     }
 }
 

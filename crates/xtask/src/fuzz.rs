@@ -68,13 +68,14 @@ pub fn run(root: &Path, only: &str, seconds: u64) -> Result<(), String> {
         .filter(|row| row.broken > 0)
         .map(|row| row.name.as_str())
         .collect();
-    match broken.is_empty() {
-        true => Ok(()),
-        false => Err(format!(
+    if broken.is_empty() {
+        Ok(())
+    } else {
+        Err(format!(
             "broken: {}; see {}",
             broken.join(", "),
             target.join("broken").display()
-        )),
+        ))
     }
 }
 
@@ -136,12 +137,13 @@ fn row(target: &Path, name: &str, seconds: u64) -> Result<Row, String> {
             .arg(&corpus)
             .output();
         let output = output.map_err(|error| format!("replay: {error}"))?;
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            false => Err(format!(
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        } else {
+            Err(format!(
                 "replay {what} {name}: {}",
                 String::from_utf8_lossy(&output.stderr)
-            )),
+            ))
         }
     };
     replay("seeds")?;

@@ -104,9 +104,10 @@ pub fn run(root: &Path, only: &str) -> Result<(), String> {
             None => survivors.push(mutant.name.as_str()),
         }
     }
-    match survivors.is_empty() {
-        true => Ok(()),
-        false => Err(format!("not found: {}", survivors.join(", "))),
+    if survivors.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("not found: {}", survivors.join(", ")))
     }
 }
 
@@ -114,13 +115,16 @@ pub fn run(root: &Path, only: &str) -> Result<(), String> {
 fn run_mutant(copy: &Path, mutant: &Mutant) -> Result<Option<String>, String> {
     git(copy, &["apply"], &mutant.path)?;
     let built = cargo(copy, &[&mutant.test[..], &["--no-run".to_owned()]].concat());
-    let output = built.and_then(|built| match built.status.success() {
-        true => cargo(copy, &mutant.test),
-        false => Err(format!(
-            "{} does not compile:\n{}",
-            mutant.name,
-            printed(&built)
-        )),
+    let output = built.and_then(|built| {
+        if built.status.success() {
+            cargo(copy, &mutant.test)
+        } else {
+            Err(format!(
+                "{} does not compile:\n{}",
+                mutant.name,
+                printed(&built)
+            ))
+        }
     });
     git(copy, &["apply", "-R"], &mutant.path)?;
     let output = output?;
@@ -137,12 +141,13 @@ fn run_mutant(copy: &Path, mutant: &Mutant) -> Result<Option<String>, String> {
         .lines()
         .filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
     let failed: Vec<&str> = failed.collect();
-    match failed.is_empty() {
-        true => Err(format!(
+    if failed.is_empty() {
+        Err(format!(
             "{}: the test ended without telling what failed:\n{text}",
             mutant.name
-        )),
-        false => Ok(Some(failed.join(", "))),
+        ))
+    } else {
+        Ok(Some(failed.join(", ")))
     }
 }
 
@@ -190,14 +195,15 @@ fn git(folder: &Path, args: &[&str], patch: &Path) -> Result<(), String> {
         .env("GIT_CEILING_DIRECTORIES", above)
         .output();
     let output = output.map_err(|error| format!("git: {error}"))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!(
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(format!(
             "git {} {}: {}",
             args.join(" "),
             patch.display(),
             printed(&output)
-        )),
+        ))
     }
 }
 

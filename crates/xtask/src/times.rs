@@ -126,9 +126,10 @@ pub fn format(table: Table, rows_max: usize) -> String {
     };
     let mut text = format!("\n  wall s    CPU s  {title}\n");
     for Row { name, time, .. } in rows.into_iter().take(rows_max) {
-        let cpu = match time.cpu.is_zero() {
-            true => String::new(),
-            false => format!("{:.1}", time.cpu.as_secs_f64()),
+        let cpu = if time.cpu.is_zero() {
+            String::new()
+        } else {
+            format!("{:.1}", time.cpu.as_secs_f64())
         };
         text += &format!("{:8.1} {cpu:>8}  {name}\n", time.wall.as_secs_f64());
     }

@@ -264,9 +264,10 @@ impl Interactive {
     /// Starts a Python program or a Java class through `runner`, which runs its arguments.
     #[must_use]
     pub fn with_runner(mut runner: Command, program: &str, args: &[&str]) -> Self {
-        let program = match program.ends_with(".py") {
-            true => script(program),
-            false => crate::kafka::java("-Xmx256m", program),
+        let program = if program.ends_with(".py") {
+            script(program)
+        } else {
+            crate::kafka::java("-Xmx256m", program)
         };
         runner.arg(program.get_program()).args(program.get_args());
         Self::of(runner, args)

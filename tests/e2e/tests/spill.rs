@@ -42,9 +42,10 @@ fn spilling_worker(node: &Node) -> Option<u32> {
 /// The long form has tables of 200 MB, and 32 MiB of memory.
 #[test]
 fn large_queries_give_the_answers_of_a_large_memory() {
-    let (rows, memory) = match millstream_testing::is_long() {
-        true => (200_000, "sql.memory.bytes=33554432"),
-        false => (8_000, "sql.memory.bytes=4194304"),
+    let (rows, memory) = if millstream_testing::is_long() {
+        (200_000, "sql.memory.bytes=33554432")
+    } else {
+        (8_000, "sql.memory.bytes=4194304")
     };
     let mut node = Node::start(&["sql.memory.bytes=2147483648"]);
     let tables = [("one", 1), ("many", 64), ("lake", 2)];

@@ -113,9 +113,10 @@ pub(super) async fn write<S: Session>(
         let affected = session.write(&statement).await?;
         let may_repeat = statement.operation == Operation::InsertMissing;
         has_repeats |= may_repeat;
-        left_out = left_out.saturating_sub(match may_repeat {
-            true => affected,
-            false => statement.row_count() as u64,
+        left_out = left_out.saturating_sub(if may_repeat {
+            affected
+        } else {
+            statement.row_count() as u64
         });
     }
     Ok(has_repeats && left_out > 0)

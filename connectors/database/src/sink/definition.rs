@@ -16,9 +16,10 @@ pub(super) fn column_type<S: Session>(source: &Source<'_>, layout: &Layout<'_>) 
         }
         _ => S::sql_type(&field.kind),
     };
-    match source.is_key {
-        true => S::key_type(sql_type, layout.key_len),
-        false => sql_type,
+    if source.is_key {
+        S::key_type(sql_type, layout.key_len)
+    } else {
+        sql_type
     }
 }
 

@@ -101,12 +101,13 @@ impl<'a> Layout<'a> {
 
     /// Sets [`Self::cleared`], given the fields that the sink has `written` so far.
     pub fn find_cleared(&mut self, table: &Table, written: &BTreeSet<String>) {
-        let is_of_topic = |column: &Column| match self.is_declared {
-            true => {
+        let is_of_topic = |column: &Column| {
+            if self.is_declared {
                 self.key_len > 0 && written.iter().any(|it| same_but_for_case(it, &column.name))
+            } else {
+                // Without a schema, only a table of our own shows which columns the topic has.
+                table.is_own
             }
-            // Without a schema, only a table of our own shows which columns the topic has.
-            false => table.is_own,
         };
         let is_mapped = |at: usize| self.sources.iter().any(|it| it.column == Some(at));
         let is_cleared = |at: &usize| !is_mapped(*at) && is_of_topic(&table.columns[*at]);

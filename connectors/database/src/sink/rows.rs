@@ -227,9 +227,10 @@ impl<'a> Rows<'a> {
         let statement = |rows: &[usize]| {
             let cells = rows.iter().flat_map(|at| self.row(*at));
             let cells = cells.filter(|cell| cell.form.is_some()).copied().collect();
-            let operation = match may_repeat(rows[0]) {
-                true => Operation::InsertMissing,
-                false => Operation::Insert,
+            let operation = if may_repeat(rows[0]) {
+                Operation::InsertMissing
+            } else {
+                Operation::Insert
             };
             self.statement(operation, &Vec::from_iter(mask(rows[0])), cells)
         };

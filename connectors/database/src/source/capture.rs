@@ -91,17 +91,16 @@ impl Capture {
                 let has_records = existing.is_some() && !is_empty(context, output).await?;
                 written = (!has_records).then(HashSet::new);
                 // After a reset, the schema shows that an empty topic was captured before.
-                let has_schema = context
-                    .schemas
-                    .latest(&value_subject(&opening.topic))
-                    .is_some();
+                let subject = value_subject(&opening.topic);
+                let has_schema = context.schemas.latest(&subject).is_some();
                 let is_first =
                     !(has_records || stored.is_none() && existing.is_some() && has_schema);
                 let mut position = TablePosition {
                     is_first,
-                    coverage: match is_first {
-                        true => Coverage::Complete,
-                        false => Coverage::Filling,
+                    coverage: if is_first {
+                        Coverage::Complete
+                    } else {
+                        Coverage::Filling
                     },
                     topic_id,
                     is_keyless,

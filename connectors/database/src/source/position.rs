@@ -130,9 +130,10 @@ impl TablePosition {
     pub fn restart(&mut self) {
         self.coverage = Coverage::Filling;
         self.copied = 0;
-        self.stage = match self.is_keyless {
-            true => Stage::First,
-            false => Stage::Start,
+        self.stage = if self.is_keyless {
+            Stage::First
+        } else {
+            Stage::Start
         };
         self.has_swept = false;
         self.is_partial = false;
@@ -177,9 +178,10 @@ impl TablePosition {
 
     pub fn warnings(&self, connector: &str, table: &TableName) -> Vec<String> {
         let accept = || format!("`millstream connector accept {connector} {table}`");
-        let then = match self.can_copy() {
-            true => "it is copied again",
-            false => "its changes continue",
+        let then = if self.can_copy() {
+            "it is copied again"
+        } else {
+            "its changes continue"
         };
         let mut warnings = Vec::from_iter(self.hold.as_ref().map(|hold| match hold {
             Hold::Missing => format!(
@@ -191,9 +193,10 @@ impl TablePosition {
             ),
         }));
         if !self.doubts.is_empty() {
-            let remedy = match self.is_keyless {
-                true => "To copy a table without a key again, pause the connector, delete the topic and resume".to_owned(),
-                false => format!("`millstream connector snapshot {connector} {table}` copies it again"),
+            let remedy = if self.is_keyless {
+                "To copy a table without a key again, pause the connector, delete the topic and resume".to_owned()
+            } else {
+                format!("`millstream connector snapshot {connector} {table}` copies it again")
             };
             warnings.push(format!(
                 "the topic of table {table} may differ from it: {}. {remedy}; {} ends this warning without that",
@@ -328,9 +331,10 @@ pub(super) fn stored_progress(
     let Some(position) = position.and_then(|it| Position::<Value>::parse(it).ok()) else {
         return progress;
     };
-    progress.phase = match position.tables.values().any(TablePosition::is_copying) {
-        true => Phase::Snapshot,
-        false => Phase::Streaming,
+    progress.phase = if position.tables.values().any(TablePosition::is_copying) {
+        Phase::Snapshot
+    } else {
+        Phase::Streaming
     };
     for (text, table) in position.tables {
         let name = TableName::parse(&text, "").unwrap_or_default();

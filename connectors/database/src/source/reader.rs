@@ -321,9 +321,10 @@ impl<D: Database> Session<D> {
         let now_ms = self.context.runtime.clock.now().0;
         self.behind_ms = Some(u64::try_from(now_ms - change.time_ms).unwrap_or(0));
         let new_key = self.captures[index].key_in_first_snapshot(&change.operation);
-        let operation = match self.takes_change(index) {
-            true => self.complete(index, change.operation).await?,
-            false => None,
+        let operation = if self.takes_change(index) {
+            self.complete(index, change.operation).await?
+        } else {
+            None
         };
         let capture = &mut self.captures[index];
         if let (Some(operation), Some(layout)) = (&operation, &capture.logged) {

@@ -72,9 +72,10 @@ impl<'a> Schemas<'a> {
     }
 
     pub fn value(&self, scope: &Scope, is_transformed: bool) -> String {
-        let mark = match is_transformed || self.was_transformed {
-            true => format!("{TRANSFORMED},"),
-            false => String::new(),
+        let mark = if is_transformed || self.was_transformed {
+            format!("{TRANSFORMED},")
+        } else {
+            String::new()
         };
         let columns = self.table.columns.iter();
         let present = columns.map(|column| (&column.name, self.property(column, true)));
@@ -149,9 +150,10 @@ impl<'a> Schemas<'a> {
         {
             members.retain(|name, _| name != "format" && name != "contentEncoding");
         }
-        match is_nullable {
-            true => keyword::or_null(schema),
-            false => schema,
+        if is_nullable {
+            keyword::or_null(schema)
+        } else {
+            schema
         }
     }
 }

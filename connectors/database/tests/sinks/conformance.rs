@@ -35,9 +35,10 @@ impl Target for Tables<'_> {
     }
 
     fn refused_value(&self, topic: &str) -> Vec<u8> {
-        let key = match topic.starts_with("compacted") {
-            true => "PRIMARY KEY",
-            false => "",
+        let key = if topic.starts_with("compacted") {
+            "PRIMARY KEY"
+        } else {
+            ""
         };
         let table = format!("CREATE TABLE {topic} (id int {key}, version int CHECK (version > 0))");
         self.server.sql(DATABASE, &table);

@@ -150,9 +150,12 @@ async fn a_copy_has_the_same_types_and_values_in_both_formats() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_travels_from_postgres_to_mysql_and_back() {
-    let server = |engine| match crate::rig::engine() == engine {
-        true => shared_server(),
-        false => Arc::new(Database::start(engine)),
+    let server = |engine| {
+        if crate::rig::engine() == engine {
+            shared_server()
+        } else {
+            Arc::new(Database::start(engine))
+        }
     };
     let postgres = Rig::on(server(Engine::Postgres));
     let mysql = Rig::on(server(Engine::Mysql));

@@ -188,9 +188,10 @@ async fn types_outlast_a_restart_with_and_without_a_schema() {
             node.values().pop().unwrap(),
             r#"{"new":true,"zip":"35004","late":1}"#
         );
-        match has_records {
-            true => assert!(node.schemas.latest("t-value").is_none()),
-            false => assert_eq!(types(&node), "text int64 boolean"),
+        if has_records {
+            assert!(node.schemas.latest("t-value").is_none());
+        } else {
+            assert_eq!(types(&node), "text int64 boolean");
         }
     }
 }

@@ -92,9 +92,12 @@ impl Charset {
             Self::Utf8 => utf8(bytes),
             Self::Table { keeps_ascii, .. } if *keeps_ascii && bytes.is_ascii() => utf8(bytes),
             Self::Utf16 { is_big_endian } => {
-                let units = bytes.as_chunks().0.iter().map(|unit| match is_big_endian {
-                    true => u16::from_be_bytes(*unit),
-                    false => u16::from_le_bytes(*unit),
+                let units = bytes.as_chunks().0.iter().map(|unit| {
+                    if *is_big_endian {
+                        u16::from_be_bytes(*unit)
+                    } else {
+                        u16::from_le_bytes(*unit)
+                    }
                 });
                 let characters = char::decode_utf16(units);
                 characters

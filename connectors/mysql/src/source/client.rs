@@ -78,9 +78,10 @@ impl Client {
     /// Returns the end of the binlog and its filters: file, offset, included and ignored databases.
     pub async fn binlog_status(&mut self) -> Result<Texts, Error> {
         let has_new_name = self.flavor == Flavor::MySql && self.conn.server_version() >= (8, 2, 0);
-        let sql = match has_new_name {
-            true => "SHOW BINARY LOG STATUS",
-            false => "SHOW MASTER STATUS",
+        let sql = if has_new_name {
+            "SHOW BINARY LOG STATUS"
+        } else {
+            "SHOW MASTER STATUS"
         };
         let rows = match self.try_rows(sql).await {
             // A proxy may announce another version than that of its server.

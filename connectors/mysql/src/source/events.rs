@@ -186,9 +186,10 @@ impl RowsFormat {
             let present = reader.bytes(width.div_ceil(8))?;
             has_all_columns &= (0..width).all(|index| present[index / 8] >> (index % 8) & 1 == 1);
         }
-        let bytes = match self.is_compressed {
-            true => inflate(reader.0)?.into(),
-            false => reader.0.into(),
+        let bytes = if self.is_compressed {
+            inflate(reader.0)?.into()
+        } else {
+            reader.0.into()
         };
         Ok(RowImages {
             width,

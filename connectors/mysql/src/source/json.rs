@@ -66,9 +66,10 @@ fn container(kind: u8, data: &[u8], depth: usize, out: &mut String) -> Result<()
         let kind = entries.byte()?;
         let slot = entries.bytes(width)?;
         let is_inlined = matches!((kind, width), (4..=6, _) | (7 | 8, 4));
-        let data = match is_inlined {
-            true => slot,
-            false => from(Reader(slot).little(width)?)?,
+        let data = if is_inlined {
+            slot
+        } else {
+            from(Reader(slot).little(width)?)?
         };
         value(kind, data, depth + 1, out)?;
     }

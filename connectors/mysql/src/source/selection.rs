@@ -49,11 +49,12 @@ impl Selection {
     }
 
     pub fn find(&self, name: &Name) -> Option<usize> {
-        match self.ignores_case {
-            true => self.indexes.get(&self.folded(&name.database, &name.table)),
-            false => self.indexes.get(name),
-        }
-        .copied()
+        let index = if self.ignores_case {
+            self.indexes.get(&self.folded(&name.database, &name.table))
+        } else {
+            self.indexes.get(name)
+        };
+        index.copied()
     }
 
     /// Returns the selected ones of these tables, each once.
@@ -70,9 +71,12 @@ impl Selection {
     }
 
     fn folded(&self, database: &str, table: &str) -> Name {
-        let fold = |text: &str| match self.ignores_case {
-            true => text.to_lowercase(),
-            false => text.to_owned(),
+        let fold = |text: &str| {
+            if self.ignores_case {
+                text.to_lowercase()
+            } else {
+                text.to_owned()
+            }
         };
         Name {
             database: fold(database),

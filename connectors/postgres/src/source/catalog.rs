@@ -240,9 +240,10 @@ impl Catalog {
 
     /// Returns the selected tables that exist.
     pub async fn selected(&mut self, sql: &Sql) -> Result<Vec<Relation>, OperatorError> {
-        let existing = match self.scope.wildcards.is_empty() {
-            true => Vec::new(),
-            false => tables(sql, None).await?,
+        let existing = if self.scope.wildcards.is_empty() {
+            Vec::new()
+        } else {
+            tables(sql, None).await?
         };
         let names = self.scope.among(existing);
         self.relations(sql, &names).await

@@ -22,9 +22,10 @@ pub(super) async fn chunk(
             let texts = after.iter().filter_map(serde_json::Value::as_str);
             format!("({key}) > ({})", literals(texts))
         });
-    let order = match table.key.is_empty() {
-        true => String::new(),
-        false => format!("ORDER BY {key}"),
+    let order = if table.key.is_empty() {
+        String::new()
+    } else {
+        format!("ORDER BY {key}")
     };
     let query = format!(
         "SELECT {} FROM {} WHERE ({}) AND {} {order} LIMIT {}",

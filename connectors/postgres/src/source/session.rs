@@ -276,10 +276,11 @@ impl Session {
             return Ok(Some(texts.join("; ")));
         }
         if relation.is_published {
-            match relation.table.is_limited {
-                true => self.limited.insert(name.clone()),
-                false => self.limited.remove(name),
-            };
+            if relation.table.is_limited {
+                self.limited.insert(name.clone());
+            } else {
+                self.limited.remove(name);
+            }
             return Ok(None);
         }
         self.slot

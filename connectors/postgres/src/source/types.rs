@@ -72,9 +72,10 @@ async fn resolve(sql: &Sql, kind: (u32, i32)) -> Result<Column, OperatorError> {
         column.native = get(row, 3)?;
     }
     column.debezium = encodings::of(name, modifier);
-    column.comparison = match is_enum {
-        true => Some(Comparison::Label),
-        false => comparison(name, &column.kind),
+    column.comparison = if is_enum {
+        Some(Comparison::Label)
+    } else {
+        comparison(name, &column.kind)
     };
     let as_text = |native: String| Column {
         comparison: Some(Comparison::Opaque),

@@ -208,9 +208,10 @@ impl Access {
     pub fn check_token(self: &Arc<Self>, secret: &str, from: IpAddr) -> Result<Caller, Error> {
         self.verify_token(secret, from).inspect_err(|_| {
             // Any other text may be a password, which its hash would help to guess.
-            let credential = match secret.starts_with(TOKEN_PREFIX) {
-                true => token_fingerprint(&digest(secret)),
-                false => "token:other".to_owned(),
+            let credential = if secret.starts_with(TOKEN_PREFIX) {
+                token_fingerprint(&digest(secret))
+            } else {
+                "token:other".to_owned()
             };
             self.refuse_login(ANONYMOUS, from, &credential);
         })

@@ -166,9 +166,10 @@ impl Caller {
         let ObjectId { kind, name } = &object.id;
         let is_materialized = *kind == "view" && object.key.is_some();
         let adjective = if is_materialized { "materialized " } else { "" };
-        match self.may_list(object) {
-            true => format!("{adjective}{kind} {name:?}"),
-            false => format!("{adjective}{kind} of another user"),
+        if self.may_list(object) {
+            format!("{adjective}{kind} {name:?}")
+        } else {
+            format!("{adjective}{kind} of another user")
         }
     }
 }

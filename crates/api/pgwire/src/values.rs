@@ -91,13 +91,14 @@ impl Values {
                 elements: Some(Box::new(elements)),
             });
         }
-        let array = match array.data_type().is_nested() {
-            true => Arc::new(
+        let array = if array.data_type().is_nested() {
+            Arc::new(
                 Encoder::for_results()
                     .texts(field, array.as_ref())
                     .map_err(|error| failed(&error))?,
-            ),
-            false => cast(&arrow_type(&data_type))?,
+            )
+        } else {
+            cast(&arrow_type(&data_type))?
         };
         Ok(Self {
             data_type,

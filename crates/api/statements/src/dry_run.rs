@@ -312,9 +312,10 @@ impl Statements {
         let old = existing.stream.as_ref();
         change.impact = streams.host.resumed_inputs(&key, spec.inputs()).await;
         if let Some(old) = old {
-            let effect = match old.input == spec.input {
-                true => "continues at its offsets; its earlier results stay",
-                false => "reads another input; its earlier results stay",
+            let effect = if old.input == spec.input {
+                "continues at its offsets; its earlier results stay"
+            } else {
+                "reads another input; its earlier results stay"
             };
             change.effects.push(effect.to_owned());
             // A join with tables reads them again. Only one with `lateness` keeps events.
@@ -461,9 +462,10 @@ impl Statements {
 
     /// Describes the loss of a topic.
     fn parts_of_topic(&self, name: &str) -> String {
-        let table = match self.streams.has_lake_table(name) {
-            true => ", its Iceberg table",
-            false => "",
+        let table = if self.streams.has_lake_table(name) {
+            ", its Iceberg table"
+        } else {
+            ""
         };
         format!("the topic {name} with its records{table} and the offsets of its consumers")
     }

@@ -139,9 +139,10 @@ impl Statements {
                 after(ms.saturating_add(config.segment_ms))
             ),
         };
-        copies.push(match is_in_log {
-            true => format!("the log keeps its records in replicas and cold segments {end}; `millstream topic empty {name}` deletes them now, with all that consumers and the table have not read"),
-            false => format!("the log has deleted these records, but a segment that also has later ones stays {end}"),
+        copies.push(if is_in_log {
+            format!("the log keeps its records in replicas and cold segments {end}; `millstream topic empty {name}` deletes them now, with all that consumers and the table have not read")
+        } else {
+            format!("the log has deleted these records, but a segment that also has later ones stays {end}")
         });
         if image
             .bucket()

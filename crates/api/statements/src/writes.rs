@@ -296,9 +296,10 @@ impl Writing<'_> {
         let statements = self.statements;
         let client = &self.client;
         let query = client.session.insert_query(insert).await?;
-        let request = match insert.columns.is_empty() {
-            true => &for_writing(&self.request),
-            false => &self.request,
+        let request = if insert.columns.is_empty() {
+            &for_writing(&self.request)
+        } else {
+            &self.request
         };
         let mut rows = statements
             .rows(client, request, &query, Destination::Topic)

@@ -96,9 +96,10 @@ impl Poller {
         let is_by_id = connection.serves::<FetchRequest>(BY_ID_VERSION)
             && cursors.iter().all(|one| one.topic_id != TopicId::ZERO);
         let request = request(cursors, wait, self.partition_bytes_max);
-        let response = match is_by_id {
-            true => connection.call_version(&request, BY_ID_VERSION).await?,
-            false => connection.call(&request).await?,
+        let response = if is_by_id {
+            connection.call_version(&request, BY_ID_VERSION).await?
+        } else {
+            connection.call(&request).await?
         };
         self.connection = Some(connection);
         let throttle_ms = u64::try_from(response.throttle_time_ms).unwrap_or(0);
@@ -115,9 +116,10 @@ impl Poller {
             }
         }
         let outcome = |cursor: &Cursor| {
-            let key = match is_by_id {
-                true => (cursor.topic_id, "", cursor.partition),
-                false => (TopicId::ZERO, &*cursor.topic, cursor.partition),
+            let key = if is_by_id {
+                (cursor.topic_id, "", cursor.partition)
+            } else {
+                (TopicId::ZERO, &*cursor.topic, cursor.partition)
             };
             match found.get(&key) {
                 Some(answer) => polled(answer, cursor.offset),

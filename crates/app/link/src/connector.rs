@@ -53,9 +53,10 @@ impl Connector for LinkSource {
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
         let problems = settings.problems();
-        match problems.is_empty() {
-            true => Ok(()),
-            false => Err(Error::Spec(problems)),
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Spec(problems))
         }
     }
 

@@ -71,12 +71,13 @@ impl Drain {
                 one.high_watermark
             ));
         }
-        match is_quiet {
-            true => Ok(()),
-            false => Err(format!(
+        if is_quiet {
+            Ok(())
+        } else {
+            Err(format!(
                 "the source must be quiet for {} seconds; allow more time",
                 QUIET.as_secs()
-            )),
+            ))
         }
     }
 }

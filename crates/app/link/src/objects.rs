@@ -59,9 +59,12 @@ impl Link {
         };
         topics.retain(|name| selects_topic(&self.settings, name));
         topics.sort();
-        let is_selected = |name: &String| match name.contains('*') {
-            true => topics.iter().any(|topic| matches_pattern(name, topic)),
-            false => topics.binary_search(&name).is_ok(),
+        let is_selected = |name: &String| {
+            if name.contains('*') {
+                topics.iter().any(|topic| matches_pattern(name, topic))
+            } else {
+                topics.binary_search(&name).is_ok()
+            }
         };
         let mut known = SourceObjects {
             are_likely: true,

@@ -38,13 +38,14 @@ impl NodeLinks {
             return Err(Error::new(ErrorKind::Invalid, message));
         }
         let mut cause = "the source has not answered".to_owned();
-        let chosen = match request.force {
-            true => Some(self.choose(name, &request.topics)?),
-            false => tokio::select! {
+        let chosen = if request.force {
+            Some(self.choose(name, &request.topics)?)
+        } else {
+            tokio::select! {
                 biased;
                 drained = self.drain(name, &request.topics, &mut cause) => Some(drained?),
                 () = self.router.runtime.clock.sleep(Duration::from_secs(seconds)) => None,
-            },
+            }
         };
         let chosen = chosen.ok_or_else(|| {
             let message = format!(
@@ -57,9 +58,10 @@ impl NodeLinks {
             Some(link) => Some(link.signals.appends.write().await),
             None => None,
         };
-        let mut warnings = match request.force {
-            true => losses(link.as_ref(), &chosen).await,
-            false => Vec::new(),
+        let mut warnings = if request.force {
+            losses(link.as_ref(), &chosen).await
+        } else {
+            Vec::new()
         };
         warnings.extend(self.promotion_warnings(name, request));
         let ids: Vec<TopicId> = chosen.values().copied().collect();

@@ -164,9 +164,10 @@ impl Link {
         let mut others = Vec::new();
         for (name, copy) in &self.state.lock().topics {
             let is_same = listed.get(&**name).is_some_and(|one| copy.is_of(one));
-            match is_same && copy.is_linked() && copy.stop.is_none() {
-                true => followed.push(name.to_string()),
-                false => others.push(name.clone()),
+            if is_same && copy.is_linked() && copy.stop.is_none() {
+                followed.push(name.to_string());
+            } else {
+                others.push(name.clone());
             }
         }
         for name in others {

@@ -170,12 +170,13 @@ impl<'a> Exporter<'a> {
             let is_foreign = registrar.is_none_or(|one| one.kind == "connector" || !self.has(one));
             let reads = |one: &ExportedObject| one.reads.iter().any(|name| is_same(name, &topic));
             let is_input = self.objects.iter().any(|one| self.has(one) && reads(one));
-            let folder =
-                match self.is_selected(&Id::new(Kind::Schema, subject), registrar.is_none()) {
-                    true => "schemas",
-                    false if is_foreign && is_input => "tests/schemas",
-                    false => continue,
-                };
+            let folder = if self.is_selected(&Id::new(Kind::Schema, subject), registrar.is_none()) {
+                "schemas"
+            } else if is_foreign && is_input {
+                "tests/schemas"
+            } else {
+                continue;
+            };
             if schema["references"]
                 .as_array()
                 .is_some_and(|all| !all.is_empty())

@@ -178,9 +178,10 @@ impl Plan {
             steps.sort_by_key(|step| step.is_deletion());
             let mut others = BTreeSet::from_iter(steps.iter().map(|step| step.id.to_string()));
             others.remove(&steps[0].id.to_string());
-            let others = match others.is_empty() {
-                true => String::new(),
-                false => format!(", like {}", Vec::from_iter(others).join(", ")),
+            let others = if others.is_empty() {
+                String::new()
+            } else {
+                format!(", like {}", Vec::from_iter(others).join(", "))
             };
             self.problems.push(steps[0].problem(&format!(
                 "it belongs to the project {owner:?}{others}: choose another name, or take it from there with --adopt"

@@ -199,9 +199,10 @@ impl Findings {
         for (output, difference) in &self.outputs {
             let noun = output.content.noun();
             let own = Vec::from_iter(losses.iter().filter(|loss| output.stands_for(&loss.object)));
-            let text = match difference.is_empty() && !own.is_empty() {
-                true => "the copy cannot show its losses".to_owned(),
-                false => difference.text(noun),
+            let text = if difference.is_empty() && !own.is_empty() {
+                "the copy cannot show its losses".to_owned()
+            } else {
+                difference.text(noun)
             };
             lines.push(format!("  {}: {text}", output.title()));
             lines.extend(own.iter().map(|loss| format!("    ! loss: {loss}")));

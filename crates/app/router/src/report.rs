@@ -76,9 +76,10 @@ impl Router {
     ) -> BTreeMap<BrokerId, Result<C::Answer, Error>> {
         let image = &self.quorum.image();
         let ask = |node| async move {
-            let answer = match image.is_alive(node) || node == self.quorum.node_id() {
-                true => self.at_node_with(service, node, call).await,
-                false => Err(Failure::unreachable(node, "it is fenced")),
+            let answer = if image.is_alive(node) || node == self.quorum.node_id() {
+                self.at_node_with(service, node, call).await
+            } else {
+                Err(Failure::unreachable(node, "it is fenced"))
             };
             (node, answer.map_err(Error::from))
         };

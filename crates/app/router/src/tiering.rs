@@ -59,9 +59,10 @@ impl Router {
         }
         for (replica, is_leader) in reports.into_values().flatten().flatten() {
             let row = row_of(&mut rows, &replica.topic, replica.partition);
-            let other = match is_leader {
-                true => std::mem::replace(row, replica),
-                false => replica,
+            let other = if is_leader {
+                std::mem::replace(row, replica)
+            } else {
+                replica
             };
             row.bytes_hot += other.bytes_hot;
             row.failures.extend(other.failures);
@@ -215,9 +216,10 @@ impl Call for Offload {
         handle.roll().await?;
         let source = PartitionSource::new(&node.quorum, &handle);
         let done = node.tier.offload(&source).await.map_err(tier_error)?;
-        let dropped_bytes = match self.drop_local {
-            true => node.tier.drop_local(&source).await.map_err(tier_error)?,
-            false => 0,
+        let dropped_bytes = if self.drop_local {
+            node.tier.drop_local(&source).await.map_err(tier_error)?
+        } else {
+            0
         };
         Ok(Offloaded {
             segments: done.segments,

@@ -62,11 +62,12 @@ pub fn check_logger(logger: &str) -> Result<(), Error> {
                 .bytes()
                 .all(|byte| byte.is_ascii_lowercase() || byte == b'_' || byte == b':')
     });
-    match is_millstream || logger == ROOT || logger == RAFT {
-        true => Ok(()),
-        false => Err(Error::UnknownLogger {
+    if is_millstream || logger == ROOT || logger == RAFT {
+        Ok(())
+    } else {
+        Err(Error::UnknownLogger {
             logger: logger.to_owned(),
-        }),
+        })
     }
 }
 

@@ -63,9 +63,10 @@ pub fn init(format: Format, filter: Option<&str>) -> Result<(), Error> {
 
 /// Parses a filter and adds the default levels.
 pub(crate) fn parse(filter: &str) -> Result<EnvFilter, Error> {
-    let quiet = match filter.contains("openraft") {
-        true => QUIET.to_owned(),
-        false => format!("{QUIET},{QUIET_REPETITIONS}"),
+    let quiet = if filter.contains("openraft") {
+        QUIET.to_owned()
+    } else {
+        format!("{QUIET},{QUIET_REPETITIONS}")
     };
     EnvFilter::try_new(format!("{quiet},{filter}")).map_err(|error| Error::Filter {
         filter: filter.to_owned(),

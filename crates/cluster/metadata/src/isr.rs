@@ -71,11 +71,12 @@ pub fn alter_isr(image: &Image, request: &AlterIsr) -> Result<Decision<Vec<Outco
     let mut seen = BTreeSet::new();
     let mut outcomes = Vec::with_capacity(request.changes.len());
     for change in &request.changes {
-        let outcome = match seen.insert(change.partition) {
-            true => next(image, request.broker, change),
-            false => Err(IsrRefused::Invalid {
+        let outcome = if seen.insert(change.partition) {
+            next(image, request.broker, change)
+        } else {
+            Err(IsrRefused::Invalid {
                 reason: format!("{} is named twice", change.partition),
-            }),
+            })
         };
         if matches!(outcome, Err(IsrRefused::Ineligible { .. })) {
             records.push(bump_partition_epoch(change));

@@ -120,14 +120,15 @@ fn no_leader(
     preferred: BrokerId,
     unclean: bool,
 ) -> String {
-    match unclean {
-        true => format!(
+    if unclean {
+        format!(
             "no broker with a replica of {}-{partition} is running; start one",
             topic.name
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "broker {preferred} is preferred for {}-{partition} but is fenced, stopping, not in sync or has a disk fault; see `millstream cluster status`",
             topic.name
-        ),
+        )
     }
 }

@@ -220,15 +220,16 @@ pub fn delete_subject(
     check_mode(image, subject, &[Mode::ReadWrite, Mode::Import])?;
     links::check_subject(image, subject, true)?;
     let name = || subject.to_owned();
-    let numbers: Vec<i32> = match permanent {
-        true if stored.latest().is_some() => {
+    let numbers: Vec<i32> = if permanent {
+        if stored.latest().is_some() {
             return Err(Error::SubjectNotSoftDeleted { subject: name() });
         }
-        true => stored.versions.keys().copied().collect(),
-        false if stored.latest().is_none() => {
+        stored.versions.keys().copied().collect()
+    } else {
+        if stored.latest().is_none() {
             return Err(Error::SubjectSoftDeleted { subject: name() });
         }
-        false => stored.live().map(|(number, _)| number).collect(),
+        stored.live().map(|(number, _)| number).collect()
     };
     numbers
         .iter()

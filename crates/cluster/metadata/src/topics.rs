@@ -138,14 +138,15 @@ pub fn check_new(
         return Err(Error::InvalidRequest { reason });
     }
     if let Some(existing) = image.topic_colliding(name) {
-        return Err(match *existing.name == *name {
-            true => Error::TopicExists {
+        return Err(if *existing.name == *name {
+            Error::TopicExists {
                 name: name.to_owned(),
-            },
-            false => Error::TopicNameCollision {
+            }
+        } else {
+            Error::TopicNameCollision {
                 name: name.to_owned(),
                 existing: existing.name.to_string(),
-            },
+            }
         });
     }
     if millstream_os::IS_PORTABLE {

@@ -78,9 +78,10 @@ impl Settings {
             auto_create_topics: values.read("auto.create.topics.enable")?,
             deletes_topics: values.read("delete.topic.enable")?,
             num_partitions: values.read("num.partitions")?,
-            replication_factor: match given.contains_key(REPLICATION_FACTOR) {
-                true => values.read(REPLICATION_FACTOR)?,
-                false => AUTOMATIC,
+            replication_factor: if given.contains_key(REPLICATION_FACTOR) {
+                values.read(REPLICATION_FACTOR)?
+            } else {
+                AUTOMATIC
             },
             fetch_max_bytes: values.read("fetch.max.bytes")?,
             fetch_session_slots: values.read("max.incremental.fetch.session.cache.slots")?,

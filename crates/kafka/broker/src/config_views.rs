@@ -189,9 +189,10 @@ fn synonyms_of(definition: &'static ConfigDef, layers: &[Layer<'_>]) -> Vec<Syno
             ))
         })
     });
-    let default = |name: &'static str| match definition.synonym == Some(name) {
-        true => (!definition.is_unset_by_default).then_some(definition.default),
-        false => {
+    let default = |name: &'static str| {
+        if definition.synonym == Some(name) {
+            (!definition.is_unset_by_default).then_some(definition.default)
+        } else {
             let option = BROKER_CONFIGS.iter().find(|option| option.name == name)?;
             (!option.is_unset_by_default).then_some(option.default)
         }

@@ -26,12 +26,13 @@ impl Broker {
         let Some(fixed) = options.find(|option| self.is_read_only(option)) else {
             return Ok(());
         };
-        let instead = match TLS_CONFIGS
+        let instead = if TLS_CONFIGS
             .iter()
             .any(|definition| definition.name == fixed)
         {
-            true => format!("set it for a listener ({LISTENER_PREFIX}NAME.{fixed})"),
-            false => "set it in its configuration and restart it".to_owned(),
+            format!("set it for a listener ({LISTENER_PREFIX}NAME.{fixed})")
+        } else {
+            "set it in its configuration and restart it".to_owned()
         };
         let message = format!("{fixed} can't be changed while the broker runs: {instead}");
         Err(Failure::new(ResponseError::InvalidRequest, message))

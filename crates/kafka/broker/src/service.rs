@@ -279,12 +279,13 @@ impl Handler for Service {
         if is_metadata && let Err(reason) = broker.until_routable().await {
             return Answer::Close(reason.to_owned());
         }
-        let user = match connection.authentication.is_needed() {
-            false => None,
-            true => match broker.admit(connection, &request) {
+        let user = if connection.authentication.is_needed() {
+            match broker.admit(connection, &request) {
                 Admission::Proceed(user) => user,
                 Admission::Answer(answer) => return Box::pin(answer).await,
-            },
+            }
+        } else {
+            None
         };
         let user = user.as_deref().unwrap_or_else(|| {
             connection
@@ -411,9 +412,10 @@ impl Broker {
         bytes: usize,
     ) -> (Reply, Duration) {
         // Client quotas do not apply to other brokers.
-        match image.client_quotas().is_empty() || call.listener == CLUSTER_LISTENER {
-            true => (self.dispatch(call, body).await, Duration::ZERO),
-            false => Box::pin(self.dispatch_charged(call, image, body, bytes)).await,
+        if image.client_quotas().is_empty() || call.listener == CLUSTER_LISTENER {
+            (self.dispatch(call, body).await, Duration::ZERO)
+        } else {
+            Box::pin(self.dispatch_charged(call, image, body, bytes)).await
         }
     }
 
@@ -430,9 +432,10 @@ impl Broker {
             id: call.client_id,
         };
         let is_produce = matches!(body, RequestKind::Produce(_));
-        let (reply, time) = match client.is_limited(image, QuotaType::Time) {
-            true => self.timed(self.dispatch(call, body)).await,
-            false => (self.dispatch(call, body).await, Duration::ZERO),
+        let (reply, time) = if client.is_limited(image, QuotaType::Time) {
+            self.timed(self.dispatch(call, body)).await
+        } else {
+            (self.dispatch(call, body).await, Duration::ZERO)
         };
         let percent_seconds = time.as_secs_f64() * 100.0;
         #[expect(

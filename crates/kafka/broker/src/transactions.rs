@@ -150,9 +150,10 @@ impl Broker {
         let mut unverified = Vec::new();
         let mut refused = Verifications::new();
         for topic in data {
-            let found = match call.version >= PRODUCE_TOPIC_IDS_SINCE {
-                true => topics::of_id(image, TopicId(topic.topic_id)),
-                false => topics::named(image, &topic.name),
+            let found = if call.version >= PRODUCE_TOPIC_IDS_SINCE {
+                topics::of_id(image, TopicId(topic.topic_id))
+            } else {
+                topics::named(image, &topic.name)
             };
             let Ok(found) = found else { continue };
             if !call

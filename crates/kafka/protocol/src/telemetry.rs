@@ -109,9 +109,10 @@ fn number_point(
         return Ok(None);
     };
     attributes.sort_unstable();
-    let mut name = match attributes.is_empty() {
-        true => name.to_owned(),
-        false => format!("{name}{{{}}}", attributes.join(",")),
+    let mut name = if attributes.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{name}{{{}}}", attributes.join(","))
     };
     name.truncate(name.floor_char_boundary(NAME_BYTES_MAX));
     Ok(Some(Point {
@@ -240,9 +241,10 @@ mod tests {
             &pair.unwrap_or_default(),
         ]
         .concat();
-        let data = match is_delta {
-            true => field(7, &[field(1, &number), vec![2 << 3, 1]].concat()),
-            false => field(5, &field(1, &number)),
+        let data = if is_delta {
+            field(7, &[field(1, &number), vec![2 << 3, 1]].concat())
+        } else {
+            field(5, &field(1, &number))
         };
         let metric = [field(1, name.as_bytes()), data].concat();
         field(1, &field(2, &field(2, &metric)))

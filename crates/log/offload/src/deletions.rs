@@ -181,9 +181,10 @@ impl Deletions {
     }
 
     async fn delete(&self, name: &str, id: TopicId) -> Result<usize, Error> {
-        Ok(match self.quorum.image().has_backup() {
-            true => self.tier.delete_unless_saved(name, id).await?,
-            false => self.tier.delete_topic(name, id).await?,
+        Ok(if self.quorum.image().has_backup() {
+            self.tier.delete_unless_saved(name, id).await?
+        } else {
+            self.tier.delete_topic(name, id).await?
         })
     }
 

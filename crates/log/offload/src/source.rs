@@ -112,9 +112,10 @@ impl SegmentSource for PartitionSource {
     }
 
     async fn release(&self, removal: Removal) -> Offset {
-        match self.log().is_tiered() {
-            true => self.handle.release(removal).await,
-            false => removal.forced,
+        if self.log().is_tiered() {
+            self.handle.release(removal).await
+        } else {
+            removal.forced
         }
     }
 

@@ -157,9 +157,10 @@ impl Turns {
     async fn follow(&self, handle: &PartitionHandle) -> Result<(), Error> {
         let leader_start = handle.leader_local_start();
         let first_active = active_base(handle).max(handle.bounds().log_start);
-        let rolled = match first_active < leader_start {
-            true => handle.roll().await,
-            false => Ok(()),
+        let rolled = if first_active < leader_start {
+            handle.roll().await
+        } else {
+            Ok(())
         };
         // A full disk can refuse the new segment until older ones are gone.
         let source = PartitionSource::new(&self.quorum, handle);
@@ -195,12 +196,13 @@ impl Turns {
             handle.start_at_local_start().await?;
             let has_backup = self.quorum.image().has_backup();
             let retries = emptied.map_or(0, |last| last.retries + 1);
-            let until = match tier
+            let until = if tier
                 .delete_partition(handle.topic(), id, has_backup)
                 .await?
             {
-                true => now + BACKUP_RETRY.delay(retries),
-                false => Duration::MAX,
+                now + BACKUP_RETRY.delay(retries)
+            } else {
+                Duration::MAX
             };
             *emptied = Some(Emptied {
                 epoch,

@@ -307,9 +307,10 @@ impl Partition {
         let is_repairable = self.is_repairable(&error);
         let name = self.name.clone();
         let source = Arc::new(error);
-        match is_repairable {
-            true => Error::Healing { name, source },
-            false => Error::Storage { name, source },
+        if is_repairable {
+            Error::Healing { name, source }
+        } else {
+            Error::Storage { name, source }
         }
     }
 

@@ -380,9 +380,10 @@ async fn producer_state_outlives_its_records() {
             world.write(&node.t0()).await;
         }
         let end = node.t0().bounds().high_watermark;
-        match is_asked_for {
-            true => assert_eq!(node.t0().delete_records(Offset::NONE).await.unwrap(), end),
-            false => node.partitions.retain_now().await,
+        if is_asked_for {
+            assert_eq!(node.t0().delete_records(Offset::NONE).await.unwrap(), end);
+        } else {
+            node.partitions.retain_now().await;
         }
         assert_eq!((node.t0().bounds().log_start, node.t0().size()), (end, 0));
         node.kill().await;

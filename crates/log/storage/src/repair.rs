@@ -72,13 +72,15 @@ impl<'a> ClosedPartition<'a> {
             .filter(|(_, kind)| *kind == EntryKind::File)
             .map(|(name, _)| name);
         let listing = Listing::from_names(files.collect());
-        let mut checkpoint = match listing.has(checkpoint::NAME) {
-            true => Checkpoint::read(disk, folder).await?.unwrap_or_default(),
-            false => Checkpoint::default(),
+        let mut checkpoint = if listing.has(checkpoint::NAME) {
+            Checkpoint::read(disk, folder).await?.unwrap_or_default()
+        } else {
+            Checkpoint::default()
         };
-        let epochs = match listing.has(epochs::NAME) {
-            true => Epochs::read(disk, folder).await?.unwrap_or_default(),
-            false => Epochs::default(),
+        let epochs = if listing.has(epochs::NAME) {
+            Epochs::read(disk, folder).await?.unwrap_or_default()
+        } else {
+            Epochs::default()
         };
         let bases = listing.segments();
         let orphans = listing

@@ -125,13 +125,14 @@ impl Shared {
             theirs = self.reload(partition).await?.leader_epoch;
         }
         let partition = partition.name.clone();
-        Err(match theirs > epoch {
-            true => Error::Fenced {
+        Err(if theirs > epoch {
+            Error::Fenced {
                 partition,
                 ours: epoch,
                 theirs,
-            },
-            false => Error::Contended { partition },
+            }
+        } else {
+            Error::Contended { partition }
         })
     }
 

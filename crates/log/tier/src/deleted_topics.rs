@@ -17,9 +17,10 @@ impl Tier {
     pub async fn delete_topic(&self, name: &str, id: TopicId) -> Result<usize, Error> {
         self.forget_topic(id);
         let prefix = self.0.store.store.prefix();
-        let purged = match self.keeps_table(name, id).await? {
-            true => 0,
-            false => self.purge_table(name, id).await?,
+        let purged = if self.keeps_table(name, id).await? {
+            0
+        } else {
+            self.purge_table(name, id).await?
         };
         let topic = layout::topic_prefix(prefix, name, id);
         let mut folders = self.0.store.folders(&topic).await?;

@@ -64,9 +64,10 @@ impl Entry {
     /// Time from which `retention.ms` counts. As on the local disk, records without timestamps
     /// expire by the time of their write.
     pub(crate) fn retention_time(&self) -> TimestampMs {
-        match self.is_undated {
-            true => self.uploaded.max(self.max_timestamp),
-            false => self.max_timestamp,
+        if self.is_undated {
+            self.uploaded.max(self.max_timestamp)
+        } else {
+            self.max_timestamp
         }
     }
 
@@ -80,17 +81,19 @@ impl Entry {
 
     /// Name of one of its objects, relative to the partition.
     pub(crate) fn object(&self, kind: Kind) -> String {
-        match self.is_backup {
-            true => self.name().object(layout::BACKUP, kind),
-            false => self.name().object(layout::SEGMENTS, kind),
+        if self.is_backup {
+            self.name().object(layout::BACKUP, kind)
+        } else {
+            self.name().object(layout::SEGMENTS, kind)
         }
     }
 
     /// Its objects with their sizes.
     pub(crate) fn objects(&self) -> Vec<(Kind, u64)> {
-        match self.is_page() {
-            true => vec![(Kind::Page, self.index_bytes)],
-            false => vec![(Kind::Log, self.bytes), (Kind::Meta, self.index_bytes)],
+        if self.is_page() {
+            vec![(Kind::Page, self.index_bytes)]
+        } else {
+            vec![(Kind::Log, self.bytes), (Kind::Meta, self.index_bytes)]
         }
     }
 

@@ -80,9 +80,10 @@ impl Tier {
         }
         accepted.extend(Box::pin(turn.give_up_absent(&mut next, &remote)).await?);
         next.holes.sort_by_key(|hole| hole.offsets.start);
-        let manifest = match next == *found {
-            true => found,
-            false => turn.commit_as_leader(next).await?,
+        let manifest = if next == *found {
+            found
+        } else {
+            turn.commit_as_leader(next).await?
         };
         match turn.checked_manifest().await {
             Err(Error::Diverged { remote_end, .. }) => {

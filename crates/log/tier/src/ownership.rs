@@ -129,9 +129,10 @@ impl Ownership {
         let is_foreign = is_own == Some(false);
         *self.own.lock() = newest.filter(|_| !is_foreign);
         // Before the owner is set, a check only describes the bucket.
-        *self.permitted_until.lock() = match is_foreign || self.owner.get().is_none() {
-            true => Duration::ZERO,
-            false => begun + LEASE,
+        *self.permitted_until.lock() = if is_foreign || self.owner.get().is_none() {
+            Duration::ZERO
+        } else {
+            begun + LEASE
         };
         Ok(is_own)
     }

@@ -235,9 +235,10 @@ impl Uploader<'_> {
         let end = self.entry.end;
         let size = self.shared.config.chunk_bytes;
         // Tiered storage continues after records that the log has lost; the backup reports them.
-        let slice = match self.entry.is_backup {
-            true => self.log.read(self.next, end, size, true).await,
-            false => self.log.read_with_deleted(self.next, end, size).await,
+        let slice = if self.entry.is_backup {
+            self.log.read(self.next, end, size, true).await
+        } else {
+            self.log.read_with_deleted(self.next, end, size).await
         };
         let slice = slice.map_err(|error| Error::storage(&self.partition.name, &error))?;
         let Some(file) = slice.records else {

@@ -22,9 +22,10 @@ impl ObjectKind for FunctionObjects {
 
     fn footprint(&self, name: &str, spec: &FunctionSpec) -> Footprint {
         let has_http = !spec.http.is_empty();
-        let repeats = match spec.state.is_none() && spec.tables.is_empty() && !has_http {
-            true => Repeats::Pass,
-            false => Repeats::Skip,
+        let repeats = if spec.state.is_none() && spec.tables.is_empty() && !has_http {
+            Repeats::Pass
+        } else {
+            Repeats::Skip
         };
         let mut footprint = Footprint {
             inputs: [spec.inputs.as_slice(), &spec.tables].concat(),

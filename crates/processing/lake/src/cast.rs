@@ -151,13 +151,14 @@ impl Cast {
             if (!is_null || !to.is_nullable())
                 && let Some(row) = (place.row)(at)
             {
-                let problem = match is_null {
-                    true => "null, but the table's column is required".to_owned(),
-                    false => format!(
+                let problem = if is_null {
+                    "null, but the table's column is required".to_owned()
+                } else {
+                    format!(
                         "{:.80}, which the table's {} column cannot hold exactly",
                         array_value_to_string(values, at).unwrap_or_default(),
                         type_name(to)
-                    ),
+                    )
                 };
                 self.unfit.entry(row).or_insert(format!("its field {:?} is {problem}; correct the record, convert the field in a stream, or change the column", place.path));
             }

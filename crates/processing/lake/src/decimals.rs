@@ -44,9 +44,12 @@ impl Decimals {
     /// structs and maps are never converted.
     #[must_use]
     pub fn kept_as_text(topic: &Schema, stored: &Schema) -> Vec<String> {
-        let is_kept = |it: &&FieldRef| match has_numbers(it) {
-            true => stored.field_with_name(it.name()).is_ok_and(is_text),
-            false => has_nested_numbers(it),
+        let is_kept = |it: &&FieldRef| {
+            if has_numbers(it) {
+                stored.field_with_name(it.name()).is_ok_and(is_text)
+            } else {
+                has_nested_numbers(it)
+            }
         };
         topic
             .fields()

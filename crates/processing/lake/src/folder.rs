@@ -199,9 +199,10 @@ impl Folder {
             let version = version_of(&object).unwrap_or_default();
             let read = async {
                 let loaded = self.read_version(version).await?;
-                let manifests = match with_manifests {
-                    true => self.manifests(&loaded.metadata).await?,
-                    false => Vec::new(),
+                let manifests = if with_manifests {
+                    self.manifests(&loaded.metadata).await?
+                } else {
+                    Vec::new()
                 };
                 Ok::<_, Error>((loaded, manifests))
             };

@@ -18,9 +18,10 @@ pub fn foreign_fields(stored: &Fields, file: &FileMetaData) -> Vec<Field> {
         let _ = written.fields().filter_leaves(|at, field| {
             if let Some(leaf @ None) = leaves.get_mut(at).filter(|_| *field.data_type() == T::Utf8)
             {
-                *leaf = Some(match field.metadata().contains_key(JSON_TEXT) {
-                    true => json(),
-                    false => ColumnType::of(field).field(""),
+                *leaf = Some(if field.metadata().contains_key(JSON_TEXT) {
+                    json()
+                } else {
+                    ColumnType::of(field).field("")
                 });
             }
             true

@@ -72,9 +72,10 @@ impl Table {
             return Ok(());
         }
         let referenced = self.referenced(folder).await;
-        let listed = match searches && referenced.is_ok() {
-            true => folder.store().list(&folder.path).await?,
-            false => Vec::new(),
+        let listed = if searches && referenced.is_ok() {
+            folder.store().list(&folder.path).await?
+        } else {
+            Vec::new()
         };
         let versions = folder.versions().await?;
         if versions

@@ -83,9 +83,10 @@ impl Table {
         let mut table = Self::new(lake.0.runtime.clone(), catalog, loaded, &claim)?;
         table.folder = Some(folder);
         table.manifests = manifests;
-        let change = match table.progress.decoder.is_empty() {
-            true => table.change_to_columns()?,
-            false => table.change(),
+        let change = if table.progress.decoder.is_empty() {
+            table.change_to_columns()?
+        } else {
+            table.change()
         };
         table.publish(change).await?;
         Ok(table)

@@ -163,13 +163,14 @@ impl Decoder {
     /// registers its columns itself, so its rows stay valid; see [`Self::take_unknown_fields`].
     pub fn refuse_unknown_fields(&mut self, topic: &str) {
         self.collect_unknown();
-        let remedy = match self.table.is_inferred() {
-            true => format!(
+        let remedy = if self.table.is_inferred() {
+            format!(
                 "`millstream schema infer {topic} --register` (for a rare field, with a larger --sample)"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "`millstream schema register {topic}-value FILE` (if the registry refuses that, after `millstream schema delete {topic}-value`)"
-            ),
+            )
         };
         self.unknown_remedy = self.table.source_text().is_none().then_some(remedy);
         self.protobuf

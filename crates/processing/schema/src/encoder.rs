@@ -191,9 +191,10 @@ struct Strings {
 impl Encode for Strings {
     fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
         let text = self.texts.value(row);
-        let (text, zone) = match self.are_times && text.contains('.') {
-            true => (text.trim_end_matches(['0', 'Z']), text.ends_with('Z')),
-            false => (text, false),
+        let (text, zone) = if self.are_times && text.contains('.') {
+            (text.trim_end_matches(['0', 'Z']), text.ends_with('Z'))
+        } else {
+            (text, false)
         };
         out.push(b'"');
         out.extend_from_slice(text.as_bytes());

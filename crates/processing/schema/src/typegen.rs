@@ -109,9 +109,10 @@ fn rust(kind: &Type) -> String {
 fn typescript_interface(Struct { name, members }: &Struct) -> String {
     let mut text = format!("export interface {name} {{\n");
     for member in members {
-        let key = match is_identifier(&member.name) {
-            true => member.name.clone(),
-            false => quoted(&member.name),
+        let key = if is_identifier(&member.name) {
+            member.name.clone()
+        } else {
+            quoted(&member.name)
         };
         let mark = if member.is_optional { "?" } else { "" };
         text.push_str(&format!("  {key}{mark}: {};\n", typescript(&member.kind)));
@@ -134,9 +135,12 @@ fn typescript(kind: &Type) -> String {
 }
 
 fn python_class(Struct { name, members }: &Struct) -> String {
-    let annotation = |member: &Member| match member.is_optional {
-        true => format!("NotRequired[{}]", python(&member.kind)),
-        false => python(&member.kind),
+    let annotation = |member: &Member| {
+        if member.is_optional {
+            format!("NotRequired[{}]", python(&member.kind))
+        } else {
+            python(&member.kind)
+        }
     };
     let is_attribute = |member: &Member| {
         is_identifier(&member.name) && !PYTHON_KEYWORDS.split(' ').any(|word| word == member.name)

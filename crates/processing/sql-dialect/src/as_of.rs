@@ -247,9 +247,10 @@ impl<'a> AsOf<'a> {
         columns.extend(keys.map(|(at, pair)| pair[side].clone().alias(name("key", at))));
         let width = self.join.left.schema().fields().len();
         for (at, (table, field)) in self.join.schema.iter().enumerate() {
-            let value = match usize::from(at >= width) == side {
-                true => Expr::from((table, field)),
-                false => Expr::Literal(ScalarValue::try_new_null(field.data_type())?, marks(field)),
+            let value = if usize::from(at >= width) == side {
+                Expr::from((table, field))
+            } else {
+                Expr::Literal(ScalarValue::try_new_null(field.data_type())?, marks(field))
             };
             columns.push(value.alias(name("input", at)));
         }

@@ -46,12 +46,13 @@ impl QueryBudget {
 
     /// Fails if the query was cancelled.
     pub(crate) fn check(&self) -> Result<(), DataFusionError> {
-        match self.is_cancelled.load(Ordering::Relaxed) {
-            true => Err(crate::Error::Aborted {
+        if self.is_cancelled.load(Ordering::Relaxed) {
+            Err(crate::Error::Aborted {
                 reason: "its client has left".to_owned(),
             }
-            .into()),
-            false => Ok(()),
+            .into())
+        } else {
+            Ok(())
         }
     }
 

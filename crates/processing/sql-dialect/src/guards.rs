@@ -171,9 +171,10 @@ fn chain(expr: Expr, op: Operator, schema: &DFSchema, is_condition: bool) -> Res
     if steps.is_empty() {
         return Ok(last);
     }
-    let rest = match is_condition {
-        true => last,
-        false => join(steps.iter().cloned().chain([last]), op),
+    let rest = if is_condition {
+        last
+    } else {
+        join(steps.iter().cloned().chain([last]), op)
     };
     let decided = steps.into_iter().map(|step| {
         let test = match (op, is_condition) {

@@ -61,9 +61,10 @@ impl<'a> Iterator for Parts<'a> {
     type Item = (Cow<'a, str>, &'a str);
 
     fn next(&mut self) -> Option<Self::Item> {
-        Some(match self.is_object {
-            true => (as_text(self.value_after(b"{,")?)?, self.value_after(b":")?),
-            false => ("".into(), self.value_after(b"[,")?),
+        Some(if self.is_object {
+            (as_text(self.value_after(b"{,")?)?, self.value_after(b":")?)
+        } else {
+            ("".into(), self.value_after(b"[,")?)
         })
     }
 }

@@ -217,9 +217,10 @@ pub(crate) fn without_exponent(number: &str) -> Option<String> {
 }
 
 fn trim_fraction(digits: &str) -> &str {
-    match digits.contains('.') {
-        true => digits.trim_end_matches('0').trim_end_matches('.'),
-        false => digits,
+    if digits.contains('.') {
+        digits.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        digits
     }
 }
 

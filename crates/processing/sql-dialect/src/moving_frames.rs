@@ -56,9 +56,10 @@ struct WindowAggregate {
 /// Returns an aggregate in the form that plans use for window frames.
 #[must_use]
 pub fn window_aggregate(inner: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
-    match inner.inner().is::<WindowAggregate>() {
-        true => inner,
-        false => Arc::new(AggregateUDF::new_from_impl(WindowAggregate { inner })),
+    if inner.inner().is::<WindowAggregate>() {
+        inner
+    } else {
+        Arc::new(AggregateUDF::new_from_impl(WindowAggregate { inner }))
     }
 }
 

@@ -80,13 +80,13 @@ fn visit(
 fn relation(table: &arrow::datatypes::Schema) -> Relation {
     let has_all = METADATA.iter().all(|name| table.index_of(name).is_ok());
     let names = table.fields().iter().map(|field| field.name().as_str());
-    let columns =
-        names.map(
-            |name| match has_all && (METADATA.contains(&name) || name == TYPED_KEY) {
-                true => (name.to_owned(), Origin::Hidden),
-                false => (name.to_owned(), Origin::Declared),
-            },
-        );
+    let columns = names.map(|name| {
+        if has_all && (METADATA.contains(&name) || name == TYPED_KEY) {
+            (name.to_owned(), Origin::Hidden)
+        } else {
+            (name.to_owned(), Origin::Declared)
+        }
+    });
     Relation {
         name: String::new(),
         columns: columns.collect(),
@@ -379,9 +379,10 @@ fn natural_constraint(left: &Relation, right: &Relation) -> ControlFlow<Error, J
     let shared = left.shared(right).into_iter();
     let names =
         Vec::from_iter(shared.map(|name| ObjectName::from(vec![Ident::with_quote('"', name)])));
-    ControlFlow::Continue(match names.is_empty() {
-        true => JoinConstraint::On(Expr::value(Value::Boolean(true))),
-        false => JoinConstraint::Using(names),
+    ControlFlow::Continue(if names.is_empty() {
+        JoinConstraint::On(Expr::value(Value::Boolean(true)))
+    } else {
+        JoinConstraint::Using(names)
     })
 }
 

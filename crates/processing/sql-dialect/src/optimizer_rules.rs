@@ -113,9 +113,10 @@ fn distinct_sort_keys(
         if let Expr::AggregateFunction(call) = &mut expr {
             let keys = &mut call.params.order_by;
             for key in std::mem::take(keys) {
-                match keys.iter().any(|earlier| earlier.expr == key.expr) {
-                    true => is_changed = true,
-                    false => keys.push(key),
+                if keys.iter().any(|earlier| earlier.expr == key.expr) {
+                    is_changed = true;
+                } else {
+                    keys.push(key);
                 }
             }
         }

@@ -37,9 +37,12 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
         }
         _ if uses_order(&node) => {
             let is_hidden = sorts_union(&node);
-            node.map_children(|input| match is_hidden || is_ordered(&input) {
-                true => hide_order(input),
-                false => Ok(Transformed::no(input)),
+            node.map_children(|input| {
+                if is_hidden || is_ordered(&input) {
+                    hide_order(input)
+                } else {
+                    Ok(Transformed::no(input))
+                }
             })
         }
         LogicalPlan::Limit(Limit {

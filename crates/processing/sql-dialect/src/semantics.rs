@@ -58,11 +58,8 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
         .config()
         .get_extension::<Semantics>()
         .unwrap_or_default();
-    let zone = semantics
-        .time_zone
-        .as_deref()
-        .map(|name| Zone::new(name, state))
-        .transpose()?;
+    let zone_name = semantics.time_zone.as_deref();
+    let zone = zone_name.map(|name| Zone::new(name, state)).transpose()?;
     let mut is_changed = false;
     let convert = |value: &Expr, schema: &DFSchema, other: &Field| -> Result<Option<Expr>> {
         let instant = || zone.as_ref()?.like(value, schema, other);
@@ -121,9 +118,10 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
             .transform_data(|node| columns::join_keys(node, &convert))?
             .transform_data(record_texts::rewrite)?;
         is_changed |= rewritten.transformed;
-        match is_changed {
-            true => rewritten.data.recompute_schema().map(Transformed::yes),
-            false => Ok(rewritten),
+        if is_changed {
+            rewritten.data.recompute_schema().map(Transformed::yes)
+        } else {
+            Ok(rewritten)
         }
     })?;
     Ok(rewritten.data)

@@ -374,9 +374,10 @@ fn rewrite_node(mut node: LogicalPlan, inputs: &Inputs<'_>) -> Result<LogicalPla
             let mut numbers = Vec::new();
             for (index, column) in input.schema().columns().into_iter().enumerate() {
                 let column = Expr::Column(column);
-                match is_number(&column, inputs) {
-                    true => numbers.push(index),
-                    false => require([&column], Need::Equality, inputs)?,
+                if is_number(&column, inputs) {
+                    numbers.push(index);
+                } else {
+                    require([&column], Need::Equality, inputs)?;
                 }
             }
             *input = Arc::new(project(
@@ -453,10 +454,13 @@ fn project(plan: LogicalPlan, columns: &[usize], function: Function) -> Result<L
     if columns.is_empty() {
         return Ok(plan);
     }
-    let convert = |(index, column): (usize, Column)| match columns.contains(&index) {
-        true => (function.call(cast(Expr::Column(column.clone()), DataType::Utf8)))
-            .alias_qualified(column.relation, column.name),
-        false => Expr::Column(column),
+    let convert = |(index, column): (usize, Column)| {
+        if columns.contains(&index) {
+            (function.call(cast(Expr::Column(column.clone()), DataType::Utf8)))
+                .alias_qualified(column.relation, column.name)
+        } else {
+            Expr::Column(column)
+        }
     };
     let exprs = Vec::from_iter(plan.schema().columns().into_iter().enumerate().map(convert));
     Projection::try_new(exprs, Arc::new(plan)).map(LogicalPlan::Projection)

@@ -154,9 +154,10 @@ fn refuse<T>(what: &str) -> Result<T> {
 
 fn has_expression(node: &LogicalPlan, matches: impl Fn(&Expr) -> bool) -> bool {
     let found = node.apply_expressions(|expr| {
-        Ok(match matches(expr) {
-            true => TreeNodeRecursion::Stop,
-            false => TreeNodeRecursion::Continue,
+        Ok(if matches(expr) {
+            TreeNodeRecursion::Stop
+        } else {
+            TreeNodeRecursion::Continue
         })
     });
     matches!(found, Ok(TreeNodeRecursion::Stop))
@@ -193,9 +194,10 @@ fn exists_by_count(expr: Expr) -> Result<Transformed<Expr>> {
     match &expr {
         Expr::Exists(Exists { subquery, negated }) if subquery.outer_ref_columns.is_empty() => {
             let rows = aggregate(subquery, count(lit(1)))?;
-            Ok(Transformed::yes(match negated {
-                true => rows.eq(lit(0)),
-                false => rows.gt(lit(0)),
+            Ok(Transformed::yes(if *negated {
+                rows.eq(lit(0))
+            } else {
+                rows.gt(lit(0))
             }))
         }
         _ => Ok(Transformed::no(expr)),
@@ -248,9 +250,10 @@ fn three_valued(expr: Expr) -> Result<Transformed<Expr>> {
     let is_unknown = meets_null(value, &subquery)?;
     let found = has_match(value.as_ref().clone(), subquery);
     let null = lit(ScalarValue::Boolean(None));
-    Ok(Transformed::yes(match negated {
-        true => (!found).and((!is_unknown).or(null)),
-        false => found.or(is_unknown.and(null)),
+    Ok(Transformed::yes(if negated {
+        (!found).and((!is_unknown).or(null))
+    } else {
+        found.or(is_unknown.and(null))
     }))
 }
 

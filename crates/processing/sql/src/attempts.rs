@@ -109,9 +109,10 @@ impl Attempts {
             return Err(error);
         }
         if context.limits.spill_bytes_max == 0 {
-            return match error.to_string().contains("DiskManager is disabled") {
-                true => resources_err!("sql.spill.bytes is 0, so it can't use the disk"),
-                false => Err(error),
+            return if error.to_string().contains("DiskManager is disabled") {
+                resources_err!("sql.spill.bytes is 0, so it can't use the disk")
+            } else {
+                Err(error)
             };
         }
         context.counters.notices.lock().push(format!(

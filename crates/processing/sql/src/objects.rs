@@ -33,9 +33,10 @@ pub fn register(kinds: Registry) -> Registry {
 
 /// Returns the footprint of a stream or a materialized view.
 pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
-    let repeats = match spec.state.is_none() {
-        true => Repeats::Pass,
-        false => Repeats::Skip,
+    let repeats = if spec.state.is_none() {
+        Repeats::Pass
+    } else {
+        Repeats::Skip
     };
     let repeats = repeats.unless_processed(spec.repeats);
     let mut footprint = Footprint {
@@ -64,9 +65,10 @@ pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
         footprint.also_by_key.clone_from(&state.table_inputs);
         (footprint.also_by_key).retain(|topic| state.record_inputs.contains(topic));
         if state.options.lateness_ms.is_some() {
-            footprint.timed_inputs = match state.record_inputs.is_empty() {
-                true => footprint.inputs.clone(),
-                false => state.record_inputs.clone(),
+            footprint.timed_inputs = if state.record_inputs.is_empty() {
+                footprint.inputs.clone()
+            } else {
+                state.record_inputs.clone()
             };
         } else if spec.view.is_none() {
             footprint.origin_inputs.extend(state.record_inputs.clone());
@@ -84,9 +86,10 @@ pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
     }
     footprint.behavior = Flow {
         columns: spec.columns(),
-        types: match spec.view.is_some() {
-            true => view_types(&spec.schema),
-            false => BTreeMap::new(),
+        types: if spec.view.is_some() {
+            view_types(&spec.schema)
+        } else {
+            BTreeMap::new()
         },
         history: spec.history.clone(),
         read_columns: spec.read_columns.clone(),

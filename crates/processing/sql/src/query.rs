@@ -270,11 +270,12 @@ fn split_batch(
         return Ok(vec![batch.clone()]);
     }
     if rows == 1 {
-        return match bytes > row_bytes_max {
-            true => Err(DataFusionError::ResourcesExhausted(format!(
+        return if bytes > row_bytes_max {
+            Err(DataFusionError::ResourcesExhausted(format!(
                 "a row of the result has {bytes} bytes, and a single row may have {row_bytes_max}"
-            ))),
-            false => Ok(vec![batch.clone()]),
+            )))
+        } else {
+            Ok(vec![batch.clone()])
         };
     }
     let half = rows / 2;

@@ -271,9 +271,10 @@ impl Session {
     ) -> BoxFuture<'_, Result<QueryStream, Error>> {
         Box::pin(async move {
             let context = self.context_in(request.time_zone.clone(), &request.tails);
-            let admission = match show::lists_queries(&request.sql) {
-                true => &self.engine.listings,
-                false => &self.engine.admission,
+            let admission = if show::lists_queries(&request.sql) {
+                &self.engine.listings
+            } else {
+                &self.engine.admission
             };
             if let Some(workers) = self.engine.workers() {
                 let plan = workers

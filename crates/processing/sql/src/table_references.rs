@@ -287,9 +287,12 @@ impl VisitorMut for Rewriter<'_> {
             }
         }
         if self.adds_value() {
-            leave_out_values(select, |name| match self.is_shadowed(name) {
-                true => Vec::new(),
-                false => self.context.added_values(name),
+            leave_out_values(select, |name| {
+                if self.is_shadowed(name) {
+                    Vec::new()
+                } else {
+                    self.context.added_values(name)
+                }
             });
         }
         let has_wildcard = select.projection.iter().any(|one| wildcard(one).is_some());

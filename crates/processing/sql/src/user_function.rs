@@ -274,9 +274,12 @@ fn quoted(name: &str) -> String {
 }
 
 fn columns_sql(columns: &[(String, String)]) -> String {
-    let column = |(name, sql_type): &(String, String)| match is_plain_name(name) {
-        true => format!("{name} {sql_type}"),
-        false => format!("{} {sql_type}", quoted(name)),
+    let column = |(name, sql_type): &(String, String)| {
+        if is_plain_name(name) {
+            format!("{name} {sql_type}")
+        } else {
+            format!("{} {sql_type}", quoted(name))
+        }
     };
     Vec::from_iter(columns.iter().map(column)).join(", ")
 }

@@ -264,9 +264,10 @@ impl Runner {
                 if self.board.update(|head| head.state) == State::Running {
                     backoff.reset();
                 }
-                let state = match error.kind.is_retriable() {
-                    true => State::Retrying,
-                    false => State::Failed,
+                let state = if error.kind.is_retriable() {
+                    State::Retrying
+                } else {
+                    State::Failed
                 };
                 let shown = self.board.update(|head| head.error.clone());
                 if shown.is_none_or(|shown| shown.kind != error.kind) {

@@ -21,9 +21,10 @@ pub fn check(root: &Path, arguments: &str) -> Result<(), String> {
     };
     let listed = list(&[])?;
     // Without one of these options, the list includes ignored tests that would not run.
-    let ignored = match words.contains(&"--ignored") || words.contains(&"--include-ignored") {
-        true => String::new(),
-        false => list(&["--ignored"])?,
+    let ignored = if words.contains(&"--ignored") || words.contains(&"--include-ignored") {
+        String::new()
+    } else {
+        list(&["--ignored"])?
     };
     check_list(&words, &listed, &ignored)
 }

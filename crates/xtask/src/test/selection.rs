@@ -32,9 +32,10 @@ impl Selection {
         name: impl Fn(&T) -> &'static str,
     ) -> Result<Vec<&'a T>, String> {
         let names: Vec<&str> = steps.iter().map(name).collect();
-        let mut chosen = match self.only.is_empty() {
-            true => (0..steps.len()).collect(),
-            false => positions(&names, &self.only)?,
+        let mut chosen = if self.only.is_empty() {
+            (0..steps.len()).collect()
+        } else {
+            positions(&names, &self.only)?
         };
         let skipped = positions(&names, &self.skip)?;
         chosen.retain(|at| !skipped.contains(at));

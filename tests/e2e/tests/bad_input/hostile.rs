@@ -104,9 +104,10 @@ fn burst(address: &str, shapes: &Shapes, apis: &[(i16, i16)], rng: &mut Rng) -> 
         bytes.extend(&made.frame);
         met.sent += 1;
         met.whole += u64::from(made.is_well_formed);
-        match made.is_silent {
-            true => met.silent += 1,
-            false => drop(awaited.insert(correlation, (of, made))),
+        if made.is_silent {
+            met.silent += 1;
+        } else {
+            drop(awaited.insert(correlation, (of, made)));
         }
         if wrong {
             break;

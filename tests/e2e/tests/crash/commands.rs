@@ -46,17 +46,19 @@ fn other_nodes_finish_each_interrupted_command() {
 
 fn restart(node: &mut Node, interrupts: bool) {
     node.kill();
-    node.restart_with_variable(match interrupts {
-        true => "MILLSTREAM_INTERRUPT=1",
-        false => "--unset=MILLSTREAM_INTERRUPT",
+    node.restart_with_variable(if interrupts {
+        "MILLSTREAM_INTERRUPT=1"
+    } else {
+        "--unset=MILLSTREAM_INTERRUPT"
     });
 }
 
 fn post(node: &Node, request: &str) -> Result<String, String> {
     let (target, body) = request.split_once(' ').unwrap();
-    let (path, format) = match target.starts_with('/') {
-        true => (target, "json"),
-        false => ("/", "x-amz-json-1.1"),
+    let (path, format) = if target.starts_with('/') {
+        (target, "json")
+    } else {
+        ("/", "x-amz-json-1.1")
     };
     let mut curl = Command::new("curl");
     curl.args(["-s", "--fail-with-body", "--noproxy", "*"]);
@@ -199,20 +201,18 @@ impl Table {
             return post(node, request);
         }
         let is_sql = line.starts_with(char::is_uppercase);
-        let output = match is_sql {
-            true if line.starts_with("BEGIN") => {
-                let url = format!("postgresql://{}/any", node.postgres);
-                Command::new("psql")
-                    .args(["-X", &url, "-c", line])
-                    .output()
-                    .unwrap()
-            }
-            true => node.run(&["sql", "-c", line, "-o", "csv"]),
-            false => {
-                let line = line.replace("$URL", &self.database.url("shop"));
-                let words = Vec::from_iter(line.split(' ').map(|word| word.replace('+', " ")));
-                node.run(&Vec::from_iter(words.iter().map(String::as_str)))
-            }
+        let output = if line.starts_with("BEGIN") {
+            let url = format!("postgresql://{}/any", node.postgres);
+            Command::new("psql")
+                .args(["-X", &url, "-c", line])
+                .output()
+                .unwrap()
+        } else if is_sql {
+            node.run(&["sql", "-c", line, "-o", "csv"])
+        } else {
+            let line = line.replace("$URL", &self.database.url("shop"));
+            let words = Vec::from_iter(line.split(' ').map(|word| word.replace('+', " ")));
+            node.run(&Vec::from_iter(words.iter().map(String::as_str)))
         };
         if !output.status.success() {
             return Err(String::from_utf8_lossy(&output.stderr).into_owned());

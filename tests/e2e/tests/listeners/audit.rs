@@ -97,9 +97,10 @@ fn changes(name: &str) -> Vec<(String, Option<String>)> {
     let text = std::fs::read_to_string(CHANGES).unwrap().replace('@', name);
     let change = |line: &str| {
         let (request, event) = line.split_once(" =>").unwrap();
-        let request = match request.contains(" /") {
-            true => request.to_owned(),
-            false => format!("POST /v1/sql {}", json!({"query": request})),
+        let request = if request.contains(" /") {
+            request.to_owned()
+        } else {
+            format!("POST /v1/sql {}", json!({"query": request}))
         };
         (
             request,

@@ -51,9 +51,10 @@ fn a_renamed_step_replays_only_as_a_named_loss() {
          CREATE MATERIALIZED VIEW above AS SELECT max(n) AS n FROM total",
         );
     let declare = |step: &str, from: &str| {
-        let fields = match step.starts_with("rule") {
-            true => "input.topic = 'in'\npattern.user = ['ada']\ntarget.topic = 'out'",
-            false => "source = 'filter.wasm'\ninputs = ['in']\noutputs = ['out']",
+        let fields = if step.starts_with("rule") {
+            "input.topic = 'in'\npattern.user = ['ada']\ntarget.topic = 'out'"
+        } else {
+            "source = 'filter.wasm'\ninputs = ['in']\noutputs = ['out']"
         };
         folder.declare(&format!(
             "[topic.in]\n[topic.out]\n[{}]\n{fields}\n{from}",

@@ -25,9 +25,12 @@ fn write(shop: &Shop<'_>, round: u32) {
         customer(id, country)
     });
     shop.produce("customers", &customers.collect::<String>());
-    let orders = (round * 1000..round * 1000 + 1500).map(|id| match id % 10 == round {
-        true => format!("{id}|\n"),
-        false => format!("{id}|{{\"customer_id\":{},\"amount\":{round}}}\n", id / 3),
+    let orders = (round * 1000..round * 1000 + 1500).map(|id| {
+        if id % 10 == round {
+            format!("{id}|\n")
+        } else {
+            format!("{id}|{{\"customer_id\":{},\"amount\":{round}}}\n", id / 3)
+        }
     });
     shop.produce("orders", &orders.collect::<String>());
 }

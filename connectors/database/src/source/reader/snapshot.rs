@@ -240,9 +240,10 @@ impl<D: Database> Session<D> {
             table: &layout.table,
             after,
             rows_max,
-            bytes_max: match layout.is_keyless {
-                true => KEYLESS_BYTES_MAX,
-                false => CHUNK_BYTES_MAX,
+            bytes_max: if layout.is_keyless {
+                KEYLESS_BYTES_MAX
+            } else {
+                CHUNK_BYTES_MAX
             },
         };
         let Some(chunk) = self.database.read_chunk(request).await? else {
@@ -265,9 +266,10 @@ impl<D: Database> Session<D> {
         let capture = &mut self.captures[index];
         let is_written =
             capture.position.is_keyless || matches!(capture.position.stage, Stage::Rows { .. });
-        let marks = match is_written {
-            true => capture.marks(&self.context, &chunk.rows).await?,
-            false => Vec::new(),
+        let marks = if is_written {
+            capture.marks(&self.context, &chunk.rows).await?
+        } else {
+            Vec::new()
         };
         self.snapshots.chunk = Some(PendingChunk {
             marks,
@@ -372,12 +374,13 @@ impl<D: Database> Session<D> {
             return;
         }
         let position = &self.captures[index].position;
-        let stage = match position.is_keyless {
-            true => Stage::Rows {
+        let stage = if position.is_keyless {
+            Stage::Rows {
                 after: None,
                 id: None,
-            },
-            false => position.stage.clone(),
+            }
+        } else {
+            position.stage.clone()
         };
         let stage = match stage {
             Stage::Rows { id, after } => {

@@ -31,9 +31,10 @@ impl Session {
         let action = format!("copy table {name}");
         // A rewrite hides the rows from older snapshots, so the lock comes first. With privileges on
         // columns only a query can lock, which takes the snapshot before; `read_locked` checks that.
-        let locking = match relation.is_readable {
-            true => format!("LOCK TABLE {} IN ACCESS SHARE MODE", relation.source()),
-            false => format!("SELECT FROM {} LIMIT 0", relation.source()),
+        let locking = if relation.is_readable {
+            format!("LOCK TABLE {} IN ACCESS SHARE MODE", relation.source())
+        } else {
+            format!("SELECT FROM {} LIMIT 0", relation.source())
         };
         let begin = format!(
             "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL lock_timeout = '100ms'; {locking}; SET LOCAL lock_timeout = '5s'"

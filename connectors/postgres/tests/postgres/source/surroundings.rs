@@ -11,11 +11,12 @@ impl Pipeline {
     async fn command(&self, is_snapshot: bool) {
         let settings = serde_json::from_value(self.spec(json!({}))["settings"].clone()).unwrap();
         let edit = |position| {
-            Ok(match is_snapshot {
-                true => postgres_source()
+            Ok(if is_snapshot {
+                postgres_source()
                     .snapshot(&settings, position, &[])
-                    .unwrap(),
-                false => postgres_source().accept(&settings, position, &[]).unwrap(),
+                    .unwrap()
+            } else {
+                postgres_source().accept(&settings, position, &[]).unwrap()
             })
         };
         self.host.edit_positions(&self.key(), edit).await.unwrap();

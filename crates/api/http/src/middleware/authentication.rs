@@ -76,9 +76,10 @@ pub async fn authenticate_client(
     };
     // Health checks and logins do not count against a share.
     if !is_public && let Err(error) = peer.connection.assign(&caller) {
-        let mut response = match sqs::is_message_request(&parts.headers) {
-            true => sqs::error_response(error.into()),
-            false => error_response(parts.uri.path(), error),
+        let mut response = if sqs::is_message_request(&parts.headers) {
+            sqs::error_response(error.into())
+        } else {
+            error_response(parts.uri.path(), error)
         };
         response
             .headers_mut()

@@ -164,9 +164,10 @@ async fn list(
             let mut shown = all
                 .filter(|(_, state)| selection.deleted || !state.deleted)
                 .map(|(number, state)| (name, *number, state.id));
-            match selection.latest_only {
-                true => selected.extend(shown.next_back()),
-                false => selected.extend(shown),
+            if selection.latest_only {
+                selected.extend(shown.next_back())
+            } else {
+                selected.extend(shown)
             }
         }
     }

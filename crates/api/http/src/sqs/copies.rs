@@ -43,9 +43,10 @@ impl Call {
         node.topics.check_writable(topic)?;
         let key = Delay::key(topic);
         if node.topics.is_copy(&Delay::topic(topic)) && node.host.deployment(&key).is_none() {
-            let from = match is_latest {
-                true => node.access.now_ms().to_string(),
-                false => "earliest".to_owned(),
+            let from = if is_latest {
+                node.access.now_ms().to_string()
+            } else {
+                "earliest".to_owned()
             };
             let spec = DelaySpec {
                 from: Some(from),

@@ -64,9 +64,10 @@ async fn create(
     }
     let name = request.name;
     let attributes = attributes_of(&complete(&name, &request.spec)?);
-    let operation = match request.replace && Queue::find(&node, &name).is_some() {
-        true => "SetQueueAttributes",
-        false => "CreateQueue",
+    let operation = if request.replace && Queue::find(&node, &name).is_some() {
+        "SetQueueAttributes"
+    } else {
+        "CreateQueue"
     };
     let input = json!({"QueueName": name, "QueueUrl": name, "Attributes": attributes});
     let call = call(node, caller, peer, &input);

@@ -201,8 +201,11 @@ fn movable(name: &str, found: Answer<Queue>) -> Answer<Queue> {
 }
 
 fn existing(name: &str, found: Answer<Queue>) -> Answer<Queue> {
-    found.map_err(|error| match error.code == NO_QUEUE {
-        true => AwsError::new(NO_RESOURCE, format!("queue {name:?} does not exist")),
-        false => error,
+    found.map_err(|error| {
+        if error.code == NO_QUEUE {
+            AwsError::new(NO_RESOURCE, format!("queue {name:?} does not exist"))
+        } else {
+            error
+        }
     })
 }

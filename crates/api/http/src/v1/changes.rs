@@ -35,9 +35,10 @@ pub fn whole_spec(
     let passes_secrets = stored.key.kind == FunctionSpec::KIND
         && caller.may(Right::Admin)
         && !only.iter().any(|field| field.starts_with("/settings"));
-    let kept = match passes_secrets {
-        true => stored.spec.clone(),
-        false => node.host.masked_spec(stored.key.kind, &stored.spec),
+    let kept = if passes_secrets {
+        stored.spec.clone()
+    } else {
+        node.host.masked_spec(stored.key.kind, &stored.spec)
     };
     merge(kept, &request.spec, only)
 }

@@ -274,9 +274,10 @@ async fn run_action(
         "accept-loss" => drop(node.host.accept_loss(&key).await?),
         "purge" if has_verb => node.host.purge(&key).await?,
         "snapshot" | "accept" if has_verb => {
-            let request = match body.is_empty() {
-                true => Tables::default(),
-                false => parse(body)?,
+            let request = if body.is_empty() {
+                Tables::default()
+            } else {
+                parse(body)?
             };
             if verb == "snapshot" {
                 let readers = skipping(node, caller, &key, &request.tables).await;
@@ -373,9 +374,12 @@ async fn snapshot_or_accept(
     let spec = stored.map(|stored| stored.spec).unwrap_or_default();
     let types = &node.connector_types;
     if connector.and_then(|it| types.direction(&it.kind)) != Some(Direction::Sink) {
-        let edit = |position| match is_snapshot {
-            true => Ok(types.snapshot(&spec, position, &tables)?),
-            false => Ok(types.accept(&spec, position, &tables)?),
+        let edit = |position| {
+            if is_snapshot {
+                Ok(types.snapshot(&spec, position, &tables)?)
+            } else {
+                Ok(types.accept(&spec, position, &tables)?)
+            }
         };
         node.host.edit_positions(key, edit).await?;
     } else if is_snapshot {

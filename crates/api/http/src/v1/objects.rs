@@ -136,9 +136,10 @@ fn row(
     let mut health = health.cloned();
     for problem in health.iter_mut().flat_map(|one| &mut one.problems) {
         let message = std::mem::take(&mut problem.message);
-        problem.message = match caller.may_see_errors(object) {
-            true => millstream_task::Held::hide_writer(message, |it| caller.may_list_id(it)),
-            false => "the details need the permission to read its inputs".to_owned(),
+        problem.message = if caller.may_see_errors(object) {
+            millstream_task::Held::hide_writer(message, |it| caller.may_list_id(it))
+        } else {
+            "the details need the permission to read its inputs".to_owned()
         };
     }
     row["health"] = json!(health);

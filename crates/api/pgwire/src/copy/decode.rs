@@ -111,15 +111,19 @@ impl Decoder {
                 "the data lacks the signature of the binary format",
             ));
         }
-        self.has_ended = match is_binary {
-            true => data.starts_with(&[0xff, 0xff]),
-            false => matches!(data.strip_prefix(END_MARK), Some([b'\r' | b'\n', ..])),
+        self.has_ended = if is_binary {
+            data.starts_with(&[0xff, 0xff])
+        } else {
+            matches!(data.strip_prefix(END_MARK), Some([b'\r' | b'\n', ..]))
         };
-        let row = match is_binary {
-            _ if self.has_ended => None,
-            true if self.expects_header => binary_header(&mut data),
-            true => binary_row(&mut data),
-            false => self.line(&mut data),
+        let row = if self.has_ended {
+            None
+        } else if !is_binary {
+            self.line(&mut data)
+        } else if self.expects_header {
+            binary_header(&mut data)
+        } else {
+            binary_row(&mut data)
         };
         Ok(row.map(|row| (row, data.len())))
     }

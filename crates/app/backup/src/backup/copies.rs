@@ -125,9 +125,10 @@ impl Copies {
         let mut running = Vec::new();
         for cut in cuts {
             let previous = self.latest.get(&cut.partition).cloned();
-            let timeout = match self.given_up.contains(&cut.partition) {
-                true => COMMIT_TIMEOUT_AGAIN,
-                false => COMMIT_TIMEOUT,
+            let timeout = if self.given_up.contains(&cut.partition) {
+                COMMIT_TIMEOUT_AGAIN
+            } else {
+                COMMIT_TIMEOUT
             };
             running.push(copy(node, (attempt, timeout), cut, previous));
         }

@@ -129,14 +129,16 @@ impl Writer {
             return Err(Error::new(ErrorKind::NotFound, NO_TOPIC));
         }
         let is_whole = image.has_backup();
-        match is_whole {
-            true => node.check_store()?,
+        if is_whole {
+            node.check_store()?;
+        } else {
             // The copies of an ended backup expire.
-            false => self.copies.continue_from(None),
+            self.copies.continue_from(None);
         }
-        let (partitions, old) = match is_whole {
-            true => self.copies.take(node, &image).await?,
-            false => Default::default(),
+        let (partitions, old) = if is_whole {
+            self.copies.take(node, &image).await?
+        } else {
+            Default::default()
         };
         let records = json!(saved_records(&image, is_whole));
         // Two checkpoints always stay, so it takes two to replace a backup.

@@ -168,9 +168,10 @@ impl Source {
             )));
         }
         topics.retain(|topic| image.topic(topic.id).is_none());
-        let is_done = match self.is_whole() {
-            true => self.takeover.is_none() || image.restore().is_some_and(|last| last.is_whole),
-            false => topics.is_empty(),
+        let is_done = if self.is_whole() {
+            self.takeover.is_none() || image.restore().is_some_and(|last| last.is_whole)
+        } else {
+            topics.is_empty()
         };
         if is_done {
             return Err(refused(format!(
@@ -523,9 +524,10 @@ impl Backup {
             topics: topics.iter().map(|topic| topic.row.clone()).collect(),
             subjects: source.image.subjects().len(),
             users: if restore.is_whole { users.len() } else { 0 },
-            paused: match restore.is_whole {
-                true => source.deployments("running"),
-                false => Vec::new(),
+            paused: if restore.is_whole {
+                source.deployments("running")
+            } else {
+                Vec::new()
             },
             warnings,
         }

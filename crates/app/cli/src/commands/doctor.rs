@@ -166,13 +166,14 @@ async fn check_certificates(runtime: &Runtime, settings: &Settings) -> Vec<Findi
         let Some(files) = files else { continue };
         match files.check(&*runtime.disk, listener).await {
             Ok(expiries) => findings.extend(expiries.iter().map(|expiry| {
-                match expiry.is_near(runtime.clock.now()) {
-                    true => Finding::warn(
+                if expiry.is_near(runtime.clock.now()) {
+                    Finding::warn(
                         check,
                         expiry.to_string(),
                         "replace the file: clients can't connect after that date",
-                    ),
-                    false => Finding::ok(check, expiry.to_string()),
+                    )
+                } else {
+                    Finding::ok(check, expiry.to_string())
                 }
             })),
             Err(error) => {

@@ -216,9 +216,10 @@ impl Deploy {
                 .or(self.from_latest.then_some(Start::Latest))
                 .or(self.from_history.then_some(Start::History)),
             repeats: self.repeats,
-            processing_guarantee: match self.at_least_once {
-                true => Guarantee::AtLeastOnce,
-                false => Guarantee::ExactlyOnce,
+            processing_guarantee: if self.at_least_once {
+                Guarantee::AtLeastOnce
+            } else {
+                Guarantee::ExactlyOnce
             },
             commit_interval_ms: self.commit_interval_ms,
             shards: self.shards,
@@ -251,9 +252,10 @@ impl StateOptions {
         let delay_ms = StateSpec::default().watermark_delay_ms;
         let spec = StateSpec {
             key_by: self.key_by.clone(),
-            time: match self.event_time {
-                true => Time::Event,
-                false => Time::WallClock,
+            time: if self.event_time {
+                Time::Event
+            } else {
+                Time::WallClock
             },
             watermark_delay_ms: self.watermark_delay_ms.unwrap_or(delay_ms),
             ttl_ms: self.state_ttl_ms,

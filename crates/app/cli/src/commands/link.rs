@@ -353,9 +353,10 @@ async fn acls(client: &Client, output: Format, name: &str, apply: bool) -> Resul
         acls.iter().filter(|acl| acl["state"] == "new").count(),
         "ACL",
     );
-    match apply {
-        true => eprintln!("{name}: {new} added"),
-        false => eprintln!("{name}: nothing was changed; --apply adds {new}"),
+    if apply {
+        eprintln!("{name}: {new} added");
+    } else {
+        eprintln!("{name}: nothing was changed; --apply adds {new}");
     }
     Ok(())
 }

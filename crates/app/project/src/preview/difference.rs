@@ -94,9 +94,12 @@ fn each(file: Option<&File>, mut visit: impl FnMut(&str)) -> Result<(), Error> {
 }
 
 fn add_sample(samples: &mut Vec<String>, line: &str) {
-    let shorten = |part: &str| match part.len() > SAMPLE_BYTES_MAX {
-        true => format!("{}...", &part[..part.floor_char_boundary(SAMPLE_BYTES_MAX)]),
-        false => part.to_owned(),
+    let shorten = |part: &str| {
+        if part.len() > SAMPLE_BYTES_MAX {
+            format!("{}...", &part[..part.floor_char_boundary(SAMPLE_BYTES_MAX)])
+        } else {
+            part.to_owned()
+        }
     };
     samples.push(Vec::from_iter(line.split(REMARK).map(shorten)).join("  "));
     samples.sort();

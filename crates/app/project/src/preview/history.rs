@@ -59,9 +59,10 @@ impl History {
         let mut inputs = Vec::new();
         let mut bytes = 0;
         for (topic, is_whole) in topics {
-            let query = match is_whole {
-                true => String::new(),
-                false => format!("?since={}", segment(since)),
+            let query = if is_whole {
+                String::new()
+            } else {
+                format!("?since={}", segment(since))
             };
             let path = format!("/v1/topics/{}/records{query}", segment(&topic));
             let file = tempfile::tempfile()?;
@@ -71,9 +72,10 @@ impl History {
                 let record = Record::parse(line)?;
                 bytes += record.bytes();
                 if bytes > BYTES_MAX {
-                    let advice = match is_whole {
-                        true => "it is a table, which a preview needs whole",
-                        false => "choose a later start with --since",
+                    let advice = if is_whole {
+                        "it is a table, which a preview needs whole"
+                    } else {
+                        "choose a later start with --since"
                     };
                     return Err(Error::Local(format!(
                         "the inputs since {since} exceed the 1 GiB of a preview, at topic/{topic}: {advice}"

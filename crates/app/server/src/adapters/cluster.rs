@@ -87,9 +87,10 @@ impl QuorumCluster {
             log,
             owners: core.topic_owners(),
             default_partitions,
-            default_replicas: match settings.broker.contains_key(REPLICATION_FACTOR) {
-                true => settings.broker_number(REPLICATION_FACTOR)?,
-                false => AUTOMATIC,
+            default_replicas: if settings.broker.contains_key(REPLICATION_FACTOR) {
+                settings.broker_number(REPLICATION_FACTOR)?
+            } else {
+                AUTOMATIC
             },
             given_options: (settings.broker.clone(), settings.node_options.clone()),
             peers,

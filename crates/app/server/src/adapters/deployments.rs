@@ -135,9 +135,10 @@ impl DeploymentStore for QuorumDeployments {
                 None => delete_request(key).into_request(),
             }],
         };
-        match self.ask(batch).await? {
-            true => Ok(()),
-            false => Err(Error::new(ErrorKind::Unavailable, message)),
+        if self.ask(batch).await? {
+            Ok(())
+        } else {
+            Err(Error::new(ErrorKind::Unavailable, message))
         }
     }
 

@@ -97,9 +97,10 @@ impl NodeGauges {
         // While a partition of the offsets topic is loading, the last exported values stay.
         // Without a majority the lags are unknown, and calls to the leaders would fail the scrape.
         let is_current = self.log.quorum.reaches_majority();
-        let groups = match is_current {
-            true => tokio::time::timeout(GROUPS_TIMEOUT, self.log.local_groups()).await,
-            false => Ok(Ok(Vec::new())),
+        let groups = if is_current {
+            tokio::time::timeout(GROUPS_TIMEOUT, self.log.local_groups()).await
+        } else {
+            Ok(Ok(Vec::new()))
         };
         let Ok(Ok(groups)) = groups else {
             return;
@@ -231,9 +232,10 @@ impl ComputedGauges for NodeGauges {
         self.refresh_free_bytes().await;
         let quorum = &self.log.quorum;
         let survey = async {
-            match quorum.reaches_majority() && quorum.controller() == Some(quorum.node_id()) {
-                true => self.problems.survey().await,
-                false => Survey::default(),
+            if quorum.reaches_majority() && quorum.controller() == Some(quorum.node_id()) {
+                self.problems.survey().await
+            } else {
+                Survey::default()
             }
         };
         let (survey, ()) = tokio::join!(survey, self.refresh_groups_and_topics());

@@ -290,9 +290,10 @@ fn of_metadata(image: &Image) -> Vec<Problem> {
         few.map(|which| format!("{which} refuse writes with acks=all")),
     );
     let restoring = describe_partitions(image, |topic, _| topic.is_restoring);
-    let kind = match image.waits_for_restore() {
-        true => Kind::WaitingForRestore,
-        false => Kind::BucketFailing,
+    let kind = if image.waits_for_restore() {
+        Kind::WaitingForRestore
+    } else {
+        Kind::BucketFailing
     };
     add(kind, image.bucket_standing().problem().map(str::to_owned));
     add(

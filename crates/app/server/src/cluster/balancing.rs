@@ -12,9 +12,10 @@ const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Starts the task that plans and starts moves of replicas.
 pub fn start_balancing(router: &Router, settings: &Settings) {
-    let goal = match settings.cluster.balances_leaders {
-        true => Goal::Leaders,
-        false => Goal::Replicas,
+    let goal = if settings.cluster.balances_leaders {
+        Goal::Leaders
+    } else {
+        Goal::Replicas
     };
     router
         .runtime

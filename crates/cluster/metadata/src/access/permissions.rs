@@ -31,15 +31,16 @@ pub struct Denied {
 
 impl Denied {
     fn advice(&self) -> &'static str {
-        match changes_audit_log(
+        if changes_audit_log(
             self.operation,
             Resource {
                 kind: self.kind,
                 name: &self.name,
             },
         ) {
-            true => "only the node changes the audit log",
-            false => "ask an administrator for a role or an ACL that allows it",
+            "only the node changes the audit log"
+        } else {
+            "ask an administrator for a role or an ACL that allows it"
         }
     }
 }

@@ -108,10 +108,11 @@ impl AccessState {
         let key = (acl.resource_type, acl.pattern_type);
         let mut by_name = self.acls.remove(&key).unwrap_or_default();
         let mut acls = by_name.remove(&*acl.name).unwrap_or_default();
-        match is_present {
-            true => acls.insert(Arc::new(acl.clone()), ()),
-            false => acls.remove(acl),
-        };
+        if is_present {
+            acls.insert(Arc::new(acl.clone()), ());
+        } else {
+            acls.remove(acl);
+        }
         if !acls.is_empty() {
             by_name.insert(acl.name.as_str().into(), acls);
         }

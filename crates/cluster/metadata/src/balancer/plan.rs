@@ -256,9 +256,10 @@ pub(super) fn partitions(
 }
 
 fn factor(image: &Image, topic: &Topic, current: &Partition) -> usize {
-    match topic.fixed_replication {
-        true => wanted_factor(image, topic, current),
-        false => REPLICAS,
+    if topic.fixed_replication {
+        wanted_factor(image, topic, current)
+    } else {
+        REPLICAS
     }
 }
 

@@ -74,11 +74,13 @@ pub(crate) fn next_change(
         return promotion.filter(|_| makes_odd && voters.len() < VOTERS_MAX);
     };
     let remaining = voters.iter().filter(|id| **id != retiree && is_ready(id));
-    match remaining.count() * 2 >= voters.len() {
-        true if retiree == own => Some(Change::Resign),
-        true => Some(Change::Demote(retiree)),
+    if remaining.count() * 2 < voters.len() {
         // The remaining voters would have no majority.
-        false => promotion,
+        promotion
+    } else if retiree == own {
+        Some(Change::Resign)
+    } else {
+        Some(Change::Demote(retiree))
     }
 }
 

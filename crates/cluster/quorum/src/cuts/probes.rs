@@ -122,9 +122,10 @@ impl Handle {
             for Link { from, to } in graph.broken.difference(&known.broken) {
                 tracing::warn!(%from, %to, "a node can't reach the cluster listener of another");
             }
-            rounds = match graph.broken == known.broken {
-                true => rounds.saturating_add(1),
-                false => 0,
+            rounds = if graph.broken == known.broken {
+                rounds.saturating_add(1)
+            } else {
+                0
             };
             known = graph;
             if rounds >= SETTLE_ROUNDS && !known.broken.is_empty() && self.leader_term().is_some() {
@@ -151,11 +152,13 @@ impl Handle {
         let mut rounds = 0_u32;
         loop {
             self.shared().runtime.clock.sleep(ROUND).await;
-            rounds = match self.broker_epoch().is_some() && self.check_majority().is_err() {
+            rounds = if self.broker_epoch().is_none() || self.check_majority().is_ok() {
+                0
+            } else if self.excluding_link().is_some() {
                 // No election helps a node that is outside the serving set.
-                true if self.excluding_link().is_some() => u32::MAX,
-                true => rounds.saturating_add(1),
-                false => 0,
+                u32::MAX
+            } else {
+                rounds.saturating_add(1)
             };
             self.set_cut_off(rounds > CUT_OFF_ROUNDS);
             // A voter that hears this leader votes for no other, and a majority may need its vote

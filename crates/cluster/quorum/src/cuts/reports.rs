@@ -80,9 +80,10 @@ impl Reports {
             {
                 other.rounds_to_mend = MEND_ROUNDS;
             }
-            other.silent_rounds = match is_broken || other.is_running(self.round) {
-                true => other.silent_rounds + 1,
-                false => 0,
+            other.silent_rounds = if is_broken || other.is_running(self.round) {
+                other.silent_rounds + 1
+            } else {
+                0
             };
             unreachable.extend((other.rounds_to_mend > 0).then_some(*node));
         }

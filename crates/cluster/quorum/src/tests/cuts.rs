@@ -130,9 +130,10 @@ impl Cluster {
                     node.broken_links().iter().all(|link| broken.contains(link)),
                     "{what}"
                 );
-                match is_cut_off(node) {
-                    true => assert!(!is_ready, "{what}"),
-                    false => assert_eq!(node.applied_index(), index, "{what}"),
+                if is_cut_off(node) {
+                    assert!(!is_ready, "{what}");
+                } else {
+                    assert_eq!(node.applied_index(), index, "{what}");
                 }
             }
             sleep(MENDED).await;

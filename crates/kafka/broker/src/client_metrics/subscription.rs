@@ -75,9 +75,10 @@ pub(crate) fn subscription_for(image: &Image, client: &Client<'_>) -> ClientSubs
             .unwrap_or(IDLE_INTERVAL_MS);
         interval_ms = Some(interval_ms.map_or(wanted, |known: i32| known.min(wanted)));
     }
-    let metrics: Vec<String> = match metrics.contains(ALL) {
-        true => vec![ALL.to_owned()],
-        false => metrics.into_iter().collect(),
+    let metrics: Vec<String> = if metrics.contains(ALL) {
+        vec![ALL.to_owned()]
+    } else {
+        metrics.into_iter().collect()
     };
     let interval_ms = interval_ms.unwrap_or(IDLE_INTERVAL_MS);
     let mut hasher = DefaultHasher::new();

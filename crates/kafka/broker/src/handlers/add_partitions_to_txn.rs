@@ -66,12 +66,11 @@ impl Broker {
         }
         let mut results = Vec::with_capacity(request.transactions.len());
         for transaction in request.transactions {
-            let topic_results = match transaction.verify_only {
-                true => self.verify_one(call, &transaction),
-                false => {
-                    self.add_to_transaction(call, &transaction, Version::EpochBump)
-                        .await
-                }
+            let topic_results = if transaction.verify_only {
+                self.verify_one(call, &transaction)
+            } else {
+                self.add_to_transaction(call, &transaction, Version::EpochBump)
+                    .await
             };
             results.push(
                 AddPartitionsToTxnResult::default()
@@ -163,12 +162,12 @@ impl Broker {
                     topic: topic.name.to_string(),
                     index,
                 };
-                match added.contains(&partition) {
-                    true => 0,
-                    false if call.version >= ABORTABLE_SINCE => {
-                        ResponseError::TransactionAbortable.code()
-                    }
-                    false => ResponseError::InvalidTxnState.code(),
+                if added.contains(&partition) {
+                    0
+                } else if call.version >= ABORTABLE_SINCE {
+                    ResponseError::TransactionAbortable.code()
+                } else {
+                    ResponseError::InvalidTxnState.code()
                 }
             }),
         }

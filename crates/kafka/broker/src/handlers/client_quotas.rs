@@ -86,15 +86,14 @@ impl Broker {
             if !answered.insert(parts.clone()) {
                 continue;
             }
-            let done = match duplicated.contains(&parts) {
-                true => Err(Failure::new(
+            let done = if duplicated.contains(&parts) {
+                Err(Failure::new(
                     ResponseError::InvalidRequest,
                     "the entity appears twice in one request",
-                )),
-                false => {
-                    self.alter_client_quota(&parts, &entry, request.validate_only)
-                        .await
-                }
+                ))
+            } else {
+                self.alter_client_quota(&parts, &entry, request.validate_only)
+                    .await
             };
             if done.is_ok() && !request.validate_only {
                 let names = parts.iter().map(|(kind, name)| {

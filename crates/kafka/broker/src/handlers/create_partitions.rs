@@ -29,12 +29,13 @@ impl Broker {
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             let name = topic.name.clone();
-            let done = match seen.insert(name.clone()) {
-                true => self.grow(call, topic, request.validate_only).await,
-                false => Err(Failure::new(
+            let done = if seen.insert(name.clone()) {
+                self.grow(call, topic, request.validate_only).await
+            } else {
+                Err(Failure::new(
                     ResponseError::InvalidRequest,
                     "duplicate topic name: each topic can appear once in a request",
-                )),
+                ))
             };
             let result = CreatePartitionsTopicResult::default().with_name(name);
             results.push(match done {

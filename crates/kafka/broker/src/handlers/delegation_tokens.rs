@@ -77,11 +77,12 @@ pub fn create_delegation_token(
         .with_issue_timestamp_ms(error_timestamp(refusal))
         .with_expiry_timestamp_ms(error_timestamp(refusal))
         .with_max_timestamp_ms(error_timestamp(refusal));
-    match call.version >= REQUESTER_SINCE {
-        true => response
+    if call.version >= REQUESTER_SINCE {
+        response
             .with_token_requester_principal_type(requester.0)
-            .with_token_requester_principal_name(requester.1),
-        false => response,
+            .with_token_requester_principal_name(requester.1)
+    } else {
+        response
     }
 }
 

@@ -42,13 +42,15 @@ impl Broker {
 fn failed(call: &Call<'_>, failure: Failure) -> DescribedGroup {
     let is_unknown = failure.code == ResponseError::GroupIdNotFound;
     let group = DescribedGroup::default();
-    match is_unknown {
-        true if call.version < GROUP_NOT_FOUND_SINCE => group.with_group_state(DEAD),
-        true => group
+    if !is_unknown {
+        group.with_error_code(failure.code.code())
+    } else if call.version < GROUP_NOT_FOUND_SINCE {
+        group.with_group_state(DEAD)
+    } else {
+        group
             .with_group_state(DEAD)
             .with_error_code(failure.code.code())
-            .with_error_message(failure.text()),
-        false => group.with_error_code(failure.code.code()),
+            .with_error_message(failure.text())
     }
 }
 

@@ -170,9 +170,10 @@ impl Broker {
     fn has_known_partition(&self, call: &Call<'_>, request: &FetchRequest) -> bool {
         let image = self.image();
         request.topics.iter().any(|topic| {
-            let found = match call.version >= TOPIC_IDS_SINCE {
-                true => image.topic(TopicId(topic.topic_id)),
-                false => image.topic_named(&topic.topic),
+            let found = if call.version >= TOPIC_IDS_SINCE {
+                image.topic(TopicId(topic.topic_id))
+            } else {
+                image.topic_named(&topic.topic)
             };
             let found = found.filter(|topic| {
                 call.access

@@ -18,19 +18,18 @@ impl Broker {
         call: &Call<'_>,
         request: LeaveGroupRequest,
     ) -> LeaveGroupResponse {
-        let members = match call.version < BATCHED_SINCE {
-            true => vec![LeavingMember {
+        let members = if call.version < BATCHED_SINCE {
+            vec![LeavingMember {
                 member: request.member_id.to_string(),
                 instance: None,
-            }],
-            false => {
-                let members = request.members.iter();
-                let leaving = members.map(|member| LeavingMember {
-                    member: member.member_id.to_string(),
-                    instance: member.group_instance_id.as_ref().map(ToString::to_string),
-                });
-                leaving.collect()
-            }
+            }]
+        } else {
+            let members = request.members.iter();
+            let leaving = members.map(|member| LeavingMember {
+                member: member.member_id.to_string(),
+                instance: member.group_instance_id.as_ref().map(ToString::to_string),
+            });
+            leaving.collect()
         };
         let leave = LeaveRequest {
             group: request.group_id.to_string(),

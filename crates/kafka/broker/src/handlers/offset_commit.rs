@@ -48,12 +48,13 @@ impl Broker {
             .chain(std::iter::repeat(TopicId::ZERO));
         let mut topics = Vec::with_capacity(request.topics.len());
         for (topic, id) in request.topics.iter().zip(ids) {
-            let known = allowed
-                .clone()
-                .and_then(|()| match call.version >= TOPIC_IDS_SINCE {
-                    true => call.access.of_id(Operation::Read, &image, id),
-                    false => call.access.named(Operation::Read, &image, &topic.name),
-                });
+            let known = allowed.clone().and_then(|()| {
+                if call.version >= TOPIC_IDS_SINCE {
+                    call.access.of_id(Operation::Read, &image, id)
+                } else {
+                    call.access.named(Operation::Read, &image, &topic.name)
+                }
+            });
             match known {
                 // A missing topic appears in the response even if the request lists no partitions
                 // for it.

@@ -145,9 +145,10 @@ impl Broker {
             let Some(topics) = group.topics else {
                 return with_topic_ids(&image, self.group_offsets(call, group.group_id, fetch));
             };
-            let (known, unknown) = match call.version >= TOPIC_IDS_SINCE {
-                true => resolve_topic_ids(&image, topics, &ids),
-                false => (topics, Vec::new()),
+            let (known, unknown) = if call.version >= TOPIC_IDS_SINCE {
+                resolve_topic_ids(&image, topics, &ids)
+            } else {
+                (topics, Vec::new())
             };
             let requested = known.into_iter();
             let requested = requested.map(|topic| ByTopic {

@@ -165,11 +165,11 @@ impl Broker {
         data: TopicProduceData,
         parameters: AppendParameters<'_>,
     ) -> PendingTopic {
-        let topic = match call.version >= TOPIC_IDS_SINCE {
-            true => call
-                .access
-                .of_id(Operation::Write, image, TopicId(data.topic_id)),
-            false => call.access.named(Operation::Write, image, &data.name),
+        let topic = if call.version >= TOPIC_IDS_SINCE {
+            call.access
+                .of_id(Operation::Write, image, TopicId(data.topic_id))
+        } else {
+            call.access.named(Operation::Write, image, &data.name)
         };
         let partitions = data.partition_data.into_iter().map(|partition| {
             let index = partition.index;
@@ -252,9 +252,10 @@ impl Broker {
         let image = self.image();
         let mut endpoints = BTreeMap::new();
         for topic in &mut response.responses {
-            let known = match call.version >= TOPIC_IDS_SINCE {
-                true => image.topic(TopicId(topic.topic_id)),
-                false => image.topic_named(&topic.name),
+            let known = if call.version >= TOPIC_IDS_SINCE {
+                image.topic(TopicId(topic.topic_id))
+            } else {
+                image.topic_named(&topic.name)
             };
             for partition in &mut topic.partition_responses {
                 if partition.error_code != ResponseError::NotLeaderOrFollower.code() {

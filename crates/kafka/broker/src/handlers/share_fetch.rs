@@ -258,9 +258,10 @@ impl Broker {
             let left = deadline.saturating_sub(self.runtime.clock.elapsed());
             let is_last =
                 is_stopping || left.is_zero() || wakeups.is_empty() || limits.min_bytes == 0;
-            let found = match is_last || self.has_enough(limits, &targets, options, member).await {
-                true => Some(self.acquire_all(limits, &targets, options, member).await),
-                false => None,
+            let found = if is_last || self.has_enough(limits, &targets, options, member).await {
+                Some(self.acquire_all(limits, &targets, options, member).await)
+            } else {
+                None
             };
             if let Some(found) = found
                 && (is_last

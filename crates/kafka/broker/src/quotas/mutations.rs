@@ -86,9 +86,10 @@ impl Quotas {
             return Charge::Throttle(wait);
         }
         bucket.tokens -= partitions;
-        match is_strict {
-            true => Charge::Throttle(Duration::ZERO),
-            false => Charge::Throttle(bucket.wait(limit.value)),
+        if is_strict {
+            Charge::Throttle(Duration::ZERO)
+        } else {
+            Charge::Throttle(bucket.wait(limit.value))
         }
     }
 }

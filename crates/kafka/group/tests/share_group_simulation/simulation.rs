@@ -461,10 +461,11 @@ impl Simulation {
         let is_whole = (first..=last).all(|offset| records.has(offset));
         let kinds: Vec<i8> = if differ || !is_whole {
             let kinds = (first..=last).map(|offset| {
-                match self.shared[&partition_key].records.has(offset) {
-                    true => [1, 1, 2, 3, 4][usize::try_from(self.rng.below(5)).unwrap()],
+                if self.shared[&partition_key].records.has(offset) {
+                    [1, 1, 2, 3, 4][usize::try_from(self.rng.below(5)).unwrap()]
+                } else {
                     // The record was compacted away.
-                    false => 0,
+                    0
                 }
             });
             kinds.collect()

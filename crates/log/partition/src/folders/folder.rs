@@ -129,23 +129,21 @@ impl Folder {
         let lock = locked.ok_or_else(|| Error::FolderInUse {
             path: self.path.clone(),
         })?;
-        let found = match is_new {
-            true => {
-                let directory = DirectoryId(
-                    Builder::from_random_bytes(runtime.random.next_u128().to_be_bytes())
-                        .into_uuid(),
-                );
-                let own = FolderIdentity {
-                    directory,
-                    ..*owner
-                };
-                self.disk
-                    .write_atomic(&meta, Bytes::from(own.text()))
-                    .await
-                    .map_err(failed)?;
-                own
-            }
-            false => self.read_identity().await?,
+        let found = if is_new {
+            let directory = DirectoryId(
+                Builder::from_random_bytes(runtime.random.next_u128().to_be_bytes()).into_uuid(),
+            );
+            let own = FolderIdentity {
+                directory,
+                ..*owner
+            };
+            self.disk
+                .write_atomic(&meta, Bytes::from(own.text()))
+                .await
+                .map_err(failed)?;
+            own
+        } else {
+            self.read_identity().await?
         };
         check(&self.path, &found, owner)?;
         if let Some(expected) = self

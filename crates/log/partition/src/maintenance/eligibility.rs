@@ -56,9 +56,10 @@ pub(super) async fn assess(
     let own = topic.as_ref().and_then(|topic| own_config(shared, topic));
     let is_own = own.is_some();
     let config = own.map_or_else(|| log.config(), Arc::new);
-    let sweep_to = match is_own && log.size() > 0 {
-        true => roll_if_due(partition).await?,
-        false => None,
+    let sweep_to = if is_own && log.size() > 0 {
+        roll_if_due(partition).await?
+    } else {
+        None
     };
     let ratio = config.min_cleanable_dirty_ratio;
     let mut dirty = log.dirty_by(&config, handle.bounds().last_stable).await?;

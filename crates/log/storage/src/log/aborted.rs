@@ -115,9 +115,10 @@ impl Log {
             None
         };
         let slice = self.read(from, below, max_bytes, at_least_one).await?;
-        let aborted = match has_aborted && slice.next_offset > from {
-            true => self.aborted(from, slice.next_offset).await?,
-            false => Vec::new(),
+        let aborted = if has_aborted && slice.next_offset > from {
+            self.aborted(from, slice.next_offset).await?
+        } else {
+            Vec::new()
         };
         Ok((slice, aborted))
     }

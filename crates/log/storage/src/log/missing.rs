@@ -231,11 +231,13 @@ impl Shared {
         self.roll_to(&active, end).await?;
         let is_vacant = self.state.lock().is_vacant();
         let has_remote = self.config.lock().remote_storage_enable;
-        match is_vacant {
-            false => Ok(()),
+        if !is_vacant {
+            Ok(())
+        } else if has_remote {
             // The records may still be in remote storage.
-            true if has_remote => self.drop_below(end).await.map(drop),
-            true => self.start_at(end).await,
+            self.drop_below(end).await.map(drop)
+        } else {
+            self.start_at(end).await
         }
     }
 

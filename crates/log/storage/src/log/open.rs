@@ -303,11 +303,13 @@ fn metadata_state(
     recovery: Recovery,
     stored: Option<&Checkpoint>,
 ) -> MetadataState {
-    match listing.has(partition_metadata::NAME) {
-        false => MetadataState::New,
+    if !listing.has(partition_metadata::NAME) {
+        MetadataState::New
+    } else if !recovery.same_boot && stored.is_none() {
         // The file is synced before the first checkpoint is written.
-        true if !recovery.same_boot && stored.is_none() => MetadataState::MaybeTorn,
-        true => MetadataState::Complete,
+        MetadataState::MaybeTorn
+    } else {
+        MetadataState::Complete
     }
 }
 

@@ -223,9 +223,10 @@ pub(super) async fn recover(
         .collect();
     for &base in &bases {
         let path = folder.join(NAME);
-        let stored = match names.contains(NAME) {
-            true => Swap::parse(&disk.read(&path).await.map_err(Error::io("read", &path))?),
-            false => None,
+        let stored = if names.contains(NAME) {
+            Swap::parse(&disk.read(&path).await.map_err(Error::io("read", &path))?)
+        } else {
+            None
         };
         let swap = match stored.filter(|swap| swap.base == base) {
             Some(swap) => swap,

@@ -128,9 +128,10 @@ impl Segment {
     /// Iterates over the batches of a closed segment from the one that contains `from`, with reads
     /// of `chunk_bytes`.
     pub async fn batches_from(&self, from: Offset, chunk_bytes: usize) -> Result<Scan<'_>, Error> {
-        let start = match from > self.base {
-            true => self.position_of(from).await?,
-            false => None,
+        let start = if from > self.base {
+            self.position_of(from).await?
+        } else {
+            None
         };
         let end = self.size();
         let position = match start {

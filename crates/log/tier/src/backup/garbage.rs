@@ -53,9 +53,12 @@ impl Tier {
                 .remove_pinned(&partition, older, &mut unnamed)
                 .await?;
         }
-        let is_garbage = |object: &Path| match layout::is_copy(object) {
-            true => !copies.contains(object),
-            false => Name::of(object).is_none_or(|name| unnamed.contains(&name)),
+        let is_garbage = |object: &Path| {
+            if layout::is_copy(object) {
+                !copies.contains(object)
+            } else {
+                Name::of(object).is_none_or(|name| unnamed.contains(&name))
+            }
         };
         Ok(Garbage(sizes.into_keys().filter(is_garbage).collect()))
     }

@@ -101,9 +101,12 @@ impl RecordSchema {
         let (fields, is_object) = form.schema().fields();
         let root: Value = serde_json::from_str(form.schema().text()).unwrap_or_default();
         let is_avro = form.schema().schema_type() == SchemaType::Avro;
-        let child = |parent, name: &str| match is_avro {
-            true => avro_field(parent, name),
-            false => &Value::get(parent, "properties").unwrap_or(&Value::Null)[name],
+        let child = |parent, name: &str| {
+            if is_avro {
+                avro_field(parent, name)
+            } else {
+                &Value::get(parent, "properties").unwrap_or(&Value::Null)[name]
+            }
         };
         let named = |name: &str| fields.iter().find(|field| field.name == name);
         let (shapes, row) = match named("before").map(|before| &before.shape) {
@@ -120,9 +123,10 @@ impl RecordSchema {
         };
         let database = root["millstream.database"].as_str();
         for shape in shapes {
-            let mut field = match schema.is_object {
-                true => declared(shape, child(row.unwrap_or(&root), &shape.name), is_avro),
-                false => declared(shape, &root, is_avro),
+            let mut field = if schema.is_object {
+                declared(shape, child(row.unwrap_or(&root), &shape.name), is_avro)
+            } else {
+                declared(shape, &root, is_avro)
             };
             field.has_any_shape &= !is_avro && root["millstream.inferred"].is_null();
             field.has_row_form = is_avro && single_field != KEY;
@@ -258,9 +262,10 @@ impl RecordSchema {
     }
 
     fn lookup_name(&self, name: &str) -> String {
-        match self.is_declared {
-            true => name.to_owned(),
-            false => name.to_lowercase(),
+        if self.is_declared {
+            name.to_owned()
+        } else {
+            name.to_lowercase()
         }
     }
 }

@@ -28,9 +28,10 @@ impl ObjectKind for ConnectorTypes {
             let target = known.and_then(|known| known.target(settings, ""));
             // Only its records and its table tell whether such a sink upserts another topic too.
             footprint.by_key_if_compacted = target.as_ref().is_some_and(|it| !it.appends);
-            footprint.repeats = match footprint.by_key_if_compacted {
-                true => Repeats::Apply,
-                false => Repeats::Skip.unless_processed(spec.repeats),
+            footprint.repeats = if footprint.by_key_if_compacted {
+                Repeats::Apply
+            } else {
+                Repeats::Skip.unless_processed(spec.repeats)
             };
             if target.is_some_and(|it| it.upserts) {
                 footprint.by_key.clone_from(&topics);

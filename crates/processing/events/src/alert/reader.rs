@@ -238,9 +238,10 @@ async fn read(alert: &Alert, keys: &Keys, sighting: &mut Sighting) -> Result<(),
         }
         unread = rest;
     }
-    match rows.warnings.is_empty() {
-        true => Ok(()),
-        false => Err(rows.warnings.join("; ")),
+    if rows.warnings.is_empty() {
+        Ok(())
+    } else {
+        Err(rows.warnings.join("; "))
     }
 }
 

@@ -34,9 +34,10 @@ impl Row {
             // An event with a number such as 1e999 would be refused.
             let is_kept =
                 text.len() <= TEXT_BYTES_MAX && serde_json::from_str::<Value>(value.get()).is_ok();
-            let field = match is_kept {
-                true => format!("{}:{}", json!(name), value.get()),
-                false => format!("{}:{}", json!(name), json!(cut(&text))),
+            let field = if is_kept {
+                format!("{}:{}", json!(name), value.get())
+            } else {
+                format!("{}:{}", json!(name), json!(cut(&text)))
             };
             if bytes + field.len() <= ROW_BYTES_MAX {
                 bytes += field.len();
@@ -66,9 +67,10 @@ impl Row {
 
 /// Shortens a long text.
 pub fn cut(text: &str) -> String {
-    match text.len() > TEXT_BYTES_MAX {
-        true => format!("{}...", &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]),
-        false => text.to_owned(),
+    if text.len() > TEXT_BYTES_MAX {
+        format!("{}...", &text[..text.floor_char_boundary(TEXT_BYTES_MAX)])
+    } else {
+        text.to_owned()
     }
 }
 

@@ -102,9 +102,10 @@ impl Holder {
                 *timestamp
             };
             // A writer that is behind can still cancel a record that is due.
-            let reached = match appended < batch.backlog_from {
-                true => appended,
-                false => batch.caught_up_at.0,
+            let reached = if appended < batch.backlog_from {
+                appended
+            } else {
+                batch.caught_up_at.0
             };
             if !self.fire(reached.min(pass.now), pass).await? {
                 break;
@@ -328,9 +329,12 @@ impl StatefulOperator for Holder {
                 outputs: vec![pass.output],
                 failures: pass.failures,
             },
-            stop: error.map(|error| match error.kind.is_retriable() {
-                true => MergedStop::Retry(error),
-                false => MergedStop::Fatal(until_resumed(error)),
+            stop: error.map(|error| {
+                if error.kind.is_retriable() {
+                    MergedStop::Retry(error)
+                } else {
+                    MergedStop::Fatal(until_resumed(error))
+                }
             }),
         }
     }

@@ -97,9 +97,10 @@ impl Clock {
     pub fn pass(&mut self, reading: &Reading<'_>, batch: &MergedBatch) -> Times {
         let is_event_time = reading.options.time == Time::Event;
         let start = self.time.unwrap_or(i64::MIN);
-        let mut own = match reading.origins.has_writers {
-            true => self.observe_origins(reading, batch),
-            false => self.observe(reading, batch),
+        let mut own = if reading.origins.has_writers {
+            self.observe_origins(reading, batch)
+        } else {
+            self.observe(reading, batch)
         };
         let (mut lowest, delay_ms) = if reading.origins.has_writers {
             (i64::MIN, 0)

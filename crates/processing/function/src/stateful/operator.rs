@@ -154,9 +154,10 @@ impl StatefulFunction {
     fn limit(&self) -> usize {
         let shards = self.spec.shards.unwrap_or(1) as usize;
         let bytes = usize::try_from(self.spec.limits.state_bytes).unwrap_or(usize::MAX);
-        match self.spec.limits.state_bytes == crate::LimitsSpec::default().state_bytes {
-            true => bytes.min(self.ports.engine.limits().memory_bytes_total / 8 / shards),
-            false => bytes,
+        if self.spec.limits.state_bytes == crate::LimitsSpec::default().state_bytes {
+            bytes.min(self.ports.engine.limits().memory_bytes_total / 8 / shards)
+        } else {
+            bytes
         }
     }
 
@@ -342,9 +343,10 @@ impl StatefulOperator for StatefulFunction {
         self.prefix_max = self.prefix_max.saturating_mul(2);
         let mut stop = None;
         loop {
-            let prefix = match len == batch.records.len() {
-                true => Cow::Borrowed(batch),
-                false => Cow::Owned(batch.slice(0..len)),
+            let prefix = if len == batch.records.len() {
+                Cow::Borrowed(batch)
+            } else {
+                Cow::Owned(batch.slice(0..len))
             };
             match self.attempt(&prefix, now).await {
                 Ok(result) => {

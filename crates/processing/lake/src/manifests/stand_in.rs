@@ -36,9 +36,10 @@ impl StandIn<'_> {
             // The first name is empty, and so needs no memory.
             let name = "_".repeat(fields.len());
             fields.push(json!({"source-id": field.id, "field-id": field.id, "name": name, "transform": "identity"}));
-            let kind = match *field.field_type == UUID {
-                true => Type::decimal(38, 0)?,
-                false => field.field_type.as_ref().clone(),
+            let kind = if *field.field_type == UUID {
+                Type::decimal(38, 0)?
+            } else {
+                field.field_type.as_ref().clone()
             };
             columns.push(Arc::new(NestedField::optional(field.id, name, kind)));
         }

@@ -51,10 +51,12 @@ impl Decoding {
     pub fn columns(&self) -> Columns {
         Columns {
             // SQL reads the other tables, and needs all digits.
-            schema: match self.is_upsert {
-                true => Decimals::schema(&self.layout.schema),
-                false if self.keeps_bytes => raw::schema(&self.layout.schema),
-                false => self.layout.schema.clone(),
+            schema: if self.is_upsert {
+                Decimals::schema(&self.layout.schema)
+            } else if self.keeps_bytes {
+                raw::schema(&self.layout.schema)
+            } else {
+                self.layout.schema.clone()
             },
             decoder: self.id.clone(),
         }

@@ -176,9 +176,10 @@ pub fn former_rows(snapshot: &Snapshot, decoder: &str) -> BTreeMap<PartitionInde
         };
         let first = snapshot.files.iter().filter_map(first_in).min()?;
         let start = first.max(known.start);
-        let end = match is_followed {
-            true => known.former_end.min(position.next),
-            false => position.next,
+        let end = if is_followed {
+            known.former_end.min(position.next)
+        } else {
+            position.next
         };
         (start < end).then_some((*index, start..end))
     });

@@ -66,9 +66,10 @@ pub(super) struct Pass {
 
 impl Pass {
     pub fn new(ports: &WriterPorts, decoding: &Decoding, files: Files) -> Self {
-        let layout = match decoding.is_upsert {
-            true => decoding.layout.with_tombstones(),
-            false => decoding.layout.clone(),
+        let layout = if decoding.is_upsert {
+            decoding.layout.with_tombstones()
+        } else {
+            decoding.layout.clone()
         };
         let columns = Vec::from_iter(0..layout.parts.len());
         let keys = || Keys::new(KeyIdentity::new(&layout, &ports.schemas));

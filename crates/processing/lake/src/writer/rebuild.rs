@@ -39,9 +39,10 @@ impl Follower<'_> {
         let lost = self.keep_lost_rows().await?;
         self.prepare().await?;
         self.task.show_running();
-        let rest = match accepts_loss {
-            true => Notes::default(),
-            false => self.notes.cleared(),
+        let rest = if accepts_loss {
+            Notes::default()
+        } else {
+            self.notes.cleared()
         };
         self.notes = Notes {
             partitions: std::mem::take(&mut self.notes.partitions),

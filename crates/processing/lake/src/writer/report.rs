@@ -59,9 +59,10 @@ impl Report<'_> {
             let message = format!(
                 "records that do not fit the schema have {row}: {count}, last {last}. The SQL table \"{topic}$quarantine\" has them with the reasons; after a schema that fits, {rebuild} adds them"
             );
-            match self.now.0.saturating_sub(time.0) < BAD_RECORD_WARNING_MS {
-                true => warnings.push(message),
-                false => notices.push(message),
+            if self.now.0.saturating_sub(time.0) < BAD_RECORD_WARNING_MS {
+                warnings.push(message)
+            } else {
+                notices.push(message)
             }
         }
         warnings.extend(self.unknown_fields());
@@ -123,9 +124,10 @@ impl Report<'_> {
             let text = format!(
                 "the table has the numbers of column {name} as text, so other engines need a cast to compare them"
             );
-            match self.notes.form.as_ref().is_some_and(|form| form.is_upsert) {
-                true => warnings.push(format!("{text}; {rebuild} makes them decimals, except in structs and maps, whose members a view must select as columns")),
-                false => notices.push(text),
+            if self.notes.form.as_ref().is_some_and(|form| form.is_upsert) {
+                warnings.push(format!("{text}; {rebuild} makes them decimals, except in structs and maps, whose members a view must select as columns"));
+            } else {
+                notices.push(text);
             }
         }
     }
@@ -146,9 +148,10 @@ impl Report<'_> {
         let topic = self.topic;
         let names = self.notes.unknown_fields.iter();
         let names = Vec::from_iter(names.map(|name| format!("{name:?}"))).join(", ");
-        let fate = match self.keeps_bytes {
-            true => "has them only in _raw_value. For columns",
-            false => "does not keep them. Before retention deletes these records",
+        let fate = if self.keeps_bytes {
+            "has them only in _raw_value. For columns"
+        } else {
+            "does not keep them. Before retention deletes these records"
         };
         let which = match names.as_str() {
             "" if self.notes.has_unnamed_fields => "unless all of them were erased".to_owned(),
@@ -193,9 +196,10 @@ impl Report<'_> {
             let message = format!(
                 "rows that only the table has were converted with a former schema, or without one, and lack their records' bytes: other engines can see nulls or former values in their new and changed columns{columns}. A rebuild and \"{topic}$history\" convert former types where they can"
             );
-            match self.notes.has_new_schema || !columns.is_empty() {
-                true => warnings.push(message),
-                false => notices.push(message),
+            if self.notes.has_new_schema || !columns.is_empty() {
+                warnings.push(message)
+            } else {
+                notices.push(message)
             }
         }
         has_bytes

@@ -61,15 +61,14 @@ pub(super) fn check(nodes: &Nodes) -> Result<(), String> {
                 let name = &field.name;
                 let record = &record.names.name;
                 let expected = nodes.get(field.node).type_name();
-                return Err(match check.steps > STEPS_MAX {
-                    true => format!(
+                return Err(if check.steps > STEPS_MAX {
+                    format!(
                         "the default of the field {name:?} in {record:?} is too large to be checked"
-                    ),
-                    false => {
-                        format!(
-                            "the default of the field {name:?} in {record:?} does not fit its type {expected}"
-                        )
-                    }
+                    )
+                } else {
+                    format!(
+                        "the default of the field {name:?} in {record:?} does not fit its type {expected}"
+                    )
                 });
             }
         }

@@ -28,9 +28,10 @@ pub fn is_envelope(root: &Value) -> bool {
 
 /// Returns the schemas of the table's columns by name.
 pub fn properties(root: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    let row = match is_envelope(root) {
-        true => &root["properties"]["after"],
-        false => root,
+    let row = if is_envelope(root) {
+        &root["properties"]["after"]
+    } else {
+        root
     };
     row["properties"].as_object().into_iter().flatten()
 }

@@ -41,9 +41,10 @@ impl KeyDecoder {
         let rows: UInt32Array = indexes
             .map(|index| u32::try_from(row(index)?).ok())
             .collect();
-        let all: ArrayRef = match self.table.is_record() {
-            true => Arc::new(StructArray::from(decoded.batch)),
-            false => decoded.batch.column(0).clone(),
+        let all: ArrayRef = if self.table.is_record() {
+            Arc::new(StructArray::from(decoded.batch))
+        } else {
+            decoded.batch.column(0).clone()
         };
         take(&all, &rows, None).map_err(|error| Error::Columns {
             reason: error.to_string(),

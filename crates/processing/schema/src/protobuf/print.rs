@@ -211,9 +211,10 @@ impl Printer {
     }
 
     fn reserved(&mut self, first: i64, last: i64) {
-        match first == last {
-            true => self.line(&format!("reserved {first};")),
-            false => self.line(&format!("reserved {first} to {last};")),
+        if first == last {
+            self.line(&format!("reserved {first};"));
+        } else {
+            self.line(&format!("reserved {first} to {last};"));
         }
     }
 

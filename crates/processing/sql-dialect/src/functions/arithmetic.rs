@@ -303,9 +303,10 @@ impl ScalarUDFImpl for Checked {
 /// Fails for decimals of 39 digits, which fit 128 bits. Arrow would print only the first 38.
 pub(super) fn check_digits(values: &ArrayRef) -> Result<(), Error> {
     let decimals = values.as_primitive_opt::<Decimal128Type>();
-    match decimals.is_some_and(|all| all.iter().flatten().any(has_too_many_digits)) {
-        true => Err(too_many_digits()),
-        false => Ok(()),
+    if decimals.is_some_and(|all| all.iter().flatten().any(has_too_many_digits)) {
+        Err(too_many_digits())
+    } else {
+        Ok(())
     }
 }
 

@@ -150,9 +150,10 @@ impl ScalarUDFImpl for ByRow {
         let mut results = Vec::with_capacity(args.number_rows);
         for at in 0..args.number_rows {
             row.at = at;
-            let result = match row.has_null() {
-                true => None,
-                false => (self.definition.body)(&mut row)?,
+            let result = if row.has_null() {
+                None
+            } else {
+                (self.definition.body)(&mut row)?
             };
             results.push(result.unwrap_or_else(|| null.clone()));
         }

@@ -111,9 +111,10 @@ fn unescape(mut text: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     while let Some((plain, escape)) = text.split_once('\\') {
         bytes.extend_from_slice(plain.as_bytes());
-        let (byte, length) = match escape.starts_with('\\') {
-            true => (b'\\', 1),
-            false => (u8::from_str_radix(escape.get(..3)?, 8).ok()?, 3),
+        let (byte, length) = if escape.starts_with('\\') {
+            (b'\\', 1)
+        } else {
+            (u8::from_str_radix(escape.get(..3)?, 8).ok()?, 3)
         };
         bytes.push(byte);
         text = &escape[length..];

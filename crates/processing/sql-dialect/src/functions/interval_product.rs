@@ -94,9 +94,12 @@ impl ScalarUDFImpl for IntervalProduct {
 /// The result has whole microseconds.
 fn product((interval, factor): (IntervalMonthDayNano, f64)) -> Result<IntervalMonthDayNano, Error> {
     // The factor of a division is not exact.
-    let snap = |part: f64| match (part - part.round()).abs() < 1e-12 {
-        true => part.round(),
-        false => part,
+    let snap = |part: f64| {
+        if (part - part.round()).abs() < 1e-12 {
+            part.round()
+        } else {
+            part
+        }
     };
     let months = snap(f64::from(interval.months) * factor);
     let days = snap(snap(months.fract() * 30.0) + f64::from(interval.days) * factor);

@@ -147,9 +147,12 @@ fn arrays(columns: &[(FieldRef, ArrayRef)], rows: usize) -> Result<StringArray> 
     let encoded = columns.iter().map(|(field, values)| encode(field, values));
     let encoded = encoded.collect::<Result<Vec<_>>>()?;
     Ok(StringArray::from_iter_values((0..rows).map(|row| {
-        let elements = encoded.iter().map(|values| match values.is_valid(row) {
-            true => values.value(row),
-            false => "null",
+        let elements = encoded.iter().map(|values| {
+            if values.is_valid(row) {
+                values.value(row)
+            } else {
+                "null"
+            }
         });
         format!("[{}]", Vec::from_iter(elements).join(", "))
     })))

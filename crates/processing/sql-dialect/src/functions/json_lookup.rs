@@ -77,9 +77,10 @@ pub(super) fn values_at(
     let mut values = Vec::from_iter(texts.as_string::<i32>());
     for steps in &call.args[1..] {
         let is_index = base_type(&steps.data_type()).is_integer();
-        let to = match steps.data_type().is_nested() {
-            true => DataType::new_list(DataType::Utf8, true),
-            false => DataType::Utf8,
+        let to = if steps.data_type().is_nested() {
+            DataType::new_list(DataType::Utf8, true)
+        } else {
+            DataType::Utf8
         };
         // A constant stays one value for all rows.
         let steps: ArrayRef = cast(&steps.to_array(1)?, &to)?;
@@ -123,11 +124,12 @@ fn child<'a>(json: &'a str, step: &str, is_index: bool) -> Option<&'a str> {
 /// Returns an object or an array with zeros for its values, or `None` for any other text.
 fn outline(json: &str) -> Option<Cow<'_, str>> {
     let parts = Parts::of(json).filter(|_| is_json_text(json))?;
-    Some(Cow::Owned(match parts.is_object {
-        true => format!(
+    Some(Cow::Owned(if parts.is_object {
+        format!(
             "{{{}}}",
             Vec::from_iter(parts.map(|(name, _)| format!("{}:0", Value::from(name)))).join(",")
-        ),
-        false => format!("{:?}", vec![0_u8; parts.count()]),
+        )
+    } else {
+        format!("{:?}", vec![0_u8; parts.count()])
     }))
 }

@@ -98,9 +98,10 @@ impl ScalarUDFImpl for JsonValues {
             }
             .into());
         };
-        let values: ArrayRef = match values.data_type().is_nested() {
-            true => Arc::new(super::json_build::encode(&args.arg_fields[0], values)?),
-            false => cast(values, &DataType::Utf8)?,
+        let values: ArrayRef = if values.data_type().is_nested() {
+            Arc::new(super::json_build::encode(&args.arg_fields[0], values)?)
+        } else {
+            cast(values, &DataType::Utf8)?
         };
         let values = values.as_string::<i32>();
         let results: ArrayRef = match self.function {

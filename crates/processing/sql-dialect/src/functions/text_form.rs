@@ -119,9 +119,10 @@ pub(crate) fn check(plan: &LogicalPlan) -> Result<()> {
         };
         node.apply_expressions(|expr| expr.apply(&mut visit))
     })?;
-    match has_numeric && prints_padding {
-        true => Err(unknown_scale().into()),
-        false => Ok(()),
+    if has_numeric && prints_padding {
+        Err(unknown_scale().into())
+    } else {
+        Ok(())
     }
 }
 

@@ -134,12 +134,13 @@ fn all_matches(row: &mut Row<'_>) -> Answer {
         let wanted = groups.iter().skip(usize::from(groups.len() > 1));
         matches.append_value(wanted.map(|one| one.map(|one| one.as_str())));
         let whole = groups.get_match();
-        from = match whole.is_empty() {
-            true => text[whole.end()..]
+        from = if whole.is_empty() {
+            text[whole.end()..]
                 .chars()
                 .next()
-                .map(|next| whole.end() + next.len_utf8()),
-            false => Some(whole.end()),
+                .map(|next| whole.end() + next.len_utf8())
+        } else {
+            Some(whole.end())
         };
     }
     Ok(Some(list(Arc::new(matches.finish()))))

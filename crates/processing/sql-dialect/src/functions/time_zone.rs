@@ -83,9 +83,10 @@ pub fn parse_instant(text: &str, zone: &str) -> Result<i64, Error> {
             reason: error.to_string(),
         }
     })?;
-    match lacks_zone(text) {
-        true => convert(zone, time.timestamp_micros(), true),
-        false => Ok(time.timestamp_micros()),
+    if lacks_zone(text) {
+        convert(zone, time.timestamp_micros(), true)
+    } else {
+        Ok(time.timestamp_micros())
     }
 }
 

@@ -24,9 +24,12 @@ pub(super) fn is_narrow(data_type: &DataType) -> bool {
 fn widened(values: &[ArrayRef]) -> Result<Vec<ArrayRef>> {
     values
         .iter()
-        .map(|values| match is_narrow(values.data_type()) {
-            true => Ok(cast(values, &DataType::Int64)?),
-            false => Ok(values.clone()),
+        .map(|values| {
+            if is_narrow(values.data_type()) {
+                Ok(cast(values, &DataType::Int64)?)
+            } else {
+                Ok(values.clone())
+            }
         })
         .collect()
 }
@@ -61,9 +64,10 @@ impl Widened {
     }
 
     fn check(&self) -> Result<()> {
-        match self.exact.to_i128().is_none_or(has_too_many_digits) {
-            true => Err(too_many_digits().into()),
-            false => Ok(()),
+        if self.exact.to_i128().is_none_or(has_too_many_digits) {
+            Err(too_many_digits().into())
+        } else {
+            Ok(())
         }
     }
 }

@@ -19,9 +19,10 @@ use std::collections::HashSet;
 /// An item of the SELECT list has the name of another column. Only the plan shows whether the
 /// columns of wildcards repeat each other, so the caller passes its names to [`check_distinct`].
 pub async fn name_columns(state: &SessionState, statement: &mut Statement) -> Result<()> {
-    let mut relations = match needs_tables(statement) {
-        true => open_tables(state, statement).await?,
-        false => Relations::default(),
+    let mut relations = if needs_tables(statement) {
+        open_tables(state, statement).await?
+    } else {
+        Relations::default()
     };
     let Some(Sql::Query(query)) = standard_sql(statement) else {
         return Ok(());

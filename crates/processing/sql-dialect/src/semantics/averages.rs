@@ -53,9 +53,12 @@ fn round_casts(node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let names = NamePreserver::new(&node);
     let round_parts = |expr: Expr| {
         let name = names.save(&expr);
-        let rounded = expr.transform_down(|part| match casts.contains(&part) {
-            true => part.map_children(|value| Ok(Transformed::yes(round().call(vec![value])))),
-            false => Ok(Transformed::no(part)),
+        let rounded = expr.transform_down(|part| {
+            if casts.contains(&part) {
+                part.map_children(|value| Ok(Transformed::yes(round().call(vec![value]))))
+            } else {
+                Ok(Transformed::no(part))
+            }
         })?;
         Ok(rounded.update_data(|expr| name.restore(expr)))
     };
@@ -144,8 +147,9 @@ fn column_kinds(plan: &LogicalPlan) -> Vec<Kind> {
 }
 
 fn kind_of(data_type: &DataType) -> Kind {
-    match data_type.is_floating() {
-        true => Kind::Float,
-        false => Kind::NotFloat,
+    if data_type.is_floating() {
+        Kind::Float
+    } else {
+        Kind::NotFloat
     }
 }

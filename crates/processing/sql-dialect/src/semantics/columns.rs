@@ -47,9 +47,10 @@ pub(super) fn union(plan: LogicalPlan, convert: Convert<'_>) -> Result<Transform
             converted.find_map(Result::transpose).transpose()
         })?;
     }
-    Ok(match is_changed {
-        true => Transformed::yes(LogicalPlan::Union(Union::try_new_with_loose_types(inputs)?)),
-        false => Transformed::no(plan),
+    Ok(if is_changed {
+        Transformed::yes(LogicalPlan::Union(Union::try_new_with_loose_types(inputs)?))
+    } else {
+        Transformed::no(plan)
     })
 }
 

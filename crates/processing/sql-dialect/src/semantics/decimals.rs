@@ -118,10 +118,13 @@ pub(super) fn rewrite_union(plan: LogicalPlan) -> Result<Transformed<LogicalPlan
     let mut inputs = Vec::new();
     for input in &union.inputs {
         let columns = input.schema().columns().into_iter().enumerate();
-        let columns = columns.map(|(index, column)| match is_mixed(index) {
-            true => cast(Expr::Column(column.clone()), DataType::Float64)
-                .alias_qualified(column.relation, column.name),
-            false => Expr::Column(column),
+        let columns = columns.map(|(index, column)| {
+            if is_mixed(index) {
+                cast(Expr::Column(column.clone()), DataType::Float64)
+                    .alias_qualified(column.relation, column.name)
+            } else {
+                Expr::Column(column)
+            }
         });
         inputs.push(Arc::new(LogicalPlan::Projection(Projection::try_new(
             columns.collect(),
@@ -166,11 +169,12 @@ pub(super) fn rewrite_values(mut plan: LogicalPlan) -> Result<Transformed<Logica
             });
         }
     }
-    match is_changed {
-        true => LogicalPlanBuilder::values(std::mem::take(&mut rows.values))?
+    if is_changed {
+        LogicalPlanBuilder::values(std::mem::take(&mut rows.values))?
             .build()
-            .map(Transformed::yes),
-        false => Ok(Transformed::no(plan)),
+            .map(Transformed::yes)
+    } else {
+        Ok(Transformed::no(plan))
     }
 }
 

@@ -43,9 +43,10 @@ pub(super) fn rewrite(expr: &mut Expr, schema: &DFSchema, state: &SessionState) 
     };
     let value = Box::new(col(ELEMENT));
     let to = Arc::new(target.as_ref().clone().with_name(""));
-    let plain = match is_strict {
-        true => Expr::Cast(Cast::new_from_field(value, to)),
-        false => Expr::TryCast(TryCast::new_from_field(value, to)),
+    let plain = if is_strict {
+        Expr::Cast(Cast::new_from_field(value, to))
+    } else {
+        Expr::TryCast(TryCast::new_from_field(value, to))
     };
     let source = source
         .as_ref()

@@ -57,9 +57,10 @@ pub(super) fn rewrite(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
             .transform_data(|node| columns::union(node, &marked_like))?
             .transform_data(|node| operator(node, &schema))?;
         is_changed |= rewritten.transformed;
-        match is_changed {
-            true => rewritten.data.recompute_schema().map(Transformed::yes),
-            false => Ok(rewritten),
+        if is_changed {
+            rewritten.data.recompute_schema().map(Transformed::yes)
+        } else {
+            Ok(rewritten)
         }
     })
 }

@@ -95,11 +95,10 @@ pub(super) fn rewrite_values(mut plan: LogicalPlan) -> Result<Transformed<Logica
             is_changed = true;
         }
     }
-    Ok(match is_changed {
-        true => {
-            Transformed::yes(LogicalPlanBuilder::values(std::mem::take(&mut rows.values))?.build()?)
-        }
-        false => Transformed::no(plan),
+    Ok(if is_changed {
+        Transformed::yes(LogicalPlanBuilder::values(std::mem::take(&mut rows.values))?.build()?)
+    } else {
+        Transformed::no(plan)
     })
 }
 

@@ -87,9 +87,10 @@ impl Domain<'_> {
                 return refuse("this aggregate");
             };
             let empty = call.func.default_value(&column.get_type(&node.schema)?)?;
-            results.push(match empty.is_null() {
-                true => column,
-                false => when(id.clone().is_null(), lit(empty)).otherwise(column)?,
+            results.push(if empty.is_null() {
+                column
+            } else {
+                when(id.clone().is_null(), lit(empty)).otherwise(column)?
             });
         }
         let all = self.values()?;

@@ -22,9 +22,10 @@ pub(super) fn row_id(values: Vec<Expr>) -> Expr {
 
 /// Returns a form of a value that `max` passes on unchanged, unlike NaN and the marks in a list.
 pub(super) fn packed(value: Expr, field: &Field) -> Expr {
-    match is_plain(field.data_type()) {
-        true => value,
-        false => row_id(vec![value]),
+    if is_plain(field.data_type()) {
+        value
+    } else {
+        row_id(vec![value])
     }
 }
 

@@ -115,9 +115,10 @@ fn rewrite(node: LogicalPlan, names: &AliasGenerator) -> Result<Transformed<Logi
         _ => return Ok(Transformed::no(node)),
     };
     Ok(Transformed::yes(
-        match joined.schema().columns() == node.schema().columns() {
-            true => joined,
-            false => project(joined, columns(node.schema()))?,
+        if joined.schema().columns() == node.schema().columns() {
+            joined
+        } else {
+            project(joined, columns(node.schema()))?
         },
     ))
 }

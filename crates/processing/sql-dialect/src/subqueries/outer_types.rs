@@ -18,9 +18,10 @@ pub(crate) fn rewrite(plan: LogicalPlan, state: &SessionState) -> Result<Logical
             join.right = Arc::new(with_types(join.right.as_ref().clone(), &outer)?.data);
         }
         let found = node.apply_subqueries(|subquery| {
-            Ok(match uses_outer_columns(subquery) {
-                true => TreeNodeRecursion::Stop,
-                false => TreeNodeRecursion::Continue,
+            Ok(if uses_outer_columns(subquery) {
+                TreeNodeRecursion::Stop
+            } else {
+                TreeNodeRecursion::Continue
             })
         })?;
         if found != TreeNodeRecursion::Stop {

@@ -56,11 +56,10 @@ pub(super) fn repeatable(plan: LogicalPlan) -> Result<LogicalPlan> {
             return Ok(Transformed::no(node));
         }
         if !references(&node).is_empty() {
-            return match varies(&node)? {
-                true => refuse(
-                    "a second such subquery over a limit, a window function or a sum of floats",
-                ),
-                false => Ok(Transformed::no(node)),
+            return if varies(&node)? {
+                refuse("a second such subquery over a limit, a window function or a sum of floats")
+            } else {
+                Ok(Transformed::no(node))
             };
         }
         let schema = node.schema().clone();

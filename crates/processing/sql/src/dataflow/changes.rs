@@ -61,9 +61,10 @@ pub(super) fn split(
     let mut weights = deltas.iter().flat_map(|delta| &delta.weights);
     let are_independent =
         (program.codec.is_none() || counts_in_memory) && weights.all(|weight| *weight == 1);
-    let count = match are_independent {
-        true => bytes / program.options.part_bytes.min(SMALL_PART_BYTES),
-        false => bytes / program.options.part_bytes,
+    let count = if are_independent {
+        bytes / program.options.part_bytes.min(SMALL_PART_BYTES)
+    } else {
+        bytes / program.options.part_bytes
     };
     if count < 3 {
         return Ok(vec![deltas]);

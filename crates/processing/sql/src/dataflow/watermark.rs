@@ -130,9 +130,10 @@ pub(super) fn admit(
     let mut late = Vec::new();
     let times = event_times(event_time, input.rows);
     // A row at the watermark or after it meets every deadline.
-    let missed = match min(&times) >= Some(from) {
-        true => BTreeSet::new(),
-        false => missed_deadlines(source, input.rows, from),
+    let missed = if min(&times) >= Some(from) {
+        BTreeSet::new()
+    } else {
+        missed_deadlines(source, input.rows, from)
     };
     for (row, time) in (0..).zip(&times) {
         let reason = match time {

@@ -158,13 +158,14 @@ pub(crate) fn notices(
         return Ok(Vec::new());
     }
     let notice = |(topic, count): (String, u64)| {
-        let advice = match has_table(&context.log.topic(&topic)?)? {
-            true => format!(
+        let advice = if has_table(&context.log.topic(&topic)?)? {
+            format!(
                 "its table lacks them or has other rows for them: `millstream lake status {topic}` has the cause and the remedy"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "a copy as Parquet is much faster: `millstream topic alter {topic} --config lake.enable=true`"
-            ),
+            )
         };
         Some(format!(
             "the query reads {count} records of {topic:?} from the log; {advice}"
@@ -184,9 +185,10 @@ pub(crate) fn pushdown(filter: &Expr) -> Result<TableProviderFilterPushDown> {
                 | Expr::OuterReferenceColumn(..)
         ))
     })?;
-    Ok(match has_subquery {
-        true => TableProviderFilterPushDown::Unsupported,
-        false => TableProviderFilterPushDown::Inexact,
+    Ok(if has_subquery {
+        TableProviderFilterPushDown::Unsupported
+    } else {
+        TableProviderFilterPushDown::Inexact
     })
 }
 

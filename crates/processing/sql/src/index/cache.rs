@@ -183,9 +183,10 @@ impl Indexes {
             next_page(Reader::new(topics, request, visible)?).await
         };
         let compute = self.runtime.compute.clone();
-        let (first, reader) = match is_quick {
-            true => open.await?,
-            false => compute.run(open).await.map_err(internal)??,
+        let (first, reader) = if is_quick {
+            open.await?
+        } else {
+            compute.run(open).await.map_err(internal)??
         };
         // A reader locks the files, so the cache must not close and open them.
         let held = index

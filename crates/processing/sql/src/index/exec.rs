@@ -63,9 +63,10 @@ impl Context {
         &self,
         filters: &[&Expr],
     ) -> Vec<TableProviderFilterPushDown> {
-        let answer = match self.bindings.is_continuous.load(Ordering::Relaxed) {
-            true => TableProviderFilterPushDown::Unsupported,
-            false => TableProviderFilterPushDown::Inexact,
+        let answer = if self.bindings.is_continuous.load(Ordering::Relaxed) {
+            TableProviderFilterPushDown::Unsupported
+        } else {
+            TableProviderFilterPushDown::Inexact
         };
         vec![answer; filters.len()]
     }
@@ -238,9 +239,10 @@ impl DisplayAs for IndexExec {
             uses.push("keys of the join if they are few".to_owned());
         }
         let name = &scan.table.topic.name;
-        match uses.is_empty() || scan.has_scanned.load(Ordering::Relaxed) {
-            true => write!(f, "FullScan: {name}"),
-            false => write!(f, "IndexScan: {name}, {}", uses.join(", ")),
+        if uses.is_empty() || scan.has_scanned.load(Ordering::Relaxed) {
+            write!(f, "FullScan: {name}")
+        } else {
+            write!(f, "IndexScan: {name}, {}", uses.join(", "))
         }
     }
 }

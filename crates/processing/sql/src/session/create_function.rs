@@ -150,9 +150,10 @@ fn named(
 ) -> Result<Vec<(String, String)>, Error> {
     let mut names = BTreeSet::new();
     let checked = |(word, sql_type): (Word, String)| {
-        let name = match are_variables || word.quote_style.is_some() {
-            true => word.value,
-            false => word.value.to_ascii_lowercase(),
+        let name = if are_variables || word.quote_style.is_some() {
+            word.value
+        } else {
+            word.value.to_ascii_lowercase()
         };
         let is_variable = name.starts_with(|first: char| !first.is_numeric())
             && name

@@ -135,9 +135,10 @@ impl RecordWriter {
             targets,
             form,
             binary_id,
-            primary_key: match insert.columns.iter().any(|column| column == KEY) {
-                true => Vec::new(),
-                false => primary_key(&insert.topic, schemas),
+            primary_key: if insert.columns.iter().any(|column| column == KEY) {
+                Vec::new()
+            } else {
+                primary_key(&insert.topic, schemas)
             },
             key_partitions: key_partitions(&insert.topic, schemas),
             time_zone: None,
@@ -474,9 +475,10 @@ impl RecordWriter {
                 .any(|(field, texts)| field.name == name && texts.is_valid(row))
         };
         let mut all = self.layout.values.iter().flat_map(|table| table.fields());
-        match all.any(|field| field.required && !field.nullable && !has_value(&field.name)) {
-            true => self.null_violation(reason),
-            false => self.mismatch("a row", reason),
+        if all.any(|field| field.required && !field.nullable && !has_value(&field.name)) {
+            self.null_violation(reason)
+        } else {
+            self.mismatch("a row", reason)
         }
     }
 

@@ -119,9 +119,10 @@ pub(super) fn has_bytes(field: &FieldRef) -> bool {
 
 /// Makes a field a UUID if `uuids` has its name, and makes small integers keep their range.
 pub(super) fn marked(field: &FieldRef, uuids: &[String]) -> FieldRef {
-    let mut field = match uuids.contains(field.name()) {
-        true => ColumnType::Uuid.field(field.name()),
-        false => typed_column(field),
+    let mut field = if uuids.contains(field.name()) {
+        ColumnType::Uuid.field(field.name())
+    } else {
+        typed_column(field)
     };
     match field.data_type().clone() {
         DataType::Int16 | DataType::Int32 => {

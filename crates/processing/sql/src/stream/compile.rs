@@ -179,9 +179,10 @@ pub(crate) async fn program(
     query: &str,
     context: &Arc<Context>,
 ) -> Result<Program, Error> {
-    let target = match context.bindings.is_stored {
-        true => Target::Stream,
-        false => Target::Follower,
+    let target = if context.bindings.is_stored {
+        Target::Stream
+    } else {
+        Target::Follower
     };
     let plan = logical(state, query, context, target).await?;
     // Only the tasks of a deployment read a table as records.

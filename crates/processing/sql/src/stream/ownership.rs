@@ -298,9 +298,10 @@ fn with_earlier_columns(
 fn schema_of(spec: &StreamSpec, columns: &[FieldShape]) -> String {
     let fields: Vec<FieldRef> = columns.iter().map(FieldShape::arrow).collect();
     let text = json_schema(&spec.output, &Schema::new(fields));
-    match spec.schema.contains(keyword::SAMPLED) {
-        true => keyword::sampled(&text),
-        false => text,
+    if spec.schema.contains(keyword::SAMPLED) {
+        keyword::sampled(&text)
+    } else {
+        text
     }
 }
 

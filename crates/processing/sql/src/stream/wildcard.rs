@@ -48,9 +48,12 @@ fn narrow_select(select: &mut Select, context: &Context, is_merged: bool, is_str
     let factors = Vec::from_iter(select.from.iter().flat_map(tables));
     let topics: Vec<Relation> = factors
         .iter()
-        .filter_map(|factor| match is_stream && factors.len() == 1 {
-            true => relation(factor, context).or_else(|| windowed(factor, context)),
-            false => relation(factor, context),
+        .filter_map(|factor| {
+            if is_stream && factors.len() == 1 {
+                relation(factor, context).or_else(|| windowed(factor, context))
+            } else {
+                relation(factor, context)
+            }
         })
         .collect();
     let aliases: Option<Vec<String>> = factors.iter().map(|factor| alias_of(factor)).collect();

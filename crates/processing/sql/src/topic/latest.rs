@@ -136,9 +136,10 @@ impl TableProvider for LatestTable {
         let mut on_keys = filters.to_vec();
         on_keys.retain(|filter| wanted::selects_keys(filter, &key_columns));
         let named = wanted::named(&on_keys, &identity).filter(|_| !identity.needs_headers());
-        let condition = match named.is_none() && is_large {
-            true => wanted::condition(&on_keys, state, &schema),
-            false => None,
+        let condition = if named.is_none() && is_large {
+            wanted::condition(&on_keys, state, &schema)
+        } else {
+            None
         };
         let scan = LatestScan {
             table: Arc::new(table),

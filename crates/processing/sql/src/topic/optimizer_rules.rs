@@ -74,9 +74,12 @@ impl PhysicalOptimizerRule for KeepSorts {
         config: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
         let mark = OutputRequirements::new_add_mode();
-        let marked = plan.transform_up(|node| match node.is::<SortExec>() {
-            true => mark.optimize(node, config).map(Transformed::yes),
-            false => Ok(Transformed::no(node)),
+        let marked = plan.transform_up(|node| {
+            if node.is::<SortExec>() {
+                mark.optimize(node, config).map(Transformed::yes)
+            } else {
+                Ok(Transformed::no(node))
+            }
         });
         Ok(marked?.data)
     }

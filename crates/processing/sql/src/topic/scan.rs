@@ -281,17 +281,18 @@ impl ScanState {
         let (from, to) = self.rest;
         // Most queries for a few records need the newest ones, so the scan begins at the end.
         let from_end = !self.chunk.from_end;
-        self.chunk = match from_end {
-            true => Chunk {
+        self.chunk = if from_end {
+            Chunk {
                 next: from.max(Offset(to.0 - self.offsets)),
                 end: to,
                 from_end,
-            },
-            false => Chunk {
+            }
+        } else {
+            Chunk {
                 next: from,
                 end: to.min(Offset(from.0 + self.offsets)),
                 from_end,
-            },
+            }
         };
         if from_end {
             self.rest.1 = self.chunk.next;

@@ -68,9 +68,12 @@ impl TableProvider for TopicTable {
             !self.raw_filter(std::slice::from_ref(filter)).keeps_all()
                 && matches!(pushdown(filter), Ok(TableProviderFilterPushDown::Inexact))
         };
-        let answer = |filter: &&Expr| match narrows(filter) || skips(filter) {
-            true => TableProviderFilterPushDown::Inexact,
-            false => TableProviderFilterPushDown::Unsupported,
+        let answer = |filter: &&Expr| {
+            if narrows(filter) || skips(filter) {
+                TableProviderFilterPushDown::Inexact
+            } else {
+                TableProviderFilterPushDown::Unsupported
+            }
         };
         Ok(filters.iter().map(answer).collect())
     }

@@ -55,9 +55,10 @@ pub(crate) fn service_error(error: &DataFusionError) -> Option<Error> {
 impl GuestCall {
     pub(super) fn new(function: SqlFunction, types: Types, guest: Arc<dyn OpenFunction>) -> Self {
         // A guest cannot be proved pure.
-        let signature = match types.arguments.is_empty() {
-            true => Signature::nullary(Volatility::Volatile),
-            false => Signature::user_defined(Volatility::Volatile),
+        let signature = if types.arguments.is_empty() {
+            Signature::nullary(Volatility::Volatile)
+        } else {
+            Signature::user_defined(Volatility::Volatile)
         };
         Self {
             function,
@@ -230,11 +231,13 @@ impl ScalarUDFImpl for GuestCall {
                 given.len()
             );
         }
-        let coerced =
-            |(field, given): (&FieldRef, &DataType)| match is_json(field) && given.is_nested() {
-                true => given.clone(),
-                false => field.data_type().clone(),
-            };
+        let coerced = |(field, given): (&FieldRef, &DataType)| {
+            if is_json(field) && given.is_nested() {
+                given.clone()
+            } else {
+                field.data_type().clone()
+            }
+        };
         Ok(declared.iter().zip(given).map(coerced).collect())
     }
 

@@ -273,9 +273,10 @@ pub(super) fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::V
         spec.semantics,
         spec.functions
     ]);
-    match spec.view.is_some() && spec.processes_repeats() {
-        true => serde_json::json!([parts, spec.repeats]),
-        false => parts,
+    if spec.view.is_some() && spec.processes_repeats() {
+        serde_json::json!([parts, spec.repeats])
+    } else {
+        parts
     }
 }
 

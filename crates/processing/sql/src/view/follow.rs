@@ -237,9 +237,10 @@ impl Reader {
         if records.is_empty() {
             self.current = None;
         }
-        let warnings = match records.is_empty() {
-            true => self.warning_lines().await?,
-            false => String::new(),
+        let warnings = if records.is_empty() {
+            self.warning_lines().await?
+        } else {
+            String::new()
         };
         let outcome = self.program.run(&mut self.row_builder, &records, partition);
         let mut outcome = outcome.map_err(|error| Error::Invalid {

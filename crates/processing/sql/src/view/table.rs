@@ -138,9 +138,10 @@ impl TableProvider for ViewTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
         let context = &self.table.context;
-        let on_partial = match Substitute::is_possible(&self.spec) {
-            true => OnPartial::RunQuery,
-            false => OnPartial::Wait,
+        let on_partial = if Substitute::is_possible(&self.spec) {
+            OnPartial::RunQuery
+        } else {
+            OnPartial::Wait
         };
         let health = context.view_health(&self.table.topic, on_partial).await?;
         context.counters.warn(health.warnings);

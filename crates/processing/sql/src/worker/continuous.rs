@@ -90,9 +90,10 @@ pub(crate) async fn work(
     let state = StreamSpec::from_value(&deployment.spec)?.state;
     let state_bytes = state.map_or(0, |state| state.options.state_bytes);
     // The default follows the node's memory. A worker needs twice the size of its state.
-    let state_bytes = match state_bytes == crate::dataflow::Options::default().state_bytes_max {
-        true => state_bytes.min(workers.total_bytes_max() / 2),
-        false => state_bytes,
+    let state_bytes = if state_bytes == crate::dataflow::Options::default().state_bytes_max {
+        state_bytes.min(workers.total_bytes_max() / 2)
+    } else {
+        state_bytes
     };
     let supervisor = Arc::new(Supervisor {
         engine: engine.clone(),

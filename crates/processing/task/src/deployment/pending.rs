@@ -156,9 +156,10 @@ impl Deployment {
     }
 
     pub(crate) fn with_steps(self, command: Command, steps: Vec<Action>) -> Self {
-        match steps.is_empty() {
-            true => self,
-            false => self.with_pending(Some(Pending { command, steps })),
+        if steps.is_empty() {
+            self
+        } else {
+            self.with_pending(Some(Pending { command, steps }))
         }
     }
 
@@ -173,9 +174,10 @@ impl Deployment {
     /// Replaces the state of the last run while a command is pending.
     pub(crate) fn show_pending(&self, mut status: DeploymentStatus) -> DeploymentStatus {
         if self.pending.is_some() {
-            status.state = match self.is_deleting() {
-                true => State::Deleting,
-                false => State::Resetting,
+            status.state = if self.is_deleting() {
+                State::Deleting
+            } else {
+                State::Resetting
             };
             status.caught_up = false;
             status.tasks.clear();

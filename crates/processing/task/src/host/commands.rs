@@ -234,9 +234,10 @@ impl Host {
                 let all = topics.topics();
                 let mut offsets = offsets.clone();
                 offsets.retain(|one| all.iter().any(|topic| topic.id == one.partition.topic));
-                match offsets.is_empty() {
-                    true => Ok(()),
-                    false => topics.commit(&key.group(), &offsets).await,
+                if offsets.is_empty() {
+                    Ok(())
+                } else {
+                    topics.commit(&key.group(), &offsets).await
                 }
             }
             Action::MoveCheckpoint(to) => move_checkpoint(&entry.context, key, to).await,

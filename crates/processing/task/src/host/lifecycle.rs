@@ -490,9 +490,10 @@ impl Host {
                 .map(|it| Action::DeleteTopic(it.name)),
         );
         steps.push(Action::ForgetProgress);
-        let command = match is_forced {
-            true => Command::ForcedDelete,
-            false => Command::Delete,
+        let command = if is_forced {
+            Command::ForcedDelete
+        } else {
+            Command::Delete
         };
         // The tasks may have added a reason to refuse before they stopped.
         let plan = async { self.inner.store.check_deletable(key).map(|()| steps) };

@@ -41,9 +41,12 @@ impl Host {
         let group = key.group();
         let work = kind.work(&current).await?;
         self.run_command(&current, Command::Move, async {
-            let is_outdated = |name: &str| match Note::is_warnings(name) {
-                true => !key.kind.is_external(),
-                false => matches!(work, Work::Operator(_)) && !Note::outlasts_reset(name),
+            let is_outdated = |name: &str| {
+                if Note::is_warnings(name) {
+                    !key.kind.is_external()
+                } else {
+                    matches!(work, Work::Operator(_)) && !Note::outlasts_reset(name)
+                }
             };
             let outdated = entry.notes().names(is_outdated).await?;
             let mut steps = match &work {

@@ -70,9 +70,10 @@ impl TombstoneGuard {
         let clock = &job.context.runtime.clock;
         let compaction = self.compaction(handle).await?;
         let started = clock.now();
-        let mut batch = match self.reads_whole {
-            true => input.read_whole(&job.context, unsettled.end).await?,
-            false => input.read(&job.context, unsettled.end).await?,
+        let mut batch = if self.reads_whole {
+            input.read_whole(&job.context, unsettled.end).await?
+        } else {
+            input.read(&job.context, unsettled.end).await?
         };
         let cleaned_to = compaction.map_or(Offset::ZERO, |compaction| compaction.cleaned_to);
         let mut watch = self

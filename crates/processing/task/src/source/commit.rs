@@ -52,9 +52,10 @@ struct Uncommitted {
 
 impl Uncommitted {
     const fn load(&self) -> Load {
-        match self.has_records {
-            true => Load::SourceBytes(self.bytes),
-            false => Load::Idle,
+        if self.has_records {
+            Load::SourceBytes(self.bytes)
+        } else {
+            Load::Idle
         }
     }
 }

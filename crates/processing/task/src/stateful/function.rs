@@ -191,10 +191,13 @@ impl StatefulTask<'_> {
             mut failures,
         } = result.outcome;
         let is_spread = self.holds_records;
-        let partition = |input: u32| match is_spread {
-            // Otherwise all records without a key would keep the only partition of the input.
-            true => partition_of(&records.offsets[input as usize].to_le_bytes(), i32::MAX),
-            false => handles[origin(input)].input.partition.partition.0,
+        let partition = |input: u32| {
+            if is_spread {
+                // Otherwise all records without a key would keep the only partition of the input.
+                partition_of(&records.offsets[input as usize].to_le_bytes(), i32::MAX)
+            } else {
+                handles[origin(input)].input.partition.partition.0
+            }
         };
         for mut output in outputs {
             let topic = &self.job.outputs[output.topic];

@@ -23,10 +23,12 @@ impl StatefulTask<'_> {
             key.name
         );
         let warning = format!("{}. {accept} ends this warning", topic.truncation_warning());
-        match bounds.is_truncated() {
-            true if is_new => Ok(report.warn(warning).await?),
-            true => Ok(report.show_warnings().await?),
-            false => Ok(()),
+        if !bounds.is_truncated() {
+            Ok(())
+        } else if is_new {
+            Ok(report.warn(warning).await?)
+        } else {
+            Ok(report.show_warnings().await?)
         }
     }
 

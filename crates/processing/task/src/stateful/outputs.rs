@@ -102,10 +102,13 @@ pub(super) async fn check_results(
         .filter(|topic| Some(topic.id) == id)
     {
         Some(topic) if topic.partitions != output.partitions => "got more partitions",
-        Some(topic) => match is_truncated(context, &topic).await? {
-            true => "has lost records through retention",
-            false => return Ok(()),
-        },
+        Some(topic) => {
+            if is_truncated(context, &topic).await? {
+                "has lost records through retention"
+            } else {
+                return Ok(());
+            }
+        }
         None => "was deleted",
     };
     let message = format!(

@@ -150,9 +150,10 @@ impl StatefulTask<'_> {
         let started = self.job.context.runtime.clock.elapsed();
         let last = self.rounds.passed.as_ref();
         let age = last.map_or(Duration::MAX, |it| started.saturating_sub(it.started));
-        let note = match has_event_time {
-            true => Some(self.note()).filter(|note| self.could_move(note, age)),
-            false => self.has_due_timer().await.then(Note::default),
+        let note = if has_event_time {
+            Some(self.note()).filter(|note| self.could_move(note, age))
+        } else {
+            self.has_due_timer().await.then(Note::default)
         };
         let Some(note) = note else {
             return Ok(());

@@ -293,9 +293,10 @@ impl StatefulTask<'_> {
     fn handle(&self, input: Input) -> TaskHandle {
         // All shards have timers and read the tables, but the names of their tasks must differ.
         let Assignment { index, count } = self.assignment;
-        let name = match self.runner.shard.reads(input.partition, count) {
-            true => input.name(),
-            false => format!("shard{index}/{}", input.name()),
+        let name = if self.runner.shard.reads(input.partition, count) {
+            input.name()
+        } else {
+            format!("shard{index}/{}", input.name())
         };
         let progress = self.runner.board.task(&name);
         progress.state(State::Running);

@@ -119,9 +119,10 @@ impl SourceReader for Counting {
             self.next = number + 1;
         }
         batch.outputs.push(output);
-        batch.position = Some(match self.is_patched {
-            true => json!({"next": self.next, "fixed": "x".repeat(1000)}),
-            false => json!(self.next),
+        batch.position = Some(if self.is_patched {
+            json!({"next": self.next, "fixed": "x".repeat(1000)})
+        } else {
+            json!(self.next)
         });
         batch.lag = Some(Lag {
             amount: self.end - self.next,

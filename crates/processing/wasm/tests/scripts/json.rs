@@ -71,9 +71,10 @@ impl Generator {
     }
 
     fn member(&self, at: usize, depth: usize) -> String {
-        let name = match self.is_canonical {
-            true => format!("{}{at}", self.pick("a|b")),
-            false => self.pick(NAMES).into(),
+        let name = if self.is_canonical {
+            format!("{}{at}", self.pick("a|b"))
+        } else {
+            self.pick(NAMES).into()
         };
         format!("\"{name}\"{}:{}", self.space(), self.value(depth))
     }

@@ -482,9 +482,10 @@ impl<'a> Trial<'a> {
                 self.change.effects.push(warning);
             }
         }
-        match errors.is_empty() {
-            true => Ok(()),
-            false => Err(invalid(errors.join("\n"))),
+        if errors.is_empty() {
+            Ok(())
+        } else {
+            Err(invalid(errors.join("\n")))
         }
     }
 

@@ -227,14 +227,16 @@ impl StatefulFunction {
             keys: &keys.of_records,
             topics,
             ttl_ms: self.options.ttl_ms,
-            run_max: match is_stepwise && self.summary.has_deadlines {
-                true => 1,
-                false => usize::MAX,
+            run_max: if is_stepwise && self.summary.has_deadlines {
+                1
+            } else {
+                usize::MAX
             },
             // Without records, the task commits before a timer that has set itself fires again.
-            timers_max: match batch.records.is_empty() {
-                true => keys.distinct.len() - 1,
-                false => self.timers_max(batch),
+            timers_max: if batch.records.is_empty() {
+                keys.distinct.len() - 1
+            } else {
+                self.timers_max(batch)
             },
             overload: 3 * (TIMERS_MAX + 2 * batch.records.len()),
             is_stepwise,
@@ -334,9 +336,12 @@ impl StatefulFunction {
         let has_state = self.spec.has_state();
         let (keys, state_indexes) = context.keys.of(if has_state { &passed[..] } else { &[] });
         let states = Vec::from_iter(keys.iter().map(|key| context.state(schedule, *key)));
-        let column = |all: &[i64], is_wanted: bool| match is_wanted {
-            true => Vec::from_iter(passed.iter().map(|at| all[*at])),
-            false => Vec::new(),
+        let column = |all: &[i64], is_wanted: bool| {
+            if is_wanted {
+                Vec::from_iter(passed.iter().map(|at| all[*at]))
+            } else {
+                Vec::new()
+            }
         };
         let own = column(&times.own, has_state);
         let watermarks = column(&times.all, self.is_event_time());
@@ -386,9 +391,10 @@ impl StatefulFunction {
         let call = Call {
             time: Some(context.now.0),
             times: &times,
-            watermarks: match self.is_event_time() {
-                true => &records.timestamps,
-                false => &[],
+            watermarks: if self.is_event_time() {
+                &records.timestamps
+            } else {
+                &[]
             },
             timers: &kinds,
             state_indexes: &state_indexes,
@@ -505,9 +511,10 @@ fn parts(batch: &MergedBatch) -> Vec<Part<'_>> {
     let part = |topic: usize| {
         let is_wanted = |at: &u32| batch.partition(*at as usize).input == topic;
         let indexes: Vec<u32> = all.clone().filter(is_wanted).collect();
-        let records = match indexes.len() == all.len() {
-            true => Cow::Borrowed(&batch.records),
-            false => Cow::Owned(select(&batch.records, &indexes)),
+        let records = if indexes.len() == all.len() {
+            Cow::Borrowed(&batch.records)
+        } else {
+            Cow::Owned(select(&batch.records, &indexes))
         };
         (!indexes.is_empty()).then_some(Part {
             topic,

@@ -114,9 +114,10 @@ fn model(records: &[Record], has_ttl: bool) -> Vec<Value> {
         let (count, timer, expiry) = states.entry(&record.key).or_default();
         *count += 1;
         *timer = Some(record.time + GAP_MS);
-        *expiry = match has_ttl {
-            true => (own + EXPIRY_MS).max(*expiry),
-            false => record.time + EXPIRY_MS,
+        *expiry = if has_ttl {
+            (own + EXPIRY_MS).max(*expiry)
+        } else {
+            record.time + EXPIRY_MS
         };
         outputs.push(json!({"key": record.key, "count": count}));
     }

@@ -109,8 +109,9 @@ impl Unnest {
 
 /// Returns the positions of a list's elements.
 fn positions(lists: &ListArray, row: usize) -> Range<i32> {
-    match lists.is_valid(row) {
-        true => lists.offsets()[row]..lists.offsets()[row + 1],
-        false => 0..0,
+    if lists.is_valid(row) {
+        lists.offsets()[row]..lists.offsets()[row + 1]
+    } else {
+        0..0
     }
 }

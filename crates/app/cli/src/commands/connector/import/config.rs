@@ -124,9 +124,10 @@ impl Config {
     pub fn refuse(&mut self, Key { name, value }: &Key, reason: &str) {
         let lower = name.to_ascii_lowercase();
         let is_secret = SECRET_WORDS.iter().any(|word| lower.contains(word));
-        self.refusals.push(match is_secret {
-            true => format!("{name}: {reason}"),
-            false => format!("{name}={value}: {reason}"),
+        self.refusals.push(if is_secret {
+            format!("{name}: {reason}")
+        } else {
+            format!("{name}={value}: {reason}")
         });
     }
 
