@@ -10,10 +10,13 @@ function sources(): Plugin {
   return {
     name: 'sources',
     closeBundle() {
-      const folders = ['src', 'public'].flatMap((folder) => readdirSync(folder, { recursive: true, withFileTypes: true }))
+      const folders = ['src', 'public'].flatMap((folder) =>
+        readdirSync(folder, { recursive: true, withFileTypes: true }),
+      )
       const files = folders.filter((entry) => entry.isFile()).map((entry) => `${entry.parentPath}/${entry.name}`)
       const hash = createHash('sha256')
-      for (const name of [...files, 'index.html', 'package-lock.json', 'vite.config.ts'].sort()) hash.update(`${name}\0`).update(readFileSync(name)).update('\0')
+      for (const name of [...files, 'index.html', 'package-lock.json', 'vite.config.ts'].sort())
+        hash.update(`${name}\0`).update(readFileSync(name)).update('\0')
       writeFileSync(`${output}/sources.txt`, `${hash.digest('hex')}\n`)
     },
   }
@@ -21,7 +24,12 @@ function sources(): Plugin {
 
 const node = `http://${process.env.MILLSTREAM_HTTP ?? '127.0.0.1:9080'}`
 // The node refuses requests from pages of other origins, such as this development server.
-const to = { target: node, configure: (proxy: { on: (event: string, act: (request: { removeHeader: (name: string) => void }) => void) => void }) => proxy.on('proxyReq', (request) => request.removeHeader('origin')) }
+const to = {
+  target: node,
+  configure: (proxy: {
+    on: (event: string, act: (request: { removeHeader: (name: string) => void }) => void) => void
+  }) => proxy.on('proxyReq', (request) => request.removeHeader('origin')),
+}
 const proxy = { '/v1': to, '/subjects': to, '/compatibility': to, '/config': to, '/readyz': to }
 
 // The built files are checked in, because `cargo build` must not need Node.js. Names without hashes keep the changes

@@ -41,14 +41,27 @@ async function failure(response: Response): Promise<ApiError> {
 }
 
 /** Sends `body` as JSON, or a `Blob` as the code of a function. */
-export async function request(method: string, path: string, body?: unknown, signal?: AbortSignal, headers?: Record<string, string>): Promise<Response> {
+export async function request(
+  method: string,
+  path: string,
+  body?: unknown,
+  signal?: AbortSignal,
+  headers?: Record<string, string>,
+): Promise<Response> {
   let response: Response
   try {
     response = await fetch(url(path), {
       method,
       signal,
       // The prefix limits the session's cookie to this console.
-      headers: method === 'GET' ? {} : { 'content-type': body instanceof Blob ? 'application/octet-stream' : 'application/json', 'x-forwarded-prefix': PREFIX, ...headers },
+      headers:
+        method === 'GET'
+          ? {}
+          : {
+              'content-type': body instanceof Blob ? 'application/octet-stream' : 'application/json',
+              'x-forwarded-prefix': PREFIX,
+              ...headers,
+            },
       body: body === undefined || body instanceof Blob ? body : JSON.stringify(body),
     })
   } catch (error) {
@@ -61,7 +74,8 @@ export async function request(method: string, path: string, body?: unknown, sign
     return request(method, path, body, signal, headers)
   }
   // A reverse proxy answers for a node that it cannot reach. The node's own errors are JSON.
-  if ([502, 503, 504].includes(response.status) && !response.headers.get('content-type')?.includes('json')) throw unreachable()
+  if ([502, 503, 504].includes(response.status) && !response.headers.get('content-type')?.includes('json'))
+    throw unreachable()
   if (!response.ok) throw await failure(response)
   return response
 }
@@ -73,13 +87,14 @@ export async function send<T = unknown>(method: string, path: string, body?: unk
   return (text ? parse(text) : null) as T
 }
 
-export const polling = (interval: number) => ({
-  refreshInterval: interval,
-  keepPreviousData: true,
-  dedupingInterval: 500,
-  // The default backs off exponentially, which would keep the page stale long after a restart of the node.
-  onErrorRetry: (_error, _key, _config, retry, options) => setTimeout(retry, 2000, options),
-}) satisfies SWRConfiguration
+export const polling = (interval: number) =>
+  ({
+    refreshInterval: interval,
+    keepPreviousData: true,
+    dedupingInterval: 500,
+    // The default backs off exponentially, which would keep the page stale long after a restart of the node.
+    onErrorRetry: (_error, _key, _config, retry, options) => setTimeout(retry, 2000, options),
+  }) satisfies SWRConfiguration
 
 /** Loads `path` now and every `interval` milliseconds while the page is visible. */
 export function useApi<T>(path: string | null, interval = 3000) {
@@ -192,7 +207,15 @@ export interface Group {
 export interface GroupDetail extends Group {
   member_details: { member_id: string; client_id: string; client_host: string }[]
   /** `offset` is null for an assigned partition without a commit. */
-  offsets: { topic: string; partition: number; offset: number | null; high_watermark: number | null; lag: number | null; lag_estimated: boolean; member: string | null }[]
+  offsets: {
+    topic: string
+    partition: number
+    offset: number | null
+    high_watermark: number | null
+    lag: number | null
+    lag_estimated: boolean
+    member: string | null
+  }[]
 }
 
 export interface Deployment {
@@ -262,7 +285,28 @@ export interface DeploymentDetail extends Deployment {
   shards?: number[]
   uses?: FunctionUse[]
   cpu_per_record_us?: number | null
-  status: { lookups_missed?: number; repeats_skipped?: number; state_bytes?: number; disk_bytes?: number | null; restore_percent?: number | null; recomputing?: boolean; held?: { writer: string | null; reason: string; seconds: number } | null; query?: { watermark: string | null; late_rows: number | null; late_percent?: number | null; late_minutes?: number; failed_rows: number; row_error: string | null }; progress?: Progress | null; tasks: TaskStatus[]; dead_letter_topic: string | null; dead_letters: number; lag: { amount: number; unit: string } | null }
+  status: {
+    lookups_missed?: number
+    repeats_skipped?: number
+    state_bytes?: number
+    disk_bytes?: number | null
+    restore_percent?: number | null
+    recomputing?: boolean
+    held?: { writer: string | null; reason: string; seconds: number } | null
+    query?: {
+      watermark: string | null
+      late_rows: number | null
+      late_percent?: number | null
+      late_minutes?: number
+      failed_rows: number
+      row_error: string | null
+    }
+    progress?: Progress | null
+    tasks: TaskStatus[]
+    dead_letter_topic: string | null
+    dead_letters: number
+    lag: { amount: number; unit: string } | null
+  }
 }
 
 export interface Broker {

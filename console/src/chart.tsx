@@ -26,7 +26,14 @@ function tick(time: number, step: number, length: number): string {
 }
 
 /** `times` are in seconds since the epoch. `show` prints a value of the vertical axis. */
-export function Chart({ times, series, show, height = 170, bars, onRange }: {
+export function Chart({
+  times,
+  series,
+  show,
+  height = 170,
+  bars,
+  onRange,
+}: {
   times: number[]
   series: Series[]
   show: (value: number) => string
@@ -47,7 +54,12 @@ export function Chart({ times, series, show, height = 170, bars, onRange }: {
   latest.current = data
   useEffect(() => {
     if (!width || !ref.current) return
-    const axis = { stroke: dark ? '#9aa4ae' : '#66707a', grid: { stroke: dark ? '#2b2f35' : '#edf0f2', width: 1 }, ticks: { show: false }, font: `11px ${getComputedStyle(document.body).fontFamily}` }
+    const axis = {
+      stroke: dark ? '#9aa4ae' : '#66707a',
+      grid: { stroke: dark ? '#2b2f35' : '#edf0f2', width: 1 },
+      ticks: { show: false },
+      font: `11px ${getComputedStyle(document.body).fontFamily}`,
+    }
     const made = new uPlot(
       {
         width,
@@ -68,13 +80,27 @@ export function Chart({ times, series, show, height = 170, bars, onRange }: {
           y: { range: (_, min, max) => (min < 0 ? [min * 1.08, Math.max(max, 0) * 1.08] : [0, (max || 10) * 1.08]) },
         },
         axes: [
-          { ...axis, size: 26, space: (_, _axis, min, max) => (max - min >= 86_400 ? 90 : 58), values: (_, times, _axis, _space, step) => times.map((time) => tick(time, step, times.at(-1)! - times[0]!)) },
-          { ...axis, size: 58, values: (_, values) => values.map((value) => show(value)).map((label, at, all) => (label === all[at - 1] ? '' : label)) },
+          {
+            ...axis,
+            size: 26,
+            space: (_, _axis, min, max) => (max - min >= 86_400 ? 90 : 58),
+            values: (_, times, _axis, _space, step) => times.map((time) => tick(time, step, times.at(-1)! - times[0]!)),
+          },
+          {
+            ...axis,
+            size: 58,
+            values: (_, values) =>
+              values.map((value) => show(value)).map((label, at, all) => (label === all[at - 1] ? '' : label)),
+          },
         ],
         series: [
           { value: (_, time) => (time == null ? '–' : moment(time * 1000).slice(0, 19)) },
           ...series.map((one) => ({
-            label: one.label, stroke: one.colour, width: bars ? 0 : 1.8, fill: `${one.colour}${bars ? 'bb' : '22'}`, points: { show: false },
+            label: one.label,
+            stroke: one.colour,
+            width: bars ? 0 : 1.8,
+            fill: `${one.colour}${bars ? 'bb' : '22'}`,
+            points: { show: false },
             paths: bars ? uPlot.paths.bars!({ size: [0.85, 60] }) : undefined,
             value: (_: uPlot, value: number | null) => (value == null ? '–' : show(value)),
           })),

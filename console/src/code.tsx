@@ -12,7 +12,15 @@ const TOKEN = /("(?:[^"\\]|\\.)*(?:"\s*:?|$)|-?\d[\d.eE+-]*|\b(?:true|false|null
 export const Coloured = memo(function Coloured({ text }: { text: string }) {
   if (text.length > COLOURED_MAX || !/^\s*[{[]/.test(text)) return text
   const kind = (token: string) => (token[0] !== '"' ? 'json-scalar' : token.endsWith(':') ? 'json-name' : 'json-string')
-  return text.split(TOKEN).map((part, at) => (at % 2 === 0 ? part : <span key={at} className={kind(part)}>{part}</span>))
+  return text.split(TOKEN).map((part, at) =>
+    at % 2 === 0 ? (
+      part
+    ) : (
+      <span key={at} className={kind(part)}>
+        {part}
+      </span>
+    ),
+  )
 })
 
 export function Copy({ value, label }: { value: string; label: string }) {
@@ -22,7 +30,9 @@ export function Copy({ value, label }: { value: string; label: string }) {
     <CopyButton value={value}>
       {({ copied, copy }) => (
         <Tooltip label={copied ? 'Copied' : label}>
-          <ActionIcon variant="subtle" color={copied ? 'teal' : 'gray'} aria-label={label} onClick={copy}>{copied ? <IconCheck size={16} /> : <IconCopy size={16} />}</ActionIcon>
+          <ActionIcon variant="subtle" color={copied ? 'teal' : 'gray'} aria-label={label} onClick={copy}>
+            {copied ? <IconCheck size={16} /> : <IconCopy size={16} />}
+          </ActionIcon>
         </Tooltip>
       )}
     </CopyButton>
@@ -30,11 +40,25 @@ export function Copy({ value, label }: { value: string; label: string }) {
 }
 
 /** A block of text with a button that copies it. */
-export function Block({ text, label = 'Copy', framed, height }: { text: string; label?: string; framed?: boolean; height?: number | string }) {
+export function Block({
+  text,
+  label = 'Copy',
+  framed,
+  height,
+}: {
+  text: string
+  label?: string
+  framed?: boolean
+  height?: number | string
+}) {
   return (
     <div className={framed ? 'block card' : 'block'}>
-      <pre className="pre" style={{ maxHeight: height }}><Coloured text={text} /></pre>
-      <div className="block-action"><Copy value={text} label={label} /></div>
+      <pre className="pre" style={{ maxHeight: height }}>
+        <Coloured text={text} />
+      </pre>
+      <div className="block-action">
+        <Copy value={text} label={label} />
+      </div>
     </div>
   )
 }

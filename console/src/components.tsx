@@ -11,16 +11,41 @@ import { exact } from './format'
 import { useQuery } from './route'
 
 /** `parent` is the label and the address of the list that the page belongs to. */
-export function Heading({ title, children, about, parent, state }: { title: ReactNode; about?: ReactNode; children?: ReactNode; parent?: [string, string]; state?: string }) {
+export function Heading({
+  title,
+  children,
+  about,
+  parent,
+  state,
+}: {
+  title: ReactNode
+  about?: ReactNode
+  children?: ReactNode
+  parent?: [string, string]
+  state?: string
+}) {
   return (
     <Group justify="space-between" mb="md" align="center" gap="sm">
       <Box style={{ minWidth: 0 }}>
         <Group gap={8}>
-          {parent && <Text size="lg" c="dimmed"><a className="parent-link" href={parent[1]}>{parent[0]}</a> /</Text>}
-          <Title order={2} size="h3" style={{ overflowWrap: 'anywhere' }}>{title}</Title>
+          {parent && (
+            <Text size="lg" c="dimmed">
+              <a className="parent-link" href={parent[1]}>
+                {parent[0]}
+              </a>{' '}
+              /
+            </Text>
+          )}
+          <Title order={2} size="h3" style={{ overflowWrap: 'anywhere' }}>
+            {title}
+          </Title>
           {state && <State state={state} />}
         </Group>
-        {about && <Text size="sm" c="dimmed">{about}</Text>}
+        {about && (
+          <Text size="sm" c="dimmed">
+            {about}
+          </Text>
+        )}
       </Box>
       <Group gap="xs">{children}</Group>
     </Group>
@@ -28,12 +53,19 @@ export function Heading({ title, children, about, parent, state }: { title: Reac
 }
 
 /** Shows the parts of a text between backticks as code. */
-export const withCode = (text: string) => text.split(/`([^`]+)`/).map((part, at) => (at % 2 ? <Code key={at}>{part}</Code> : part))
+export const withCode = (text: string) =>
+  text.split(/`([^`]+)`/).map((part, at) => (at % 2 ? <Code key={at}>{part}</Code> : part))
 
 export function Problem({ title, error }: { title: string; error: unknown }) {
   const text = error instanceof Error ? error.message : String(error)
   return (
-    <Alert color="red" icon={<IconAlertTriangle size={18} />} title={title} my="sm" style={{ overflowWrap: 'anywhere', whiteSpace: 'pre-line' }}>
+    <Alert
+      color="red"
+      icon={<IconAlertTriangle size={18} />}
+      title={title}
+      my="sm"
+      style={{ overflowWrap: 'anywhere', whiteSpace: 'pre-line' }}
+    >
       {text}
     </Alert>
   )
@@ -43,17 +75,37 @@ export function Empty({ title, children }: { title: string; children?: ReactNode
   return (
     <Stack align="center" gap={6} py={40} px="md">
       <Text fw={600}>{title}</Text>
-      <Text size="sm" c="dimmed" ta="center" maw={520} component="div">{children}</Text>
+      <Text size="sm" c="dimmed" ta="center" maw={520} component="div">
+        {children}
+      </Text>
     </Stack>
   )
 }
 
-export function Figure({ label, value, note, colour }: { label: string; value: ReactNode; note?: ReactNode; colour?: string }) {
+export function Figure({
+  label,
+  value,
+  note,
+  colour,
+}: {
+  label: string
+  value: ReactNode
+  note?: ReactNode
+  colour?: string
+}) {
   return (
     <Box className="card" px="md" py="sm" style={{ minWidth: 0 }}>
-      <Text size="xs" c="dimmed" fw={600}>{label}</Text>
-      <Text size="xl" fw={700} c={colour} style={{ fontVariantNumeric: 'tabular-nums' }}>{value}</Text>
-      {note !== undefined && <Text size="xs" c="dimmed" style={{ overflowWrap: 'anywhere' }}>{note}</Text>}
+      <Text size="xs" c="dimmed" fw={600}>
+        {label}
+      </Text>
+      <Text size="xl" fw={700} c={colour} style={{ fontVariantNumeric: 'tabular-nums' }}>
+        {value}
+      </Text>
+      {note !== undefined && (
+        <Text size="xs" c="dimmed" style={{ overflowWrap: 'anywhere' }}>
+          {note}
+        </Text>
+      )}
     </Box>
   )
 }
@@ -66,16 +118,35 @@ export class Boundary extends Component<{ children: ReactNode }, { error?: unkno
 
   override render() {
     if (this.state.error === undefined) return this.props.children
-    return <><Problem title="This page cannot be shown" error={this.state.error} /><Button variant="default" onClick={() => location.reload()}>Load it again</Button></>
+    return (
+      <>
+        <Problem title="This page cannot be shown" error={this.state.error} />
+        <Button variant="default" onClick={() => location.reload()}>
+          Load it again
+        </Button>
+      </>
+    )
   }
 }
 
-export function Card({ title, right, children, p = 'md' }: { title?: ReactNode; right?: ReactNode; children: ReactNode; p?: string | number }) {
+export function Card({
+  title,
+  right,
+  children,
+  p = 'md',
+}: {
+  title?: ReactNode
+  right?: ReactNode
+  children: ReactNode
+  p?: string | number
+}) {
   return (
     <Box className="card" style={{ minWidth: 0 }}>
       {title && (
         <Group justify="space-between" px="md" pt="sm" pb={p === 0 ? 'xs' : 0}>
-          <Text fw={600} size="sm">{title}</Text>
+          <Text fw={600} size="sm">
+            {title}
+          </Text>
           {right}
         </Group>
       )}
@@ -85,13 +156,40 @@ export function Card({ title, right, children, p = 'md' }: { title?: ReactNode; 
 }
 
 const COLOURS: Record<string, string> = {
-  running: 'teal', finished: 'blue', paused: 'gray', failed: 'red', firing: 'red', retrying: 'orange', starting: 'yellow', resetting: 'yellow', deleting: 'yellow', streaming: 'teal', snapshot: 'blue', stable: 'teal', empty: 'gray', dead: 'red',
-  copying: 'teal', promoted: 'blue', stopped: 'red', 'not copied': 'red', ready: 'teal', active: 'gray', moved: 'blue', both: 'red',
-  function: 'grape', stream: 'blue', connector: 'orange', rule: 'pink',
+  running: 'teal',
+  finished: 'blue',
+  paused: 'gray',
+  failed: 'red',
+  firing: 'red',
+  retrying: 'orange',
+  starting: 'yellow',
+  resetting: 'yellow',
+  deleting: 'yellow',
+  streaming: 'teal',
+  snapshot: 'blue',
+  stable: 'teal',
+  empty: 'gray',
+  dead: 'red',
+  copying: 'teal',
+  promoted: 'blue',
+  stopped: 'red',
+  'not copied': 'red',
+  ready: 'teal',
+  active: 'gray',
+  moved: 'blue',
+  both: 'red',
+  function: 'grape',
+  stream: 'blue',
+  connector: 'orange',
+  rule: 'pink',
 }
 
 export function State({ state }: { state: string }) {
-  return <Badge variant="light" size="sm" miw="max-content" color={COLOURS[state.toLowerCase()] ?? 'yellow'}>{state}</Badge>
+  return (
+    <Badge variant="light" size="sm" miw="max-content" color={COLOURS[state.toLowerCase()] ?? 'yellow'}>
+      {state}
+    </Badge>
+  )
 }
 
 const NAMES = new Intl.Collator('en', { numeric: true })
@@ -112,7 +210,15 @@ export interface Column<T> {
  * A table that sorts by its columns and filters by name. Only the visible rows are in the document, so that 10,000 rows
  * scroll as fast as 10.
  */
-export function DataTable<T>({ rows, columns, id, filter, empty, height, onRow }: {
+export function DataTable<T>({
+  rows,
+  columns,
+  id,
+  filter,
+  empty,
+  height,
+  onRow,
+}: {
   rows: T[] | undefined
   columns: Column<T>[]
   id: (row: T) => string
@@ -130,15 +236,28 @@ export function DataTable<T>({ rows, columns, id, filter, empty, height, onRow }
     let found = (rows ?? []).filter((row) => !wanted || !filter || filter(row).toLowerCase().includes(wanted))
     const by = order && columns[order.column]?.by
     if (by) {
-      const compare = (a: string | number, b: string | number) => (typeof a === 'number' && typeof b === 'number' ? a - b : NAMES.compare(String(a), String(b)))
+      const compare = (a: string | number, b: string | number) =>
+        typeof a === 'number' && typeof b === 'number' ? a - b : NAMES.compare(String(a), String(b))
       found = [...found].sort((a, b) => compare(by(a), by(b)) * (order.down ? -1 : 1))
     }
     return found
     // The functions of the columns change with every render, but not what they do.
     // eslint-disable-next-line react-hooks/exhaustive-deps
   }, [rows, search, order])
-  const virtual = useVirtualizer({ count: shown.length, getScrollElement: () => frame.current, estimateSize: () => 38, overscan: 20 })
-  if (!rows) return <Stack p="md" gap="xs">{[1, 2, 3, 4].map((n) => <Skeleton key={n} height={22} />)}</Stack>
+  const virtual = useVirtualizer({
+    count: shown.length,
+    getScrollElement: () => frame.current,
+    estimateSize: () => 38,
+    overscan: 20,
+  })
+  if (!rows)
+    return (
+      <Stack p="md" gap="xs">
+        {[1, 2, 3, 4].map((n) => (
+          <Skeleton key={n} height={22} />
+        ))}
+      </Stack>
+    )
   if (rows.length === 0) return <>{empty}</>
   const items = virtual.getVirtualItems()
   const above = items[0]?.start ?? 0
@@ -146,19 +265,42 @@ export function DataTable<T>({ rows, columns, id, filter, empty, height, onRow }
   return (
     <>
       {filter && (rows.length > 5 || search) && (
-        <TextInput p="sm" placeholder={`Filter ${exact(rows.length)} by name`} aria-label="Filter" value={search} onChange={(event) => setSearch(event.currentTarget.value)} leftSection={<IconSearch size={15} />} />
+        <TextInput
+          p="sm"
+          placeholder={`Filter ${exact(rows.length)} by name`}
+          aria-label="Filter"
+          value={search}
+          onChange={(event) => setSearch(event.currentTarget.value)}
+          leftSection={<IconSearch size={15} />}
+        />
       )}
       <div ref={frame} className="scroll" style={{ maxHeight: height ?? 'calc(100vh - 230px)' }}>
         <table className="table">
           <thead>
             <tr>
               {columns.map((column, at) => (
-                <th key={column.title} className={`${column.right ? 'right' : ''} ${column.optional ? 'optional' : ''}`} style={{ width: column.width }} aria-sort={order?.column === at ? (order.down ? 'descending' : 'ascending') : undefined}>
+                <th
+                  key={column.title}
+                  className={`${column.right ? 'right' : ''} ${column.optional ? 'optional' : ''}`}
+                  style={{ width: column.width }}
+                  aria-sort={order?.column === at ? (order.down ? 'descending' : 'ascending') : undefined}
+                >
                   {column.by ? (
-                    <button type="button" onClick={() => setOrder((now) => ({ column: at, down: now?.column === at ? !now.down : Boolean(column.right) }))}>
-                      {column.title}{order?.column === at ? (order.down ? ' ↓' : ' ↑') : ''}
+                    <button
+                      type="button"
+                      onClick={() =>
+                        setOrder((now) => ({
+                          column: at,
+                          down: now?.column === at ? !now.down : Boolean(column.right),
+                        }))
+                      }
+                    >
+                      {column.title}
+                      {order?.column === at ? (order.down ? ' ↓' : ' ↑') : ''}
                     </button>
-                  ) : column.title}
+                  ) : (
+                    column.title
+                  )}
                 </th>
               ))}
             </tr>
@@ -168,9 +310,20 @@ export function DataTable<T>({ rows, columns, id, filter, empty, height, onRow }
             {items.map((item) => {
               const row = shown[item.index]!
               return (
-                <tr key={id(row)} data-index={item.index} ref={virtual.measureElement} className={onRow && 'clickable'} onClick={onRow && (() => onRow(row))}>
+                <tr
+                  key={id(row)}
+                  data-index={item.index}
+                  ref={virtual.measureElement}
+                  className={onRow && 'clickable'}
+                  onClick={onRow && (() => onRow(row))}
+                >
                   {columns.map((column) => (
-                    <td key={column.title} className={`${column.right ? 'right' : ''} ${column.optional ? 'optional' : ''}`}>{column.cell(row)}</td>
+                    <td
+                      key={column.title}
+                      className={`${column.right ? 'right' : ''} ${column.optional ? 'optional' : ''}`}
+                    >
+                      {column.cell(row)}
+                    </td>
                   ))}
                 </tr>
               )
@@ -179,7 +332,11 @@ export function DataTable<T>({ rows, columns, id, filter, empty, height, onRow }
           </tbody>
         </table>
       </div>
-      {shown.length === 0 && <Text size="sm" c="dimmed" p="md">Nothing matches “{search}”.</Text>}
+      {shown.length === 0 && (
+        <Text size="sm" c="dimmed" p="md">
+          Nothing matches “{search}”.
+        </Text>
+      )}
     </>
   )
 }
@@ -200,23 +357,74 @@ export async function attempt<T>(what: string, action: () => Promise<T>): Promis
 }
 
 /** Asks before something is lost. The name has to be typed if it cannot be undone. */
-export function confirm({ title, children, action, label, typed }: { title: string; children: ReactNode; action: () => Promise<unknown>; label: string; typed?: string }) {
+export function confirm({
+  title,
+  children,
+  action,
+  label,
+  typed,
+}: {
+  title: string
+  children: ReactNode
+  action: () => Promise<unknown>
+  label: string
+  typed?: string
+}) {
   const id = modals.open({
     title,
-    children: <Confirmation {...{ children, label, typed }} action={async () => { modals.close(id); await action() }} cancel={() => modals.close(id)} />,
+    children: (
+      <Confirmation
+        {...{ children, label, typed }}
+        action={async () => {
+          modals.close(id)
+          await action()
+        }}
+        cancel={() => modals.close(id)}
+      />
+    ),
   })
 }
 
-function Confirmation({ children, label, typed, action, cancel }: { children: ReactNode; label: string; typed?: string; action: () => Promise<unknown>; cancel: () => void }) {
+function Confirmation({
+  children,
+  label,
+  typed,
+  action,
+  cancel,
+}: {
+  children: ReactNode
+  label: string
+  typed?: string
+  action: () => Promise<unknown>
+  cancel: () => void
+}) {
   const [given, setGiven] = useState('')
   return (
-    <form onSubmit={(event) => { event.preventDefault(); void action() }}>
+    <form
+      onSubmit={(event) => {
+        event.preventDefault()
+        void action()
+      }}
+    >
       <Stack gap="sm">
-        <Text size="sm" component="div">{children}</Text>
-        {typed && <TextInput data-autofocus label={`Type ${typed} to confirm`} value={given} onChange={(event) => setGiven(event.currentTarget.value)} />}
+        <Text size="sm" component="div">
+          {children}
+        </Text>
+        {typed && (
+          <TextInput
+            data-autofocus
+            label={`Type ${typed} to confirm`}
+            value={given}
+            onChange={(event) => setGiven(event.currentTarget.value)}
+          />
+        )}
         <Group justify="flex-end">
-          <Button variant="default" onClick={cancel}>Cancel</Button>
-          <Button type="submit" color="red" disabled={Boolean(typed) && given !== typed}>{label}</Button>
+          <Button variant="default" onClick={cancel}>
+            Cancel
+          </Button>
+          <Button type="submit" color="red" disabled={Boolean(typed) && given !== typed}>
+            {label}
+          </Button>
         </Group>
       </Stack>
     </form>

@@ -23,14 +23,24 @@ export function diff(before: string, after: string): Line[] {
     const common = Array.from({ length: rows + 1 }, () => new Uint16Array(columns + 1))
     const isSame = (row: number, column: number) => left[start + row] === right[start + column]
     for (let i = rows - 1; i >= 0; i -= 1) {
-      for (let j = columns - 1; j >= 0; j -= 1) common[i]![j] = isSame(i, j) ? common[i + 1]![j + 1]! + 1 : Math.max(common[i + 1]![j]!, common[i]![j + 1]!)
+      for (let j = columns - 1; j >= 0; j -= 1)
+        common[i]![j] = isSame(i, j) ? common[i + 1]![j + 1]! + 1 : Math.max(common[i + 1]![j]!, common[i]![j + 1]!)
     }
     while (row < rows && column < columns) {
-      const change = isSame(row, column) ? 'same' : common[row + 1]![column]! >= common[row]![column + 1]! ? 'removed' : 'added'
+      const change = isSame(row, column)
+        ? 'same'
+        : common[row + 1]![column]! >= common[row]![column + 1]!
+          ? 'removed'
+          : 'added'
       found.push({ change, text: change === 'removed' ? older[start + row]! : newer[start + column]! })
       if (change !== 'added') row += 1
       if (change !== 'removed') column += 1
     }
   }
-  return [...found, ...lines('removed', older.slice(start + row, start + rows)), ...lines('added', newer.slice(start + column, start + columns)), ...lines('same', newer.slice(start + columns))]
+  return [
+    ...found,
+    ...lines('removed', older.slice(start + row, start + rows)),
+    ...lines('added', newer.slice(start + column, start + columns)),
+    ...lines('same', newer.slice(start + columns)),
+  ]
 }

@@ -13,10 +13,29 @@ import type { Table } from './pages/sql-tables'
 /** A new `value` is not an edit. Reporting it back would change its line endings. */
 const isEdit = (one: Transaction) => one.docChanged && !one.annotation(Transaction.remote)
 const syntax = new Compartment()
-const dialect = (tables: Table[] = []) => sql({ dialect: PostgreSQL, schema: Object.fromEntries(tables.map(({ name, columns }) => [name, columns.map((column) => column.name)])), upperCaseKeywords: true })
+const dialect = (tables: Table[] = []) =>
+  sql({
+    dialect: PostgreSQL,
+    schema: Object.fromEntries(tables.map(({ name, columns }) => [name, columns.map((column) => column.name)])),
+    upperCaseKeywords: true,
+  })
 
 /** Without `change`, the text is read-only. Ctrl+Enter calls `run`. */
-export default function Editor({ label, language, value, change, run, tables }: { label: string; language: 'sql' | 'js' | 'ts'; tables?: Table[]; value: string; change?: (value: string) => void; run?: () => void }) {
+export default function Editor({
+  label,
+  language,
+  value,
+  change,
+  run,
+  tables,
+}: {
+  label: string
+  language: 'sql' | 'js' | 'ts'
+  tables?: Table[]
+  value: string
+  change?: (value: string) => void
+  run?: () => void
+}) {
   const frame = useRef<HTMLDivElement>(null)
   const view = useRef<EditorView>(null)
   const dark = useComputedColorScheme('light') === 'dark'
@@ -34,7 +53,9 @@ export default function Editor({ label, language, value, change, run, tables }: 
           syntax.of([]),
           EditorState.readOnly.of(!latest.current.change),
           EditorView.lineWrapping,
-          EditorView.updateListener.of((update) => update.transactions.some(isEdit) && latest.current.change?.(update.state.doc.toString())),
+          EditorView.updateListener.of(
+            (update) => update.transactions.some(isEdit) && latest.current.change?.(update.state.doc.toString()),
+          ),
           EditorView.contentAttributes.of({ 'aria-label': label }),
           dark ? oneDark : [],
         ],
@@ -43,10 +64,22 @@ export default function Editor({ label, language, value, change, run, tables }: 
     view.current = made
     return () => made.destroy()
   }, [dark])
-  useEffect(() => view.current?.dispatch({ effects: syntax.reconfigure(language === 'sql' ? dialect(tables) : javascript({ typescript: language === 'ts' })) }), [language, tables, dark])
+  useEffect(
+    () =>
+      view.current?.dispatch({
+        effects: syntax.reconfigure(
+          language === 'sql' ? dialect(tables) : javascript({ typescript: language === 'ts' }),
+        ),
+      }),
+    [language, tables, dark],
+  )
   useEffect(() => {
     const shown = view.current
-    if (shown && !shown.state.doc.eq(shown.state.toText(value))) shown.dispatch({ changes: { from: 0, to: shown.state.doc.length, insert: value }, annotations: Transaction.remote.of(true) })
+    if (shown && !shown.state.doc.eq(shown.state.toText(value)))
+      shown.dispatch({
+        changes: { from: 0, to: shown.state.doc.length, insert: value },
+        annotations: Transaction.remote.of(true),
+      })
   }, [value])
   return <div ref={frame} className="editor" />
 }

@@ -13,7 +13,10 @@ const GAP = 26
 /** The ids `from`, and those that are at most `steps` links upstream or downstream of them. */
 export function neighbours(from: string[], links: Link[], steps: number): Set<string> {
   const found = new Set(from)
-  for (const [near, far] of [['source', 'target'], ['target', 'source']] as const) {
+  for (const [near, far] of [
+    ['source', 'target'],
+    ['target', 'source'],
+  ] as const) {
     let front = new Set(from)
     for (let step = 0; step < steps; step += 1) {
       const last = front
@@ -43,14 +46,22 @@ function layers(ids: string[], links: Link[], isDown: boolean) {
   const { width = 0, height = 0 } = graph.graph()
   // Every second point of an edge is its own place in a layer that it passes.
   const passed = (points: Place[]) => points.slice(1, -1).filter((_, at) => at % 2 === 1)
-  const routes = own.map(({ id, source, target }) => ({ id, centres: [graph.node(source), ...passed(graph.edge(source, target).points), graph.node(target)] as Place[] }))
-  return { width, height, routes, places: ids.map((id) => ({ id, x: graph.node(id).x - SIZE.width / 2, y: graph.node(id).y - SIZE.height / 2 })) }
+  const routes = own.map(({ id, source, target }) => ({
+    id,
+    centres: [graph.node(source), ...passed(graph.edge(source, target).points), graph.node(target)] as Place[],
+  }))
+  return {
+    width,
+    height,
+    routes,
+    places: ids.map((id) => ({ id, x: graph.node(id).x - SIZE.width / 2, y: graph.node(id).y - SIZE.height / 2 })),
+  }
 }
 
 /** Returns the SVG path through these centres of places, and the place of its label. It bends only between two layers, where no part is. */
 function route(centres: Place[], isDown: boolean) {
   const along = isDown ? 'y' : 'x'
-  const half = Math.sign(centres[1]![along] - centres[0]![along]) * (isDown ? SIZE.height : SIZE.width) / 2
+  const half = (Math.sign(centres[1]![along] - centres[0]![along]) * (isDown ? SIZE.height : SIZE.width)) / 2
   const at = (centre: Place, position: number) => (isDown ? `${centre.x},${position}` : `${position},${centre.y}`)
   const bends = centres.slice(1).map((to, step) => {
     const from = centres[step]!
@@ -59,7 +70,11 @@ function route(centres: Place[], isDown: boolean) {
   })
   // A label on a short, straight edge would hide it.
   const aside = isDown && Math.abs(centres[0]!.x - centres[1]!.x) < SIZE.width / 2 ? 44 : 0
-  return { path: `M${bends.join(' L')}`, labelX: aside + (centres[0]!.x + centres[1]!.x) / 2, labelY: (centres[0]!.y + centres[1]!.y) / 2 }
+  return {
+    path: `M${bends.join(' L')}`,
+    labelX: aside + (centres[0]!.x + centres[1]!.x) / 2,
+    labelY: (centres[0]!.y + centres[1]!.y) / 2,
+  }
 }
 
 export type Route = ReturnType<typeof route>
@@ -72,7 +87,15 @@ function pack(boxes: ReturnType<typeof layers>[], widthMax: number, isDown: bool
   for (const box of boxes) {
     if (left > 0 && left + box.width > widthMax) [left, top] = [0, height + GAP]
     box.places.forEach(({ id, x, y }) => places.set(id, { x: left + x, y: top + y }))
-    box.routes.forEach(({ id, centres }) => routes.set(id, route(centres.map(({ x, y }) => ({ x: left + x, y: top + y })), isDown)))
+    box.routes.forEach(({ id, centres }) =>
+      routes.set(
+        id,
+        route(
+          centres.map(({ x, y }) => ({ x: left + x, y: top + y })),
+          isDown,
+        ),
+      ),
+    )
     width = Math.max(width, left + box.width)
     height = Math.max(height, top + box.height)
     left += box.width + GAP
@@ -93,7 +116,16 @@ export function place(ids: string[], links: Link[], first: string[], frame: Size
   })
   const zoomOf = ({ width, height }: Size) => Math.min(1, frame.width / width, frame.height / height)
   const best = tried.reduce((best, next) => (zoomOf(next) > zoomOf(best) ? next : best))
-  return { places: best.places, routes: best.routes, view: firstView(best, first.map((id) => best.places.get(id)!), frame, Math.max(zoomOf(best), zoomMin)) }
+  return {
+    places: best.places,
+    routes: best.routes,
+    view: firstView(
+      best,
+      first.map((id) => best.places.get(id)!),
+      frame,
+      Math.max(zoomOf(best), zoomMin),
+    ),
+  }
 }
 
 /** Shows all of `wanted`, or else the start of the graph, with as little empty space as possible. */

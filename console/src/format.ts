@@ -12,11 +12,14 @@ export function count(value: number | null | undefined, isEstimate?: boolean): s
   return (isEstimate ? '~' : '') + (value < 100_000 ? plain.format(Math.round(value)) : compact.format(value))
 }
 /** Like `count`, but keeps the decimals of small values. */
-export const measure = (value: number) => (Math.abs(value) < 1000 ? plain.format(Number(value.toPrecision(4))) : count(value))
-export const exact = (value: number | null | undefined, isEstimate?: boolean) => (value == null ? '–' : (isEstimate ? '~' : '') + plain.format(value))
+export const measure = (value: number) =>
+  Math.abs(value) < 1000 ? plain.format(Number(value.toPrecision(4))) : count(value)
+export const exact = (value: number | null | undefined, isEstimate?: boolean) =>
+  value == null ? '–' : (isEstimate ? '~' : '') + plain.format(value)
 
 /** `1 record`, `2 records`, `about 3 records`. */
-export const many = (value: number, noun: string, isEstimate?: boolean) => `${isEstimate ? 'about ' : ''}${count(value)} ${noun}${value === 1 ? '' : 's'}`
+export const many = (value: number, noun: string, isEstimate?: boolean) =>
+  `${isEstimate ? 'about ' : ''}${count(value)} ${noun}${value === 1 ? '' : 's'}`
 
 export function bytes(value: number | null | undefined): string {
   if (value == null) return '–'

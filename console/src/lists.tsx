@@ -19,25 +19,96 @@ export function ask(title: string, inputs: ReactNode, action: (values: Values) =
   const submit = (event: FormEvent<HTMLFormElement>) => {
     event.preventDefault()
     const values = Object.fromEntries(new FormData(event.currentTarget)) as Values
-    void attempt('save it', () => action(values).then(() => modals.close(id)).then(refresh))
+    void attempt('save it', () =>
+      action(values)
+        .then(() => modals.close(id))
+        .then(refresh),
+    )
   }
-  const id = modals.open({ title, children: <form onSubmit={submit}><Stack>{inputs}<Button type="submit">Save</Button></Stack></form> })
+  const id = modals.open({
+    title,
+    children: (
+      <form onSubmit={submit}>
+        <Stack>
+          {inputs}
+          <Button type="submit">Save</Button>
+        </Stack>
+      </form>
+    ),
+  })
 }
 
-export function Remove({ what, effect, typed, action }: { what: string; effect: string; typed?: string; action: () => Promise<unknown> }) {
-  const open = () => confirm({ title: `Delete ${what}?`, label: 'Delete', typed, children: effect, action: () => attempt(`delete ${what}`, () => action().then(refresh)) })
-  return <Button size="compact-xs" variant="subtle" color="red" aria-label={`Delete ${what}`} onClick={open}>Delete</Button>
+export function Remove({
+  what,
+  effect,
+  typed,
+  action,
+}: {
+  what: string
+  effect: string
+  typed?: string
+  action: () => Promise<unknown>
+}) {
+  const open = () =>
+    confirm({
+      title: `Delete ${what}?`,
+      label: 'Delete',
+      typed,
+      children: effect,
+      action: () => attempt(`delete ${what}`, () => action().then(refresh)),
+    })
+  return (
+    <Button size="compact-xs" variant="subtle" color="red" aria-label={`Delete ${what}`} onClick={open}>
+      Delete
+    </Button>
+  )
 }
 
-export function List<T>({ path, noun, plural = `${noun}s`, about, add, columns }: { path: string; noun: string; plural?: string; about: string; add?: () => void; columns: Column<T>[] }) {
+export function List<T>({
+  path,
+  noun,
+  plural = `${noun}s`,
+  about,
+  add,
+  columns,
+}: {
+  path: string
+  noun: string
+  plural?: string
+  about: string
+  add?: () => void
+  columns: Column<T>[]
+}) {
   const { data, error } = useApi<T[]>(path)
   const projects = new Map(useObjects().map((one) => [one.path, one.project]))
   const projectOf = (row: T) => projects.get(`${path}/${(row as { name?: string }).name}`) ?? ''
-  const shown = data?.some(projectOf) ? columns.toSpliced(1, 0, { title: 'Project', cell: projectOf, by: projectOf, optional: true }) : columns
+  const shown = data?.some(projectOf)
+    ? columns.toSpliced(1, 0, { title: 'Project', cell: projectOf, by: projectOf, optional: true })
+    : columns
   if (error && !data) return <Problem title={`The ${plural} cannot be loaded`} error={error} />
   return (
-    <Card p={0} title={<Text span size="sm" c="dimmed">{withCode(about)}</Text>} right={add && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>New {noun}</Button>}>
-      <DataTable rows={data} id={text} filter={(row) => text(Object.values(row as object))} columns={shown} empty={<Empty title={`No ${plural} yet`} />} />
+    <Card
+      p={0}
+      title={
+        <Text span size="sm" c="dimmed">
+          {withCode(about)}
+        </Text>
+      }
+      right={
+        add && (
+          <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>
+            New {noun}
+          </Button>
+        )
+      }
+    >
+      <DataTable
+        rows={data}
+        id={text}
+        filter={(row) => text(Object.values(row as object))}
+        columns={shown}
+        empty={<Empty title={`No ${plural} yet`} />}
+      />
     </Card>
   )
 }

@@ -16,7 +16,20 @@ const theme = createTheme({
   // Darker than the default, so that white text on buttons is readable.
   primaryShade: 8,
   // The greys of style.css.
-  colors: { dark: ['#d7dce1', '#b9c0c7', '#98a2ab', '#737d87', '#3a4048', '#2f343b', '#262a2f', '#1d2024', '#191b1f', '#121416'] },
+  colors: {
+    dark: [
+      '#d7dce1',
+      '#b9c0c7',
+      '#98a2ab',
+      '#737d87',
+      '#3a4048',
+      '#2f343b',
+      '#262a2f',
+      '#1d2024',
+      '#191b1f',
+      '#121416',
+    ],
+  },
   fontFamily: 'Inter, system-ui, -apple-system, "Segoe UI", Roboto, sans-serif',
   fontFamilyMonospace: 'ui-monospace, "SF Mono", "Cascadia Mono", Menlo, Consolas, monospace',
   defaultRadius: 'md',
@@ -29,7 +42,9 @@ createRoot(document.getElementById('root')!).render(
   <MantineProvider theme={theme} defaultColorScheme="auto">
     <Notifications position="bottom-right" />
     <ModalsProvider>
-      <Authenticated><Shell /></Authenticated>
+      <Authenticated>
+        <Shell />
+      </Authenticated>
     </ModalsProvider>
   </MantineProvider>,
 )

@@ -34,7 +34,8 @@ const named = ({ objects }: Listing) => objects.filter((one) => one.name !== nul
 export const collectionOf = ({ path }: Object_) => path?.split('/')[2]
 export const hasTopics = (one: Object_) => one.inputs.length + one.outputs.length + one.owned.length > 0
 export const stateOf = ({ state, firing }: Status) => (firing?.length && state === 'running' ? 'firing' : state)
-export const isFailing = (status: Status) => ['failed', 'firing'].includes(stateOf(status) ?? '') || errorText(status.error ?? status.problem) !== null
+export const isFailing = (status: Status) =>
+  ['failed', 'firing'].includes(stateOf(status) ?? '') || errorText(status.error ?? status.problem) !== null
 
 export function useObjects(isNeeded = true): Object_[] {
   const { data } = useApi<Listing>(isNeeded ? OBJECTS : null, 15_000)
@@ -44,8 +45,11 @@ export function useObjects(isNeeded = true): Object_[] {
 /** Loads the objects, each with its row in the list of its kind. */
 export async function loadLiveObjects(): Promise<LiveObject[]> {
   const objects = named(await send<Listing>('GET', OBJECTS))
-  const collections = new Set(objects.filter((one) => one.has_tasks || hasTopics(one)).flatMap((one) => collectionOf(one) ?? []))
-  const load = async (collection: string) => (await send<Status[]>('GET', `/v1/${collection}`)).map((row) => [`/v1/${collection}/${row.name}`, row] as const)
+  const collections = new Set(
+    objects.filter((one) => one.has_tasks || hasTopics(one)).flatMap((one) => collectionOf(one) ?? []),
+  )
+  const load = async (collection: string) =>
+    (await send<Status[]>('GET', `/v1/${collection}`)).map((row) => [`/v1/${collection}/${row.name}`, row] as const)
   const rows = new Map<string | null, Status>((await Promise.all([...collections].map(load))).flat())
   return objects.map((one) => ({ ...one, status: rows.get(one.path) ?? {} }))
 }
@@ -56,10 +60,20 @@ export function pageOf(one: Object_): string {
   const collection = collectionOf(one)
   if (one.kind === 'lake') return link(['topics', one.name], { tab: 'lake' })
   switch (collection) {
-    case undefined: return link(['sql'], { q: `SELECT * FROM ${one.kind === 'view' ? `${identifier(one.name)} LIMIT 100` : `system.objects WHERE kind = '${one.kind}'`}` })
-    case 'functions': case 'streams': case 'connectors': case 'rules': return link([collection, one.name])
-    case 'queues': case 'alerts': return link([collection], { filter: one.name })
-    default: return link(['buses'], { tab: collection, filter: one.name })
+    case undefined:
+      return link(['sql'], {
+        q: `SELECT * FROM ${one.kind === 'view' ? `${identifier(one.name)} LIMIT 100` : `system.objects WHERE kind = '${one.kind}'`}`,
+      })
+    case 'functions':
+    case 'streams':
+    case 'connectors':
+    case 'rules':
+      return link([collection, one.name])
+    case 'queues':
+    case 'alerts':
+      return link([collection], { filter: one.name })
+    default:
+      return link(['buses'], { tab: collection, filter: one.name })
   }
 }
 
@@ -75,11 +89,24 @@ function useProject(path: string): string | undefined {
 
 export function ProjectBadge({ path }: { path: string }) {
   const project = useProject(path)
-  return project && <Badge component="span" variant="default" size="sm" tt="none" ml={6}>project {project}</Badge>
+  return (
+    project && (
+      <Badge component="span" variant="default" size="sm" tt="none" ml={6}>
+        project {project}
+      </Badge>
+    )
+  )
 }
 
 /** Goes above a form that changes or deletes the object. */
 export function ProjectWarning({ path }: { path: string }) {
   const project = useProject(path)
-  return project && <Alert color="yellow" mb="sm" py="xs">The project <b>{project}</b> declares this, so the next <code>millstream apply</code> will undo your change. To keep it, change the project’s files too.</Alert>
+  return (
+    project && (
+      <Alert color="yellow" mb="sm" py="xs">
+        The project <b>{project}</b> declares this, so the next <code>millstream apply</code> will undo your change. To
+        keep it, change the project’s files too.
+      </Alert>
+    )
+  )
 }

@@ -11,8 +11,14 @@ const unitOf = (name: string) => /\.(ms|bytes)$/.exec(name)?.[1]
 /** The words that stand for special values of an option, with these values. */
 function words(name: string): [string, string][] {
   const unlimited = /^(local\.)?retention\./.test(name) ? '-1' : LONG_MAX
-  const inherited: [string, string][] = name.startsWith('local.retention.') ? [[`same as ${name.slice('local.'.length)}`, '-2']] : []
-  return [...(unitOf(name) === 'ms' && unlimited === '-1' ? [['forever', '-1'] as [string, string]] : []), ['unlimited', unlimited], ...inherited]
+  const inherited: [string, string][] = name.startsWith('local.retention.')
+    ? [[`same as ${name.slice('local.'.length)}`, '-2']]
+    : []
+  return [
+    ...(unitOf(name) === 'ms' && unlimited === '-1' ? [['forever', '-1'] as [string, string]] : []),
+    ['unlimited', unlimited],
+    ...inherited,
+  ]
 }
 
 /** `parseOption` returns the same value for the result. */
@@ -23,7 +29,9 @@ export function showOption(name: string, value: string): string {
   if (word) return word[0]
   if (!/^\d{1,15}$/.test(value)) return value
   if (unit === 'ms') return duration(Number(value))
-  const [size, length] = Object.entries(SIZES).find(([, length]) => Number(value) >= length && Number(value) % length === 0) ?? ['bytes', 1]
+  const [size, length] = Object.entries(SIZES).find(
+    ([, length]) => Number(value) >= length && Number(value) % length === 0,
+  ) ?? ['bytes', 1]
   return `${Number(value) / length} ${size}`
 }
 
@@ -38,8 +46,13 @@ export function parseOption(name: string, input: string): string {
   const length = Object.entries(SIZES).find(([one]) => one.toLowerCase() === size.toLowerCase())?.[1]
   const value = unit === 'ms' ? parseDuration(typed) : length && Math.round(Number(amount) * length)
   if (value !== undefined) return String(value)
-  throw new ApiError('invalid', `“${typed}” is not a ${unit === 'ms' ? 'duration. Write it like 7 days or 1h30m' : 'size. Write it like 500 MB or 1 GiB'}.`, 400)
+  throw new ApiError(
+    'invalid',
+    `“${typed}” is not a ${unit === 'ms' ? 'duration. Write it like 7 days or 1h30m' : 'size. Write it like 500 MB or 1 GiB'}.`,
+    400,
+  )
 }
 
 /** Returns whether a change of an option can delete records that the topic would have kept. */
-export const shortensRetention = (name: string, before: string, after: string) => name.startsWith('retention.') && Number(after) >= 0 && (Number(before) < 0 || Number(after) < Number(before))
+export const shortensRetention = (name: string, before: string, after: string) =>
+  name.startsWith('retention.') && Number(after) >= 0 && (Number(before) < 0 || Number(after) < Number(before))

@@ -29,7 +29,9 @@ export function address(topic: string, filter: Partial<Filter>, more: Record<str
 
 function bounded(records: Record_[]): Record_[] {
   let characters = 0
-  return records.slice(0, SHOWN_MAX).filter((record, at) => (characters += text(record.value).length) < CHARACTERS_MAX || at === 0)
+  return records
+    .slice(0, SHOWN_MAX)
+    .filter((record, at) => (characters += text(record.value).length) < CHARACTERS_MAX || at === 0)
 }
 
 /**
@@ -44,18 +46,25 @@ export function useRecords(topic: string, filter: Filter, amount: number, live: 
   const [sampledPath, setSampledPath] = useState<string>()
   const [round, setRound] = useState(0)
   const reload = useCallback(() => setRound((now) => now + 1), [])
-  const path = address(topic, filter, { dead_letters: filter.function ? '' : 'true', ...(filter.from ? { limit: String(amount) } : { last: String(amount), follow: live ? 'true' : '' }) })
+  const path = address(topic, filter, {
+    dead_letters: filter.function ? '' : 'true',
+    ...(filter.from ? { limit: String(amount) } : { last: String(amount), follow: live ? 'true' : '' }),
+  })
   useEffect(() => {
     const stop = new AbortController()
     let found: Record_[] = []
     let arrived = -amount
     let drawing: number | undefined
     let retrying: number | undefined
-    const retry = () => { retrying ??= window.setTimeout(reload, 1500) }
+    const retry = () => {
+      retrying ??= window.setTimeout(reload, 1500)
+    }
     const take = (more: unknown[]) => {
       const failed = (more.at(-1) as { error?: { kind: string; message: string } }).error
       if (failed) throw new ApiError(failed.kind, failed.message, 200)
-      const said = (more as { notice?: { message: string }; warning?: string }[]).map((line) => line.warning ?? line.notice?.message).findLast(Boolean)
+      const said = (more as { notice?: { message: string }; warning?: string }[])
+        .map((line) => line.warning ?? line.notice?.message)
+        .findLast(Boolean)
       if (said) setNotice(said)
       const next = (more as Record_[]).filter((line) => 'offset' in line)
       found = bounded(filter.from ? [...found, ...next] : [...next.reverse(), ...found])
@@ -69,7 +78,11 @@ export function useRecords(topic: string, filter: Filter, amount: number, live: 
       const response = await request('GET', path, undefined, stop.signal)
       setError(undefined)
       setNotice(undefined)
-      if (live) drawing = window.setInterval(() => { arrived = Math.min(arrived, 0); setRecords(found) }, 250)
+      if (live)
+        drawing = window.setInterval(() => {
+          arrived = Math.min(arrived, 0)
+          setRecords(found)
+        }, 250)
       await lines(response, take)
       setRecords(found)
       if (live && !filter.until) retry()

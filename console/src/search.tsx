@@ -24,8 +24,15 @@ export function Search({ pages }: { pages: { path: string; label: string }[] }) 
   const users = useApi<{ name: string }[]>(open && needs_login && user.is_admin ? '/v1/users' : null, 0)
   const wanted = query.trim().toLowerCase()
   /** Filters before it creates the actions, because there may be 10,000 names. */
-  const find = (description: string, names: string[] | undefined, to: (name: string) => string): SpotlightActionData[] =>
-    (names ?? []).filter((name) => name.toLowerCase().includes(wanted)).sort((a, b) => a.length - b.length).slice(0, SHOWN_MAX)
+  const find = (
+    description: string,
+    names: string[] | undefined,
+    to: (name: string) => string,
+  ): SpotlightActionData[] =>
+    (names ?? [])
+      .filter((name) => name.toLowerCase().includes(wanted))
+      .sort((a, b) => a.length - b.length)
+      .slice(0, SHOWN_MAX)
       .map((label) => ({ id: `${description} ${label}`, label, description, onClick: () => go(to(label)) }))
   const below = (page: string) => (name: string) => link([page, name])
   const findObjects = (kind: string) => {
@@ -33,12 +40,28 @@ export function Search({ pages }: { pages: { path: string; label: string }[] }) 
     return find(kind.charAt(0).toUpperCase() + kind.slice(1), [...byName.keys()], (name) => pageOf(byName.get(name)!))
   }
   const actions = [
-    ...find('Topic', topics.data?.filter((one) => wanted || !one.internal).map((one) => one.name), below('topics')),
-    ...find('Consumer group', groups.data?.map((one) => one.group), below('groups')),
+    ...find(
+      'Topic',
+      topics.data?.filter((one) => wanted || !one.internal).map((one) => one.name),
+      below('topics'),
+    ),
+    ...find(
+      'Consumer group',
+      groups.data?.map((one) => one.group),
+      below('groups'),
+    ),
     ...[...new Set(objects.map((one) => one.kind))].flatMap(findObjects),
     ...find('Schema', subjects.data, below('schemas')),
-    ...find('User', users.data?.map((one) => one.name), below('access')),
-    ...find('Page', pages.map((page) => page.label), (label) => link([pages.find((page) => page.label === label)!.path])),
+    ...find(
+      'User',
+      users.data?.map((one) => one.name),
+      below('access'),
+    ),
+    ...find(
+      'Page',
+      pages.map((page) => page.label),
+      (label) => link([pages.find((page) => page.label === label)!.path]),
+    ),
   ]
   return (
     <Spotlight
@@ -52,7 +75,10 @@ export function Search({ pages }: { pages: { path: string; label: string }[] }) 
       nothingFound="Nothing has this name."
       onSpotlightOpen={() => setOpen(true)}
       onSpotlightClose={() => setOpen(false)}
-      searchProps={{ leftSection: <IconSearch size={18} />, placeholder: 'Topics, groups, functions, connectors, schemas, pages' }}
+      searchProps={{
+        leftSection: <IconSearch size={18} />,
+        placeholder: 'Topics, groups, functions, connectors, schemas, pages',
+      }}
     />
   )
 }

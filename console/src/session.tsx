@@ -1,6 +1,19 @@
 // Login, and the rights of the user. When a session ends, the page stays as it is behind a dialog, and its requests wait for the next login.
 
-import { Alert, Button, Center, Divider, Group, Menu, Modal, PasswordInput, Stack, Text, TextInput, Title } from '@mantine/core'
+import {
+  Alert,
+  Button,
+  Center,
+  Divider,
+  Group,
+  Menu,
+  Modal,
+  PasswordInput,
+  Stack,
+  Text,
+  TextInput,
+  Title,
+} from '@mantine/core'
 import { modals } from '@mantine/modals'
 import { IconKey, IconLogout, IconUserCircle } from '@tabler/icons-react'
 import { createContext, useContext, useEffect, useState, type FormEvent, type ReactNode } from 'react'
@@ -44,7 +57,11 @@ if (location.hash === '#/logged-in') {
 }
 
 // Escape would close the dialog with the user's edit behind the login. This listener is registered before those of the dialogs.
-window.addEventListener('keydown', (event) => event.key === 'Escape' && document.getElementById('login') && event.stopImmediatePropagation(), true)
+window.addEventListener(
+  'keydown',
+  (event) => event.key === 'Escape' && document.getElementById('login') && event.stopImmediatePropagation(),
+  true,
+)
 
 function Login({ oidc, previous, done }: { oidc: boolean; previous?: string; done: () => Promise<unknown> }) {
   const [user, setUser] = useState(previous ?? '')
@@ -54,7 +71,9 @@ function Login({ oidc, previous, done }: { oidc: boolean; previous?: string; don
   const submit = (event: FormEvent) => {
     event.preventDefault()
     setBusy(true)
-    send('POST', SESSION, { user, password }).then(done, (failed: Error) => setError(failed.message)).finally(() => setBusy(false))
+    send('POST', SESSION, { user, password })
+      .then(done, (failed: Error) => setError(failed.message))
+      .finally(() => setBusy(false))
   }
   const redirect = () => {
     sessionStorage.setItem(RETURN, previous ? '' : location.hash || '#/')
@@ -63,11 +82,41 @@ function Login({ oidc, previous, done }: { oidc: boolean; previous?: string; don
   return (
     <form id="login" onSubmit={submit}>
       <Stack>
-        {oidc && <><Button variant="default" onClick={redirect}>Use single sign-on</Button><Divider label="or" /></>}
-        <TextInput label="User" required withAsterisk={false} autoFocus={!previous} autoComplete="username" autoCapitalize="none" value={user} onChange={(event) => setUser(event.currentTarget.value)} />
-        <PasswordInput label="Password" required withAsterisk={false} data-autofocus autoComplete="current-password" value={password} onChange={(event) => setPassword(event.currentTarget.value)} />
-        {error && <Alert color="red" p="xs">Could not log in: {error}.</Alert>}
-        <Button type="submit" loading={busy}>Log in</Button>
+        {oidc && (
+          <>
+            <Button variant="default" onClick={redirect}>
+              Use single sign-on
+            </Button>
+            <Divider label="or" />
+          </>
+        )}
+        <TextInput
+          label="User"
+          required
+          withAsterisk={false}
+          autoFocus={!previous}
+          autoComplete="username"
+          autoCapitalize="none"
+          value={user}
+          onChange={(event) => setUser(event.currentTarget.value)}
+        />
+        <PasswordInput
+          label="Password"
+          required
+          withAsterisk={false}
+          data-autofocus
+          autoComplete="current-password"
+          value={password}
+          onChange={(event) => setPassword(event.currentTarget.value)}
+        />
+        {error && (
+          <Alert color="red" p="xs">
+            Could not log in: {error}.
+          </Alert>
+        )}
+        <Button type="submit" loading={busy}>
+          Log in
+        </Button>
       </Stack>
     </form>
   )
@@ -99,7 +148,10 @@ export function Authenticated({ children }: { children: ReactNode }) {
     return (
       <Center mih="90vh" p="md">
         <Stack className="card" p="xl" w={380}>
-          <Group gap="sm"><img src="./icon.svg" width={32} height={32} alt="" /><Title size="h3">Millstream</Title></Group>
+          <Group gap="sm">
+            <img src="./icon.svg" width={32} height={32} alt="" />
+            <Title size="h3">Millstream</Title>
+          </Group>
           {login}
         </Stack>
       </Center>
@@ -108,8 +160,19 @@ export function Authenticated({ children }: { children: ReactNode }) {
   return (
     <Current value={last}>
       {children}
-      <Modal opened={!data.user} onClose={() => undefined} withCloseButton={false} centered size="sm" zIndex={1000} overlayProps={{ blur: 6 }} title="Your session has ended">
-        <Text size="sm" c="dimmed" mb="md">Log in again to continue. Everything that you typed is still there.</Text>
+      <Modal
+        opened={!data.user}
+        onClose={() => undefined}
+        withCloseButton={false}
+        centered
+        size="sm"
+        zIndex={1000}
+        overlayProps={{ blur: 6 }}
+        title="Your session has ended"
+      >
+        <Text size="sm" c="dimmed" mb="md">
+          Log in again to continue. Everything that you typed is still there.
+        </Text>
         {login}
       </Modal>
     </Current>
@@ -128,10 +191,28 @@ function PasswordForm({ user, close }: { user: string; close: () => void }) {
     await mutate(SESSION)
   }
   return (
-    <form onSubmit={(event) => { event.preventDefault(); change(Object.fromEntries(new FormData(event.currentTarget))).catch(setError) }}>
+    <form
+      onSubmit={(event) => {
+        event.preventDefault()
+        change(Object.fromEntries(new FormData(event.currentTarget))).catch(setError)
+      }}
+    >
       <Stack>
-        <PasswordInput name="old_password" label="Current password" required data-autofocus autoComplete="current-password" />
-        <PasswordInput name="new_password" label="New password" description="Kafka and PostgreSQL clients of this user need it too." required minLength={8} autoComplete="new-password" />
+        <PasswordInput
+          name="old_password"
+          label="Current password"
+          required
+          data-autofocus
+          autoComplete="current-password"
+        />
+        <PasswordInput
+          name="new_password"
+          label="New password"
+          description="Kafka and PostgreSQL clients of this user need it too."
+          required
+          minLength={8}
+          autoComplete="new-password"
+        />
         <PasswordInput name="repeated" label="New password again" required autoComplete="new-password" />
         {error !== undefined && <Problem title="The password is not changed" error={error} />}
         <Button type="submit">Change password</Button>
@@ -144,17 +225,36 @@ export function UserMenu() {
   const { needs_login, user } = useSession()
   if (!needs_login) return null
   const changePassword = () => {
-    const id = modals.open({ title: 'Change your password', children: <PasswordForm user={user.name} close={() => modals.close(id)} /> })
+    const id = modals.open({
+      title: 'Change your password',
+      children: <PasswordForm user={user.name} close={() => modals.close(id)} />,
+    })
   }
   return (
     <Menu position="bottom-end">
       <Menu.Target>
-        <Button variant="subtle" color="gray" px={8} aria-label="Account"><IconUserCircle size={19} /><Text size="sm" ml={6} maw={160} truncate visibleFrom="xs">{user.name}</Text></Button>
+        <Button variant="subtle" color="gray" px={8} aria-label="Account">
+          <IconUserCircle size={19} />
+          <Text size="sm" ml={6} maw={160} truncate visibleFrom="xs">
+            {user.name}
+          </Text>
+        </Button>
       </Menu.Target>
       <Menu.Dropdown>
-        <Menu.Label>{user.name}, {user.role ?? 'rights from ACLs'}</Menu.Label>
-        {user.has_password && <Menu.Item leftSection={<IconKey size={15} />} onClick={changePassword}>Change password</Menu.Item>}
-        <Menu.Item leftSection={<IconLogout size={15} />} onClick={() => attempt('log out', () => send('DELETE', SESSION).then(() => location.reload()))}>Log out</Menu.Item>
+        <Menu.Label>
+          {user.name}, {user.role ?? 'rights from ACLs'}
+        </Menu.Label>
+        {user.has_password && (
+          <Menu.Item leftSection={<IconKey size={15} />} onClick={changePassword}>
+            Change password
+          </Menu.Item>
+        )}
+        <Menu.Item
+          leftSection={<IconLogout size={15} />}
+          onClick={() => attempt('log out', () => send('DELETE', SESSION).then(() => location.reload()))}
+        >
+          Log out
+        </Menu.Item>
       </Menu.Dropdown>
     </Menu>
   )

@@ -1,13 +1,41 @@
 // Frame of every page: navigation, search, colour scheme, and a message while the node does not answer.
 
 import {
-  ActionIcon, Alert, AppShell, Badge, Burger, Center, Group, Loader, NavLink, Text, Tooltip, UnstyledButton,
-  useComputedColorScheme, useMantineColorScheme,
+  ActionIcon,
+  Alert,
+  AppShell,
+  Badge,
+  Burger,
+  Center,
+  Group,
+  Loader,
+  NavLink,
+  Text,
+  Tooltip,
+  UnstyledButton,
+  useComputedColorScheme,
+  useMantineColorScheme,
 } from '@mantine/core'
 import { useDisclosure, useHotkeys } from '@mantine/hooks'
 import {
-  IconArrowsSplit2, IconBell, IconBinaryTree2, IconBolt, IconBraces, IconDatabaseSearch, IconFunction, IconGauge, IconListCheck, IconMoon, IconPlugConnected,
-  IconSearch, IconServer2, IconShieldLock, IconStack2, IconSun, IconUsersGroup, IconWaveSine,
+  IconArrowsSplit2,
+  IconBell,
+  IconBinaryTree2,
+  IconBolt,
+  IconBraces,
+  IconDatabaseSearch,
+  IconFunction,
+  IconGauge,
+  IconListCheck,
+  IconMoon,
+  IconPlugConnected,
+  IconSearch,
+  IconServer2,
+  IconShieldLock,
+  IconStack2,
+  IconSun,
+  IconUsersGroup,
+  IconWaveSine,
 } from '@tabler/icons-react'
 import { Suspense, lazy, useEffect, type ComponentType } from 'react'
 import { useApi } from './api'
@@ -31,7 +59,12 @@ import { useZone } from './time'
 const Flow = lazy(() => import('./pages/flow'))
 const Sql = lazy(() => import('./pages/sql'))
 
-const PAGES: { path: string; label: string; icon: ComponentType<{ size?: number; stroke?: number }>; section?: string }[] = [
+const PAGES: {
+  path: string
+  label: string
+  icon: ComponentType<{ size?: number; stroke?: number }>
+  section?: string
+}[] = [
   { path: '', label: 'Overview', icon: IconGauge },
   { path: 'flow', label: 'Flow', icon: IconBinaryTree2 },
   { path: 'alerts', label: 'Alerts', icon: IconBell },
@@ -64,7 +97,12 @@ function Page() {
   if (page === 'schemas') return <Schemas name={name} />
   if (page === 'access') return <Access name={name} />
   if (page === 'cluster') return <Cluster />
-  return <Problem title="There is no such page" error={`The address ends with "${path.join('/')}". Choose a page on the left.`} />
+  return (
+    <Problem
+      title="There is no such page"
+      error={`The address ends with "${path.join('/')}". Choose a page on the left.`}
+    />
+  )
 }
 
 /** Says that the node does not answer, and disappears when it does again. The page keeps what it shows. */
@@ -85,7 +123,10 @@ export function Shell() {
   const scheme = useComputedColorScheme('light')
   // Every page shows its times again when the zone changes.
   useZone()
-  useHotkeys([['/', openSearch], ['mod+K', openSearch]])
+  useHotkeys([
+    ['/', openSearch],
+    ['mod+K', openSearch],
+  ])
   const current = path[0] ?? ''
   const label = PAGES.find((page) => page.path === current)?.label
   useEffect(() => {
@@ -93,7 +134,11 @@ export function Shell() {
     close()
   }, [path, label, close])
   return (
-    <AppShell header={{ height: 54 }} navbar={{ width: 216, breakpoint: 'sm', collapsed: { mobile: !open } }} padding="md">
+    <AppShell
+      header={{ height: 54 }}
+      navbar={{ width: 216, breakpoint: 'sm', collapsed: { mobile: !open } }}
+      padding="md"
+    >
       <AppShell.Header>
         <Group h="100%" px="md" justify="space-between" wrap="nowrap">
           <Group gap="sm" wrap="nowrap">
@@ -101,7 +146,9 @@ export function Shell() {
             <UnstyledButton component="a" href="#/" aria-label="Millstream, overview">
               <Group gap={8} wrap="nowrap">
                 <img src="./icon.svg" width={26} height={26} alt="" />
-                <Text fw={700} size="lg">Millstream</Text>
+                <Text fw={700} size="lg">
+                  Millstream
+                </Text>
               </Group>
             </UnstyledButton>
           </Group>
@@ -109,12 +156,22 @@ export function Shell() {
             <UnstyledButton onClick={openSearch} className="card" px="sm" py={5} aria-label="Search">
               <Group gap={8} wrap="nowrap">
                 <IconSearch size={15} />
-                <Text size="sm" c="dimmed" visibleFrom="xs">Search everything</Text>
-                <Badge variant="default" size="sm" radius="sm" visibleFrom="xs">/</Badge>
+                <Text size="sm" c="dimmed" visibleFrom="xs">
+                  Search everything
+                </Text>
+                <Badge variant="default" size="sm" radius="sm" visibleFrom="xs">
+                  /
+                </Badge>
               </Group>
             </UnstyledButton>
             <Tooltip label={scheme === 'dark' ? 'Light colours' : 'Dark colours'}>
-              <ActionIcon variant="subtle" color="gray" size="lg" aria-label="Change colours" onClick={() => setColorScheme(scheme === 'dark' ? 'light' : 'dark')}>
+              <ActionIcon
+                variant="subtle"
+                color="gray"
+                size="lg"
+                aria-label="Change colours"
+                onClick={() => setColorScheme(scheme === 'dark' ? 'light' : 'dark')}
+              >
                 {scheme === 'dark' ? <IconSun size={18} /> : <IconMoon size={18} />}
               </ActionIcon>
             </Tooltip>
@@ -125,15 +182,33 @@ export function Shell() {
       <AppShell.Navbar p="xs" style={{ overflowY: 'auto' }}>
         {PAGES.map(({ path, label, icon: Icon, section }) => (
           <div key={path}>
-            {section && <Text size="xs" c="dimmed" fw={600} px="sm" mt="md" mb={4}>{section}</Text>}
-            <NavLink href={link([path].filter(Boolean))} label={label} active={current === path} aria-current={current === path ? 'page' : undefined} leftSection={<Icon size={18} stroke={1.7} />} py={6} style={{ borderRadius: 8 }} />
+            {section && (
+              <Text size="xs" c="dimmed" fw={600} px="sm" mt="md" mb={4}>
+                {section}
+              </Text>
+            )}
+            <NavLink
+              href={link([path].filter(Boolean))}
+              label={label}
+              active={current === path}
+              aria-current={current === path ? 'page' : undefined}
+              leftSection={<Icon size={18} stroke={1.7} />}
+              py={6}
+              style={{ borderRadius: 8 }}
+            />
           </div>
         ))}
       </AppShell.Navbar>
       <AppShell.Main>
         <Unreachable />
         <Boundary key={path.join('/')}>
-          <Suspense fallback={<Center h={200}><Loader /></Center>}>
+          <Suspense
+            fallback={
+              <Center h={200}>
+                <Loader />
+              </Center>
+            }
+          >
             <Page />
           </Suspense>
         </Boundary>

@@ -70,13 +70,20 @@ export function parseTime(input: string): number | undefined {
   // `Date.parse` turns 30 February into a day of March.
   if (Number.isNaN(wall) || !new Date(wall).toISOString().startsWith(date)) return undefined
   if (!own) return wall - offsetAt(wall - offsetAt(wall))
-  const time = /^[+-]/.test(own) ? Date.parse(`${clock}${own.slice(0, 3)}:${own.length > 3 ? own.slice(-2) : '00'}`) : wall
+  const time = /^[+-]/.test(own)
+    ? Date.parse(`${clock}${own.slice(0, 3)}:${own.length > 3 ? own.slice(-2) : '00'}`)
+    : wall
   return Number.isNaN(time) ? undefined : time
 }
 
 const UNITS = [
-  ['year', 31_536_000_000, /^(y|years?)$/], ['week', 604_800_000, /^(w|weeks?)$/], ['day', 86_400_000, /^(d|days?)$/], ['hour', 3_600_000, /^(h|hrs?|hours?)$/],
-  ['minute', 60_000, /^(m|mins?|minutes?)$/], ['second', 1000, /^(s|secs?|seconds?)$/], ['millisecond', 1, /^(ms|milliseconds?)$/],
+  ['year', 31_536_000_000, /^(y|years?)$/],
+  ['week', 604_800_000, /^(w|weeks?)$/],
+  ['day', 86_400_000, /^(d|days?)$/],
+  ['hour', 3_600_000, /^(h|hrs?|hours?)$/],
+  ['minute', 60_000, /^(m|mins?|minutes?)$/],
+  ['second', 1000, /^(s|secs?|seconds?)$/],
+  ['millisecond', 1, /^(ms|milliseconds?)$/],
 ] as const
 
 /** `7 days`, `1 hour 30 minutes`. Nothing is rounded, so `parseDuration` returns the same number. */
@@ -105,7 +112,11 @@ export function parseDuration(input: string): number | undefined {
 /** A length of time in its largest unit, rounded down: `3 min`. */
 export function roughly(ms: number): string {
   const seconds = Math.max(0, ms / 1000)
-  for (const [unit, length] of [['d', 86_400], ['h', 3_600], ['min', 60]] as const) {
+  for (const [unit, length] of [
+    ['d', 86_400],
+    ['h', 3_600],
+    ['min', 60],
+  ] as const) {
     if (seconds >= length) return `${Math.floor(seconds / length)} ${unit}`
   }
   return `${Math.floor(seconds)} s`

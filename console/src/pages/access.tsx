@@ -1,6 +1,18 @@
 // Users, ACLs, API tokens and quotas. Users who are not administrators see only their own rights and tokens.
 
-import { Alert, Badge, Button, Checkbox, Code, NativeSelect, PasswordInput, Stack, Tabs, Text, TextInput } from '@mantine/core'
+import {
+  Alert,
+  Badge,
+  Button,
+  Checkbox,
+  Code,
+  NativeSelect,
+  PasswordInput,
+  Stack,
+  Tabs,
+  Text,
+  TextInput,
+} from '@mantine/core'
 import { modals } from '@mantine/modals'
 import { IconPlus } from '@tabler/icons-react'
 import { send, useApi, type Topic } from '../api'
@@ -14,56 +26,157 @@ import { ROLES, UserForm, acl, type Acl } from './user-form'
 type User = { name: string; role: string | null; has_password: boolean; in_options: boolean }
 
 const addUser = (existing?: string) => {
-  const id = modals.open({ title: existing ? `Add rights for ${existing}` : 'New user', closeOnClickOutside: false, children: <UserForm existing={existing} close={() => modals.close(id)} /> })
+  const id = modals.open({
+    title: existing ? `Add rights for ${existing}` : 'New user',
+    closeOnClickOutside: false,
+    children: <UserForm existing={existing} close={() => modals.close(id)} />,
+  })
 }
 
 function editUser(user: User) {
   const before = user.role ?? 'none'
-  ask(`Edit ${user.name}`, (
+  ask(
+    `Edit ${user.name}`,
     <>
-      <PasswordInput name="password" label="Password" autoComplete="new-password" minLength={8} description="Empty keeps the password." />
+      <PasswordInput
+        name="password"
+        label="Password"
+        autoComplete="new-password"
+        minLength={8}
+        description="Empty keeps the password."
+      />
       <NativeSelect name="role" label="Role" data={ROLES} defaultValue={before} />
-    </>
-  ), ({ password, role }) => send('PATCH', `/v1/users/${encodeURIComponent(user.name)}`, { password: password || null, role: role === before ? null : role }))
+    </>,
+    ({ password, role }) =>
+      send('PATCH', `/v1/users/${encodeURIComponent(user.name)}`, {
+        password: password || null,
+        role: role === before ? null : role,
+      }),
+  )
 }
 
-const UserLink = ({ name }: { name: string }) => <a className="name-link" href={link(['access', name])}>{name}</a>
-const loginOf = (user: User) => (user.in_options ? "Password, in the node's options" : user.has_password ? 'Password' : 'Single sign-on or certificate')
+const UserLink = ({ name }: { name: string }) => (
+  <a className="name-link" href={link(['access', name])}>
+    {name}
+  </a>
+)
+const loginOf = (user: User) =>
+  user.in_options ? "Password, in the node's options" : user.has_password ? 'Password' : 'Single sign-on or certificate'
 
 function Users() {
   const { user } = useSession()
-  return <List<User> path="/v1/users" noun="user" about="The same users log in to Kafka, HTTP and PostgreSQL." add={() => addUser()} columns={[
-    { title: 'Name', cell: (one) => <UserLink name={one.name} />, by: (one) => one.name },
-    { title: 'Role', cell: (one) => <Badge variant="light" size="sm" color={one.role === 'admin' ? 'orange' : one.role ? 'teal' : 'gray'}>{one.role ?? 'ACLs only'}</Badge>, by: (one) => one.role ?? '' },
-    { title: 'Login', cell: loginOf, optional: true },
-    { title: '', right: true, cell: (one) => (
-      <>
-        {!one.in_options && one.name !== user.name && <Remove what={one.name} effect="The user's sessions and tokens end, and its Allow ACLs are deleted. Deny ACLs remain." action={() => send('DELETE', `/v1/users/${encodeURIComponent(one.name)}`)} />}
-        <Button size="compact-xs" variant="subtle" aria-label={`Edit ${one.name}`} onClick={() => editUser(one)}>Edit</Button>
-      </>
-    ) },
-  ]} />
+  return (
+    <List<User>
+      path="/v1/users"
+      noun="user"
+      about="The same users log in to Kafka, HTTP and PostgreSQL."
+      add={() => addUser()}
+      columns={[
+        { title: 'Name', cell: (one) => <UserLink name={one.name} />, by: (one) => one.name },
+        {
+          title: 'Role',
+          cell: (one) => (
+            <Badge variant="light" size="sm" color={one.role === 'admin' ? 'orange' : one.role ? 'teal' : 'gray'}>
+              {one.role ?? 'ACLs only'}
+            </Badge>
+          ),
+          by: (one) => one.role ?? '',
+        },
+        { title: 'Login', cell: loginOf, optional: true },
+        {
+          title: '',
+          right: true,
+          cell: (one) => (
+            <>
+              {!one.in_options && one.name !== user.name && (
+                <Remove
+                  what={one.name}
+                  effect="The user's sessions and tokens end, and its Allow ACLs are deleted. Deny ACLs remain."
+                  action={() => send('DELETE', `/v1/users/${encodeURIComponent(one.name)}`)}
+                />
+              )}
+              <Button size="compact-xs" variant="subtle" aria-label={`Edit ${one.name}`} onClick={() => editUser(one)}>
+                Edit
+              </Button>
+            </>
+          ),
+        },
+      ]}
+    />
+  )
 }
 
-const addAcl = () => ask('New ACL', (
-  <>
-    <TextInput name="user" label="User" description="* stands for all clients." required data-autofocus />
-    <NativeSelect name="permission" label="Permission" data={['allow', 'deny']} />
-    <NativeSelect name="operation" label="Operation" data={['read', 'write', 'create', 'delete', 'alter', 'describe', 'describe-configs', 'alter-configs', 'all']} />
-    <NativeSelect name="resource_type" label="Resource" data={['topic', 'group', 'transactional-id', 'cluster']} />
-    <TextInput name="name" label="Name" description="orders, a prefix such as orders-*, or * for all. The cluster needs none." />
-  </>
-), ({ user, permission, operation, resource_type, name }) => send('POST', '/v1/acls', [acl(user!, operation!, resource_type!, resource_type === 'cluster' ? 'kafka-cluster' : name!, permission)]))
+const addAcl = () =>
+  ask(
+    'New ACL',
+    <>
+      <TextInput name="user" label="User" description="* stands for all clients." required data-autofocus />
+      <NativeSelect name="permission" label="Permission" data={['allow', 'deny']} />
+      <NativeSelect
+        name="operation"
+        label="Operation"
+        data={['read', 'write', 'create', 'delete', 'alter', 'describe', 'describe-configs', 'alter-configs', 'all']}
+      />
+      <NativeSelect name="resource_type" label="Resource" data={['topic', 'group', 'transactional-id', 'cluster']} />
+      <TextInput
+        name="name"
+        label="Name"
+        description="orders, a prefix such as orders-*, or * for all. The cluster needs none."
+      />
+    </>,
+    ({ user, permission, operation, resource_type, name }) =>
+      send('POST', '/v1/acls', [
+        acl(user!, operation!, resource_type!, resource_type === 'cluster' ? 'kafka-cluster' : name!, permission),
+      ]),
+  )
 
 const ACL_COLUMNS: Column<Acl>[] = [
   { title: 'User', cell: (one) => <UserLink name={one.principal.replace(/^User:/, '')} />, by: (one) => one.principal },
-  { title: 'Operation', cell: (one) => <Badge variant="light" size="sm" color={one.permission === 'deny' ? 'red' : 'teal'}>{one.permission} {one.operation}</Badge>, by: (one) => one.operation },
-  { title: 'Resource', cell: (one) => <>{one.resource_type} <Code>{one.name}{one.pattern_type === 'prefixed' && '*'}</Code></>, by: (one) => one.name },
+  {
+    title: 'Operation',
+    cell: (one) => (
+      <Badge variant="light" size="sm" color={one.permission === 'deny' ? 'red' : 'teal'}>
+        {one.permission} {one.operation}
+      </Badge>
+    ),
+    by: (one) => one.operation,
+  },
+  {
+    title: 'Resource',
+    cell: (one) => (
+      <>
+        {one.resource_type}{' '}
+        <Code>
+          {one.name}
+          {one.pattern_type === 'prefixed' && '*'}
+        </Code>
+      </>
+    ),
+    by: (one) => one.name,
+  },
   { title: 'From', cell: (one) => (one.host === '*' ? 'everywhere' : one.host), optional: true },
-  { title: '', right: true, cell: (one) => <Remove what="this ACL" effect={`${one.permission} ${one.operation} on ${one.name} for ${one.principal} ends at once.`} action={() => send('POST', '/v1/acls/delete', [one])} /> },
+  {
+    title: '',
+    right: true,
+    cell: (one) => (
+      <Remove
+        what="this ACL"
+        effect={`${one.permission} ${one.operation} on ${one.name} for ${one.principal} ends at once.`}
+        action={() => send('POST', '/v1/acls/delete', [one])}
+      />
+    ),
+  },
 ]
 
-const Acls = () => <List<Acl> path="/v1/acls" noun="ACL" about="ACLs add rights to a role. A denial overrides both." add={addAcl} columns={ACL_COLUMNS} />
+const Acls = () => (
+  <List<Acl>
+    path="/v1/acls"
+    noun="ACL"
+    about="ACLs add rights to a role. A denial overrides both."
+    add={addAcl}
+    columns={ACL_COLUMNS}
+  />
+)
 
 const ROLE_RIGHTS: Record<string, string> = {
   'read-only': 'describes everything, reads all topics, and consumes in any group',
@@ -80,22 +193,61 @@ function UserPage({ name }: { name: string }) {
   if (!users.data) return null
   const user = users.data.find((one) => one.name === name)
   const role = user?.role ?? users.data.find((one) => one.name === '*')?.role
-  const allows = (type: string) => acls?.some((one) => one.permission === 'allow' && one.resource_type === type && ['read', 'all'].includes(one.operation))
+  const allows = (type: string) =>
+    acls?.some(
+      (one) => one.permission === 'allow' && one.resource_type === type && ['read', 'all'].includes(one.operation),
+    )
   return (
     <>
-      <Heading title={name} parent={['Access', '#/access']} about={user ? loginOf(user) : 'No password and no role are stored for this name.'}>
-        {user && <Button size="xs" variant="default" onClick={() => editUser(user)}>Edit</Button>}
-        <Button size="xs" leftSection={<IconPlus size={15} />} onClick={() => addUser(name)}>Add rights</Button>
+      <Heading
+        title={name}
+        parent={['Access', '#/access']}
+        about={user ? loginOf(user) : 'No password and no role are stored for this name.'}
+      >
+        {user && (
+          <Button size="xs" variant="default" onClick={() => editUser(user)}>
+            Edit
+          </Button>
+        )}
+        <Button size="xs" leftSection={<IconPlus size={15} />} onClick={() => addUser(name)}>
+          Add rights
+        </Button>
       </Heading>
       <Stack>
-        {!role && allows('topic') && !allows('group') && <Alert color="orange">{name} may read topics, but in no consumer group. A Kafka consumer with a group.id is refused.</Alert>}
+        {!role && allows('topic') && !allows('group') && (
+          <Alert color="orange">
+            {name} may read topics, but in no consumer group. A Kafka consumer with a group.id is refused.
+          </Alert>
+        )}
         <Card title="Role">
-          <Text size="sm">{role ? <><b>{role}</b>{!user?.role && ', the role of all users'}: {ROLE_RIGHTS[role]}, unless an ACL denies it.</> : 'No role. The user may do only what the ACLs allow.'}</Text>
+          <Text size="sm">
+            {role ? (
+              <>
+                <b>{role}</b>
+                {!user?.role && ', the role of all users'}: {ROLE_RIGHTS[role]}, unless an ACL denies it.
+              </>
+            ) : (
+              'No role. The user may do only what the ACLs allow.'
+            )}
+          </Text>
         </Card>
         <Card title="ACLs" p={0}>
-          <DataTable rows={acls} id={text} empty={<Empty title="No ACL names this user" />} columns={[...ACL_COLUMNS.slice(1, -1), { title: 'For', cell: (one) => (one.principal === 'User:*' ? 'all users' : 'this user'), optional: true }, ...ACL_COLUMNS.slice(-1)]} />
+          <DataTable
+            rows={acls}
+            id={text}
+            empty={<Empty title="No ACL names this user" />}
+            columns={[
+              ...ACL_COLUMNS.slice(1, -1),
+              { title: 'For', cell: (one) => (one.principal === 'User:*' ? 'all users' : 'this user'), optional: true },
+              ...ACL_COLUMNS.slice(-1),
+            ]}
+          />
         </Card>
-        {tokens.length > 0 && <Card title="Tokens with these rights"><Text size="sm">{tokens.map((one) => one.name).join(', ')}</Text></Card>}
+        {tokens.length > 0 && (
+          <Card title="Tokens with these rights">
+            <Text size="sm">{tokens.map((one) => one.name).join(', ')}</Text>
+          </Card>
+        )}
       </Stack>
     </>
   )
@@ -103,7 +255,13 @@ function UserPage({ name }: { name: string }) {
 
 function Allowed({ topic }: { topic: string }) {
   const may = useRights(topic)
-  return (['read', 'write', 'alter', 'alter_configs', 'delete'] as const).filter((right) => may[right]).map((right) => <Badge key={right} variant="light" size="sm" mr={4}>{right.replace('_', ' ')}</Badge>)
+  return (['read', 'write', 'alter', 'alter_configs', 'delete'] as const)
+    .filter((right) => may[right])
+    .map((right) => (
+      <Badge key={right} variant="light" size="sm" mr={4}>
+        {right.replace('_', ' ')}
+      </Badge>
+    ))
 }
 
 /** The rights of a user who cannot list ACLs. Only the visible rows ask for theirs. */
@@ -111,10 +269,25 @@ function OwnRights() {
   const topics = useApi<Topic[]>('/v1/topics', 10_000).data?.filter((one) => !one.internal)
   return (
     <Card title="Your rights on topics" p={0}>
-      <DataTable height={320} rows={topics} id={(one) => one.name} filter={(one) => one.name} empty={<Empty title="You have no right on a topic" />} columns={[
-        { title: 'Topic', cell: (one) => <a className="name-link" href={link(['topics', one.name])}>{one.name}</a>, by: (one) => one.name },
-        { title: 'You may', cell: (one) => <Allowed topic={one.name} /> },
-      ]} />
+      <DataTable
+        height={320}
+        rows={topics}
+        id={(one) => one.name}
+        filter={(one) => one.name}
+        empty={<Empty title="You have no right on a topic" />}
+        columns={[
+          {
+            title: 'Topic',
+            cell: (one) => (
+              <a className="name-link" href={link(['topics', one.name])}>
+                {one.name}
+              </a>
+            ),
+            by: (one) => one.name,
+          },
+          { title: 'You may', cell: (one) => <Allowed topic={one.name} /> },
+        ]}
+      />
     </Card>
   )
 }
@@ -123,48 +296,146 @@ type Token = { name: string; user: string; created: string; expires: string | nu
 
 function Tokens() {
   const { user } = useSession()
-  const add = () => ask('New token', (
-    <>
-      <TextInput name="name" label="Name" required data-autofocus />
-      {user.is_admin && <TextInput name="user" label="User" required defaultValue={user.name} />}
-      <TextInput name="days" type="number" min={1} label="Days" description="Empty for a token that does not expire." defaultValue={90} />
-      <Checkbox name="aws" label="Access key for EventBridge's API" />
-    </>
-  ), async ({ days, aws, ...rest }) => {
-    const { token, access_key_id: id } = await send<{ token: string; access_key_id?: string }>('POST', '/v1/tokens', { ...rest, aws: Boolean(aws), days: days ? Number(days) : null })
-    modals.open({ title: 'Copy the token now', children: <><Code block style={{ userSelect: 'all' }}>{id ? `AWS_ACCESS_KEY_ID=${id}\nAWS_SECRET_ACCESS_KEY=${token}` : token}</Code><Text size="sm" c="dimmed" mt="sm">It is not shown again. {!id && 'Use it in MILLSTREAM_TOKEN, or as a bearer token.'}</Text></> })
-  })
-  return <List<Token> path="/v1/tokens" noun="token" about="A token gives a program the rights of its user over HTTP." add={user.has_password || user.is_admin ? add : undefined} columns={[
-    { title: 'Name', cell: (one) => <b>{one.name}</b>, by: (one) => one.name },
-    { title: 'User', cell: (one) => one.user, by: (one) => one.user },
-    { title: 'Access key', cell: (one) => one.access_key_id, optional: true },
-    { title: 'Created', cell: (one) => one.created.slice(0, 10), by: (one) => one.created, optional: true },
-    { title: 'Expires', cell: (one) => one.expires?.slice(0, 10) ?? 'never' },
-    { title: '', right: true, cell: (one) => <Remove what={one.name} effect="Programs that use this token are refused at once." action={() => send('DELETE', `/v1/tokens/${encodeURIComponent(one.name)}?user=${encodeURIComponent(one.user)}`)} /> },
-  ]} />
+  const add = () =>
+    ask(
+      'New token',
+      <>
+        <TextInput name="name" label="Name" required data-autofocus />
+        {user.is_admin && <TextInput name="user" label="User" required defaultValue={user.name} />}
+        <TextInput
+          name="days"
+          type="number"
+          min={1}
+          label="Days"
+          description="Empty for a token that does not expire."
+          defaultValue={90}
+        />
+        <Checkbox name="aws" label="Access key for EventBridge's API" />
+      </>,
+      async ({ days, aws, ...rest }) => {
+        const { token, access_key_id: id } = await send<{ token: string; access_key_id?: string }>(
+          'POST',
+          '/v1/tokens',
+          { ...rest, aws: Boolean(aws), days: days ? Number(days) : null },
+        )
+        modals.open({
+          title: 'Copy the token now',
+          children: (
+            <>
+              <Code block style={{ userSelect: 'all' }}>
+                {id ? `AWS_ACCESS_KEY_ID=${id}\nAWS_SECRET_ACCESS_KEY=${token}` : token}
+              </Code>
+              <Text size="sm" c="dimmed" mt="sm">
+                It is not shown again. {!id && 'Use it in MILLSTREAM_TOKEN, or as a bearer token.'}
+              </Text>
+            </>
+          ),
+        })
+      },
+    )
+  return (
+    <List<Token>
+      path="/v1/tokens"
+      noun="token"
+      about="A token gives a program the rights of its user over HTTP."
+      add={user.has_password || user.is_admin ? add : undefined}
+      columns={[
+        { title: 'Name', cell: (one) => <b>{one.name}</b>, by: (one) => one.name },
+        { title: 'User', cell: (one) => one.user, by: (one) => one.user },
+        { title: 'Access key', cell: (one) => one.access_key_id, optional: true },
+        { title: 'Created', cell: (one) => one.created.slice(0, 10), by: (one) => one.created, optional: true },
+        { title: 'Expires', cell: (one) => one.expires?.slice(0, 10) ?? 'never' },
+        {
+          title: '',
+          right: true,
+          cell: (one) => (
+            <Remove
+              what={one.name}
+              effect="Programs that use this token are refused at once."
+              action={() =>
+                send('DELETE', `/v1/tokens/${encodeURIComponent(one.name)}?user=${encodeURIComponent(one.user)}`)
+              }
+            />
+          ),
+        },
+      ]}
+    />
+  )
 }
 
 type Quota = { entity: Record<string, string | null>; limits: Record<string, unknown> }
 
-const addQuota = () => ask('New quota', (
-  <>
-    <NativeSelect name="kind" label="Applies to" data={['user', 'client-id', 'ip']} />
-    <TextInput name="name" label="Name" description="Empty sets the default." data-autofocus />
-    <NativeSelect name="quota" label="Quota" data={['producer_byte_rate', 'consumer_byte_rate', 'request_percentage', 'controller_mutation_rate', 'connection_creation_rate']} />
-    <TextInput name="limit" type="number" step="any" label="Limit" required />
-  </>
-), ({ kind, name, quota, limit }) => send('PATCH', '/v1/quotas', { entity: { [kind!]: name || null }, limits: { [quota!]: Number(limit) } }))
+const addQuota = () =>
+  ask(
+    'New quota',
+    <>
+      <NativeSelect name="kind" label="Applies to" data={['user', 'client-id', 'ip']} />
+      <TextInput name="name" label="Name" description="Empty sets the default." data-autofocus />
+      <NativeSelect
+        name="quota"
+        label="Quota"
+        data={[
+          'producer_byte_rate',
+          'consumer_byte_rate',
+          'request_percentage',
+          'controller_mutation_rate',
+          'connection_creation_rate',
+        ]}
+      />
+      <TextInput name="limit" type="number" step="any" label="Limit" required />
+    </>,
+    ({ kind, name, quota, limit }) =>
+      send('PATCH', '/v1/quotas', { entity: { [kind!]: name || null }, limits: { [quota!]: Number(limit) } }),
+  )
 
 function Quotas() {
-  const remove = ({ entity, limits }: Quota) => send('PATCH', '/v1/quotas', { entity, limits: Object.fromEntries(Object.keys(limits).map((name) => [name, null])) })
-  return <List<Quota> path="/v1/quotas" noun="quota" about="Clients beyond their quota are slowed down. Byte rates also apply to HTTP and SQL, the other quotas only to Kafka clients." add={addQuota} columns={[
-    { title: 'Applies to', cell: (one) => Object.entries(one.entity).map(([kind, name]) => (name === null ? `every ${kind}` : `${kind} ${name}`)).join(', ') },
-    { title: 'Limits', cell: (one) => Object.entries(one.limits).map(([name, limit]) => <div key={name} className="mono">{name} = {text(limit)}</div>) },
-    { title: '', right: true, cell: (one) => <Remove what="these quotas" effect="The defaults apply to these clients again." action={() => remove(one)} /> },
-  ]} />
+  const remove = ({ entity, limits }: Quota) =>
+    send('PATCH', '/v1/quotas', { entity, limits: Object.fromEntries(Object.keys(limits).map((name) => [name, null])) })
+  return (
+    <List<Quota>
+      path="/v1/quotas"
+      noun="quota"
+      about="Clients beyond their quota are slowed down. Byte rates also apply to HTTP and SQL, the other quotas only to Kafka clients."
+      add={addQuota}
+      columns={[
+        {
+          title: 'Applies to',
+          cell: (one) =>
+            Object.entries(one.entity)
+              .map(([kind, name]) => (name === null ? `every ${kind}` : `${kind} ${name}`))
+              .join(', '),
+        },
+        {
+          title: 'Limits',
+          cell: (one) =>
+            Object.entries(one.limits).map(([name, limit]) => (
+              <div key={name} className="mono">
+                {name} = {text(limit)}
+              </div>
+            )),
+        },
+        {
+          title: '',
+          right: true,
+          cell: (one) => (
+            <Remove
+              what="these quotas"
+              effect="The defaults apply to these clients again."
+              action={() => remove(one)}
+            />
+          ),
+        },
+      ]}
+    />
+  )
 }
 
-const TABS = [['users', 'Users', Users], ['acls', 'ACLs', Acls], ['tokens', 'Tokens', Tokens], ['quotas', 'Quotas', Quotas]] as const
+const TABS = [
+  ['users', 'Users', Users],
+  ['acls', 'ACLs', Acls],
+  ['tokens', 'Tokens', Tokens],
+  ['quotas', 'Quotas', Quotas],
+] as const
 
 export default function Access({ name }: { name?: string }) {
   const { user, needs_login, is_enforced } = useSession()
@@ -173,7 +444,10 @@ export default function Access({ name }: { name?: string }) {
     return (
       <>
         <Heading title="Access" />
-        <Alert mb="md" title="This node has no users">Nobody has to log in. Start it with <Code>MILLSTREAM_SASL_USERS=admin:PASSWORD</Code> to manage users, ACLs and tokens here.</Alert>
+        <Alert mb="md" title="This node has no users">
+          Nobody has to log in. Start it with <Code>MILLSTREAM_SASL_USERS=admin:PASSWORD</Code> to manage users, ACLs
+          and tokens here.
+        </Alert>
         {user.is_admin && <Quotas />}
       </>
     )
@@ -181,14 +455,41 @@ export default function Access({ name }: { name?: string }) {
   if (name && user.is_admin) return <UserPage key={name} name={name} />
   return (
     <>
-      <Heading title="Access" about={`You are ${user.name}, with ${user.role ? `the role ${user.role}` : 'the rights of your ACLs'}.`}>
-        {user.is_admin && <Button size="xs" variant="default" component="a" href={link(['topics', '__millstream_audit'])}>Audit log</Button>}
+      <Heading
+        title="Access"
+        about={`You are ${user.name}, with ${user.role ? `the role ${user.role}` : 'the rights of your ACLs'}.`}
+      >
+        {user.is_admin && (
+          <Button size="xs" variant="default" component="a" href={link(['topics', '__millstream_audit'])}>
+            Audit log
+          </Button>
+        )}
       </Heading>
-      {!is_enforced && <Alert color="orange" mb="md" title="Every client has all rights">The first role or ACL changes that for good: clients without one are then refused, also on Kafka listeners without a login.</Alert>}
-      {!user.is_admin ? <Stack><OwnRights /><Tokens /></Stack> : (
+      {!is_enforced && (
+        <Alert color="orange" mb="md" title="Every client has all rights">
+          The first role or ACL changes that for good: clients without one are then refused, also on Kafka listeners
+          without a login.
+        </Alert>
+      )}
+      {!user.is_admin ? (
+        <Stack>
+          <OwnRights />
+          <Tokens />
+        </Stack>
+      ) : (
         <Tabs value={tab} onChange={(value) => setTab(value ?? 'users')} keepMounted={false}>
-          <Tabs.List mb="sm">{TABS.map(([value, label]) => <Tabs.Tab key={value} value={value}>{label}</Tabs.Tab>)}</Tabs.List>
-          {TABS.map(([value, , Panel]) => <Tabs.Panel key={value} value={value}><Panel /></Tabs.Panel>)}
+          <Tabs.List mb="sm">
+            {TABS.map(([value, label]) => (
+              <Tabs.Tab key={value} value={value}>
+                {label}
+              </Tabs.Tab>
+            ))}
+          </Tabs.List>
+          {TABS.map(([value, , Panel]) => (
+            <Tabs.Panel key={value} value={value}>
+              <Panel />
+            </Tabs.Panel>
+          ))}
         </Tabs>
       )}
     </>

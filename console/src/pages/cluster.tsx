@@ -31,7 +31,11 @@ interface BackupStatus {
 }
 
 function roughTime(seconds: number): string {
-  return seconds < 120 ? many(seconds, 'second') : seconds < 7200 ? many(Math.ceil(seconds / 60), 'minute') : many(Math.ceil(seconds / 3600), 'hour')
+  return seconds < 120
+    ? many(seconds, 'second')
+    : seconds < 7200
+      ? many(Math.ceil(seconds / 60), 'minute')
+      : many(Math.ceil(seconds / 3600), 'hour')
 }
 
 function describeBackup({ enabled, rehearsal, problem, age_seconds: age }: BackupStatus): string {
@@ -58,14 +62,46 @@ function Moves() {
   if (moves.length === 0) return null
   return (
     <Card title="Moving replicas" p={0}>
-      <DataTable height={320} rows={moves} id={(one) => `${one.topic}-${one.partition}`} empty={null} columns={[
-        { title: 'Partition', cell: (one) => <a className="name-link" href={link(['topics', one.topic])}>{one.topic}-{one.partition}</a>, by: (one) => one.topic },
-        { title: 'From node', cell: (one) => one.removing.join(', '), optional: true },
-        { title: 'To node', cell: (one) => one.adding.join(', '), optional: true },
-        { title: 'Progress', cell: (one) => one.percent === null ? '' : `${one.percent} %, ${bytes(one.bytes_left ?? 0)} left`, by: (one) => one.percent ?? 0, right: true },
-        { title: 'Time left', cell: (one) => one.seconds_left === null ? '' : roughTime(one.seconds_left), right: true, optional: true },
-        { title: 'State', cell: (one) => <Text size="sm" c="dimmed">{one.state}</Text>, width: '34%' },
-      ]} />
+      <DataTable
+        height={320}
+        rows={moves}
+        id={(one) => `${one.topic}-${one.partition}`}
+        empty={null}
+        columns={[
+          {
+            title: 'Partition',
+            cell: (one) => (
+              <a className="name-link" href={link(['topics', one.topic])}>
+                {one.topic}-{one.partition}
+              </a>
+            ),
+            by: (one) => one.topic,
+          },
+          { title: 'From node', cell: (one) => one.removing.join(', '), optional: true },
+          { title: 'To node', cell: (one) => one.adding.join(', '), optional: true },
+          {
+            title: 'Progress',
+            cell: (one) => (one.percent === null ? '' : `${one.percent} %, ${bytes(one.bytes_left ?? 0)} left`),
+            by: (one) => one.percent ?? 0,
+            right: true,
+          },
+          {
+            title: 'Time left',
+            cell: (one) => (one.seconds_left === null ? '' : roughTime(one.seconds_left)),
+            right: true,
+            optional: true,
+          },
+          {
+            title: 'State',
+            cell: (one) => (
+              <Text size="sm" c="dimmed">
+                {one.state}
+              </Text>
+            ),
+            width: '34%',
+          },
+        ]}
+      />
     </Card>
   )
 }
@@ -76,20 +112,39 @@ function Backup() {
   return (
     <Card title="Backup">
       <Text size="sm">{withCode(describeBackup(status))}</Text>
-      {status.old.map((old) => <Text key={old.topic} size="sm" c="red" style={{ overflowWrap: 'anywhere' }}>The backup of {old.topic} is older: {old.reason}</Text>)}
-      {status.error && !status.rehearsal && <Text size="sm" c="red" style={{ overflowWrap: 'anywhere' }}>Checkpoints fail: {status.error}</Text>}
+      {status.old.map((old) => (
+        <Text key={old.topic} size="sm" c="red" style={{ overflowWrap: 'anywhere' }}>
+          The backup of {old.topic} is older: {old.reason}
+        </Text>
+      ))}
+      {status.error && !status.rehearsal && (
+        <Text size="sm" c="red" style={{ overflowWrap: 'anywhere' }}>
+          Checkpoints fail: {status.error}
+        </Text>
+      )}
     </Card>
   )
 }
 
 /** Shows the first failure of each kind, because a failed store gives each partition the same one. */
 function TierFailures({ partitions }: { partitions: Tier[] }) {
-  const all = partitions.flatMap(({ partition, failures, error }) => failures.length === 0 && error
-    ? [{ title: 'No status', place: `partition ${partition}`, message: error }]
-    : failures.map(({ kind, node, message }) => ({ title: FAILURES[kind], place: partition < 0 ? `node ${node}` : `partition ${partition} on node ${node}`, message })))
+  const all = partitions.flatMap(({ partition, failures, error }) =>
+    failures.length === 0 && error
+      ? [{ title: 'No status', place: `partition ${partition}`, message: error }]
+      : failures.map(({ kind, node, message }) => ({
+          title: FAILURES[kind],
+          place: partition < 0 ? `node ${node}` : `partition ${partition} on node ${node}`,
+          message,
+        })),
+  )
   return [...new Set(all.map((one) => one.title))].map((title) => {
     const [first, ...others] = all.filter((one) => one.title === title)
-    return <Text key={title} size="xs" c="red" maw={560} className="stack"><b>{title}</b> ({first!.place}{others.length > 0 && `, and ${others.length} more`}): {withCode(first!.message)}</Text>
+    return (
+      <Text key={title} size="xs" c="red" maw={560} className="stack">
+        <b>{title}</b> ({first!.place}
+        {others.length > 0 && `, and ${others.length} more`}): {withCode(first!.message)}
+      </Text>
+    )
   })
 }
 
@@ -104,13 +159,34 @@ function TieredStorage() {
   }
   return (
     <Card title="Tiered storage" p={0}>
-      <DataTable height={320} rows={[...topics]} id={([topic]) => topic} empty={null} columns={[
-        { title: 'Topic', cell: ([topic, all]) => <>{all.some((one) => one.partition >= 0) ? <a className="name-link" href={link(['topics', topic])}>{topic}</a> : `${topic} (deleted)`}<TierFailures partitions={all} /></>, by: ([topic]) => topic },
-        total('On all disks', (one) => one.bytes_hot, bytes),
-        total('Waits for upload', (one) => one.bytes_waiting, bytes),
-        total('In the object store', (one) => one.bytes_cold, bytes),
-        { ...total('Segments there', (one) => one.segments_cold, count), optional: true },
-      ]} />
+      <DataTable
+        height={320}
+        rows={[...topics]}
+        id={([topic]) => topic}
+        empty={null}
+        columns={[
+          {
+            title: 'Topic',
+            cell: ([topic, all]) => (
+              <>
+                {all.some((one) => one.partition >= 0) ? (
+                  <a className="name-link" href={link(['topics', topic])}>
+                    {topic}
+                  </a>
+                ) : (
+                  `${topic} (deleted)`
+                )}
+                <TierFailures partitions={all} />
+              </>
+            ),
+            by: ([topic]) => topic,
+          },
+          total('On all disks', (one) => one.bytes_hot, bytes),
+          total('Waits for upload', (one) => one.bytes_waiting, bytes),
+          total('In the object store', (one) => one.bytes_cold, bytes),
+          { ...total('Segments there', (one) => one.segments_cold, count), optional: true },
+        ]}
+      />
     </Card>
   )
 }
@@ -125,16 +201,82 @@ export default function Cluster() {
       <Heading title="Cluster" />
       <Stack>
         <Card title="Nodes" p={0}>
-          <DataTable rows={brokers.data} id={(one) => String(one.node)} empty={null} columns={[
-            { title: 'Node', cell: (one) => one.node, by: (one) => one.node },
-            { title: 'Address', cell: (one) => <span className="mono">{one.address}</span>, by: (one) => one.address },
-            { title: 'State', cell: (one) => <Group gap={5}><Badge variant="light" size="sm" color={one.fenced ? 'red' : 'teal'}>{one.leaving ? 'leaving' : one.fenced ? 'away' : 'ready'}</Badge>{one.controller && <Badge variant="light" size="sm" color="gray">controller</Badge>}</Group> },
-            { title: 'Leads', cell: (one) => many(one.leaders, 'partition'), by: (one) => one.leaders, right: true, optional: true },
-            { title: 'Runs', cell: (one) => many(one.deployments, 'deployment'), by: (one) => one.deployments, right: true, optional: true },
-            { title: 'Replicas', cell: (one) => <>{count(one.replicas)}{one.out_of_sync > 0 && <Text span size="sm" c="red">, {count(one.out_of_sync)} out of sync</Text>}</>, by: (one) => one.replicas, right: true, optional: true },
-            { title: 'Safe to stop', cell: (one) => <Text size="sm" c="dimmed">{one.safe_to_stop ? 'Yes' : 'No'}, {one.at_risk || 'other nodes take over'}</Text>, optional: true, width: '34%' },
-          ]} />
-          {brokers.data?.map((one) => one.balancer && <Text key={one.node} size="sm" c="dimmed" p="sm">Balancer: {one.balancer}</Text>)}
+          <DataTable
+            rows={brokers.data}
+            id={(one) => String(one.node)}
+            empty={null}
+            columns={[
+              { title: 'Node', cell: (one) => one.node, by: (one) => one.node },
+              {
+                title: 'Address',
+                cell: (one) => <span className="mono">{one.address}</span>,
+                by: (one) => one.address,
+              },
+              {
+                title: 'State',
+                cell: (one) => (
+                  <Group gap={5}>
+                    <Badge variant="light" size="sm" color={one.fenced ? 'red' : 'teal'}>
+                      {one.leaving ? 'leaving' : one.fenced ? 'away' : 'ready'}
+                    </Badge>
+                    {one.controller && (
+                      <Badge variant="light" size="sm" color="gray">
+                        controller
+                      </Badge>
+                    )}
+                  </Group>
+                ),
+              },
+              {
+                title: 'Leads',
+                cell: (one) => many(one.leaders, 'partition'),
+                by: (one) => one.leaders,
+                right: true,
+                optional: true,
+              },
+              {
+                title: 'Runs',
+                cell: (one) => many(one.deployments, 'deployment'),
+                by: (one) => one.deployments,
+                right: true,
+                optional: true,
+              },
+              {
+                title: 'Replicas',
+                cell: (one) => (
+                  <>
+                    {count(one.replicas)}
+                    {one.out_of_sync > 0 && (
+                      <Text span size="sm" c="red">
+                        , {count(one.out_of_sync)} out of sync
+                      </Text>
+                    )}
+                  </>
+                ),
+                by: (one) => one.replicas,
+                right: true,
+                optional: true,
+              },
+              {
+                title: 'Safe to stop',
+                cell: (one) => (
+                  <Text size="sm" c="dimmed">
+                    {one.safe_to_stop ? 'Yes' : 'No'}, {one.at_risk || 'other nodes take over'}
+                  </Text>
+                ),
+                optional: true,
+                width: '34%',
+              },
+            ]}
+          />
+          {brokers.data?.map(
+            (one) =>
+              one.balancer && (
+                <Text key={one.node} size="sm" c="dimmed" p="sm">
+                  Balancer: {one.balancer}
+                </Text>
+              ),
+          )}
         </Card>
         <Moves />
         <Backup />
@@ -145,8 +287,17 @@ export default function Cluster() {
               const whole = disk.free_bytes + disk.used_bytes
               return (
                 <div key={disk.folder}>
-                  <Group justify="space-between" mb={5}><Text size="sm" className="mono" style={{ overflowWrap: 'anywhere' }}>{disk.folder}</Text><Text size="sm" c="dimmed">{bytes(disk.free_bytes)} free of {bytes(whole)}</Text></Group>
-                  <div className="bar"><div style={{ width: `${(100 * disk.used_bytes) / Math.max(whole, 1)}%` }} /></div>
+                  <Group justify="space-between" mb={5}>
+                    <Text size="sm" className="mono" style={{ overflowWrap: 'anywhere' }}>
+                      {disk.folder}
+                    </Text>
+                    <Text size="sm" c="dimmed">
+                      {bytes(disk.free_bytes)} free of {bytes(whole)}
+                    </Text>
+                  </Group>
+                  <div className="bar">
+                    <div style={{ width: `${(100 * disk.used_bytes) / Math.max(whole, 1)}%` }} />
+                  </div>
                 </div>
               )
             })}

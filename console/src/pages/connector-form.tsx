@@ -1,6 +1,19 @@
 // Form for a connector, made from the JSON Schema of its type. For a database it lists the tables and the missing prerequisites.
 
-import { Anchor, Autocomplete, Button, Fieldset, Group, JsonInput, PasswordInput, Select, Stack, Switch, TagsInput, TextInput } from '@mantine/core'
+import {
+  Anchor,
+  Autocomplete,
+  Button,
+  Fieldset,
+  Group,
+  JsonInput,
+  PasswordInput,
+  Select,
+  Stack,
+  Switch,
+  TagsInput,
+  TextInput,
+} from '@mantine/core'
 import { useDebouncedCallback } from '@mantine/hooks'
 import { useEffect, useMemo, useRef, useState } from 'react'
 import { send, useApi, type Topic } from '../api'
@@ -40,45 +53,121 @@ function resolve(schema: Schema, root: Schema): Schema {
   const named = schema.$ref?.replace('#/$defs/', '')
   const target = named ? { ...root.$defs?.[named], ...schema, $ref: undefined } : schema
   const some = target.anyOf?.find((one) => one.type !== 'null')
-  return some ? { ...resolve(some, root), description: target.description ?? some.description, default: target.default } : target
+  return some
+    ? { ...resolve(some, root), description: target.description ?? some.description, default: target.default }
+    : target
 }
 
-const choices = (schema: Schema): string[] | undefined => schema.enum ?? (schema.oneOf?.every((one) => one.const !== undefined) ? schema.oneOf.map((one) => one.const!) : undefined)
-const typeOf = (schema: Schema) => (Array.isArray(schema.type) ? schema.type.find((one) => one !== 'null') : schema.type)
+const choices = (schema: Schema): string[] | undefined =>
+  schema.enum ??
+  (schema.oneOf?.every((one) => one.const !== undefined) ? schema.oneOf.map((one) => one.const!) : undefined)
+const typeOf = (schema: Schema) =>
+  Array.isArray(schema.type) ? schema.type.find((one) => one !== 'null') : schema.type
 /** The settings of an object, required ones first. */
 function fieldsOf(schema: Schema, root: Schema) {
-  const pairs = Object.entries(schema.properties ?? {}).map(([field, one]) => ({ field, required: schema.required?.includes(field) ?? false, schema: resolve(one, root) }))
+  const pairs = Object.entries(schema.properties ?? {}).map(([field, one]) => ({
+    field,
+    required: schema.required?.includes(field) ?? false,
+    schema: resolve(one, root),
+  }))
   return pairs.sort((a, b) => Number(b.required) - Number(a.required))
 }
 
-const changed = (object: object, field: string, value: unknown) => Object.fromEntries(Object.entries({ ...object, [field]: value }).filter(([, value]) => value !== undefined))
+const changed = (object: object, field: string, value: unknown) =>
+  Object.fromEntries(Object.entries({ ...object, [field]: value }).filter(([, value]) => value !== undefined))
 /** Some lists can also be a text with commas. */
-const listOf = (value: unknown) => (Array.isArray(value) ? (value as string[]) : String(value ?? '').split(',').map((one) => one.trim()).filter(Boolean))
+const listOf = (value: unknown) =>
+  Array.isArray(value)
+    ? (value as string[])
+    : String(value ?? '')
+        .split(',')
+        .map((one) => one.trim())
+        .filter(Boolean)
 /** Optional settings that most users need. */
 const LOGIN = ['user', 'password', 'access_key_id', 'secret_access_key']
 const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?$/
 /** Settings in milliseconds, except points in time. */
 const DURATION = /(?<!^start)_ms$/
 
-function Field({ name, schema, root, required, value, change }: { name: string; schema: Schema; root: Schema; required: boolean; value: unknown; change: (value: unknown) => void }) {
+function Field({
+  name,
+  schema,
+  root,
+  required,
+  value,
+  change,
+}: {
+  name: string
+  schema: Schema
+  root: Schema
+  required: boolean
+  value: unknown
+  change: (value: unknown) => void
+}) {
   const shared = { label: name, required, description: schema.description?.replaceAll('\n', ' ') }
-  const placeholder = schema.default == null ? undefined : typeof schema.default === 'object' ? JSON.stringify(schema.default) : String(schema.default)
+  const placeholder =
+    schema.default == null
+      ? undefined
+      : typeof schema.default === 'object'
+        ? JSON.stringify(schema.default)
+        : String(schema.default)
   const options = choices(schema)
   const given = value === undefined || value === null ? '' : value
-  if (options) return <Select {...shared} placeholder={placeholder} data={options} clearable={!required} value={given === '' ? null : String(given)} onChange={(next) => change(next ?? undefined)} />
+  if (options)
+    return (
+      <Select
+        {...shared}
+        placeholder={placeholder}
+        data={options}
+        clearable={!required}
+        value={given === '' ? null : String(given)}
+        onChange={(next) => change(next ?? undefined)}
+      />
+    )
   switch (typeOf(schema)) {
     case 'boolean':
-      return <Switch {...shared} checked={Boolean(value ?? schema.default)} onChange={(event) => change(event.currentTarget.checked)} />
+      return (
+        <Switch
+          {...shared}
+          checked={Boolean(value ?? schema.default)}
+          onChange={(event) => change(event.currentTarget.checked)}
+        />
+      )
     case 'integer':
     case 'number':
       if (DURATION.test(name)) {
         const show = (ms: unknown) => (typeof ms === 'number' ? duration(ms) : text(ms))
-        return <TextInput {...shared} placeholder={schema.default == null ? 'Such as 30 seconds' : show(schema.default)} defaultValue={show(given)} onChange={({ currentTarget: { value } }) => change(NUMBER.test(value) ? parse(value) : parseDuration(value) ?? (value || undefined))} />
+        return (
+          <TextInput
+            {...shared}
+            placeholder={schema.default == null ? 'Such as 30 seconds' : show(schema.default)}
+            defaultValue={show(given)}
+            onChange={({ currentTarget: { value } }) =>
+              change(NUMBER.test(value) ? parse(value) : (parseDuration(value) ?? (value || undefined)))
+            }
+          />
+        )
       }
       // A number input would round the value to a double.
-      return <TextInput {...shared} placeholder={placeholder} inputMode="decimal" defaultValue={text(given)} onChange={({ currentTarget: { value } }) => change(NUMBER.test(value) ? parse(value) : value || undefined)} />
+      return (
+        <TextInput
+          {...shared}
+          placeholder={placeholder}
+          inputMode="decimal"
+          defaultValue={text(given)}
+          onChange={({ currentTarget: { value } }) => change(NUMBER.test(value) ? parse(value) : value || undefined)}
+        />
+      )
     case 'array':
-      if (typeOf(schema.items ?? {}) === 'string') return <TagsInput {...shared} placeholder="Enter adds a value" value={listOf(value)} onChange={(next) => change(next.length > 0 ? next : undefined)} />
+      if (typeOf(schema.items ?? {}) === 'string')
+        return (
+          <TagsInput
+            {...shared}
+            placeholder="Enter adds a value"
+            value={listOf(value)}
+            onChange={(next) => change(next.length > 0 ? next : undefined)}
+          />
+        )
       return <Json {...shared} value={value} change={change} />
     case 'object': {
       if (!schema.properties) return <Json {...shared} value={value} change={change} />
@@ -87,22 +176,52 @@ function Field({ name, schema, root, required, value, change }: { name: string; 
       return (
         <Fieldset legend={shared.description ?? name}>
           <Stack>
-            {fieldsOf(schema, root).map((one) => <Field key={one.field} name={`${name}.${one.field}`} schema={one.schema} root={root} required={one.required && value != null} value={members[one.field]} change={(next) => edit(changed(members, one.field, next))} />)}
+            {fieldsOf(schema, root).map((one) => (
+              <Field
+                key={one.field}
+                name={`${name}.${one.field}`}
+                schema={one.schema}
+                root={root}
+                required={one.required && value != null}
+                value={members[one.field]}
+                change={(next) => edit(changed(members, one.field, next))}
+              />
+            ))}
           </Stack>
         </Fieldset>
       )
     }
     default:
       return schema.writeOnly ? (
-        <PasswordInput {...shared} placeholder="${env:MILLSTREAM_SECRET_…}" value={String(given)} onChange={(event) => change(event.currentTarget.value || undefined)} />
+        <PasswordInput
+          {...shared}
+          placeholder="${env:MILLSTREAM_SECRET_…}"
+          value={String(given)}
+          onChange={(event) => change(event.currentTarget.value || undefined)}
+        />
       ) : (
-        <TextInput {...shared} placeholder={placeholder} value={String(given)} onChange={(event) => change(event.currentTarget.value || undefined)} />
+        <TextInput
+          {...shared}
+          placeholder={placeholder}
+          value={String(given)}
+          onChange={(event) => change(event.currentTarget.value || undefined)}
+        />
       )
   }
 }
 
 /** Input for a value without a field of its own. Text that is not JSON yet stays in the input. */
-function Json({ value, change, ...shared }: { label: string; description?: string; required: boolean; value: unknown; change: (value: unknown) => void }) {
+function Json({
+  value,
+  change,
+  ...shared
+}: {
+  label: string
+  description?: string
+  required: boolean
+  value: unknown
+  change: (value: unknown) => void
+}) {
   const [typed, setTyped] = useState(value === undefined ? '' : JSON.stringify(value, null, 2))
   const edit = (next: string) => {
     setTyped(next)
@@ -112,10 +231,28 @@ function Json({ value, change, ...shared }: { label: string; description?: strin
       // The input marks it as invalid when it loses the focus.
     }
   }
-  return <JsonInput {...shared} autosize minRows={2} placeholder="{ }" validationError="This is not JSON." value={typed} onChange={edit} />
+  return (
+    <JsonInput
+      {...shared}
+      autosize
+      minRows={2}
+      placeholder="{ }"
+      validationError="This is not JSON."
+      value={typed}
+      onChange={edit}
+    />
+  )
 }
 
-export default function ConnectorForm({ name: edited, spec, close }: { name?: string; spec?: Record<string, unknown>; close: () => void }) {
+export default function ConnectorForm({
+  name: edited,
+  spec,
+  close,
+}: {
+  name?: string
+  spec?: Record<string, unknown>
+  close: () => void
+}) {
   const types = useApi<ConnectorType[]>('/v1/connector-types', 0)
   const topics = useApi<Topic[]>('/v1/topics', 0)
   const [type, setType] = useState<string | null>((spec?.type as string) ?? null)
@@ -144,23 +281,30 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
     const id = ++lastRun.current
     setBusy(what)
     setError(undefined)
-    void action().catch((error) => () => setError({ title, error })).then((effect) => {
-      if (id !== lastRun.current) return
-      setBusy(undefined)
-      effect()
-    })
+    void action()
+      .catch((error) => () => setError({ title, error }))
+      .then((effect) => {
+        if (id !== lastRun.current) return
+        setBusy(undefined)
+        effect()
+      })
   }
   const validate = () => send<Verdict>('POST', '/v1/connectors/validate', body)
-  const check = () => run('check', 'These settings do not work', () => validate().then((found) => () => setVerdict(found)))
-  const discover = () => run('discover', 'The tables cannot be listed', () => send<SourceTable[]>('POST', '/v1/connectors/discover', body).then((found) => () => setTables(found)))
-  const save = (isForced: boolean) => run('save', 'The connector is not saved', async () => {
-    const found = isForced ? undefined : await validate()
-    if (found?.valid === false) return () => setVerdict(found)
-    await store('/v1/connectors', body, `${name} has these settings now.`)
-    close()
-    go(link(['connectors', name]))
-    return () => undefined
-  })
+  const check = () =>
+    run('check', 'These settings do not work', () => validate().then((found) => () => setVerdict(found)))
+  const discover = () =>
+    run('discover', 'The tables cannot be listed', () =>
+      send<SourceTable[]>('POST', '/v1/connectors/discover', body).then((found) => () => setTables(found)),
+    )
+  const save = (isForced: boolean) =>
+    run('save', 'The connector is not saved', async () => {
+      const found = isForced ? undefined : await validate()
+      if (found?.valid === false) return () => setVerdict(found)
+      await store('/v1/connectors', body, `${name} has these settings now.`)
+      close()
+      go(link(['connectors', name]))
+      return () => undefined
+    })
   const change = (field: string, value: unknown) => {
     lastRun.current += 1
     setBusy(undefined)
@@ -175,36 +319,126 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
   const others = fields.filter((one) => !hasTables || one.field !== 'tables')
   const basic = others.filter((one) => one.required || settings[one.field] !== undefined || LOGIN.includes(one.field))
   return (
-    <form onSubmit={(event) => { event.preventDefault(); save(false) }}>
+    <form
+      onSubmit={(event) => {
+        event.preventDefault()
+        save(false)
+      }}
+    >
       <Stack>
-        {!edited && <Select required data-autofocus label="Type" value={type} onChange={(next) => { setType(next); change('url', undefined); setSettings({}); setError(undefined) }} data={(types.data ?? []).filter((one) => user.is_admin || !one.needs_admin).map((one) => ({ value: one.name, label: `${one.name} (${one.direction})` }))} description={chosen?.description} />}
+        {!edited && (
+          <Select
+            required
+            data-autofocus
+            label="Type"
+            value={type}
+            onChange={(next) => {
+              setType(next)
+              change('url', undefined)
+              setSettings({})
+              setError(undefined)
+            }}
+            data={(types.data ?? [])
+              .filter((one) => user.is_admin || !one.needs_admin)
+              .map((one) => ({ value: one.name, label: `${one.name} (${one.direction})` }))}
+            description={chosen?.description}
+          />
+        )}
         {types.error && <Problem title="The types cannot be loaded" error={types.error} />}
         {type && !schema.isLoading && (
           <>
-            {!edited && <TextInput required label="Name" value={name} onChange={(event) => setName(event.currentTarget.value)} />}
-            {hasTables ? null : chosen?.direction === 'source' && own.length < 2 ? (
-              <Autocomplete limit={50} label="Topic" description="Records are written here. The topic is created if it does not exist." value={own[0] ?? ''} onChange={(next) => setOwn(next ? [next] : [])} data={(topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)} />
-            ) : (
-              <TagsInput limit={50} label="Topics" description="Records are read from these. A * matches any characters, as in shop.public.*." value={own} onChange={setOwn} data={(topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)} />
+            {!edited && (
+              <TextInput required label="Name" value={name} onChange={(event) => setName(event.currentTarget.value)} />
             )}
-            {(all ? others : basic).map((one) => <Field key={`${type}.${one.field}`} name={one.field} schema={one.schema} root={schema.data!} required={one.required} value={settings[one.field]} change={(value) => change(one.field, value)} />)}
+            {hasTables ? null : chosen?.direction === 'source' && own.length < 2 ? (
+              <Autocomplete
+                limit={50}
+                label="Topic"
+                description="Records are written here. The topic is created if it does not exist."
+                value={own[0] ?? ''}
+                onChange={(next) => setOwn(next ? [next] : [])}
+                data={(topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)}
+              />
+            ) : (
+              <TagsInput
+                limit={50}
+                label="Topics"
+                description="Records are read from these. A * matches any characters, as in shop.public.*."
+                value={own}
+                onChange={setOwn}
+                data={(topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)}
+              />
+            )}
+            {(all ? others : basic).map((one) => (
+              <Field
+                key={`${type}.${one.field}`}
+                name={one.field}
+                schema={one.schema}
+                root={schema.data!}
+                required={one.required}
+                value={settings[one.field]}
+                change={(value) => change(one.field, value)}
+              />
+            ))}
             {hasTables && (
               <>
                 <Group align="flex-end" wrap="nowrap">
-                  <TagsInput flex={1} label="tables" withAsterisk description="Each table gets a topic of its own." value={picked} onChange={(next) => change('tables', next.length > 0 ? next : undefined)} />
-                  <Button variant={tables ? 'default' : 'light'} disabled={!settings.url} loading={busy === 'discover'} onClick={discover}>Connect and list the tables</Button>
+                  <TagsInput
+                    flex={1}
+                    label="tables"
+                    withAsterisk
+                    description="Each table gets a topic of its own."
+                    value={picked}
+                    onChange={(next) => change('tables', next.length > 0 ? next : undefined)}
+                  />
+                  <Button
+                    variant={tables ? 'default' : 'light'}
+                    disabled={!settings.url}
+                    loading={busy === 'discover'}
+                    onClick={discover}
+                  >
+                    Connect and list the tables
+                  </Button>
                 </Group>
-                {tables && <TableChoice tables={tables} chosen={picked} change={(next) => change('tables', next.length > 0 ? next : undefined)} />}
+                {tables && (
+                  <TableChoice
+                    tables={tables}
+                    chosen={picked}
+                    change={(next) => change('tables', next.length > 0 ? next : undefined)}
+                  />
+                )}
               </>
             )}
-            {user.is_admin && Boolean(functions.data?.length) && <Select clearable searchable label="Transform" description="A function that changes, drops or splits each record." value={transform} onChange={setTransform} data={functions.data?.map((one) => one.name)} />}
-            {others.length > basic.length && <Anchor component="button" type="button" size="sm" onClick={() => setAll(!all)}>{all ? 'Only the settings in use' : `All ${fields.length} settings`}</Anchor>}
+            {user.is_admin && Boolean(functions.data?.length) && (
+              <Select
+                clearable
+                searchable
+                label="Transform"
+                description="A function that changes, drops or splits each record."
+                value={transform}
+                onChange={setTransform}
+                data={functions.data?.map((one) => one.name)}
+              />
+            )}
+            {others.length > basic.length && (
+              <Anchor component="button" type="button" size="sm" onClick={() => setAll(!all)}>
+                {all ? 'Only the settings in use' : `All ${fields.length} settings`}
+              </Anchor>
+            )}
             {error && <Problem {...error} />}
             {verdict && <Findings verdict={verdict} />}
             <Group justify="flex-end">
-              {verdict?.valid === false && <Button variant="subtle" color="red" disabled={!name || busy === 'save'} onClick={() => save(true)}>{edited ? 'Save' : 'Create'} anyway</Button>}
-              <Button variant="default" loading={busy === 'check'} onClick={check}>{verdict ? 'Check again' : 'Check'}</Button>
-              <Button type="submit" loading={busy === 'save'}>{edited ? 'Save' : 'Create connector'}</Button>
+              {verdict?.valid === false && (
+                <Button variant="subtle" color="red" disabled={!name || busy === 'save'} onClick={() => save(true)}>
+                  {edited ? 'Save' : 'Create'} anyway
+                </Button>
+              )}
+              <Button variant="default" loading={busy === 'check'} onClick={check}>
+                {verdict ? 'Check again' : 'Check'}
+              </Button>
+              <Button type="submit" loading={busy === 'save'}>
+                {edited ? 'Save' : 'Create connector'}
+              </Button>
             </Group>
           </>
         )}

@@ -5,7 +5,18 @@ import { useDisclosure } from '@mantine/hooks'
 import { IconBinaryTree2, IconChevronDown, IconPlus } from '@tabler/icons-react'
 import { useState } from 'react'
 import useSWR from 'swr'
-import { ApiError, errorText, identifier, send, sql, useApi, type Answer, type Deployment, type DeploymentDetail, type TaskStatus } from '../api'
+import {
+  ApiError,
+  errorText,
+  identifier,
+  send,
+  sql,
+  useApi,
+  type Answer,
+  type Deployment,
+  type DeploymentDetail,
+  type TaskStatus,
+} from '../api'
 import { Block } from '../code'
 import { Card, DataTable, Empty, Figure, Heading, Problem, State, attempt, confirm, succeeded } from '../components'
 import { bytes, count, many } from '../format'
@@ -28,10 +39,38 @@ import { Deliveries, TraceCard } from './rule-deliveries'
 import RuleForm from './rule-form'
 
 const WORDS = {
-  functions: { title: 'Functions', one: 'function', about: 'Scripts and WebAssembly that transform records inside the broker.', empty: 'Write one in JavaScript or TypeScript, and try it on real records before you deploy it.' },
-  streams: { title: 'Streams', one: 'stream', about: 'Streams and materialized views: SQL queries that stay up to date.', empty: <>Write a query on the <Anchor href="#/sql" size="sm">SQL page</Anchor> and choose “Keep this up to date”.</> },
-  connectors: { title: 'Connectors', one: 'connector', about: 'Data from and to other systems.', empty: 'Create one to follow or fill a database, read files, receive HTTP requests or write to an object store.' },
-  rules: { title: 'Event rules', one: 'rule', about: 'Patterns that send matching events on.', empty: 'Create one to send matching records to a topic or a URL.' },
+  functions: {
+    title: 'Functions',
+    one: 'function',
+    about: 'Scripts and WebAssembly that transform records inside the broker.',
+    empty: 'Write one in JavaScript or TypeScript, and try it on real records before you deploy it.',
+  },
+  streams: {
+    title: 'Streams',
+    one: 'stream',
+    about: 'Streams and materialized views: SQL queries that stay up to date.',
+    empty: (
+      <>
+        Write a query on the{' '}
+        <Anchor href="#/sql" size="sm">
+          SQL page
+        </Anchor>{' '}
+        and choose “Keep this up to date”.
+      </>
+    ),
+  },
+  connectors: {
+    title: 'Connectors',
+    one: 'connector',
+    about: 'Data from and to other systems.',
+    empty: 'Create one to follow or fill a database, read files, receive HTTP requests or write to an object store.',
+  },
+  rules: {
+    title: 'Event rules',
+    one: 'rule',
+    about: 'Patterns that send matching events on.',
+    empty: 'Create one to send matching records to a topic or a URL.',
+  },
 }
 
 /** A kind that this page shows, as in the API's paths. */
@@ -40,7 +79,11 @@ export const isKind = (page: string): page is Kind => Object.hasOwn(WORDS, page)
 
 const FORMS = { functions: FunctionForm, streams: undefined, connectors: ConnectorForm, rules: RuleForm }
 /** Escape closes the completions of a function's editor, and must not discard the script. */
-const formDialog = (kind: Kind) => ({ closeOnClickOutside: false, closeOnEscape: kind !== 'functions', size: kind === 'functions' ? 1200 : 'lg' })
+const formDialog = (kind: Kind) => ({
+  closeOnClickOutside: false,
+  closeOnEscape: kind !== 'functions',
+  size: kind === 'functions' ? 1200 : 'lg',
+})
 /** Failed tasks whose errors are shown above the table of all tasks. */
 const ERRORS_MAX = 3
 /** Minutes of late rows after which the node reports a problem. */
@@ -51,28 +94,62 @@ const VIEW_ROWS_MAX = 100
 /** Topics that are named in a list. */
 const NAMES_MAX = 4
 
-const lagOf = (lag: { amount: number; unit: string } | null | undefined, isEstimate: boolean) => (lag == null || lag.amount === 0 ? 'caught up' : lag.unit === 'bytes' ? `${bytes(lag.amount)} behind` : `${many(lag.amount, lag.unit.replace(/s$/, ''), isEstimate)} behind`)
+const lagOf = (lag: { amount: number; unit: string } | null | undefined, isEstimate: boolean) =>
+  lag == null || lag.amount === 0
+    ? 'caught up'
+    : lag.unit === 'bytes'
+      ? `${bytes(lag.amount)} behind`
+      : `${many(lag.amount, lag.unit.replace(/s$/, ''), isEstimate)} behind`
 
-const cpuTime = (us: number) => (us < 1000 ? `${Number(us.toPrecision(3))} µs` : `${Number((us / 1000).toPrecision(3))} ms`)
+const cpuTime = (us: number) =>
+  us < 1000 ? `${Number(us.toPrecision(3))} µs` : `${Number((us / 1000).toPrecision(3))} ms`
 
 function Topics({ names }: { names: string[] }) {
-  return <>{names.slice(0, NAMES_MAX).map((name, at) => <span key={name}>{at > 0 && ', '}<a className="name-link" href={link(['topics', name])}>{name}</a></span>)}{names.length > NAMES_MAX && ` and ${names.length - NAMES_MAX} more`}</>
+  return (
+    <>
+      {names.slice(0, NAMES_MAX).map((name, at) => (
+        <span key={name}>
+          {at > 0 && ', '}
+          <a className="name-link" href={link(['topics', name])}>
+            {name}
+          </a>
+        </span>
+      ))}
+      {names.length > NAMES_MAX && ` and ${names.length - NAMES_MAX} more`}
+    </>
+  )
 }
 
 /** `only` limits the move to one partition, as `orders:2`. */
 function Reset({ path, name, only, close }: { path: string; name: string; only?: string; close: () => void }) {
   const [position, setPosition] = useState({ kind: only ? 'skip' : 'earliest', typed: '' })
   const reset = async () => {
-    if (await attempt('move it', () => send('POST', `${path}/reset`, { to: positionText(position), partition: only }))) {
-      succeeded(position.kind === 'skip' ? `${name} skips one record.` : `${name} goes on at ${positionText(position)}.`)
+    if (
+      await attempt('move it', () => send('POST', `${path}/reset`, { to: positionText(position), partition: only }))
+    ) {
+      succeeded(
+        position.kind === 'skip' ? `${name} skips one record.` : `${name} goes on at ${positionText(position)}.`,
+      )
       close()
     }
   }
   return (
-    <form onSubmit={(event) => { event.preventDefault(); void reset() }}>
+    <form
+      onSubmit={(event) => {
+        event.preventDefault()
+        void reset()
+      }}
+    >
       <Stack>
-        <PositionInput value={position} change={setPosition} canSkip={Boolean(only)} offsets={only ? 'The offset of the next record to process.' : 'The same offset in every partition.'} />
-        <Text size="sm" c="dimmed">Records before this place are not processed. Those after it are, even if they were before.</Text>
+        <PositionInput
+          value={position}
+          change={setPosition}
+          canSkip={Boolean(only)}
+          offsets={only ? 'The offset of the next record to process.' : 'The same offset in every partition.'}
+        />
+        <Text size="sm" c="dimmed">
+          Records before this place are not processed. Those after it are, even if they were before.
+        </Text>
         <Button type="submit">Move</Button>
       </Stack>
     </form>
@@ -89,18 +166,36 @@ function Removal({ kind, name, close }: { kind: Kind; name: string; close: () =>
       succeeded(`Deleted ${name}.`)
       go(link([kind]))
     }
-    send('DELETE', `/v1/${kind}/${encodeURIComponent(name)}${isForced ? '?force=true' : ''}`).then(done, setError).finally(() => setBusy(false))
+    send('DELETE', `/v1/${kind}/${encodeURIComponent(name)}${isForced ? '?force=true' : ''}`)
+      .then(done, setError)
+      .finally(() => setBusy(false))
   }
   const canForce = kind === 'connectors' && error instanceof ApiError && ![0, 403, 404].includes(error.status)
   return (
     <Stack gap="sm">
-      <Text size="sm">It stops now. Its topics keep their records.{kind === 'connectors' && ' A connector for a database also removes its replication slot or its stored offsets there.'}</Text>
+      <Text size="sm">
+        It stops now. Its topics keep their records.
+        {kind === 'connectors' &&
+          ' A connector for a database also removes its replication slot or its stored offsets there.'}
+      </Text>
       {error !== undefined && <Problem title={`${name} is not deleted`} error={error} />}
-      {canForce && <Text size="sm">If you delete it anyway, clean up the database by hand. A replication slot that is left behind fills its disk.</Text>}
+      {canForce && (
+        <Text size="sm">
+          If you delete it anyway, clean up the database by hand. A replication slot that is left behind fills its disk.
+        </Text>
+      )}
       <Group justify="flex-end">
-        <Button variant="default" onClick={close}>Cancel</Button>
-        {canForce && <Button color="red" variant="outline" disabled={isBusy} onClick={() => remove(true)}>Delete anyway</Button>}
-        <Button color="red" loading={isBusy} onClick={() => remove(false)}>Delete the {WORDS[kind].one}</Button>
+        <Button variant="default" onClick={close}>
+          Cancel
+        </Button>
+        {canForce && (
+          <Button color="red" variant="outline" disabled={isBusy} onClick={() => remove(true)}>
+            Delete anyway
+          </Button>
+        )}
+        <Button color="red" loading={isBusy} onClick={() => remove(false)}>
+          Delete the {WORDS[kind].one}
+        </Button>
       </Group>
     </Stack>
   )
@@ -110,13 +205,36 @@ function Removal({ kind, name, close }: { kind: Kind; name: string; close: () =>
 const viewInterval = (last?: Answer) => Math.max(2000, 10 * (last?.ms ?? 0))
 
 function ViewRows({ name, keys }: { name: string; keys: string[] }) {
-  const order = keys.filter((key) => key !== '_copy').map(identifier).join(', ')
+  const order = keys
+    .filter((key) => key !== '_copy')
+    .map(identifier)
+    .join(', ')
   const query = `SELECT * FROM ${identifier(name)}${order && ` ORDER BY ${order}`}`
-  const { data, error } = useSWR(['rows', query], () => sql(`${query} LIMIT ${VIEW_ROWS_MAX + 1}`, VIEW_ROWS_MAX), { refreshInterval: viewInterval })
+  const { data, error } = useSWR(['rows', query], () => sql(`${query} LIMIT ${VIEW_ROWS_MAX + 1}`, VIEW_ROWS_MAX), {
+    refreshInterval: viewInterval,
+  })
   return (
-    <Card p={0} title={data ? (data.truncated ? `The first ${VIEW_ROWS_MAX} rows` : many(data.rows.length, 'row')) : 'Rows'} right={<Anchor size="xs" href={link(['sql'], { q: query })}>Query with SQL</Anchor>}>
-      {!error && data?.notice && <Alert color="orange" mx="sm" mb="xs" style={{ whiteSpace: 'pre-wrap' }}>{data.notice}</Alert>}
-      {error ? <Box px="sm"><Problem title="The rows cannot be read" error={error} /></Box> : <Rows height={300} rows={data?.rows} empty="The view has no rows yet." />}
+    <Card
+      p={0}
+      title={data ? (data.truncated ? `The first ${VIEW_ROWS_MAX} rows` : many(data.rows.length, 'row')) : 'Rows'}
+      right={
+        <Anchor size="xs" href={link(['sql'], { q: query })}>
+          Query with SQL
+        </Anchor>
+      }
+    >
+      {!error && data?.notice && (
+        <Alert color="orange" mx="sm" mb="xs" style={{ whiteSpace: 'pre-wrap' }}>
+          {data.notice}
+        </Alert>
+      )}
+      {error ? (
+        <Box px="sm">
+          <Problem title="The rows cannot be read" error={error} />
+        </Box>
+      ) : (
+        <Rows height={300} rows={data?.rows} empty="The view has no rows yet." />
+      )}
     </Card>
   )
 }
@@ -127,23 +245,66 @@ function LateRows({ query }: { query: DeploymentDetail['status']['query'] }) {
   const percent = approximate(late_percent)
   const share = late_rows > 0 && percent !== null ? ` (${percent < 0.1 ? '< 0.1' : Number(percent.toFixed(1))} %)` : ''
   const lasting = late_minutes >= LATE_MINUTES ? `rising for ${late_minutes} minutes; ` : ''
-  return <Figure label="Late rows" value={count(late_rows) + share} colour={lasting ? 'orange' : undefined} note={lasting + (watermark ? `the watermark is ${watermark}` : 'no watermark yet')} />
+  return (
+    <Figure
+      label="Late rows"
+      value={count(late_rows) + share}
+      colour={lasting ? 'orange' : undefined}
+      note={lasting + (watermark ? `the watermark is ${watermark}` : 'no watermark yet')}
+    />
+  )
 }
 
 function Held({ held }: { held: DeploymentDetail['status']['held'] }) {
   if (!held || held.seconds < HELD_SECONDS_MIN) return null
   const [kind, name] = held.writer?.split('/') ?? []
   const page = kind === 'view' ? 'streams' : `${kind}s`
-  const writer = name ? <>the {kind} {isKind(page) ? <Anchor inherit href={link([page, name])}>{name}</Anchor> : name}</> : 'a writer upstream'
-  return <Alert color="orange" title={`Its event time has been held for ${duration(held.seconds * 1000)}`}>It waits for {writer}, which {held.reason}.</Alert>
+  const writer = name ? (
+    <>
+      the {kind}{' '}
+      {isKind(page) ? (
+        <Anchor inherit href={link([page, name])}>
+          {name}
+        </Anchor>
+      ) : (
+        name
+      )}
+    </>
+  ) : (
+    'a writer upstream'
+  )
+  return (
+    <Alert color="orange" title={`Its event time has been held for ${duration(held.seconds * 1000)}`}>
+      It waits for {writer}, which {held.reason}.
+    </Alert>
+  )
 }
 
 function Errors({ data, skip }: { data: DeploymentDetail; skip?: (partition: string, offset: string) => void }) {
-  if (data.pause_reason) return <Failure title="The rights of its author have ended" message={`It is ${data.pause_reason}.`} />
+  if (data.pause_reason)
+    return <Failure title="The rights of its author have ended" message={`It is ${data.pause_reason}.`} />
   const failed = data.status.tasks.filter((task) => task.state === 'failed')
-  if (failed.length > 0) return failed.slice(0, ERRORS_MAX).map((task) => <Failure key={task.task} title={`The task ${task.task} has failed`} message={errorText(task.error) ?? ''} skip={skip} />)
+  if (failed.length > 0)
+    return failed
+      .slice(0, ERRORS_MAX)
+      .map((task) => (
+        <Failure
+          key={task.task}
+          title={`The task ${task.task} has failed`}
+          message={errorText(task.error) ?? ''}
+          skip={skip}
+        />
+      ))
   const [error, earlier] = [errorText(data.error), errorText(data.last_error)]
-  if (error) return <Failure title={data.state === 'failed' ? 'It has failed' : data.state === 'paused' ? 'It stays paused' : 'It is retrying'} message={error} />
+  if (error)
+    return (
+      <Failure
+        title={
+          data.state === 'failed' ? 'It has failed' : data.state === 'paused' ? 'It stays paused' : 'It is retrying'
+        }
+        message={error}
+      />
+    )
   return earlier && <Failure past title="Earlier error" message={earlier} />
 }
 
@@ -151,14 +312,54 @@ function Errors({ data, skip }: { data: DeploymentDetail; skip?: (partition: str
 function Tasks({ tasks, move }: { tasks: TaskStatus[]; move?: (partition: string) => void }) {
   return (
     <Card title="Tasks" p={0}>
-      <DataTable height={340} rows={tasks} id={(task) => task.task} empty={<Empty title="No tasks run" />} columns={[
-        { title: 'Task', cell: (task) => task.task, by: (task) => task.task },
-        { title: 'State', cell: (task) => <span title={errorText(task.error) ?? undefined}><State state={task.state} /></span>, by: (task) => task.state },
-        { title: 'In', cell: (task) => count(task.records_in), by: (task) => task.records_in, right: true },
-        { title: 'Out', cell: (task) => count(task.records_out || null), by: (task) => task.records_out, right: true, optional: true },
-        { title: 'Behind', cell: (task) => (task.lag?.amount ? count(task.lag.amount, task.lag_estimated) : '–'), by: (task) => task.lag?.amount ?? 0, right: true },
-        { title: '', right: true, cell: ({ task, state }) => move && /^[^/]*-\d+$/.test(task) && <Button size="compact-xs" variant="subtle" aria-label={`Move the offset of ${task}`} onClick={() => move(task.replace(/-(\d+)$/, ':$1'))}>{state === 'failed' ? 'Skip…' : 'Move'}</Button> },
-      ]} />
+      <DataTable
+        height={340}
+        rows={tasks}
+        id={(task) => task.task}
+        empty={<Empty title="No tasks run" />}
+        columns={[
+          { title: 'Task', cell: (task) => task.task, by: (task) => task.task },
+          {
+            title: 'State',
+            cell: (task) => (
+              <span title={errorText(task.error) ?? undefined}>
+                <State state={task.state} />
+              </span>
+            ),
+            by: (task) => task.state,
+          },
+          { title: 'In', cell: (task) => count(task.records_in), by: (task) => task.records_in, right: true },
+          {
+            title: 'Out',
+            cell: (task) => count(task.records_out || null),
+            by: (task) => task.records_out,
+            right: true,
+            optional: true,
+          },
+          {
+            title: 'Behind',
+            cell: (task) => (task.lag?.amount ? count(task.lag.amount, task.lag_estimated) : '–'),
+            by: (task) => task.lag?.amount ?? 0,
+            right: true,
+          },
+          {
+            title: '',
+            right: true,
+            cell: ({ task, state }) =>
+              move &&
+              /^[^/]*-\d+$/.test(task) && (
+                <Button
+                  size="compact-xs"
+                  variant="subtle"
+                  aria-label={`Move the offset of ${task}`}
+                  onClick={() => move(task.replace(/-(\d+)$/, ':$1'))}
+                >
+                  {state === 'failed' ? 'Skip…' : 'Move'}
+                </Button>
+              ),
+          },
+        ]}
+      />
     </Card>
   )
 }
@@ -168,9 +369,15 @@ function Log({ path }: { path: string }) {
   return (
     <Card title="Log" p={0}>
       <div className="scroll" style={{ maxHeight: 340, paddingBottom: 10 }}>
-        {lines.length === 0 && <Text size="sm" c="dimmed" px="md">Nothing was logged.</Text>}
+        {lines.length === 0 && (
+          <Text size="sm" c="dimmed" px="md">
+            Nothing was logged.
+          </Text>
+        )}
         {lines.toReversed().map((line, at) => (
-          <Text key={at} size="xs" className="mono stack" px="md" py={3} c={line.level === 'error' ? 'red' : undefined}>{moment(Date.parse(line.time)).slice(11, 19)} {line.message}</Text>
+          <Text key={at} size="xs" className="mono stack" px="md" py={3} c={line.level === 'error' ? 'red' : undefined}>
+            {moment(Date.parse(line.time)).slice(11, 19)} {line.message}
+          </Text>
         ))}
       </div>
     </Card>
@@ -189,66 +396,191 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
   if (one.error && !one.data) return <Problem title={`The ${words.one} ${name} cannot be shown`} error={one.error} />
   const data = one.data
   if (!data) return null
-  const act = (verb: string, said: string, body: unknown = {}) => async () => {
-    if (await attempt(`${verb.replace('-', ' ')} ${name}`, () => send('POST', `${path}/${verb}`, body).then(() => true))) succeeded(said)
-    void one.mutate()
-  }
+  const act =
+    (verb: string, said: string, body: unknown = {}) =>
+    async () => {
+      if (
+        await attempt(`${verb.replace('-', ' ')} ${name}`, () => send('POST', `${path}/${verb}`, body).then(() => true))
+      )
+        succeeded(said)
+      void one.mutate()
+    }
   const failed = data.status.tasks.filter((task) => task.state === 'failed')
   const isPartly = failed.length > 0 && failed.length < data.tasks
   const statement = typeof data.spec.sql === 'string' ? data.spec.sql : null
   const shown = { ...data.spec }
   for (const key of ['sql', 'query', 'schema']) if (statement) delete shown[key]
   const view = data.spec.view as { key_columns?: string[] } | undefined
-  const sqlCard = statement && <Card title="SQL" p={0}><Block height={300} text={statement} /></Card>
-  const takeOver = () => confirm({
-    title: `Take over ${name}?`, label: 'Take over', action: act('take-over', `You are the author of ${name}.`),
-    children: <>It then reads {data.inputs.join(', ') || 'its source'} and writes {data.outputs.join(', ') || 'its target'} with your rights{data.pause_reason && ', and runs again'}. Check who can read what it writes.</>,
-  })
+  const sqlCard = statement && (
+    <Card title="SQL" p={0}>
+      <Block height={300} text={statement} />
+    </Card>
+  )
+  const takeOver = () =>
+    confirm({
+      title: `Take over ${name}?`,
+      label: 'Take over',
+      action: act('take-over', `You are the author of ${name}.`),
+      children: (
+        <>
+          It then reads {data.inputs.join(', ') || 'its source'} and writes {data.outputs.join(', ') || 'its target'}{' '}
+          with your rights{data.pause_reason && ', and runs again'}. Check who can read what it writes.
+        </>
+      ),
+    })
   const named = (field: string) => (data.spec[field] as unknown[] | undefined)?.length ?? 0
   const isSource = named('inputs') === 0 && named('outputs') > 0
   const hasKeys = kind === 'functions' && (isSource || Boolean(data.spec.state))
   const mayMove = data.may_change && data.inputs.length > 0 && !data.spec.state && named('tables') === 0
-  const skip = (partition: string, offset: string) => confirm({
-    title: 'Skip this record?', label: 'Skip', action: act('reset', `${name} skips one record.`, { to: 'skip', partition }),
-    children: <>{name} goes on without the record at offset {offset} of {partition.replace(':', '-')}. The record stays in its topic.</>,
-  })
-  const stateWarning = data.has_state && <Text size="sm" c="red" mb="sm">{hasKeys ? 'This deletes the state and the timers of all keys.' : kind === 'rules' ? 'This drops the events that wait for a retry.' : 'This deletes its state.'}</Text>
-  const acceptLoss = () => confirm({
-    title: 'Go on after a loss?', label: 'Accept the loss', action: act('accept-loss', `${name} goes on with its state.`),
-    children: <>{name} keeps its state, and goes on with the records that still exist. Its results lack those that were deleted before it read them.</>,
-  })
+  const skip = (partition: string, offset: string) =>
+    confirm({
+      title: 'Skip this record?',
+      label: 'Skip',
+      action: act('reset', `${name} skips one record.`, { to: 'skip', partition }),
+      children: (
+        <>
+          {name} goes on without the record at offset {offset} of {partition.replace(':', '-')}. The record stays in its
+          topic.
+        </>
+      ),
+    })
+  const stateWarning = data.has_state && (
+    <Text size="sm" c="red" mb="sm">
+      {hasKeys
+        ? 'This deletes the state and the timers of all keys.'
+        : kind === 'rules'
+          ? 'This drops the events that wait for a retry.'
+          : 'This deletes its state.'}
+    </Text>
+  )
+  const acceptLoss = () =>
+    confirm({
+      title: 'Go on after a loss?',
+      label: 'Accept the loss',
+      action: act('accept-loss', `${name} goes on with its state.`),
+      children: (
+        <>
+          {name} keeps its state, and goes on with the records that still exist. Its results lack those that were
+          deleted before it read them.
+        </>
+      ),
+    })
   const about = [
-    view && 'Materialized view', `${view ? 'g' : 'G'}eneration ${data.generation}`, !data.status.progress && lagOf(data.status.lag, data.lag_estimated),
-  ].filter(Boolean).join(', ')
+    view && 'Materialized view',
+    `${view ? 'g' : 'G'}eneration ${data.generation}`,
+    !data.status.progress && lagOf(data.status.lag, data.lag_estimated),
+  ]
+    .filter(Boolean)
+    .join(', ')
   return (
     <>
-      <Heading title={name} parent={[words.title, link([kind])]} state={data.state} about={<>{about}, {data.shards ? `${data.shards.length} shards on nodes ${[...new Set(data.shards)].join(', ')}` : `on node ${data.node}`}{data.author && <>, by {user.is_admin ? <a className="name-link" href={link(['access', data.author])}>{data.author}</a> : data.author}</>}<ProjectBadge path={path} /></>}>
-        <Button size="xs" variant="default" component="a" leftSection={<IconBinaryTree2 size={14} />} href={link(['flow'], { focus: `${kind}/${name}` })}>Flow</Button>
-        {data.may_take_over && data.pause_reason && <Button size="xs" onClick={takeOver}>Take over</Button>}
-        {data.may_operate && (data.state === 'paused' ? <Button size="xs" onClick={act('resume', `${name} runs again.`)}>Resume</Button> : <Button size="xs" variant="default" onClick={act('pause', `${name} is paused.`)}>Pause</Button>)}
-        {data.may_change && Form && <Button size="xs" variant="default" onClick={() => setEditing(data.spec)}>Edit</Button>}
-        {data.may_operate && data.state === 'failed' && <Button size="xs" onClick={act('restart-failed', `The failed tasks of ${name} start again.`)}>{isPartly ? `Restart ${many(failed.length, 'failed task')}` : 'Restart'}</Button>}
-        {data.may_operate && data.state === 'retrying' && <Button size="xs" onClick={act('restart', `${name} starts again.`)}>Restart</Button>}
+      <Heading
+        title={name}
+        parent={[words.title, link([kind])]}
+        state={data.state}
+        about={
+          <>
+            {about},{' '}
+            {data.shards
+              ? `${data.shards.length} shards on nodes ${[...new Set(data.shards)].join(', ')}`
+              : `on node ${data.node}`}
+            {data.author && (
+              <>
+                , by{' '}
+                {user.is_admin ? (
+                  <a className="name-link" href={link(['access', data.author])}>
+                    {data.author}
+                  </a>
+                ) : (
+                  data.author
+                )}
+              </>
+            )}
+            <ProjectBadge path={path} />
+          </>
+        }
+      >
+        <Button
+          size="xs"
+          variant="default"
+          component="a"
+          leftSection={<IconBinaryTree2 size={14} />}
+          href={link(['flow'], { focus: `${kind}/${name}` })}
+        >
+          Flow
+        </Button>
+        {data.may_take_over && data.pause_reason && (
+          <Button size="xs" onClick={takeOver}>
+            Take over
+          </Button>
+        )}
+        {data.may_operate &&
+          (data.state === 'paused' ? (
+            <Button size="xs" onClick={act('resume', `${name} runs again.`)}>
+              Resume
+            </Button>
+          ) : (
+            <Button size="xs" variant="default" onClick={act('pause', `${name} is paused.`)}>
+              Pause
+            </Button>
+          ))}
+        {data.may_change && Form && (
+          <Button size="xs" variant="default" onClick={() => setEditing(data.spec)}>
+            Edit
+          </Button>
+        )}
+        {data.may_operate && data.state === 'failed' && (
+          <Button size="xs" onClick={act('restart-failed', `The failed tasks of ${name} start again.`)}>
+            {isPartly ? `Restart ${many(failed.length, 'failed task')}` : 'Restart'}
+          </Button>
+        )}
+        {data.may_operate && data.state === 'retrying' && (
+          <Button size="xs" onClick={act('restart', `${name} starts again.`)}>
+            Restart
+          </Button>
+        )}
         {data.may_operate && (
           <Menu position="bottom-end">
-            <Menu.Target><Button size="xs" variant="default" rightSection={<IconChevronDown size={14} />}>More</Button></Menu.Target>
+            <Menu.Target>
+              <Button size="xs" variant="default" rightSection={<IconChevronDown size={14} />}>
+                More
+              </Button>
+            </Menu.Target>
             <Menu.Dropdown>
               <Menu.Item onClick={act('restart', `${name} starts again.`)}>Restart all tasks</Menu.Item>
               {data.may_change && <Menu.Item onClick={() => setResetting({})}>Process records again…</Menu.Item>}
-              {data.may_change && data.history.length > 0 && <Menu.Item onClick={act('rollback', `${name} is back at its previous generation.`)}>Roll back to the previous generation</Menu.Item>}
-              {data.may_change && data.inputs.length > 0 && <Menu.Item onClick={acceptLoss}>Go on after a loss…</Menu.Item>}
+              {data.may_change && data.history.length > 0 && (
+                <Menu.Item onClick={act('rollback', `${name} is back at its previous generation.`)}>
+                  Roll back to the previous generation
+                </Menu.Item>
+              )}
+              {data.may_change && data.inputs.length > 0 && (
+                <Menu.Item onClick={acceptLoss}>Go on after a loss…</Menu.Item>
+              )}
               {data.may_take_over && <Menu.Item onClick={takeOver}>Take over…</Menu.Item>}
-              <Menu.Item color="red" onClick={() => setRemoving(true)}>Delete</Menu.Item>
+              <Menu.Item color="red" onClick={() => setRemoving(true)}>
+                Delete
+              </Menu.Item>
             </Menu.Dropdown>
           </Menu>
         )}
       </Heading>
       <Errors data={data} skip={mayMove ? skip : undefined} />
       <Stack>
-        {data.status.restore_percent != null && <Alert color="blue" title={`The state is being restored: ${data.status.restore_percent} %`}><Progress value={data.status.restore_percent} aria-label="Restore" /></Alert>}
+        {data.status.restore_percent != null && (
+          <Alert color="blue" title={`The state is being restored: ${data.status.restore_percent} %`}>
+            <Progress value={data.status.restore_percent} aria-label="Restore" />
+          </Alert>
+        )}
         <Held held={data.status.held} />
-        {data.status.recomputing && <Alert color="blue">The view is being computed again. Readers get its old rows until it has caught up.</Alert>}
-        {data.status.query?.row_error && <Alert color="red" title={`Failed rows: ${count(data.status.query.failed_rows)}`}>{data.status.query.row_error}</Alert>}
+        {data.status.recomputing && (
+          <Alert color="blue">The view is being computed again. Readers get its old rows until it has caught up.</Alert>
+        )}
+        {data.status.query?.row_error && (
+          <Alert color="red" title={`Failed rows: ${count(data.status.query.failed_rows)}`}>
+            {data.status.query.row_error}
+          </Alert>
+        )}
         {view && (
           <SimpleGrid cols={{ base: 1, lg: 2 }} style={{ alignItems: 'start' }}>
             <ViewRows name={String(data.spec.output ?? name)} keys={view.key_columns ?? []} />
@@ -256,16 +588,84 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
           </SimpleGrid>
         )}
         {kind === 'connectors' && data.spec.type === 'link' && <LinkStatus name={name} mayChange={data.may_change} />}
-        {data.status.progress && <SourceProgress name={name} progress={data.status.progress} mayChange={data.may_change} changed={() => void one.mutate()} />}
+        {data.status.progress && (
+          <SourceProgress
+            name={name}
+            progress={data.status.progress}
+            mayChange={data.may_change}
+            changed={() => void one.mutate()}
+          />
+        )}
         <SimpleGrid cols={{ base: 2, md: 4 }}>
-          <Figure label="Records in" value={count(data.records_in)} note={data.inputs.length > 0 ? <>since the last start, from <Topics names={data.inputs} /></> : 'since the last start'} />
-          <Figure label="Records out" value={count(data.records_out)} note={data.outputs.length > 0 ? <>since the last start, to <Topics names={data.outputs} /></> : 'since the last start'} />
-          <Figure label="Failed records" value={count(data.records_failed)} colour={data.records_failed > 0 ? 'red' : undefined} note={data.dead_letter_topic ? <>dead letters in <Topics names={[data.dead_letter_topic]} /></> : 'since the last start'} />
-          <Figure label="Tasks" value={count(data.tasks)} note={failed.length > 0 ? `${failed.length} failed` : 'none has failed'} />
-          {data.cpu_per_record_us != null && <Figure label="CPU per record" value={cpuTime(data.cpu_per_record_us)} note="average, without waiting" />}
-          {data.status.state_bytes != null && <Figure label="State in memory" value={bytes(data.status.state_bytes)} note={data.status.disk_bytes == null ? 'none on disk' : `${bytes(data.status.disk_bytes)} on disk`} />}
-          {Boolean(data.status.repeats_skipped) && <Figure label="Skipped repeats" value={count(data.status.repeats_skipped ?? 0)} note="rows of snapshots, since the last start" />}
-          {Boolean(data.status.lookups_missed) && <Figure label="Missed lookups" value={count(data.status.lookups_missed ?? 0)} note="found no row, since the last start" />}
+          <Figure
+            label="Records in"
+            value={count(data.records_in)}
+            note={
+              data.inputs.length > 0 ? (
+                <>
+                  since the last start, from <Topics names={data.inputs} />
+                </>
+              ) : (
+                'since the last start'
+              )
+            }
+          />
+          <Figure
+            label="Records out"
+            value={count(data.records_out)}
+            note={
+              data.outputs.length > 0 ? (
+                <>
+                  since the last start, to <Topics names={data.outputs} />
+                </>
+              ) : (
+                'since the last start'
+              )
+            }
+          />
+          <Figure
+            label="Failed records"
+            value={count(data.records_failed)}
+            colour={data.records_failed > 0 ? 'red' : undefined}
+            note={
+              data.dead_letter_topic ? (
+                <>
+                  dead letters in <Topics names={[data.dead_letter_topic]} />
+                </>
+              ) : (
+                'since the last start'
+              )
+            }
+          />
+          <Figure
+            label="Tasks"
+            value={count(data.tasks)}
+            note={failed.length > 0 ? `${failed.length} failed` : 'none has failed'}
+          />
+          {data.cpu_per_record_us != null && (
+            <Figure label="CPU per record" value={cpuTime(data.cpu_per_record_us)} note="average, without waiting" />
+          )}
+          {data.status.state_bytes != null && (
+            <Figure
+              label="State in memory"
+              value={bytes(data.status.state_bytes)}
+              note={data.status.disk_bytes == null ? 'none on disk' : `${bytes(data.status.disk_bytes)} on disk`}
+            />
+          )}
+          {Boolean(data.status.repeats_skipped) && (
+            <Figure
+              label="Skipped repeats"
+              value={count(data.status.repeats_skipped ?? 0)}
+              note="rows of snapshots, since the last start"
+            />
+          )}
+          {Boolean(data.status.lookups_missed) && (
+            <Figure
+              label="Missed lookups"
+              value={count(data.status.lookups_missed ?? 0)}
+              note="found no row, since the last start"
+            />
+          )}
           <LateRows query={data.status.query} />
         </SimpleGrid>
         {kind === 'rules' && <Deliveries name={name} spec={data.spec} mayChange={data.may_change} />}
@@ -278,17 +678,37 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
           </Stack>
           <Stack miw={0}>
             {!view && sqlCard}
-            {hasKeys ? data.may_change && <KeyedState path={path} size={data.status.state_bytes} first={isSource ? 'source' : ''} /> : data.uses && <Uses uses={data.uses} />}
-            <Card title="Specification" p={0}><Block text={JSON.stringify(shown, null, 2)} /></Card>
+            {hasKeys
+              ? data.may_change && (
+                  <KeyedState path={path} size={data.status.state_bytes} first={isSource ? 'source' : ''} />
+                )
+              : data.uses && <Uses uses={data.uses} />}
+            <Card title="Specification" p={0}>
+              <Block text={JSON.stringify(shown, null, 2)} />
+            </Card>
           </Stack>
         </SimpleGrid>
       </Stack>
-      <Modal opened={resetting !== undefined} onClose={() => setResetting(undefined)} size="lg" title={resetting?.only ? `Move ${name} in ${resetting.only.replace(':', '-')}` : 'Process records again'}>
+      <Modal
+        opened={resetting !== undefined}
+        onClose={() => setResetting(undefined)}
+        size="lg"
+        title={resetting?.only ? `Move ${name} in ${resetting.only.replace(':', '-')}` : 'Process records again'}
+      >
         {!resetting?.only && stateWarning}
         {resetting && <Reset path={path} name={name} only={resetting.only} close={() => setResetting(undefined)} />}
       </Modal>
-      <Modal opened={removing} onClose={() => setRemoving(false)} size="lg" title={`Delete ${name}?`}><ProjectWarning path={path} />{stateWarning}<Removal kind={kind} name={name} close={() => setRemoving(false)} /></Modal>
-      <Modal opened={editing !== undefined} onClose={() => setEditing(undefined)} {...formDialog(kind)} title={`Edit ${name}`}>
+      <Modal opened={removing} onClose={() => setRemoving(false)} size="lg" title={`Delete ${name}?`}>
+        <ProjectWarning path={path} />
+        {stateWarning}
+        <Removal kind={kind} name={name} close={() => setRemoving(false)} />
+      </Modal>
+      <Modal
+        opened={editing !== undefined}
+        onClose={() => setEditing(undefined)}
+        {...formDialog(kind)}
+        title={`Edit ${name}`}
+      >
         <ProjectWarning path={path} />
         {editing && Form && <Form name={name} spec={editing} close={() => setEditing(undefined)} />}
       </Modal>
@@ -306,24 +726,82 @@ export default function Deployments({ kind, name }: { kind: Kind; name?: string 
   return (
     <>
       <Heading title={words.title} about={words.about}>
-        {user.writes_topics && kind === 'streams' && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={() => go('#/sql')}>New stream</Button>}
-        {user.writes_topics && Form && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>New {words.one}</Button>}
+        {user.writes_topics && kind === 'streams' && (
+          <Button size="xs" leftSection={<IconPlus size={15} />} onClick={() => go('#/sql')}>
+            New stream
+          </Button>
+        )}
+        {user.writes_topics && Form && (
+          <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>
+            New {words.one}
+          </Button>
+        )}
       </Heading>
       <Card p={0}>
-        <DataTable rows={all.data} id={(one) => one.name} filter={(one) => one.name} empty={<Empty title={`No ${words.title.toLowerCase()} yet`}>{user.writes_topics && words.empty}</Empty>} columns={[
-          { title: 'Name', cell: (one) => <a className="name-link" href={link([kind, one.name])}>{one.name}</a>, by: (one) => one.name },
-          { title: 'State', cell: (one) => <State state={one.state} />, by: (one) => one.state },
-          { title: 'Reads', cell: (one) => <Topics names={one.inputs} />, optional: true },
-          { title: 'Writes', cell: (one) => <Topics names={one.outputs} />, optional: true },
-          { title: 'Node', cell: (one: Deployment) => one.node, by: (one: Deployment) => one.node, optional: true },
-          ...(all.data?.some((one) => one.author) ? [{ title: 'Author', cell: (one: Deployment) => one.author, by: (one: Deployment) => one.author ?? '', optional: true }] : []),
-          { title: 'In', cell: (one) => count(one.records_in), by: (one) => one.records_in, right: true },
-          { title: 'Failed', cell: (one) => <Text span size="sm" c={one.records_failed ? 'red' : undefined}>{count(one.records_failed)}</Text>, by: (one) => one.records_failed, right: true, optional: true },
-          { title: 'Behind', cell: (one) => (one.lag ? count(one.lag, one.lag_estimated) : '–'), by: (one) => one.lag ?? 0, right: true },
-          { title: 'Error', cell: (one) => <Text size="xs" c="red" lineClamp={2} maw={320}>{errorText(one.error)}</Text>, optional: true },
-        ]} />
+        <DataTable
+          rows={all.data}
+          id={(one) => one.name}
+          filter={(one) => one.name}
+          empty={<Empty title={`No ${words.title.toLowerCase()} yet`}>{user.writes_topics && words.empty}</Empty>}
+          columns={[
+            {
+              title: 'Name',
+              cell: (one) => (
+                <a className="name-link" href={link([kind, one.name])}>
+                  {one.name}
+                </a>
+              ),
+              by: (one) => one.name,
+            },
+            { title: 'State', cell: (one) => <State state={one.state} />, by: (one) => one.state },
+            { title: 'Reads', cell: (one) => <Topics names={one.inputs} />, optional: true },
+            { title: 'Writes', cell: (one) => <Topics names={one.outputs} />, optional: true },
+            { title: 'Node', cell: (one: Deployment) => one.node, by: (one: Deployment) => one.node, optional: true },
+            ...(all.data?.some((one) => one.author)
+              ? [
+                  {
+                    title: 'Author',
+                    cell: (one: Deployment) => one.author,
+                    by: (one: Deployment) => one.author ?? '',
+                    optional: true,
+                  },
+                ]
+              : []),
+            { title: 'In', cell: (one) => count(one.records_in), by: (one) => one.records_in, right: true },
+            {
+              title: 'Failed',
+              cell: (one) => (
+                <Text span size="sm" c={one.records_failed ? 'red' : undefined}>
+                  {count(one.records_failed)}
+                </Text>
+              ),
+              by: (one) => one.records_failed,
+              right: true,
+              optional: true,
+            },
+            {
+              title: 'Behind',
+              cell: (one) => (one.lag ? count(one.lag, one.lag_estimated) : '–'),
+              by: (one) => one.lag ?? 0,
+              right: true,
+            },
+            {
+              title: 'Error',
+              cell: (one) => (
+                <Text size="xs" c="red" lineClamp={2} maw={320}>
+                  {errorText(one.error)}
+                </Text>
+              ),
+              optional: true,
+            },
+          ]}
+        />
       </Card>
-      {kind === 'rules' && <Box mt="md"><TraceCard /></Box>}
+      {kind === 'rules' && (
+        <Box mt="md">
+          <TraceCard />
+        </Box>
+      )}
       <Modal opened={open} onClose={close} {...formDialog(kind)} title={`New ${words.one}`}>
         {open && Form && <Form close={close} />}
       </Modal>

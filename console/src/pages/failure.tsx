@@ -23,8 +23,13 @@ function Cause({ topic, partition, offset }: { topic: string; partition: string;
   return (
     <>
       <Group justify="space-between" gap={4} mt="sm" mb={4}>
-        <Text size="xs" c="dimmed">The record, from {moment(record.timestamp)}{record.key !== null && `, with the key ${text(record.key).slice(0, 80)}`}</Text>
-        <Anchor size="xs" href={link(['topics', topic], { partition, from: offset, open: `${partition}:${offset}` })}>Open in {topic}</Anchor>
+        <Text size="xs" c="dimmed">
+          The record, from {moment(record.timestamp)}
+          {record.key !== null && `, with the key ${text(record.key).slice(0, 80)}`}
+        </Text>
+        <Anchor size="xs" href={link(['topics', topic], { partition, from: offset, open: `${partition}:${offset}` })}>
+          Open in {topic}
+        </Anchor>
       </Group>
       <Block framed height={180} text={pretty(record.value).slice(0, SHOWN_MAX)} />
     </>
@@ -32,14 +37,44 @@ function Cause({ topic, partition, offset }: { topic: string; partition: string;
 }
 
 /** `past` marks an error that does not block the deployment any more. */
-export function Failure({ title, message, past, skip }: { title: string; message: string; past?: boolean; skip?: (partition: string, offset: string) => void }) {
+export function Failure({
+  title,
+  message,
+  past,
+  skip,
+}: {
+  title: string
+  message: string
+  past?: boolean
+  skip?: (partition: string, offset: string) => void
+}) {
   const [, offset, topic, partition] = PLACE.exec(message) ?? []
   return (
-    <Alert color="red" variant={past ? 'default' : 'light'} icon={<IconAlertTriangle size={18} />} title={title} mb="md" styles={{ body: { minWidth: 0 } }} style={{ overflowWrap: 'anywhere' }}>
+    <Alert
+      color="red"
+      variant={past ? 'default' : 'light'}
+      icon={<IconAlertTriangle size={18} />}
+      title={title}
+      mb="md"
+      styles={{ body: { minWidth: 0 } }}
+      style={{ overflowWrap: 'anywhere' }}
+    >
       {message.replace(FRAME, '')}
       <div className="mono stack">{message.match(FRAME)?.join('').slice(1)}</div>
-      {offset && topic && partition && <Cause key={`${topic} ${partition} ${offset}`} {...{ topic, partition, offset }} />}
-      {offset && skip && <Button size="xs" variant="default" mt="xs" display="block" onClick={() => skip(`${topic}:${partition}`, offset)}>Skip this record</Button>}
+      {offset && topic && partition && (
+        <Cause key={`${topic} ${partition} ${offset}`} {...{ topic, partition, offset }} />
+      )}
+      {offset && skip && (
+        <Button
+          size="xs"
+          variant="default"
+          mt="xs"
+          display="block"
+          onClick={() => skip(`${topic}:${partition}`, offset)}
+        >
+          Skip this record
+        </Button>
+      )}
     </Alert>
   )
 }

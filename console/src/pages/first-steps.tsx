@@ -15,8 +15,16 @@ function Settings({ brokers = [] }: { brokers?: Broker[] }) {
   const { needs_login } = useSession()
   return (
     <>
-      <Block framed label="Copy the settings" text={`bootstrap.servers=${brokers.map((one) => one.address).join(',')}`} />
-      {needs_login && <Text size="xs" c="dimmed" mt={4}>If the listener needs a login, add its security.protocol, sasl.mechanism and your credentials.</Text>}
+      <Block
+        framed
+        label="Copy the settings"
+        text={`bootstrap.servers=${brokers.map((one) => one.address).join(',')}`}
+      />
+      {needs_login && (
+        <Text size="xs" c="dimmed" mt={4}>
+          If the listener needs a login, add its security.protocol, sasl.mechanism and your credentials.
+        </Text>
+      )}
     </>
   )
 }
@@ -24,14 +32,28 @@ function Settings({ brokers = [] }: { brokers?: Broker[] }) {
 export function ClientSettings({ brokers }: { brokers?: Broker[] }) {
   return (
     <Popover position="bottom-end" width={360} shadow="md">
-      <Popover.Target><Button size="xs" variant="default" leftSection={<IconPlugConnected size={15} />}>Connect a client</Button></Popover.Target>
-      <Popover.Dropdown><Settings brokers={brokers} /></Popover.Dropdown>
+      <Popover.Target>
+        <Button size="xs" variant="default" leftSection={<IconPlugConnected size={15} />}>
+          Connect a client
+        </Button>
+      </Popover.Target>
+      <Popover.Dropdown>
+        <Settings brokers={brokers} />
+      </Popover.Dropdown>
     </Popover>
   )
 }
 
 /** `step` describes the progress of the demo. While it is set, the overview keeps this card although topics exist. */
-export function FirstSteps({ brokers, step, setStep }: { brokers?: Broker[]; step?: string; setStep: (step?: string) => void }) {
+export function FirstSteps({
+  brokers,
+  step,
+  setStep,
+}: {
+  brokers?: Broker[]
+  step?: string
+  setStep: (step?: string) => void
+}) {
   const write = async () => {
     const record = { records: [{ key: 'ada', value: { user: 'ada', amount: 120.5 } }] }
     const written = await attempt('write a record', async () => {
@@ -43,7 +65,8 @@ export function FirstSteps({ brokers, step, setStep }: { brokers?: Broker[]; ste
     go('#/topics/orders')
   }
   const demo = async () => {
-    if (!(await attempt('load the demo', () => loadDemo((what) => setStep(`${what}…`)).then(() => true)))) return setStep(STOPPED)
+    if (!(await attempt('load the demo', () => loadDemo((what) => setStep(`${what}…`)).then(() => true))))
+      return setStep(STOPPED)
     setStep(undefined)
     // The user may have left the overview while the demo loaded.
     if (parse(location.hash).path.length > 0) return succeeded('The demo is loaded. The Flow page shows its parts.')
@@ -54,18 +77,35 @@ export function FirstSteps({ brokers, step, setStep }: { brokers?: Broker[]; ste
     <Card title="This node has no data yet">
       <SimpleGrid cols={{ base: 1, md: 3 }} spacing="lg">
         <div>
-          <Text fw={600} size="sm">See it with real data</Text>
-          <Text size="sm" c="dimmed" mb="xs" aria-live="polite">{step ?? 'A week of flights from New York and a shop with live orders, with a function, streams, views and a rule.'}</Text>
-          <Button size="xs" loading={step !== undefined && step !== STOPPED} onClick={demo}>Load the demo</Button>
+          <Text fw={600} size="sm">
+            See it with real data
+          </Text>
+          <Text size="sm" c="dimmed" mb="xs" aria-live="polite">
+            {step ??
+              'A week of flights from New York and a shop with live orders, with a function, streams, views and a rule.'}
+          </Text>
+          <Button size="xs" loading={step !== undefined && step !== STOPPED} onClick={demo}>
+            Load the demo
+          </Button>
         </div>
         <div>
-          <Text fw={600} size="sm">Write a first record</Text>
-          <Text size="sm" c="dimmed" mb="xs">Creates the topic orders with one record, and opens the topic.</Text>
-          <Button size="xs" variant="default" onClick={write}>Write a record</Button>
+          <Text fw={600} size="sm">
+            Write a first record
+          </Text>
+          <Text size="sm" c="dimmed" mb="xs">
+            Creates the topic orders with one record, and opens the topic.
+          </Text>
+          <Button size="xs" variant="default" onClick={write}>
+            Write a record
+          </Button>
         </div>
         <div>
-          <Text fw={600} size="sm">Connect your clients</Text>
-          <Text size="sm" c="dimmed" mb="xs">Any Kafka client works with this setting.</Text>
+          <Text fw={600} size="sm">
+            Connect your clients
+          </Text>
+          <Text size="sm" c="dimmed" mb="xs">
+            Any Kafka client works with this setting.
+          </Text>
           <Settings brokers={brokers} />
         </div>
       </SimpleGrid>

@@ -23,7 +23,10 @@ export interface Code {
 const NAME_LINE = '\n//# sourceURL='
 /** The node's limit. A larger file would only freeze the editor. */
 const SCRIPT_BYTES_MAX = 16 << 20
-const LANGUAGES = [{ value: 'js', label: 'JavaScript' }, { value: 'ts', label: 'TypeScript' }]
+const LANGUAGES = [
+  { value: 'js', label: 'JavaScript' },
+  { value: 'ts', label: 'TypeScript' },
+]
 
 export const TEMPLATE: Code = {
   language: 'js',
@@ -37,17 +40,30 @@ export function process(record, out) {
 }
 
 const stemOf = (name: string) => name.replace(/\.\w+$/, '')
-const script = (name: string, text: string): Code => ({ language: name.endsWith('.ts') ? 'ts' : 'js', stem: stemOf(name), text })
+const script = (name: string, text: string): Code => ({
+  language: name.endsWith('.ts') ? 'ts' : 'js',
+  stem: stemOf(name),
+  text,
+})
 const fileName = (code: Code, name: string) => `${code.stem ?? name}.${code.language}`
 const utf8 = (content: ArrayBuffer) => new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(content)
 
 /** Returns the bytes to upload for the function `name`. */
-export const content = (code: Code, name: string) => (code.language === 'wasm' ? code.file : new Blob([code.text, NAME_LINE, fileName(code, name)]))
+export const content = (code: Code, name: string) =>
+  code.language === 'wasm' ? code.file : new Blob([code.text, NAME_LINE, fileName(code, name)])
 
 /** A file that is not a script goes to the node as it is, which says what is wrong with it. */
 async function open(file: File): Promise<Code> {
-  const text = file.size > SCRIPT_BYTES_MAX ? null : await file.arrayBuffer().then(utf8).catch(() => null)
-  return text === null || text.startsWith('\0') ? { ...TEMPLATE, language: 'wasm', stem: stemOf(file.name), file } : script(file.name, text)
+  const text =
+    file.size > SCRIPT_BYTES_MAX
+      ? null
+      : await file
+          .arrayBuffer()
+          .then(utf8)
+          .catch(() => null)
+  return text === null || text.startsWith('\0')
+    ? { ...TEMPLATE, language: 'wasm', stem: stemOf(file.name), file }
+    : script(file.name, text)
 }
 
 async function load(path: string): Promise<Code> {
@@ -59,25 +75,55 @@ async function load(path: string): Promise<Code> {
   return at < 0 || name.includes('\n') ? script('script.js', stored) : script(name, stored.slice(0, at))
 }
 
-export const useDeployedCode = (spec: Record<string, unknown>) => useSWRImmutable(spec.component ? `/v1/components/${spec.component}` : null, load)
+export const useDeployedCode = (spec: Record<string, unknown>) =>
+  useSWRImmutable(spec.component ? `/v1/components/${spec.component}` : null, load)
 
 export function CodeField({ code, change, run }: { code: Code; change: (code: Code) => void; run: () => void }) {
   const forget = useRef<() => void>(null)
-  const choose = (file: File | null) => file && void open(file).then(change).finally(() => forget.current?.())
+  const choose = (file: File | null) =>
+    file &&
+    void open(file)
+      .then(change)
+      .finally(() => forget.current?.())
   return (
     <div>
       <Group justify="space-between" gap="xs" mb={6}>
-        <SegmentedControl size="xs" data={code.language === 'wasm' ? [...LANGUAGES, { value: 'wasm', label: 'Wasm' }] : LANGUAGES} value={code.language} onChange={(language) => change({ ...code, language: language as Code['language'] })} />
+        <SegmentedControl
+          size="xs"
+          data={code.language === 'wasm' ? [...LANGUAGES, { value: 'wasm', label: 'Wasm' }] : LANGUAGES}
+          value={code.language}
+          onChange={(language) => change({ ...code, language: language as Code['language'] })}
+        />
         <FileButton accept=".js,.mjs,.ts,.wasm" resetRef={forget} onChange={choose}>
-          {(props) => <Button {...props} size="xs" variant="subtle" leftSection={<IconUpload size={14} />}>Open a script or a .wasm file</Button>}
+          {(props) => (
+            <Button {...props} size="xs" variant="subtle" leftSection={<IconUpload size={14} />}>
+              Open a script or a .wasm file
+            </Button>
+          )}
         </FileButton>
       </Group>
       <div className="card script script-field">
-        {code.language === 'wasm'
-          ? <Empty title={code.file?.name ?? 'The deployed component'}>{code.file ? bytes(code.file.size) : 'It stays unless you open another file.'}</Empty>
-          : <Suspense fallback={<Skeleton height={240} />}><Editor label="Script" language={code.language} value={code.text} change={(text) => change({ ...code, text })} run={run} /></Suspense>}
+        {code.language === 'wasm' ? (
+          <Empty title={code.file?.name ?? 'The deployed component'}>
+            {code.file ? bytes(code.file.size) : 'It stays unless you open another file.'}
+          </Empty>
+        ) : (
+          <Suspense fallback={<Skeleton height={240} />}>
+            <Editor
+              label="Script"
+              language={code.language}
+              value={code.text}
+              change={(text) => change({ ...code, text })}
+              run={run}
+            />
+          </Suspense>
+        )}
       </div>
-      {code.text.includes('\n//# sourceMappingURL=') && <Text size="xs" c="dimmed" mt={4}>This script is a bundle. The next build replaces your changes, and errors name the lines of its sources.</Text>}
+      {code.text.includes('\n//# sourceMappingURL=') && (
+        <Text size="xs" c="dimmed" mt={4}>
+          This script is a bundle. The next build replaces your changes, and errors name the lines of its sources.
+        </Text>
+      )}
     </div>
   )
 }
@@ -89,8 +135,25 @@ export function Source({ name, spec }: { name: string; spec: Record<string, unkn
   if (!code || code.language === 'wasm') return null
   const file = fileName(code, name)
   return (
-    <Card title={file} p={0} right={<Button size="compact-xs" variant="subtle" leftSection={<IconDownload size={14} />} onClick={() => download(file, code.text, 'application/octet-stream')}>Download</Button>}>
-      <div className="script"><Suspense><Editor label="Source" language={code.language} value={code.text} /></Suspense></div>
+    <Card
+      title={file}
+      p={0}
+      right={
+        <Button
+          size="compact-xs"
+          variant="subtle"
+          leftSection={<IconDownload size={14} />}
+          onClick={() => download(file, code.text, 'application/octet-stream')}
+        >
+          Download
+        </Button>
+      }
+    >
+      <div className="script">
+        <Suspense>
+          <Editor label="Source" language={code.language} value={code.text} />
+        </Suspense>
+      </div>
     </Card>
   )
 }

@@ -23,9 +23,15 @@ interface Queue {
   problem: string | null
 }
 
-const counter = (title: string, field: 'waiting' | 'running' | 'delayed' | 'dead'): Column<Queue> => ({ title, cell: (queue) => exact(queue[field]), by: (queue) => queue[field] ?? -1, right: true })
+const counter = (title: string, field: 'waiting' | 'running' | 'delayed' | 'dead'): Column<Queue> => ({
+  title,
+  cell: (queue) => exact(queue[field]),
+  by: (queue) => queue[field] ?? -1,
+  right: true,
+})
 
-const sqs = async (operation: string, body: object) => (await request('POST', '/', body, undefined, { 'x-amz-target': `AmazonSQS.${operation}` })).json()
+const sqs = async (operation: string, body: object) =>
+  (await request('POST', '/', body, undefined, { 'x-amz-target': `AmazonSQS.${operation}` })).json()
 
 /** Starts a move task, and waits for its end. */
 async function redrive({ name, arn }: Queue) {
@@ -36,7 +42,8 @@ async function redrive({ name, arn }: Queue) {
     const task = Results.find((one: { TaskHandle: string }) => one.TaskHandle === TaskHandle) ?? {}
     const moved = `Moved ${many(task.ApproximateNumberOfMessagesMoved ?? 0, 'message')} from ${name}`
     if (task.Status === 'COMPLETED') return succeeded(`${moved}.`)
-    if (!['RUNNING', 'CANCELLING'].includes(task.Status)) throw new ApiError('unknown', `${moved}, but ${task.FailureReason ?? 'the task was cancelled'}.`, 0)
+    if (!['RUNNING', 'CANCELLING'].includes(task.Status))
+      throw new ApiError('unknown', `${moved}, but ${task.FailureReason ?? 'the task was cancelled'}.`, 0)
   }
 }
 
@@ -46,8 +53,18 @@ function Redrive({ queue }: { queue: Queue }) {
     setBusy(true)
     return attempt('move all messages', () => redrive(queue)).finally(() => setBusy(false))
   }
-  const ask = () => confirm({ title: `Redrive ${queue.name}`, children: 'Each waiting message goes back to the queue that it came from, and its job runs again.', label: 'Move the messages', action })
-  return <Button size="compact-xs" variant="default" loading={isBusy} disabled={!queue.waiting} onClick={ask}>Redrive</Button>
+  const ask = () =>
+    confirm({
+      title: `Redrive ${queue.name}`,
+      children: 'Each waiting message goes back to the queue that it came from, and its job runs again.',
+      label: 'Move the messages',
+      action,
+    })
+  return (
+    <Button size="compact-xs" variant="default" loading={isBusy} disabled={!queue.waiting} onClick={ask}>
+      Redrive
+    </Button>
+  )
 }
 
 export default function Queues() {
@@ -56,19 +73,65 @@ export default function Queues() {
   return (
     <>
       <Heading title="Queues" about="Jobs for workers that use SQS's API, such as Celery." />
-      {data?.map(({ name, problem }) => problem && <Problem key={name} title={`The queue ${name} needs attention`} error={problem} />)}
+      {data?.map(
+        ({ name, problem }) =>
+          problem && <Problem key={name} title={`The queue ${name} needs attention`} error={problem} />,
+      )}
       <Card p={0}>
-        <DataTable rows={data} id={(queue) => queue.name} filter={(queue) => queue.name} empty={<Empty title="No queues yet">Create one with <code>millstream queue create</code>, or point a client of SQS at this node.</Empty>} columns={[
-          { title: 'Queue', cell: (queue) => <Text size="sm" fw={600}>{queue.name}<ProjectBadge path={`/v1/queues/${queue.name}`} /></Text>, by: (queue) => queue.name },
-          counter('Waiting', 'waiting'),
-          counter('Running', 'running'),
-          counter('Delayed', 'delayed'),
-          counter('In dead-letter queue', 'dead'),
-          { title: 'Dead-letter queue', cell: (queue) => queue.dead_letter_queue && `${queue.dead_letter_queue}, after delivery ${queue.max_receives}`, optional: true },
-          { title: 'Visibility', cell: (queue) => `${exact(queue.visibility_seconds)} s`, by: (queue) => queue.visibility_seconds, right: true, optional: true },
-          { title: 'Topic', cell: (queue) => <a className="name-link" href={link(['topics', queue.topic])}>{queue.topic}</a>, by: (queue) => queue.topic, optional: true },
-          { title: '', cell: (queue) => data?.some((one) => one.dead_letter_queue === queue.name) && <Redrive queue={queue} />, right: true },
-        ]} />
+        <DataTable
+          rows={data}
+          id={(queue) => queue.name}
+          filter={(queue) => queue.name}
+          empty={
+            <Empty title="No queues yet">
+              Create one with <code>millstream queue create</code>, or point a client of SQS at this node.
+            </Empty>
+          }
+          columns={[
+            {
+              title: 'Queue',
+              cell: (queue) => (
+                <Text size="sm" fw={600}>
+                  {queue.name}
+                  <ProjectBadge path={`/v1/queues/${queue.name}`} />
+                </Text>
+              ),
+              by: (queue) => queue.name,
+            },
+            counter('Waiting', 'waiting'),
+            counter('Running', 'running'),
+            counter('Delayed', 'delayed'),
+            counter('In dead-letter queue', 'dead'),
+            {
+              title: 'Dead-letter queue',
+              cell: (queue) =>
+                queue.dead_letter_queue && `${queue.dead_letter_queue}, after delivery ${queue.max_receives}`,
+              optional: true,
+            },
+            {
+              title: 'Visibility',
+              cell: (queue) => `${exact(queue.visibility_seconds)} s`,
+              by: (queue) => queue.visibility_seconds,
+              right: true,
+              optional: true,
+            },
+            {
+              title: 'Topic',
+              cell: (queue) => (
+                <a className="name-link" href={link(['topics', queue.topic])}>
+                  {queue.topic}
+                </a>
+              ),
+              by: (queue) => queue.topic,
+              optional: true,
+            },
+            {
+              title: '',
+              cell: (queue) => data?.some((one) => one.dead_letter_queue === queue.name) && <Redrive queue={queue} />,
+              right: true,
+            },
+          ]}
+        />
       </Card>
     </>
   )

@@ -9,44 +9,106 @@ import { moment } from '../time'
 import { TimeInput, rfc3339 } from '../time-input'
 import { targetsOf } from './rule-targets'
 
-interface Delivery { rule: string; target: string | null; state: string; detail: string; attempts: { time: string; error: string }[] }
+interface Delivery {
+  rule: string
+  target: string | null
+  state: string
+  detail: string
+  attempts: { time: string; error: string }[]
+}
 
 /** Failed attempts that are shown for one target. */
 const ATTEMPTS_MAX = 10
 
-const repeat = (rule: string, verb: string, body: () => object) => attempt('send the events again', async () => {
-  await send('POST', `/v1/rules/${encodeURIComponent(rule)}/${verb}`, body())
-  succeeded(`${rule} sends the events again.`)
-  return true
-})
+const repeat = (rule: string, verb: string, body: () => object) =>
+  attempt('send the events again', async () => {
+    await send('POST', `/v1/rules/${encodeURIComponent(rule)}/${verb}`, body())
+    succeeded(`${rule} sends the events again.`)
+    return true
+  })
 
 /** Traces an event of one of `buses`, for all rules or for `rule`. */
 export function Trace({ buses, rule, mayChange }: { buses: string[]; rule?: string; mayChange?: boolean }) {
   const [bus, setBus] = useState(buses[0] ?? '')
   const [typed, setTyped] = useState('')
   const [id, setId] = useState('')
-  const { data, error, mutate } = useApi<{ time: string; deliveries: Delivery[] }>(id ? `/v1/buses/${bus}/events/${encodeURIComponent(id)}${rule ? `?rule=${rule}` : ''}` : null, 0)
+  const { data, error, mutate } = useApi<{ time: string; deliveries: Delivery[] }>(
+    id ? `/v1/buses/${bus}/events/${encodeURIComponent(id)}${rule ? `?rule=${rule}` : ''}` : null,
+    0,
+  )
   return (
     <Stack gap="xs">
-      <form onSubmit={(event) => { event.preventDefault(); if (typed === id) void mutate(); else setId(typed) }}>
+      <form
+        onSubmit={(event) => {
+          event.preventDefault()
+          if (typed === id) void mutate()
+          else setId(typed)
+        }}
+      >
         <Group align="flex-end">
-          {!rule && <NativeSelect size="xs" label="Bus" data={buses} value={bus} onChange={(event) => setBus(event.currentTarget.value)} />}
-          <TextInput required size="xs" w={300} label="Event id" value={typed} onChange={(event) => setTyped(event.currentTarget.value)} />
-          <Button type="submit" size="xs" variant="default">Trace</Button>
+          {!rule && (
+            <NativeSelect
+              size="xs"
+              label="Bus"
+              data={buses}
+              value={bus}
+              onChange={(event) => setBus(event.currentTarget.value)}
+            />
+          )}
+          <TextInput
+            required
+            size="xs"
+            w={300}
+            label="Event id"
+            value={typed}
+            onChange={(event) => setTyped(event.currentTarget.value)}
+          />
+          <Button type="submit" size="xs" variant="default">
+            Trace
+          </Button>
         </Group>
       </form>
       {error && <Problem title="The event cannot be traced" error={error} />}
-      {!error && data && <Text size="sm">Accepted at {moment(Date.parse(data.time))}.{data.deliveries.length === 0 && ' No rule matches it. Trace it on the page of a rule to see why.'}</Text>}
-      {!error && data?.deliveries.map((one) => (
-        <div key={`${one.rule}/${one.target}`}>
-          <Text size="sm">
-            <a className="name-link" href={link(['rules', one.rule])}>{one.rule}</a>{one.target && ` to ${one.target}`}: <Text span inherit fw={600} c={one.state === 'failed' ? 'red' : undefined}>{one.state}</Text> {one.detail && `(${one.detail})`}
-            {mayChange && one.state === 'delivered' && <Button size="compact-xs" variant="subtle" onClick={() => repeat(one.rule, 'replay', () => ({ event: id, target: one.target }))}>Send again</Button>}
-          </Text>
-          {one.attempts.length > ATTEMPTS_MAX && <Text size="xs" c="dimmed">The last {ATTEMPTS_MAX} of {one.attempts.length} failed attempts:</Text>}
-          {one.attempts.slice(-ATTEMPTS_MAX).map((failed, at) => <Text key={at} size="xs" c="dimmed" className="mono">{moment(Date.parse(failed.time))} {failed.error}</Text>)}
-        </div>
-      ))}
+      {!error && data && (
+        <Text size="sm">
+          Accepted at {moment(Date.parse(data.time))}.
+          {data.deliveries.length === 0 && ' No rule matches it. Trace it on the page of a rule to see why.'}
+        </Text>
+      )}
+      {!error &&
+        data?.deliveries.map((one) => (
+          <div key={`${one.rule}/${one.target}`}>
+            <Text size="sm">
+              <a className="name-link" href={link(['rules', one.rule])}>
+                {one.rule}
+              </a>
+              {one.target && ` to ${one.target}`}:{' '}
+              <Text span inherit fw={600} c={one.state === 'failed' ? 'red' : undefined}>
+                {one.state}
+              </Text>{' '}
+              {one.detail && `(${one.detail})`}
+              {mayChange && one.state === 'delivered' && (
+                <Button
+                  size="compact-xs"
+                  variant="subtle"
+                  onClick={() => repeat(one.rule, 'replay', () => ({ event: id, target: one.target }))}
+                >
+                  Send again
+                </Button>
+              )}
+            </Text>
+            {one.attempts.length > ATTEMPTS_MAX && (
+              <Text size="xs" c="dimmed">
+                The last {ATTEMPTS_MAX} of {one.attempts.length} failed attempts:
+              </Text>
+            )}
+            {one.attempts.slice(-ATTEMPTS_MAX).map((failed, at) => (
+              <Text key={at} size="xs" c="dimmed" className="mono">
+                {moment(Date.parse(failed.time))} {failed.error}
+              </Text>
+            ))}
+          </div>
+        ))}
     </Stack>
   )
 }
@@ -54,32 +116,83 @@ export function Trace({ buses, rule, mayChange }: { buses: string[]; rule?: stri
 /** Traces an event of any bus. */
 export function TraceCard() {
   const buses = useApi<{ name: string }[]>('/v1/buses', 0).data ?? []
-  return buses.length > 0 && <Card title="Trace an event"><Trace buses={buses.map((one) => one.name)} /></Card>
+  return (
+    buses.length > 0 && (
+      <Card title="Trace an event">
+        <Trace buses={buses.map((one) => one.name)} />
+      </Card>
+    )
+  )
 }
 
-export function Deliveries({ name, spec, mayChange }: { name: string; spec: Record<string, unknown>; mayChange: boolean }) {
+export function Deliveries({
+  name,
+  spec,
+  mayChange,
+}: {
+  name: string
+  spec: Record<string, unknown>
+  mayChange: boolean
+}) {
   const { bus } = spec.input as { bus?: string }
   const [verb, setVerb] = useState<'replay' | 'redeliver'>()
   const [target, setTarget] = useState('')
   const [from, setFrom] = useState('')
   const [to, setTo] = useState('')
-  const body = () => ({ target: target || undefined, ...(verb === 'replay' && { from: rfc3339(from), to: to ? rfc3339(to) : undefined }) })
-  const submit = async () => verb && await repeat(name, verb, body) && setVerb(undefined)
+  const body = () => ({
+    target: target || undefined,
+    ...(verb === 'replay' && { from: rfc3339(from), to: to ? rfc3339(to) : undefined }),
+  })
+  const submit = async () => verb && (await repeat(name, verb, body)) && setVerb(undefined)
   const actions = (
     <Group gap="xs">
-      <Button size="compact-xs" variant="default" onClick={() => setVerb('redeliver')}>Redeliver dead letters…</Button>
-      <Button size="compact-xs" variant="default" onClick={() => setVerb('replay')}>Replay a time span…</Button>
+      <Button size="compact-xs" variant="default" onClick={() => setVerb('redeliver')}>
+        Redeliver dead letters…
+      </Button>
+      <Button size="compact-xs" variant="default" onClick={() => setVerb('replay')}>
+        Replay a time span…
+      </Button>
     </Group>
   )
   return (
     <Card title="Deliveries" right={mayChange && actions}>
-      {bus ? <Trace key={bus} buses={[bus]} rule={name} mayChange={mayChange} /> : <Text size="sm" c="dimmed">Only the events of a bus have an id that can be traced.</Text>}
-      <Modal opened={verb !== undefined} onClose={() => setVerb(undefined)} title={verb === 'replay' ? 'Replay a time span' : 'Redeliver dead letters'}>
-        <form onSubmit={(event) => { event.preventDefault(); void submit() }}>
+      {bus ? (
+        <Trace key={bus} buses={[bus]} rule={name} mayChange={mayChange} />
+      ) : (
+        <Text size="sm" c="dimmed">
+          Only the events of a bus have an id that can be traced.
+        </Text>
+      )}
+      <Modal
+        opened={verb !== undefined}
+        onClose={() => setVerb(undefined)}
+        title={verb === 'replay' ? 'Replay a time span' : 'Redeliver dead letters'}
+      >
+        <form
+          onSubmit={(event) => {
+            event.preventDefault()
+            void submit()
+          }}
+        >
           <Stack>
-            {verb === 'replay' && <><TimeInput required label="From" value={from} change={setFrom} /><TimeInput label="Until" value={to} change={setTo} /></>}
-            <NativeSelect label="Target" value={target} onChange={(event) => setTarget(event.currentTarget.value)} data={[{ value: '', label: 'All targets' }, ...targetsOf(spec).map(({ id }) => ({ value: id, label: id }))]} />
-            <Text size="sm" c="dimmed">No other rule gets these events, and new events do not wait for them.</Text>
+            {verb === 'replay' && (
+              <>
+                <TimeInput required label="From" value={from} change={setFrom} />
+                <TimeInput label="Until" value={to} change={setTo} />
+              </>
+            )}
+            <NativeSelect
+              label="Target"
+              value={target}
+              onChange={(event) => setTarget(event.currentTarget.value)}
+              data={[
+                { value: '', label: 'All targets' },
+                ...targetsOf(spec).map(({ id }) => ({ value: id, label: id })),
+              ]}
+            />
+            <Text size="sm" c="dimmed">
+              No other rule gets these events, and new events do not wait for them.
+            </Text>
             <Button type="submit">Send</Button>
           </Stack>
         </form>

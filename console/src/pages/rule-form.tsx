@@ -22,20 +22,43 @@ const SHOWN_MAX = 5000
 /** Tries a pattern on the newest records of a topic. */
 async function trial(topic: string, pattern: object, envelope: unknown) {
   const values: string[] = []
-  await lines(await request('GET', address(topic, {}, { last: String(SAMPLE) })), (more) => values.push(...(more as Record_[]).map(({ value }) => text(value))))
+  await lines(await request('GET', address(topic, {}, { last: String(SAMPLE) })), (more) =>
+    values.push(...(more as Record_[]).map(({ value }) => text(value))),
+  )
   const spec = { input: { topic: 'in' }, pattern, envelope }
-  const verdicts = await Promise.all(values.map(parseObject).map((event) => event && send<{ matches: boolean; reasons: string[] }[]>('POST', '/v1/rules/test', { event, spec })))
-  return { tried: values.length, reasons: verdicts.findLast(Boolean)?.[0]?.reasons ?? [], sample: values.findLast((value) => parseObject(value)) ?? values.at(-1), matches: values.filter((_, at) => verdicts[at]?.[0]?.matches) }
+  const verdicts = await Promise.all(
+    values
+      .map(parseObject)
+      .map(
+        (event) => event && send<{ matches: boolean; reasons: string[] }[]>('POST', '/v1/rules/test', { event, spec }),
+      ),
+  )
+  return {
+    tried: values.length,
+    reasons: verdicts.findLast(Boolean)?.[0]?.reasons ?? [],
+    sample: values.findLast((value) => parseObject(value)) ?? values.at(-1),
+    matches: values.filter((_, at) => verdicts[at]?.[0]?.matches),
+  }
 }
 
-export default function RuleForm({ name: edited, spec, close }: { name?: string; spec?: Record<string, unknown>; close: () => void }) {
+export default function RuleForm({
+  name: edited,
+  spec,
+  close,
+}: {
+  name?: string
+  spec?: Record<string, unknown>
+  close: () => void
+}) {
   const topics = useApi<Topic[]>('/v1/topics', 0)
   const buses = useApi<{ name: string }[]>('/v1/buses', 0)
   const input = (spec?.input ?? {}) as Place
   const [name, setName] = useState(edited ?? '')
   const [from, setFrom] = useState(input.bus ? 'bus' : 'topic')
   const [source, setSource] = useState(input.bus ?? input.topic ?? '')
-  const [pattern, setPattern] = useState(JSON.stringify(spec?.pattern ?? { amount: [{ numeric: ['>', 100] }] }, null, 2))
+  const [pattern, setPattern] = useState(
+    JSON.stringify(spec?.pattern ?? { amount: [{ numeric: ['>', 100] }] }, null, 2),
+  )
   const [targets, setTargets] = useState((spec ? targetsOf(spec) : [{ id: 'default' }]).map(toDraft))
   const names = (topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)
   const busNames = (buses.data ?? []).map((one) => one.name)
@@ -52,10 +75,22 @@ export default function RuleForm({ name: edited, spec, close }: { name?: string;
     if (!found) throw new ApiError('invalid', 'The pattern is not a JSON object.', 400)
     return found
   }
-  const test = async () => setResult(await attempt('try the pattern', () => trial(from === 'bus' ? `bus.${source}` : source, parsed(), spec?.envelope)))
+  const test = async () =>
+    setResult(
+      await attempt('try the pattern', () =>
+        trial(from === 'bus' ? `bus.${source}` : source, parsed(), spec?.envelope),
+      ),
+    )
   const save = async () => {
     const done = await attempt('save the rule', async () => {
-      const next = { ...spec, input: { [from]: source }, pattern: parsed(), target: undefined, transform: undefined, targets: targets.map(fromDraft) }
+      const next = {
+        ...spec,
+        input: { [from]: source },
+        pattern: parsed(),
+        target: undefined,
+        transform: undefined,
+        targets: targets.map(fromDraft),
+      }
       return store('/v1/rules', { name, spec: next, ...changeOf(spec, next) }, `The rule ${name} runs.`)
     })
     if (!done) return
@@ -63,29 +98,100 @@ export default function RuleForm({ name: edited, spec, close }: { name?: string;
     go(link(['rules', name]))
   }
   return (
-    <form onSubmit={(event) => { event.preventDefault(); void save() }}>
+    <form
+      onSubmit={(event) => {
+        event.preventDefault()
+        void save()
+      }}
+    >
       <Stack>
-        {!edited && <TextInput required data-autofocus label="Name" value={name} onChange={(event) => setName(event.currentTarget.value)} />}
+        {!edited && (
+          <TextInput
+            required
+            data-autofocus
+            label="Name"
+            value={name}
+            onChange={(event) => setName(event.currentTarget.value)}
+          />
+        )}
         <Group align="flex-end" grow preventGrowOverflow={false}>
-          <SegmentedControl value={from} onChange={setFrom} data={[{ value: 'topic', label: 'Topic' }, { value: 'bus', label: 'Event bus' }]} />
-          <Autocomplete required limit={50} label="Events come from" value={source} onChange={setSource} data={from === 'topic' ? names : busNames} />
+          <SegmentedControl
+            value={from}
+            onChange={setFrom}
+            data={[
+              { value: 'topic', label: 'Topic' },
+              { value: 'bus', label: 'Event bus' },
+            ]}
+          />
+          <Autocomplete
+            required
+            limit={50}
+            label="Events come from"
+            value={source}
+            onChange={setSource}
+            data={from === 'topic' ? names : busNames}
+          />
         </Group>
-        <JsonInput required data-autofocus={edited ? true : undefined} label="Pattern" description="An event matches if every named field has one of the listed values or conditions." autosize minRows={5} validationError="This is not JSON." value={pattern} onChange={(next) => { setPattern(next); setResult(undefined) }} />
+        <JsonInput
+          required
+          data-autofocus={edited ? true : undefined}
+          label="Pattern"
+          description="An event matches if every named field has one of the listed values or conditions."
+          autosize
+          minRows={5}
+          validationError="This is not JSON."
+          value={pattern}
+          onChange={(next) => {
+            setPattern(next)
+            setResult(undefined)
+          }}
+        />
         <Group>
-          <Button size="xs" variant="default" disabled={!source} onClick={test}>Try on the newest records</Button>
-          {result && <Text size="sm">Matches {result.matches.length} of {many(result.tried, 'record')}.</Text>}
+          <Button size="xs" variant="default" disabled={!source} onClick={test}>
+            Try on the newest records
+          </Button>
+          {result && (
+            <Text size="sm">
+              Matches {result.matches.length} of {many(result.tried, 'record')}.
+            </Text>
+          )}
         </Group>
         {result?.matches.length === 0 && result.sample !== undefined && (
           <div>
-            <Text size="xs" c="dimmed" mb={4}>A recent record, to take field names from:</Text>
+            <Text size="xs" c="dimmed" mb={4}>
+              A recent record, to take field names from:
+            </Text>
             <Block framed height={180} text={pretty(result.sample).slice(0, SHOWN_MAX)} />
-            {result.reasons.map((reason) => <Text key={reason} size="xs" className="mono" mt={4}>{reason}</Text>)}
+            {result.reasons.map((reason) => (
+              <Text key={reason} size="xs" className="mono" mt={4}>
+                {reason}
+              </Text>
+            ))}
           </div>
         )}
-        {result?.matches.slice(-3).map((value, at) => <Text key={at} size="xs" className="mono cut">{value.slice(0, 200)}</Text>)}
-        {targets.map((draft, at) => <TargetInputs key={draft.rest.id} draft={draft} names={{ topic: names, bus: busNames }} change={(next) => setTargets(targets.with(at, next))} remove={targets.length > 1 ? () => setTargets(targets.toSpliced(at, 1)) : undefined} />)}
-        <Group><Button size="xs" variant="default" onClick={addTarget}>Add a target</Button></Group>
-        <Text size="xs" c="dimmed">The documentation of event patterns lists all conditions: prefix, suffix, numeric, exists, anything-but and others.</Text>
+        {result?.matches.slice(-3).map((value, at) => (
+          <Text key={at} size="xs" className="mono cut">
+            {value.slice(0, 200)}
+          </Text>
+        ))}
+        {targets.map((draft, at) => (
+          <TargetInputs
+            key={draft.rest.id}
+            draft={draft}
+            names={{ topic: names, bus: busNames }}
+            change={(next) => setTargets(targets.with(at, next))}
+            remove={targets.length > 1 ? () => setTargets(targets.toSpliced(at, 1)) : undefined}
+          />
+        ))}
+        <Group>
+          <Button size="xs" variant="default" onClick={addTarget}>
+            Add a target
+          </Button>
+        </Group>
+        <Text size="xs" c="dimmed">
+          The documentation of event patterns lists all conditions: prefix, suffix, numeric, exists, anything-but and
+          others.
+        </Text>
         <Button type="submit">{edited ? 'Save' : 'Create rule'}</Button>
       </Stack>
     </form>

@@ -23,33 +23,97 @@ function Subject({ name }: { name: string }) {
   const version = chosen || (versions.data && String(versions.data.at(-1)))
   const schema = useApi<Version>(version ? `/subjects/${encodeURIComponent(name)}/versions/${version}` : null, 0)
   const [compared, setCompared] = useQuery('compare')
-  const other = useApi<Version>(compared ? `/subjects/${encodeURIComponent(name)}/versions/${encodeURIComponent(compared)}` : null, 0)
+  const other = useApi<Version>(
+    compared ? `/subjects/${encodeURIComponent(name)}/versions/${encodeURIComponent(compared)}` : null,
+    0,
+  )
   const latest = useApi<Version>(`/subjects/${encodeURIComponent(name)}/versions/latest`, 10_000).data
   const [isEditing, setEditing] = useState(false)
   const may = useRights(name.replace(/-(key|value)$/, ''))
-  if (versions.error && !versions.data) return <Problem title={`The subject ${name} cannot be shown`} error={versions.error} />
-  const remove = () => confirm({
-    title: `Delete ${name}?`, label: 'Delete the subject', children: 'Records that were written with its schemas can still be read.',
-    action: async () => {
-      if (await attempt('delete the subject', () => send('DELETE', `/subjects/${encodeURIComponent(name)}`))) {
-        succeeded(`Deleted ${name}.`)
-        go('#/schemas')
-      }
-    },
-  })
+  if (versions.error && !versions.data)
+    return <Problem title={`The subject ${name} cannot be shown`} error={versions.error} />
+  const remove = () =>
+    confirm({
+      title: `Delete ${name}?`,
+      label: 'Delete the subject',
+      children: 'Records that were written with its schemas can still be read.',
+      action: async () => {
+        if (await attempt('delete the subject', () => send('DELETE', `/subjects/${encodeURIComponent(name)}`))) {
+          succeeded(`Deleted ${name}.`)
+          go('#/schemas')
+        }
+      },
+    })
   const all = (versions.data ?? []).map(String).toReversed()
-  const [older, newer] = compared && schema.data && other.data ? [schema.data, other.data].sort((a, b) => a.version - b.version) : []
+  const [older, newer] =
+    compared && schema.data && other.data ? [schema.data, other.data].sort((a, b) => a.version - b.version) : []
   return (
     <>
-      <Heading title={name} parent={['Schemas', '#/schemas']} about={schema.data && `${schema.data.schemaType ?? 'AVRO'}, version ${schema.data.version}, id ${schema.data.id}`}>
-        {all.length > 1 && <NativeSelect size="xs" aria-label="Version" value={version} onChange={(event) => { setChosen(event.currentTarget.value); setCompared('') }} data={all.map((value) => ({ value, label: `Version ${value}` }))} />}
-        {all.length > 1 && <NativeSelect size="xs" aria-label="Compare with" value={compared} onChange={(event) => setCompared(event.currentTarget.value)} data={[{ value: '', label: 'Compare with…' }, ...all.filter((one) => one !== version).map((value) => ({ value, label: `Compared with version ${value}` }))]} />}
-        {may.write && <Button size="xs" disabled={!latest} onClick={() => setEditing(true)}>New version</Button>}
-        {may.delete && <Button size="xs" variant="default" color="red" onClick={remove}>Delete</Button>}
+      <Heading
+        title={name}
+        parent={['Schemas', '#/schemas']}
+        about={
+          schema.data && `${schema.data.schemaType ?? 'AVRO'}, version ${schema.data.version}, id ${schema.data.id}`
+        }
+      >
+        {all.length > 1 && (
+          <NativeSelect
+            size="xs"
+            aria-label="Version"
+            value={version}
+            onChange={(event) => {
+              setChosen(event.currentTarget.value)
+              setCompared('')
+            }}
+            data={all.map((value) => ({ value, label: `Version ${value}` }))}
+          />
+        )}
+        {all.length > 1 && (
+          <NativeSelect
+            size="xs"
+            aria-label="Compare with"
+            value={compared}
+            onChange={(event) => setCompared(event.currentTarget.value)}
+            data={[
+              { value: '', label: 'Compare with…' },
+              ...all
+                .filter((one) => one !== version)
+                .map((value) => ({ value, label: `Compared with version ${value}` })),
+            ]}
+          />
+        )}
+        {may.write && (
+          <Button size="xs" disabled={!latest} onClick={() => setEditing(true)}>
+            New version
+          </Button>
+        )}
+        {may.delete && (
+          <Button size="xs" variant="default" color="red" onClick={remove}>
+            Delete
+          </Button>
+        )}
       </Heading>
-      {(schema.error ?? other.error) && <Problem title="The version cannot be shown" error={schema.error ?? other.error} />}
-      {older && newer ? <Card p={0} title={`From version ${older.version} to version ${newer.version}`}><Differences before={older.schema} after={newer.schema} /></Card> : <Card p={0}><Block height="none" text={schema.data ? pretty(schema.data.schema) : ''} /></Card>}
-      <Modal opened={isEditing} onClose={() => setEditing(false)} closeOnClickOutside={false} size="lg" title={`New version of ${name}`}><SchemaForm latest={latest} close={() => setEditing(false)} /></Modal>
+      {(schema.error ?? other.error) && (
+        <Problem title="The version cannot be shown" error={schema.error ?? other.error} />
+      )}
+      {older && newer ? (
+        <Card p={0} title={`From version ${older.version} to version ${newer.version}`}>
+          <Differences before={older.schema} after={newer.schema} />
+        </Card>
+      ) : (
+        <Card p={0}>
+          <Block height="none" text={schema.data ? pretty(schema.data.schema) : ''} />
+        </Card>
+      )}
+      <Modal
+        opened={isEditing}
+        onClose={() => setEditing(false)}
+        closeOnClickOutside={false}
+        size="lg"
+        title={`New version of ${name}`}
+      >
+        <SchemaForm latest={latest} close={() => setEditing(false)} />
+      </Modal>
     </>
   )
 }
@@ -63,16 +127,55 @@ export default function Schemas({ name }: { name?: string }) {
   return (
     <>
       <Heading title="Schemas" about="The schema registry. Confluent's clients use it at this address.">
-        {user.writes_topics && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={() => setAdding(true)}>New schema</Button>}
+        {user.writes_topics && (
+          <Button size="xs" leftSection={<IconPlus size={15} />} onClick={() => setAdding(true)}>
+            New schema
+          </Button>
+        )}
       </Heading>
-      <Modal opened={isAdding} onClose={() => setAdding(false)} closeOnClickOutside={false} size="lg" title="New schema"><SchemaForm close={() => setAdding(false)} /></Modal>
+      <Modal
+        opened={isAdding}
+        onClose={() => setAdding(false)}
+        closeOnClickOutside={false}
+        size="lg"
+        title="New schema"
+      >
+        <SchemaForm close={() => setAdding(false)} />
+      </Modal>
       <Card p={0}>
-        <DataTable rows={subjects.data} id={(one) => one} filter={(one) => one} empty={<Empty title="No schemas yet">Clients with Confluent's serializers register theirs, or use <code>millstream schema register</code>.</Empty>} columns={[
-          { title: 'Subject', cell: (one) => <a className="name-link" href={link(['schemas', one])}>{one}</a>, by: (one) => one },
-          { title: 'Format', cell: (one) => <Latest subject={one} show={(latest) => latest.schemaType ?? 'AVRO'} /> },
-          { title: 'Version', cell: (one) => <Latest subject={one} show={(latest) => latest.version} />, right: true },
-          { title: 'Id', cell: (one) => <Latest subject={one} show={(latest) => latest.id} />, right: true, optional: true },
-        ]} />
+        <DataTable
+          rows={subjects.data}
+          id={(one) => one}
+          filter={(one) => one}
+          empty={
+            <Empty title="No schemas yet">
+              Clients with Confluent's serializers register theirs, or use <code>millstream schema register</code>.
+            </Empty>
+          }
+          columns={[
+            {
+              title: 'Subject',
+              cell: (one) => (
+                <a className="name-link" href={link(['schemas', one])}>
+                  {one}
+                </a>
+              ),
+              by: (one) => one,
+            },
+            { title: 'Format', cell: (one) => <Latest subject={one} show={(latest) => latest.schemaType ?? 'AVRO'} /> },
+            {
+              title: 'Version',
+              cell: (one) => <Latest subject={one} show={(latest) => latest.version} />,
+              right: true,
+            },
+            {
+              title: 'Id',
+              cell: (one) => <Latest subject={one} show={(latest) => latest.id} />,
+              right: true,
+              optional: true,
+            },
+          ]}
+        />
       </Card>
     </>
   )

@@ -1,6 +1,19 @@
 // SQL editor: completion from the topics, results as a table or chart, history, and streams made from queries.
 
-import { ActionIcon, Alert, Button, Group, Menu, Modal, SegmentedControl, Select, Stack, Text, TextInput, Tooltip } from '@mantine/core'
+import {
+  ActionIcon,
+  Alert,
+  Button,
+  Group,
+  Menu,
+  Modal,
+  SegmentedControl,
+  Select,
+  Stack,
+  Text,
+  TextInput,
+  Tooltip,
+} from '@mantine/core'
 import { useLocalStorage } from '@mantine/hooks'
 import { IconDownload, IconHistory, IconPlayerPlay, IconPlayerStop, IconWaveSine } from '@tabler/icons-react'
 import { Suspense, lazy, useCallback, useEffect, useMemo, useRef, useState } from 'react'
@@ -19,14 +32,24 @@ const Chart = lazy(() => import('../chart').then(({ Chart }) => ({ default: Char
 const ROWS_MAX = 5000
 const COLOURS = ['#12a594', '#3b82f6', '#e8833a', '#8e4ec6', '#d6409f']
 
-const isTime = (value: unknown) => typeof value === 'string' && /^\d{4}-\d\d-\d\d([T ]\d\d:\d\d)?/.test(value) && !Number.isNaN(Date.parse(value))
+const isTime = (value: unknown) =>
+  typeof value === 'string' && /^\d{4}-\d\d-\d\d([T ]\d\d:\d\d)?/.test(value) && !Number.isNaN(Date.parse(value))
 
 /** The first column is the horizontal axis if it holds times or numbers. The other numeric columns are lines. */
 function Drawn({ rows, columns }: { rows: Answer['rows']; columns: string[] }) {
-  const numeric = columns.filter((column) => rows.some((row) => approximate(row[column]) !== null) && rows.every((row) => row[column] == null || approximate(row[column]) !== null))
+  const numeric = columns.filter(
+    (column) =>
+      rows.some((row) => approximate(row[column]) !== null) &&
+      rows.every((row) => row[column] == null || approximate(row[column]) !== null),
+  )
   const axis = columns.find((column) => rows.every((row) => isTime(row[column])))
   const lines = numeric.slice(0, COLOURS.length)
-  if (lines.length === 0) return <Text p="md" size="sm" c="dimmed">A chart needs a column of numbers, such as a count.</Text>
+  if (lines.length === 0)
+    return (
+      <Text p="md" size="sm" c="dimmed">
+        A chart needs a column of numbers, such as a count.
+      </Text>
+    )
   if (!axis) {
     const [label, value] = [columns.find((column) => !numeric.includes(column)) ?? columns[0]!, lines[0]!]
     const top = [...rows].sort((a, b) => (approximate(b[value]) ?? 0) - (approximate(a[value]) ?? 0)).slice(0, 25)
@@ -34,14 +57,24 @@ function Drawn({ rows, columns }: { rows: Answer['rows']; columns: string[] }) {
     const [low, high] = [Math.min(0, ...values), Math.max(0, ...values)]
     const share = (length: number) => `${(100 * length) / (high - low || 1)}%`
     // Every bar starts at zero, and a negative one extends to the left.
-    const bar = (size: number) => ({ marginLeft: share(Math.min(size, 0) - low), width: share(Math.abs(size)), background: size < 0 ? COLOURS[2] : undefined })
+    const bar = (size: number) => ({
+      marginLeft: share(Math.min(size, 0) - low),
+      width: share(Math.abs(size)),
+      background: size < 0 ? COLOURS[2] : undefined,
+    })
     return (
       <Stack p="md" gap={6}>
         {top.map((row, at) => (
           <Group key={at} wrap="nowrap" gap="sm">
-            <Text size="sm" w="25%" maw={220} className="cut">{text(row[label])}</Text>
-            <div className="bar" style={{ flex: 1, height: 16 }}><div style={bar(values[at]!)} /></div>
-            <Text size="sm" w={64} ta="right">{measure(approximate(row[value]) ?? 0)}</Text>
+            <Text size="sm" w="25%" maw={220} className="cut">
+              {text(row[label])}
+            </Text>
+            <div className="bar" style={{ flex: 1, height: 16 }}>
+              <div style={bar(values[at]!)} />
+            </div>
+            <Text size="sm" w={64} ta="right">
+              {measure(approximate(row[value]) ?? 0)}
+            </Text>
           </Group>
         ))}
       </Stack>
@@ -50,16 +83,30 @@ function Drawn({ rows, columns }: { rows: Answer['rows']; columns: string[] }) {
   const sorted = [...rows].sort((a, b) => Date.parse(String(a[axis])) - Date.parse(String(b[axis])))
   return (
     <Suspense>
-      <Chart height={320} show={measure} times={sorted.map((row) => Date.parse(String(row[axis])) / 1000)} series={lines.map((column, at) => ({ label: column, colour: COLOURS[at]!, values: sorted.map((row) => approximate(row[column])) }))} />
+      <Chart
+        height={320}
+        show={measure}
+        times={sorted.map((row) => Date.parse(String(row[axis])) / 1000)}
+        series={lines.map((column, at) => ({
+          label: column,
+          colour: COLOURS[at]!,
+          values: sorted.map((row) => approximate(row[column])),
+        }))}
+      />
     </Suspense>
   )
 }
 
 /** Guesses whether rows of the result can change later, as those of aggregates and joins do. */
-const needsView = (query: string) => /\b(group\s+by|join|select\s+distinct|having)\b|\b(count|sum|avg|min|max|latest)\s*\(/i.test(query.replace(/'[^']*'|"[^"]*"|--.*/g, ''))
+const needsView = (query: string) =>
+  /\b(group\s+by|join|select\s+distinct|having)\b|\b(count|sum|avg|min|max|latest)\s*\(/i.test(
+    query.replace(/'[^']*'|"[^"]*"|--.*/g, ''),
+  )
 
 /** Returns whether the text is certainly one statement that only reads. */
-const onlyReads = (query: string) => /^\s*(select|with|show|describe)\b[^;]*;?\s*$/i.test(query) && !/(insert|into|create|drop|alter|update|delete|copy)\b/i.test(query)
+const onlyReads = (query: string) =>
+  /^\s*(select|with|show|describe)\b[^;]*;?\s*$/i.test(query) &&
+  !/(insert|into|create|drop|alter|update|delete|copy)\b/i.test(query)
 
 /** Turns the query into a stream or a materialized view. */
 function Continuous({ query, close }: { query: string; close: () => void }) {
@@ -79,13 +126,43 @@ function Continuous({ query, close }: { query: string; close: () => void }) {
       else open()
     })
   }
-  if (warning) return <Stack><Alert color="orange" style={{ whiteSpace: 'pre-wrap' }}>Warning: {warning}</Alert><Button onClick={open}>Open the view</Button></Stack>
-  return (
-    <form onSubmit={(event) => { event.preventDefault(); void create() }}>
+  if (warning)
+    return (
       <Stack>
-        <SegmentedControl value={kind} onChange={setKind} data={[{ value: 'stream', label: 'Stream' }, { value: 'view', label: 'Materialized view' }]} />
-        <Text size="sm">{kind === 'view' ? 'A view holds the current result of this query and changes its rows as records arrive.' : 'A stream runs this query for every record that arrives and writes the result to a topic of its own, exactly once.'}</Text>
-        <TextInput required data-autofocus label={`Name of the ${kind} and its topic`} value={name} onChange={(event) => setName(event.currentTarget.value)} />
+        <Alert color="orange" style={{ whiteSpace: 'pre-wrap' }}>
+          Warning: {warning}
+        </Alert>
+        <Button onClick={open}>Open the view</Button>
+      </Stack>
+    )
+  return (
+    <form
+      onSubmit={(event) => {
+        event.preventDefault()
+        void create()
+      }}
+    >
+      <Stack>
+        <SegmentedControl
+          value={kind}
+          onChange={setKind}
+          data={[
+            { value: 'stream', label: 'Stream' },
+            { value: 'view', label: 'Materialized view' },
+          ]}
+        />
+        <Text size="sm">
+          {kind === 'view'
+            ? 'A view holds the current result of this query and changes its rows as records arrive.'
+            : 'A stream runs this query for every record that arrives and writes the result to a topic of its own, exactly once.'}
+        </Text>
+        <TextInput
+          required
+          data-autofocus
+          label={`Name of the ${kind} and its topic`}
+          value={name}
+          onChange={(event) => setName(event.currentTarget.value)}
+        />
         <Button type="submit">Create {kind}</Button>
       </Stack>
     </form>
@@ -105,24 +182,27 @@ export default function Sql() {
   const { user } = useSession()
   const ran = useRef('')
   const { data: tables, error: tablesError, mutate: reloadTables } = useTables()
-  const run = useCallback(async (text: string) => {
-    if (!text.trim()) return
-    const stop = new AbortController()
-    setRunning((before) => (before?.abort(), stop))
-    setError(undefined)
-    ran.current = text
-    share(text)
-    setHistory((before) => [text, ...before.filter((one) => one !== text)].slice(0, 50))
-    try {
-      const found = await sql(text, Number(limit ?? ROWS_MAX), stop.signal)
-      if (!stop.signal.aborted) setAnswer(found)
-      if (!onlyReads(text)) void reloadTables()
-    } catch (failed) {
-      if (!stop.signal.aborted) setError(failed)
-    } finally {
-      setRunning((now) => (now === stop ? undefined : now))
-    }
-  }, [limit, share, setHistory, reloadTables])
+  const run = useCallback(
+    async (text: string) => {
+      if (!text.trim()) return
+      const stop = new AbortController()
+      setRunning((before) => (before?.abort(), stop))
+      setError(undefined)
+      ran.current = text
+      share(text)
+      setHistory((before) => [text, ...before.filter((one) => one !== text)].slice(0, 50))
+      try {
+        const found = await sql(text, Number(limit ?? ROWS_MAX), stop.signal)
+        if (!stop.signal.aborted) setAnswer(found)
+        if (!onlyReads(text)) void reloadTables()
+      } catch (failed) {
+        if (!stop.signal.aborted) setError(failed)
+      } finally {
+        setRunning((now) => (now === stop ? undefined : now))
+      }
+    },
+    [limit, share, setHistory, reloadTables],
+  )
   // An address with another query, such as a link or a step back, runs that query. Any site can link here, so a change needs a click.
   useEffect(() => {
     if (!shared || shared === ran.current) return
@@ -139,44 +219,130 @@ export default function Sql() {
     void run(next)
   }
   const save = () => {
-    const cell = (value: unknown) => (value == null ? '' : /[",\n]/.test(text(value)) ? `"${text(value).replaceAll('"', '""')}"` : text(value))
-    const csv = [columns.map(cell).join(','), ...(answer?.rows ?? []).map((row) => columns.map((column) => cell(row[column])).join(','))].join('\n')
-    Object.assign(document.createElement('a'), { href: URL.createObjectURL(new Blob([csv], { type: 'text/csv' })), download: 'rows.csv' }).click()
+    const cell = (value: unknown) =>
+      value == null ? '' : /[",\n]/.test(text(value)) ? `"${text(value).replaceAll('"', '""')}"` : text(value)
+    const csv = [
+      columns.map(cell).join(','),
+      ...(answer?.rows ?? []).map((row) => columns.map((column) => cell(row[column])).join(',')),
+    ].join('\n')
+    Object.assign(document.createElement('a'), {
+      href: URL.createObjectURL(new Blob([csv], { type: 'text/csv' })),
+      download: 'rows.csv',
+    }).click()
   }
   return (
     <>
       <Heading title="SQL" about="Topics are tables. Queries read their whole history, also from tiered storage." />
       <div className="with-side">
         <Stack gap="sm" miw={0}>
-          <Card p={0}><Editor label="SQL" language="sql" tables={tables} value={query} change={setQuery} run={() => void run(query)} /></Card>
+          <Card p={0}>
+            <Editor
+              label="SQL"
+              language="sql"
+              tables={tables}
+              value={query}
+              change={setQuery}
+              run={() => void run(query)}
+            />
+          </Card>
           <Group gap="xs">
             {running ? (
-              <Button color="red" variant="light" leftSection={<IconPlayerStop size={16} />} onClick={() => { running.abort(); setRunning(undefined) }}>Stop</Button>
+              <Button
+                color="red"
+                variant="light"
+                leftSection={<IconPlayerStop size={16} />}
+                onClick={() => {
+                  running.abort()
+                  setRunning(undefined)
+                }}
+              >
+                Stop
+              </Button>
             ) : (
-              <Tooltip label="Ctrl+Enter"><Button leftSection={<IconPlayerPlay size={16} />} onClick={() => void run(query)}>Run</Button></Tooltip>
+              <Tooltip label="Ctrl+Enter">
+                <Button leftSection={<IconPlayerPlay size={16} />} onClick={() => void run(query)}>
+                  Run
+                </Button>
+              </Tooltip>
             )}
-            {user.writes_topics && <Button variant="default" leftSection={<IconWaveSine size={16} />} onClick={() => setStreaming(true)}>Keep this up to date</Button>}
-            <Select aria-label="Rows" w={130} value={limit} onChange={setLimit} allowDeselect={false} data={[{ value: '100', label: '100 rows' }, { value: '1000', label: '1,000 rows' }, { value: '5000', label: '5,000 rows' }]} />
+            {user.writes_topics && (
+              <Button variant="default" leftSection={<IconWaveSine size={16} />} onClick={() => setStreaming(true)}>
+                Keep this up to date
+              </Button>
+            )}
+            <Select
+              aria-label="Rows"
+              w={130}
+              value={limit}
+              onChange={setLimit}
+              allowDeselect={false}
+              data={[
+                { value: '100', label: '100 rows' },
+                { value: '1000', label: '1,000 rows' },
+                { value: '5000', label: '5,000 rows' },
+              ]}
+            />
             <Menu position="bottom-start" width={520}>
-              <Menu.Target><ActionIcon size={36} variant="default" aria-label="History"><IconHistory size={17} /></ActionIcon></Menu.Target>
+              <Menu.Target>
+                <ActionIcon size={36} variant="default" aria-label="History">
+                  <IconHistory size={17} />
+                </ActionIcon>
+              </Menu.Target>
               <Menu.Dropdown mah={360} style={{ overflow: 'auto' }}>
                 {history.length === 0 && <Menu.Item disabled>Your queries appear here.</Menu.Item>}
-                {history.map((one) => <Menu.Item key={one} onClick={() => setQuery(one)}><Text className="mono cut">{one}</Text></Menu.Item>)}
+                {history.map((one) => (
+                  <Menu.Item key={one} onClick={() => setQuery(one)}>
+                    <Text className="mono cut">{one}</Text>
+                  </Menu.Item>
+                ))}
               </Menu.Dropdown>
             </Menu>
-            {answer && <Text size="sm" c="dimmed">{answer.truncated ? `The first ${count(answer.rows.length)} rows` : many(answer.rows.length, 'row')} in {answer.ms < 1000 ? `${Math.round(answer.ms)} ms` : `${(answer.ms / 1000).toFixed(1)} s`}</Text>}
+            {answer && (
+              <Text size="sm" c="dimmed">
+                {answer.truncated ? `The first ${count(answer.rows.length)} rows` : many(answer.rows.length, 'row')} in{' '}
+                {answer.ms < 1000 ? `${Math.round(answer.ms)} ms` : `${(answer.ms / 1000).toFixed(1)} s`}
+              </Text>
+            )}
           </Group>
           {error !== undefined && <Problem title="The query failed" error={error} />}
-          {answer?.notice && <Alert color="orange" style={{ whiteSpace: 'pre-wrap' }}>{answer.notice}</Alert>}
+          {answer?.notice && (
+            <Alert color="orange" style={{ whiteSpace: 'pre-wrap' }}>
+              {answer.notice}
+            </Alert>
+          )}
           {answer && (
-            <Card p={0} title={<SegmentedControl size="xs" value={view} onChange={setView} data={[{ value: 'table', label: 'Table' }, { value: 'chart', label: 'Chart' }]} />} right={<Button size="compact-xs" variant="subtle" leftSection={<IconDownload size={14} />} onClick={save}>CSV</Button>}>
-              {view === 'chart' ? <Drawn rows={answer.rows} columns={columns} /> : <Rows height="50vh" rows={answer.rows} empty="The query returned no rows." />}
+            <Card
+              p={0}
+              title={
+                <SegmentedControl
+                  size="xs"
+                  value={view}
+                  onChange={setView}
+                  data={[
+                    { value: 'table', label: 'Table' },
+                    { value: 'chart', label: 'Chart' },
+                  ]}
+                />
+              }
+              right={
+                <Button size="compact-xs" variant="subtle" leftSection={<IconDownload size={14} />} onClick={save}>
+                  CSV
+                </Button>
+              }
+            >
+              {view === 'chart' ? (
+                <Drawn rows={answer.rows} columns={columns} />
+              ) : (
+                <Rows height="50vh" rows={answer.rows} empty="The query returned no rows." />
+              )}
             </Card>
           )}
         </Stack>
         <Tables tables={tables} error={tablesError} choose={show} />
       </div>
-      <Modal opened={streaming} onClose={() => setStreaming(false)} title="Keep this up to date"><Continuous query={query} close={() => setStreaming(false)} /></Modal>
+      <Modal opened={streaming} onClose={() => setStreaming(false)} title="Keep this up to date">
+        <Continuous query={query} close={() => setStreaming(false)} />
+      </Modal>
     </>
   )
 }

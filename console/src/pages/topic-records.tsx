@@ -1,8 +1,38 @@
 // The records of a topic: filters, a live tail, a histogram, export, and writing.
 
-import { ActionIcon, Badge, Box, Button, Checkbox, Code, Group, Menu, Modal, NativeSelect, Popover, Stack, Switch, Text, TextInput, Tooltip } from '@mantine/core'
+import {
+  ActionIcon,
+  Badge,
+  Box,
+  Button,
+  Checkbox,
+  Code,
+  Group,
+  Menu,
+  Modal,
+  NativeSelect,
+  Popover,
+  Stack,
+  Switch,
+  Text,
+  TextInput,
+  Tooltip,
+} from '@mantine/core'
 import { useDebouncedCallback } from '@mantine/hooks'
-import { IconArrowBackUp, IconChartBar, IconClock, IconColumns3, IconDownload, IconFilter, IconFunction, IconHelp, IconPencil, IconPlayerPause, IconPlayerPlay, IconX } from '@tabler/icons-react'
+import {
+  IconArrowBackUp,
+  IconChartBar,
+  IconClock,
+  IconColumns3,
+  IconDownload,
+  IconFilter,
+  IconFunction,
+  IconHelp,
+  IconPencil,
+  IconPlayerPause,
+  IconPlayerPlay,
+  IconX,
+} from '@tabler/icons-react'
 import { Suspense, lazy, useEffect, useMemo, useState, type ComponentProps } from 'react'
 import { ApiError, identifier, sql, url, useApi, type Record_ } from '../api'
 import { Card, Empty, Problem, attempt } from '../components'
@@ -22,7 +52,15 @@ const Chart = lazy(() => import('../chart').then(({ Chart }) => ({ default: Char
 const RECHECKS_MS = [500, 2000, 5000, 15_000]
 
 /** Number of records over time. Dragging over a range filters the records by it. */
-function Histogram({ topic, where, onRange }: { topic: string; where: string; onRange: (from: string, to: string) => void }) {
+function Histogram({
+  topic,
+  where,
+  onRange,
+}: {
+  topic: string
+  where: string
+  onRange: (from: string, to: string) => void
+}) {
   const [bins, setBins] = useState<{ times: number[]; counts: number[] }>()
   const [error, setError] = useState<unknown>()
   useEffect(() => {
@@ -30,24 +68,48 @@ function Histogram({ topic, where, onRange }: { topic: string; where: string; on
     const table = identifier(topic)
     const condition = where ? ` WHERE ${where}` : ''
     const load = async () => {
-      const range = (await sql(`SELECT min(_timestamp) AS low, max(_timestamp) AS high FROM ${table}${condition}`, 1, stop.signal)).rows[0]
+      const range = (
+        await sql(`SELECT min(_timestamp) AS low, max(_timestamp) AS high FROM ${table}${condition}`, 1, stop.signal)
+      ).rows[0]
       const [low, high] = [Date.parse(String(range?.low)), Date.parse(String(range?.high))]
       if (Number.isNaN(low)) return setBins({ times: [], counts: [] })
       const width = Math.max(1, Math.ceil((high - low) / 1000 / 80))
-      const found = await sql(`SELECT date_bin(INTERVAL '${width} seconds', _timestamp) AS at, count(*) AS n FROM ${table}${condition} GROUP BY 1 ORDER BY 1`, 2000, stop.signal)
-      setBins({ times: found.rows.map((row) => Date.parse(String(row.at)) / 1000), counts: found.rows.map((row) => Number(row.n)) })
+      const found = await sql(
+        `SELECT date_bin(INTERVAL '${width} seconds', _timestamp) AS at, count(*) AS n FROM ${table}${condition} GROUP BY 1 ORDER BY 1`,
+        2000,
+        stop.signal,
+      )
+      setBins({
+        times: found.rows.map((row) => Date.parse(String(row.at)) / 1000),
+        counts: found.rows.map((row) => Number(row.n)),
+      })
     }
     setError(undefined)
     load().catch((error) => !stop.signal.aborted && setError(error))
     return () => stop.abort()
   }, [topic, where])
   if (error) return <Problem title="The histogram cannot be drawn" error={error} />
-  if (!bins) return <Text size="sm" c="dimmed" p="md">Counting records…</Text>
-  const range = (from: number, to: number) => onRange(new Date(from * 1000).toISOString(), new Date(to * 1000).toISOString())
+  if (!bins)
+    return (
+      <Text size="sm" c="dimmed" p="md">
+        Counting records…
+      </Text>
+    )
+  const range = (from: number, to: number) =>
+    onRange(new Date(from * 1000).toISOString(), new Date(to * 1000).toISOString())
   return (
     <Suspense>
-      <Chart bars height={110} times={bins.times} show={measure} onRange={range} series={[{ label: 'Records', colour: '#12a594', values: bins.counts }]} />
-      <Text size="xs" c="dimmed" px="sm">Drag over a range to see its records.</Text>
+      <Chart
+        bars
+        height={110}
+        times={bins.times}
+        show={measure}
+        onRange={range}
+        series={[{ label: 'Records', colour: '#12a594', values: bins.counts }]}
+      />
+      <Text size="xs" c="dimmed" px="sm">
+        Drag over a range to see its records.
+      </Text>
     </Suspense>
   )
 }
@@ -68,27 +130,79 @@ function Condition({ where, setWhere }: { where: string; setWhere: (where: strin
   useEffect(() => setTyped(where), [where])
   const help = (
     <Menu position="bottom-end">
-      <Menu.Target><ActionIcon variant="subtle" color="gray" aria-label="Examples of filters"><IconHelp size={16} /></ActionIcon></Menu.Target>
+      <Menu.Target>
+        <ActionIcon variant="subtle" color="gray" aria-label="Examples of filters">
+          <IconHelp size={16} />
+        </ActionIcon>
+      </Menu.Target>
       <Menu.Dropdown maw="94vw">
         <Menu.Label>Text to find, or an SQL condition. Enter applies it.</Menu.Label>
-        {EXAMPLES.map(([example, about]) => <Menu.Item key={example} onClick={() => setTyped(example)}><Code>{example}</Code> <Text span size="xs" c="dimmed">{about}</Text></Menu.Item>)}
+        {EXAMPLES.map(([example, about]) => (
+          <Menu.Item key={example} onClick={() => setTyped(example)}>
+            <Code>{example}</Code>{' '}
+            <Text span size="xs" c="dimmed">
+              {about}
+            </Text>
+          </Menu.Item>
+        ))}
       </Menu.Dropdown>
     </Menu>
   )
   return (
-    <form style={{ flex: '1 1 174px' }} onSubmit={(event) => { event.preventDefault(); setWhere(typed) }}>
-      <TextInput aria-label="Filter with an SQL condition" placeholder="Text, or amount > 100" leftSection={<IconFilter size={15} />} value={typed} onChange={(event) => setTyped(event.currentTarget.value)}
-        rightSection={typed ? <ActionIcon variant="subtle" color="gray" aria-label="Clear the filter" onClick={() => { setTyped(''); setWhere('') }}><IconX size={14} /></ActionIcon> : help} />
+    <form
+      style={{ flex: '1 1 174px' }}
+      onSubmit={(event) => {
+        event.preventDefault()
+        setWhere(typed)
+      }}
+    >
+      <TextInput
+        aria-label="Filter with an SQL condition"
+        placeholder="Text, or amount > 100"
+        leftSection={<IconFilter size={15} />}
+        value={typed}
+        onChange={(event) => setTyped(event.currentTarget.value)}
+        rightSection={
+          typed ? (
+            <ActionIcon
+              variant="subtle"
+              color="gray"
+              aria-label="Clear the filter"
+              onClick={() => {
+                setTyped('')
+                setWhere('')
+              }}
+            >
+              <IconX size={14} />
+            </ActionIcon>
+          ) : (
+            help
+          )
+        }
+      />
     </form>
   )
 }
 
 /** Input that applies its text after a pause in typing. */
-function Settling({ value, apply, ...rest }: { value: string; apply: (value: string) => void } & Omit<ComponentProps<typeof TextInput>, 'value'>) {
+function Settling({
+  value,
+  apply,
+  ...rest
+}: { value: string; apply: (value: string) => void } & Omit<ComponentProps<typeof TextInput>, 'value'>) {
   const [typed, setTyped] = useState(value)
   const later = useDebouncedCallback(apply, 350)
   useEffect(() => setTyped(value), [value])
-  return <TextInput {...rest} value={typed} onChange={({ currentTarget: { value } }) => { setTyped(value); later(value) }} />
+  return (
+    <TextInput
+      {...rest}
+      value={typed}
+      onChange={({ currentTarget: { value } }) => {
+        setTyped(value)
+        later(value)
+      }}
+    />
+  )
 }
 
 /** The first columns of the audit log. */
@@ -99,11 +213,24 @@ const RFC_3339 = /^\d{4}-\d\d-\d\dT.*(Z|[+-]\d\d:\d\d)$/
 /** A time of the address as people read it. The API takes other forms too, such as `1h`. */
 const shownTime = (given: string) => (RFC_3339.test(given) ? moment(Date.parse(given)).replace(/\.000$/, '') : given)
 
-function RangeForm({ since, until, apply }: { since: string; until: string; apply: (since: string, until: string) => void }) {
+function RangeForm({
+  since,
+  until,
+  apply,
+}: {
+  since: string
+  until: string
+  apply: (since: string, until: string) => void
+}) {
   const [from, setFrom] = useState(shownTime(since))
   const [to, setTo] = useState(shownTime(until))
   return (
-    <form onSubmit={(event) => { event.preventDefault(); apply(rfc3339(from), rfc3339(to)) }}>
+    <form
+      onSubmit={(event) => {
+        event.preventDefault()
+        apply(rfc3339(from), rfc3339(to))
+      }}
+    >
       <Stack gap="xs">
         <TimeInput label="From" value={from} change={setFrom} />
         <TimeInput label="Until" value={to} change={setTo} />
@@ -118,8 +245,27 @@ function Range({ since, until, apply }: ComponentProps<typeof RangeForm>) {
   const [isOpen, setOpen] = useState(false)
   return (
     <Popover opened={isOpen} onChange={setOpen} position="bottom-end" width={340} shadow="md" trapFocus>
-      <Popover.Target><ActionIcon size={36} variant={since || until ? 'filled' : 'default'} aria-label="Range of time" title="Range of time" onClick={() => setOpen(!isOpen)}><IconClock size={17} /></ActionIcon></Popover.Target>
-      <Popover.Dropdown><RangeForm since={since} until={until} apply={(from, to) => { apply(from, to); setOpen(false) }} /></Popover.Dropdown>
+      <Popover.Target>
+        <ActionIcon
+          size={36}
+          variant={since || until ? 'filled' : 'default'}
+          aria-label="Range of time"
+          title="Range of time"
+          onClick={() => setOpen(!isOpen)}
+        >
+          <IconClock size={17} />
+        </ActionIcon>
+      </Popover.Target>
+      <Popover.Dropdown>
+        <RangeForm
+          since={since}
+          until={until}
+          apply={(from, to) => {
+            apply(from, to)
+            setOpen(false)
+          }}
+        />
+      </Popover.Dropdown>
     </Popover>
   )
 }
@@ -129,11 +275,26 @@ function DecoderChoice({ chosen, choose }: { chosen: string; choose: (name: stri
   const functions = useApi<{ name: string }[]>(isOpen ? '/v1/functions' : null, 0).data
   return (
     <Menu position="bottom-end" opened={isOpen} onChange={setOpen}>
-      <Menu.Target><ActionIcon size={36} variant={chosen ? 'filled' : 'default'} aria-label="Decoder" title="Decode with a function"><IconFunction size={17} /></ActionIcon></Menu.Target>
+      <Menu.Target>
+        <ActionIcon
+          size={36}
+          variant={chosen ? 'filled' : 'default'}
+          aria-label="Decoder"
+          title="Decode with a function"
+        >
+          <IconFunction size={17} />
+        </ActionIcon>
+      </Menu.Target>
       <Menu.Dropdown mah="60vh" style={{ overflow: 'auto' }}>
-        <Menu.Label>{functions?.length === 0 ? 'Deploy a function to read a format of your own.' : 'Decode with a function'}</Menu.Label>
+        <Menu.Label>
+          {functions?.length === 0 ? 'Deploy a function to read a format of your own.' : 'Decode with a function'}
+        </Menu.Label>
         {chosen && <Menu.Item onClick={() => choose('')}>None: the stored records</Menu.Item>}
-        {functions?.map(({ name }) => <Menu.Item key={name} fw={name === chosen ? 700 : undefined} onClick={() => choose(name)}>{name}</Menu.Item>)}
+        {functions?.map(({ name }) => (
+          <Menu.Item key={name} fw={name === chosen ? 700 : undefined} onClick={() => choose(name)}>
+            {name}
+          </Menu.Item>
+        ))}
       </Menu.Dropdown>
     </Menu>
   )
@@ -145,18 +306,39 @@ function useColumns(topic: string, records: Record_[] | undefined) {
   const isAudit = topic === '__millstream_audit'
   // An event of the audit log repeats the time of its record.
   const [hiding, setHiding] = useQuery('hide', isAudit ? 'time' : '')
-  const names = useMemo(() => [...new Set([...(isAudit ? AUDIT_FIELDS : []), ...fieldNames(records ?? [])])], [records, isAudit])
+  const names = useMemo(
+    () => [...new Set([...(isAudit ? AUDIT_FIELDS : []), ...fieldNames(records ?? [])])],
+    [records, isAudit],
+  )
   const hidden = hiding.split(',').filter(Boolean)
   const isShown = (name: string) => !hidden.includes(encodeURIComponent(name))
   // An address cannot hold an empty value, so a comma stands for no field.
-  const toggle = (name: string) => setHiding((isShown(name) ? [...hidden, encodeURIComponent(name)] : hidden.filter((one) => one !== encodeURIComponent(name))).join(',') || ',')
+  const toggle = (name: string) =>
+    setHiding(
+      (isShown(name)
+        ? [...hidden, encodeURIComponent(name)]
+        : hidden.filter((one) => one !== encodeURIComponent(name))
+      ).join(',') || ',',
+    )
   const chooser = names.length > 0 && (
     <Popover position="bottom-end" shadow="md">
-      <Popover.Target><ActionIcon size={36} variant="default" aria-label="Columns" title="Columns"><IconColumns3 size={17} /></ActionIcon></Popover.Target>
+      <Popover.Target>
+        <ActionIcon size={36} variant="default" aria-label="Columns" title="Columns">
+          <IconColumns3 size={17} />
+        </ActionIcon>
+      </Popover.Target>
       <Popover.Dropdown mah="60vh" maw={320} style={{ overflow: 'auto' }}>
         <Stack gap="xs">
-          <Switch size="xs" label="Fields as columns" checked={view !== 'text'} onChange={() => setView(view === 'text' ? '' : 'text')} />
-          {view !== 'text' && names.map((name) => <Checkbox key={name} size="xs" label={name} checked={isShown(name)} onChange={() => toggle(name)} />)}
+          <Switch
+            size="xs"
+            label="Fields as columns"
+            checked={view !== 'text'}
+            onChange={() => setView(view === 'text' ? '' : 'text')}
+          />
+          {view !== 'text' &&
+            names.map((name) => (
+              <Checkbox key={name} size="xs" label={name} checked={isShown(name)} onChange={() => toggle(name)} />
+            ))}
         </Stack>
       </Popover.Dropdown>
     </Popover>
@@ -181,7 +363,16 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
   const [selected, setSelected] = useState(new Set<string>())
   // A start time without an end asks for the records that follow it, not for the newest ones.
   const isForward = !from && !live && !until && RFC_3339.test(since)
-  const filter = { where, text, key, since: isForward ? '' : since, until, partition, function: decoder, from: isForward ? since : from }
+  const filter = {
+    where,
+    text,
+    key,
+    since: isForward ? '' : since,
+    until,
+    partition,
+    function: decoder,
+    from: isForward ? since : from,
+  }
   const { records, error, notice, sampled, reload } = useRecords(topic, filter, amount, live === 'yes')
   const { fields, chooser } = useColumns(topic, records)
   const isFiltered = Object.values(filter).some(Boolean)
@@ -209,60 +400,226 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
   const ticked = letters.filter((record) => selected.has(idOf(record)))
   // The node can limit "all" only by a text, and must not send more than the page suggests.
   const isNarrowed = Boolean(where || key || since || until || partition || from)
-  const choices = [{ value: '', label: 'All partitions' }, ...Array.from({ length: partitions }, (_, at) => ({ value: String(at), label: `Partition ${at}` }))]
-  const setRange = (start: string, end: string) => { setSince(start); setUntil(end); setFrom('') }
+  const choices = [
+    { value: '', label: 'All partitions' },
+    ...Array.from({ length: partitions }, (_, at) => ({ value: String(at), label: `Partition ${at}` })),
+  ]
+  const setRange = (start: string, end: string) => {
+    setSince(start)
+    setUntil(end)
+    setFrom('')
+  }
   return (
     <Card p={0}>
       <Group p="sm" gap="xs">
         <Condition where={input} setWhere={setInput} />
         <Settling aria-label="Key" placeholder="Key" flex="0 1 84px" value={key} apply={setKey} />
-        {partitions > 1 && <NativeSelect aria-label="Partition" data={choices} value={partition} onChange={(event) => setPartition(event.currentTarget.value)} />}
-        <Settling aria-label="From offset" placeholder="Offset" inputMode="numeric" flex="0 1 76px" value={from} apply={(next) => { setFrom(next.trim()); setLive(''); setSince('') }} />
+        {partitions > 1 && (
+          <NativeSelect
+            aria-label="Partition"
+            data={choices}
+            value={partition}
+            onChange={(event) => setPartition(event.currentTarget.value)}
+          />
+        )}
+        <Settling
+          aria-label="From offset"
+          placeholder="Offset"
+          inputMode="numeric"
+          flex="0 1 76px"
+          value={from}
+          apply={(next) => {
+            setFrom(next.trim())
+            setLive('')
+            setSince('')
+          }}
+        />
         <Range since={since} until={until} apply={setRange} />
-        <Tooltip label={text ? 'Not for a text search' : 'Number of records over time'}><ActionIcon size={36} disabled={text !== ''} variant={chart ? 'filled' : 'default'} aria-label="Histogram" onClick={() => setChart(chart ? '' : 'yes')}><IconChartBar size={17} /></ActionIcon></Tooltip>
+        <Tooltip label={text ? 'Not for a text search' : 'Number of records over time'}>
+          <ActionIcon
+            size={36}
+            disabled={text !== ''}
+            variant={chart ? 'filled' : 'default'}
+            aria-label="Histogram"
+            onClick={() => setChart(chart ? '' : 'yes')}
+          >
+            <IconChartBar size={17} />
+          </ActionIcon>
+        </Tooltip>
         <DecoderChoice chosen={decoder} choose={setDecoder} />
         {chooser}
         <Menu position="bottom-end">
-          <Menu.Target><ActionIcon size={36} variant="default" aria-label="Export"><IconDownload size={17} /></ActionIcon></Menu.Target>
+          <Menu.Target>
+            <ActionIcon size={36} variant="default" aria-label="Export">
+              <IconDownload size={17} />
+            </ActionIcon>
+          </Menu.Target>
           <Menu.Dropdown>
-            <Menu.Item onClick={() => download(`${topic}.jsonl`, (records ?? []).map((record) => JSON.stringify(record)).join('\n'), 'application/x-ndjson')}>These records as JSON lines</Menu.Item>
-            <Menu.Item component="a" href={url(address(topic, filter, {}))} download={`${topic}.jsonl`}>All records that match</Menu.Item>
+            <Menu.Item
+              onClick={() =>
+                download(
+                  `${topic}.jsonl`,
+                  (records ?? []).map((record) => JSON.stringify(record)).join('\n'),
+                  'application/x-ndjson',
+                )
+              }
+            >
+              These records as JSON lines
+            </Menu.Item>
+            <Menu.Item component="a" href={url(address(topic, filter, {}))} download={`${topic}.jsonl`}>
+              All records that match
+            </Menu.Item>
           </Menu.Dropdown>
         </Menu>
-        <Button px="sm" variant={live ? 'filled' : 'default'} leftSection={live ? <IconPlayerPause size={16} /> : <IconPlayerPlay size={16} />} onClick={() => { setLive(live ? '' : 'yes'); setFrom('') }}>{live ? 'Pause' : 'Live'}</Button>
-        {may.write && <Button px="sm" leftSection={<IconPencil size={16} />} onClick={() => setEditing({})}>Write</Button>}
+        <Button
+          px="sm"
+          variant={live ? 'filled' : 'default'}
+          leftSection={live ? <IconPlayerPause size={16} /> : <IconPlayerPlay size={16} />}
+          onClick={() => {
+            setLive(live ? '' : 'yes')
+            setFrom('')
+          }}
+        >
+          {live ? 'Pause' : 'Live'}
+        </Button>
+        {may.write && (
+          <Button px="sm" leftSection={<IconPencil size={16} />} onClick={() => setEditing({})}>
+            Write
+          </Button>
+        )}
       </Group>
       {chart && !text && !isBadFilter && <Histogram topic={topic} where={where} onRange={setRange} />}
       {(since || until) && (
         <Group px="sm" pb="xs">
-          <Badge variant="light" tt="none" rightSection={<ActionIcon size="xs" variant="transparent" aria-label="Clear the range of time" onClick={() => setRange('', '')}><IconX size={12} /></ActionIcon>}>{since ? shownTime(since) : 'the start'} to {until ? shownTime(until) : 'now'}</Badge>
+          <Badge
+            variant="light"
+            tt="none"
+            rightSection={
+              <ActionIcon
+                size="xs"
+                variant="transparent"
+                aria-label="Clear the range of time"
+                onClick={() => setRange('', '')}
+              >
+                <IconX size={12} />
+              </ActionIcon>
+            }
+          >
+            {since ? shownTime(since) : 'the start'} to {until ? shownTime(until) : 'now'}
+          </Badge>
         </Group>
       )}
-      {error !== undefined && <Box px="sm"><Problem title={isBadFilter ? 'The filter is not valid' : 'The records cannot be read'} error={error} /></Box>}
-      {isBadFilter && where && <Text size="sm" c="dimmed" px="sm" pb="sm">Text in a condition takes single quotes: <Code>country = 'DE'</Code>. <Button size="compact-sm" variant="light" onClick={() => setInput(`'${input.trim().replaceAll("'", "''")}'`)}>Find it as text</Button></Text>}
-      {text && !error && <Text size="xs" c="dimmed" px="sm" pb="xs">Records with “{text}” in the key, the value or a header.</Text>}
-      {decoder && !error && <Text size="xs" c="dimmed" px="sm" pb="xs">The records as the function {decoder} returns them. Nothing is stored.</Text>}
-      {notice && <Text size="xs" c="orange" px="sm" pb="xs">{notice}</Text>}
-      {sampled && <Text size="xs" c="dimmed" px="sm" pb="xs">More records arrive than a page can show, so some are left out. A filter shows those that you look for.</Text>}
+      {error !== undefined && (
+        <Box px="sm">
+          <Problem title={isBadFilter ? 'The filter is not valid' : 'The records cannot be read'} error={error} />
+        </Box>
+      )}
+      {isBadFilter && where && (
+        <Text size="sm" c="dimmed" px="sm" pb="sm">
+          Text in a condition takes single quotes: <Code>country = 'DE'</Code>.{' '}
+          <Button size="compact-sm" variant="light" onClick={() => setInput(`'${input.trim().replaceAll("'", "''")}'`)}>
+            Find it as text
+          </Button>
+        </Text>
+      )}
+      {text && !error && (
+        <Text size="xs" c="dimmed" px="sm" pb="xs">
+          Records with “{text}” in the key, the value or a header.
+        </Text>
+      )}
+      {decoder && !error && (
+        <Text size="xs" c="dimmed" px="sm" pb="xs">
+          The records as the function {decoder} returns them. Nothing is stored.
+        </Text>
+      )}
+      {notice && (
+        <Text size="xs" c="orange" px="sm" pb="xs">
+          {notice}
+        </Text>
+      )}
+      {sampled && (
+        <Text size="xs" c="dimmed" px="sm" pb="xs">
+          More records arrive than a page can show, so some are left out. A filter shows those that you look for.
+        </Text>
+      )}
       {letters.length > 0 && user.writes_topics && (
         <Group px="sm" pb="sm" gap="xs">
-          <Button size="xs" variant="light" leftSection={<IconArrowBackUp size={14} />} disabled={ticked.length === 0} onClick={() => setSending(choose(ticked))}>Send back the {ticked.length > 0 && `${ticked.length} `}selected</Button>
-          <Button size="xs" variant="default" disabled={isNarrowed} onClick={() => setSending({ all: true, text: text || null })}>{text ? 'Send back all that match' : 'Send back all'}</Button>
-          {isNarrowed && <Text size="xs" c="dimmed">To send all, filter by text only.</Text>}
+          <Button
+            size="xs"
+            variant="light"
+            leftSection={<IconArrowBackUp size={14} />}
+            disabled={ticked.length === 0}
+            onClick={() => setSending(choose(ticked))}
+          >
+            Send back the {ticked.length > 0 && `${ticked.length} `}selected
+          </Button>
+          <Button
+            size="xs"
+            variant="default"
+            disabled={isNarrowed}
+            onClick={() => setSending({ all: true, text: text || null })}
+          >
+            {text ? 'Send back all that match' : 'Send back all'}
+          </Button>
+          {isNarrowed && (
+            <Text size="xs" c="dimmed">
+              To send all, filter by text only.
+            </Text>
+          )}
         </Group>
       )}
-      {!records || (error && isFiltered) ? !error && <Text p="md" size="sm" c="dimmed">Reading…</Text> : records.length === 0 ? (
-        <Empty title={isFiltered ? 'No record matches' : 'This topic is empty'}>{live ? 'New records appear here as they arrive.' : may.write && 'Write one here, or let a client do it.'}</Empty>
+      {!records || (error && isFiltered) ? (
+        !error && (
+          <Text p="md" size="sm" c="dimmed">
+            Reading…
+          </Text>
+        )
+      ) : records.length === 0 ? (
+        <Empty title={isFiltered ? 'No record matches' : 'This topic is empty'}>
+          {live ? 'New records appear here as they arrive.' : may.write && 'Write one here, or let a client do it.'}
+        </Empty>
       ) : (
         <div className="scroll records">
-          <RecordTable topic={topic} records={records} fields={fields} selected={user.writes_topics ? selected : undefined} select={setSelected} send={sendOne} edit={decoder ? undefined : (from) => setEditing({ from })} />
-          {records.length >= amount && amount < SHOWN_MAX && <Group justify="center" p="sm" className="opened"><Button size="xs" variant="default" onClick={() => setAmount(Math.min(SHOWN_MAX, amount * 4))}>{filter.from ? 'Newer records' : 'Older records'}</Button></Group>}
+          <RecordTable
+            topic={topic}
+            records={records}
+            fields={fields}
+            selected={user.writes_topics ? selected : undefined}
+            select={setSelected}
+            send={sendOne}
+            edit={decoder ? undefined : (from) => setEditing({ from })}
+          />
+          {records.length >= amount && amount < SHOWN_MAX && (
+            <Group justify="center" p="sm" className="opened">
+              <Button size="xs" variant="default" onClick={() => setAmount(Math.min(SHOWN_MAX, amount * 4))}>
+                {filter.from ? 'Newer records' : 'Older records'}
+              </Button>
+            </Group>
+          )}
         </div>
       )}
-      <Modal opened={editing !== undefined} onClose={() => setEditing(undefined)} closeOnClickOutside={false} size="lg" title={editing?.from ? 'Edit and write again' : 'Write a record'}>
-        {editing && <Editor topic={topic} from={editing.from} close={() => setEditing(undefined)} sent={editing.from?.dead_letter ? sent : reload} />}
+      <Modal
+        opened={editing !== undefined}
+        onClose={() => setEditing(undefined)}
+        closeOnClickOutside={false}
+        size="lg"
+        title={editing?.from ? 'Edit and write again' : 'Write a record'}
+      >
+        {editing && (
+          <Editor
+            topic={topic}
+            from={editing.from}
+            close={() => setEditing(undefined)}
+            sent={editing.from?.dead_letter ? sent : reload}
+          />
+        )}
       </Modal>
-      <Modal opened={sending !== undefined} onClose={() => setSending(undefined)} size="lg" title="Send dead letters back">
+      <Modal
+        opened={sending !== undefined}
+        onClose={() => setSending(undefined)}
+        size="lg"
+        title="Send dead letters back"
+      >
         {sending && <SendBack topic={topic} choice={sending} close={() => setSending(undefined)} sent={sent} />}
       </Modal>
     </Card>

@@ -1,9 +1,31 @@
 // One topic: its records, partitions, readers, traffic and options.
 
-import { ActionIcon, Autocomplete, Badge, Button, Code, Group, Menu, NumberInput, Stack, Tabs, Text, TextInput } from '@mantine/core'
+import {
+  ActionIcon,
+  Autocomplete,
+  Badge,
+  Button,
+  Code,
+  Group,
+  Menu,
+  NumberInput,
+  Stack,
+  Tabs,
+  Text,
+  TextInput,
+} from '@mantine/core'
 import { IconBinaryTree2, IconDots, IconEraser, IconTrash } from '@tabler/icons-react'
 import { useRef, useState } from 'react'
-import { identifier, send, useApi, type Deployment, type DeploymentDetail, type Group as ConsumerGroup, type Option, type TopicDetail } from '../api'
+import {
+  identifier,
+  send,
+  useApi,
+  type Deployment,
+  type DeploymentDetail,
+  type Group as ConsumerGroup,
+  type Option,
+  type TopicDetail,
+} from '../api'
 import { Card, DataTable, Empty, Heading, Problem, attempt, confirm, succeeded } from '../components'
 import { bytes, exact, many } from '../format'
 import { ProjectBadge, ProjectWarning } from '../objects'
@@ -17,14 +39,34 @@ import { Records } from './topic-records'
 
 function Readers({ topic }: { topic: string }) {
   const groups = useApi<ConsumerGroup[]>('/v1/groups', 5000)
-  const rows = groups.data?.filter((group) => Object.hasOwn(group.topics, topic)).map((group) => ({ group, lag: group.topics[topic]! }))
+  const rows = groups.data
+    ?.filter((group) => Object.hasOwn(group.topics, topic))
+    .map((group) => ({ group, lag: group.topics[topic]! }))
   return (
     <Card p={0}>
-      <DataTable rows={rows} id={({ group }) => group.group} empty={<Empty title="No consumer group reads this topic" />} columns={[
-        { title: 'Group', cell: ({ group }) => <a className="name-link" href={link(['groups', group.group])}>{group.group}</a>, by: ({ group }) => group.group },
-        { title: 'State', cell: ({ group }) => <GroupState group={group} />, by: ({ group }) => group.state },
-        { title: 'Behind', cell: ({ group, lag }) => many(lag, 'record', group.lag_estimated), by: ({ lag }) => lag, right: true },
-      ]} />
+      <DataTable
+        rows={rows}
+        id={({ group }) => group.group}
+        empty={<Empty title="No consumer group reads this topic" />}
+        columns={[
+          {
+            title: 'Group',
+            cell: ({ group }) => (
+              <a className="name-link" href={link(['groups', group.group])}>
+                {group.group}
+              </a>
+            ),
+            by: ({ group }) => group.group,
+          },
+          { title: 'State', cell: ({ group }) => <GroupState group={group} />, by: ({ group }) => group.state },
+          {
+            title: 'Behind',
+            cell: ({ group, lag }) => many(lag, 'record', group.lag_estimated),
+            by: ({ lag }) => lag,
+            right: true,
+          },
+        ]}
+      />
     </Card>
   )
 }
@@ -32,20 +74,69 @@ function Readers({ topic }: { topic: string }) {
 function Partitions({ topic }: { topic: TopicDetail }) {
   return (
     <Card p={0}>
-      <DataTable rows={topic.partition_details} id={(one) => String(one.partition)} empty={null} columns={[
-        { title: 'Partition', cell: (one) => one.partition, by: (one) => one.partition },
-        { title: 'Leader', cell: (one) => (one.leader < 0 ? <Badge color="red" variant="light">none</Badge> : `node ${one.leader}`), by: (one) => one.leader },
-        { title: 'In sync', cell: (one) => (one.replicas && one.isr ? <Text span size="sm" c={one.isr.length < one.replicas.length ? 'red' : undefined}>{one.isr.length} of {one.replicas.length} (nodes: {one.isr.join(', ')})</Text> : `node ${one.leader}`), optional: true },
-        { title: 'Records', cell: (one) => exact(one.records, one.records_estimated), by: (one) => one.records ?? 0, right: true },
-        { title: 'First offset', cell: (one) => exact(one.log_start), by: (one) => one.log_start ?? 0, right: true, optional: true },
-        { title: 'End offset', cell: (one) => exact(one.high_watermark), by: (one) => one.high_watermark ?? 0, right: true },
-        { title: 'Size', cell: (one) => bytes(one.bytes), by: (one) => one.bytes ?? 0, right: true, optional: true },
-      ]} />
+      <DataTable
+        rows={topic.partition_details}
+        id={(one) => String(one.partition)}
+        empty={null}
+        columns={[
+          { title: 'Partition', cell: (one) => one.partition, by: (one) => one.partition },
+          {
+            title: 'Leader',
+            cell: (one) =>
+              one.leader < 0 ? (
+                <Badge color="red" variant="light">
+                  none
+                </Badge>
+              ) : (
+                `node ${one.leader}`
+              ),
+            by: (one) => one.leader,
+          },
+          {
+            title: 'In sync',
+            cell: (one) =>
+              one.replicas && one.isr ? (
+                <Text span size="sm" c={one.isr.length < one.replicas.length ? 'red' : undefined}>
+                  {one.isr.length} of {one.replicas.length} (nodes: {one.isr.join(', ')})
+                </Text>
+              ) : (
+                `node ${one.leader}`
+              ),
+            optional: true,
+          },
+          {
+            title: 'Records',
+            cell: (one) => exact(one.records, one.records_estimated),
+            by: (one) => one.records ?? 0,
+            right: true,
+          },
+          {
+            title: 'First offset',
+            cell: (one) => exact(one.log_start),
+            by: (one) => one.log_start ?? 0,
+            right: true,
+            optional: true,
+          },
+          {
+            title: 'End offset',
+            cell: (one) => exact(one.high_watermark),
+            by: (one) => one.high_watermark ?? 0,
+            right: true,
+          },
+          { title: 'Size', cell: (one) => bytes(one.bytes), by: (one) => one.bytes ?? 0, right: true, optional: true },
+        ]}
+      />
     </Card>
   )
 }
 
-const sourceOf = ({ source, set_by }: Option) => ({ topic: 'set on this topic', default: 'default', node: `from the node's ${set_by ?? 'options'}`, cluster: `from the cluster's ${set_by ?? 'options'}` })[source]
+const sourceOf = ({ source, set_by }: Option) =>
+  ({
+    topic: 'set on this topic',
+    default: 'default',
+    node: `from the node's ${set_by ?? 'options'}`,
+    cluster: `from the cluster's ${set_by ?? 'options'}`,
+  })[source]
 
 function Options({ topic, changed }: { topic: TopicDetail; changed: () => void }) {
   const [name, setName] = useState('')
@@ -63,44 +154,144 @@ function Options({ topic, changed }: { topic: TopicDetail; changed: () => void }
       changed()
     }
   }
-  const set = () => attempt('change the topic', async () => {
-    const parsed = parseOption(name, value)
-    const action = () => alter({ configs: { [name]: parsed } }, `Set ${name} to ${showOption(name, parsed)}.`)
-    const before = topic.options.find((one) => one.name === name)?.value ?? '-1'
-    if (!shortensRetention(name, before, parsed)) return action()
-    confirm({
-      title: `Keep fewer records in ${topic.name}?`, label: 'Shorten the retention', action,
-      children: <>{name} changes from {showOption(name, before)} to <b>{showOption(name, parsed)}</b>. Records beyond that are deleted. This cannot be undone.</>,
+  const set = () =>
+    attempt('change the topic', async () => {
+      const parsed = parseOption(name, value)
+      const action = () => alter({ configs: { [name]: parsed } }, `Set ${name} to ${showOption(name, parsed)}.`)
+      const before = topic.options.find((one) => one.name === name)?.value ?? '-1'
+      if (!shortensRetention(name, before, parsed)) return action()
+      confirm({
+        title: `Keep fewer records in ${topic.name}?`,
+        label: 'Shorten the retention',
+        action,
+        children: (
+          <>
+            {name} changes from {showOption(name, before)} to <b>{showOption(name, parsed)}</b>. Records beyond that are
+            deleted. This cannot be undone.
+          </>
+        ),
+      })
     })
-  })
   return (
     <Stack>
       <Card p={0}>
         {may.alter_configs && (
-          <form onSubmit={(event) => { event.preventDefault(); void set() }}>
+          <form
+            onSubmit={(event) => {
+              event.preventDefault()
+              void set()
+            }}
+          >
             <Group px="sm" pt="sm" gap="xs" align="flex-end">
-              <Autocomplete label="Option" placeholder="retention.ms" required withAsterisk={false} flex="1 1 200px" data={known.map((one) => one.name)} value={name} onChange={setName} />
-              <TextInput ref={input} label="Value" placeholder="7 days" required withAsterisk={false} flex="1 1 140px" value={value} onChange={(event) => setValue(event.currentTarget.value)} />
+              <Autocomplete
+                label="Option"
+                placeholder="retention.ms"
+                required
+                withAsterisk={false}
+                flex="1 1 200px"
+                data={known.map((one) => one.name)}
+                value={name}
+                onChange={setName}
+              />
+              <TextInput
+                ref={input}
+                label="Value"
+                placeholder="7 days"
+                required
+                withAsterisk={false}
+                flex="1 1 140px"
+                value={value}
+                onChange={(event) => setValue(event.currentTarget.value)}
+              />
               <Button type="submit">Set</Button>
             </Group>
           </form>
         )}
-        <DataTable height="55vh" rows={rows} id={(one) => one.name} filter={(one) => one.name} empty={<Empty title="You may not see the options of this topic" />} columns={[
-          { title: 'Option', cell: (one) => <><Text size="sm" fw={600} style={{ overflowWrap: 'anywhere' }}>{one.name}</Text><Text size="xs" c="dimmed" className="optional">{known.find(({ name }) => name === one.name)?.description}</Text></>, by: (one) => one.name },
-          { title: 'Value', width: '34%', cell: (one) => <><Code title={one.value} fw={one.source === 'topic' ? 700 : undefined}>{showOption(one.name, one.value) || 'empty'}</Code><Text size="xs" c="dimmed" style={{ overflowWrap: 'anywhere' }}>{sourceOf(one)}</Text></> },
-          { title: '', right: true, cell: (one) => may.alter_configs && (
-            <Stack gap={0} align="flex-end">
-              <Button size="compact-xs" variant="subtle" aria-label={`Edit ${one.name}`} onClick={() => { setName(one.name); setValue(showOption(one.name, one.value)); input.current?.focus() }}>Edit</Button>
-              {one.source === 'topic' && <Button size="compact-xs" variant="subtle" color="gray" onClick={() => alter({ configs: { [one.name]: null } }, `${one.name} has its default again.`)}>Restore default</Button>}
-            </Stack>
-          ) },
-        ]} />
+        <DataTable
+          height="55vh"
+          rows={rows}
+          id={(one) => one.name}
+          filter={(one) => one.name}
+          empty={<Empty title="You may not see the options of this topic" />}
+          columns={[
+            {
+              title: 'Option',
+              cell: (one) => (
+                <>
+                  <Text size="sm" fw={600} style={{ overflowWrap: 'anywhere' }}>
+                    {one.name}
+                  </Text>
+                  <Text size="xs" c="dimmed" className="optional">
+                    {known.find(({ name }) => name === one.name)?.description}
+                  </Text>
+                </>
+              ),
+              by: (one) => one.name,
+            },
+            {
+              title: 'Value',
+              width: '34%',
+              cell: (one) => (
+                <>
+                  <Code title={one.value} fw={one.source === 'topic' ? 700 : undefined}>
+                    {showOption(one.name, one.value) || 'empty'}
+                  </Code>
+                  <Text size="xs" c="dimmed" style={{ overflowWrap: 'anywhere' }}>
+                    {sourceOf(one)}
+                  </Text>
+                </>
+              ),
+            },
+            {
+              title: '',
+              right: true,
+              cell: (one) =>
+                may.alter_configs && (
+                  <Stack gap={0} align="flex-end">
+                    <Button
+                      size="compact-xs"
+                      variant="subtle"
+                      aria-label={`Edit ${one.name}`}
+                      onClick={() => {
+                        setName(one.name)
+                        setValue(showOption(one.name, one.value))
+                        input.current?.focus()
+                      }}
+                    >
+                      Edit
+                    </Button>
+                    {one.source === 'topic' && (
+                      <Button
+                        size="compact-xs"
+                        variant="subtle"
+                        color="gray"
+                        onClick={() => alter({ configs: { [one.name]: null } }, `${one.name} has its default again.`)}
+                      >
+                        Restore default
+                      </Button>
+                    )}
+                  </Stack>
+                ),
+            },
+          ]}
+        />
       </Card>
       {may.alter && (
         <Card title="Partitions">
           <Group align="flex-end">
-            <NumberInput description="Partitions can be added, but not removed. Keys may move to other partitions." min={topic.partitions} value={partitions} onChange={setPartitions} />
-            <Button variant="default" disabled={Number(partitions) <= topic.partitions} onClick={() => alter({ partitions: Number(partitions) }, `${topic.name} has ${partitions} partitions.`)}>Add partitions</Button>
+            <NumberInput
+              description="Partitions can be added, but not removed. Keys may move to other partitions."
+              min={topic.partitions}
+              value={partitions}
+              onChange={setPartitions}
+            />
+            <Button
+              variant="default"
+              disabled={Number(partitions) <= topic.partitions}
+              onClick={() => alter({ partitions: Number(partitions) }, `${topic.name} has ${partitions} partitions.`)}
+            >
+              Add partitions
+            </Button>
           </Group>
         </Card>
       )}
@@ -112,7 +303,14 @@ function Options({ topic, changed }: { topic: TopicDetail; changed: () => void }
 function ViewLink({ topic }: { topic: string }) {
   const writer = useApi<Deployment[]>('/v1/streams', 0).data?.find((one) => one.outputs.includes(topic))
   const detail = useApi<DeploymentDetail>(writer ? `/v1/streams/${encodeURIComponent(writer.name)}` : null, 0).data
-  return writer && Boolean(detail?.spec.view) && <Button size="xs" variant="light" component="a" href={link(['streams', writer.name])}>Rows and SQL of the view</Button>
+  return (
+    writer &&
+    Boolean(detail?.spec.view) && (
+      <Button size="xs" variant="light" component="a" href={link(['streams', writer.name])}>
+        Rows and SQL of the view
+      </Button>
+    )
+  )
 }
 
 export default function Topic({ name }: { name: string }) {
@@ -121,48 +319,110 @@ export default function Topic({ name }: { name: string }) {
   const [tab, setTab] = useQuery('tab', 'records')
   const [emptiedAt, setEmptiedAt] = useState(0)
   if (topic.error && !topic.data) return <Problem title={`The topic ${name} cannot be shown`} error={topic.error} />
-  const remove = () => confirm({
-    title: `Delete ${name}?`, typed: name, label: 'Delete the topic',
-    children: <>All its records are deleted: {exact(topic.data?.records, topic.data?.records_estimated)}. This cannot be undone.
-      {topic.data?.options.some((one) => one.name === 'lake.enable' && one.value === 'true') && ' Its Iceberg table is deleted later, by default after seven days.'}</>,
-    action: async () => {
-      if ((await attempt('delete the topic', () => send('DELETE', `/v1/topics/${encodeURIComponent(name)}`).then(() => true)))) {
-        succeeded(`Deleted ${name}.`)
-        go('#/topics')
-      }
-    },
-  })
-  const empty = () => confirm({
-    title: `Empty ${name}?`, typed: name, label: 'Delete all records',
-    children: <>All its records are deleted: {exact(topic.data?.records, topic.data?.records_estimated)}. The topic, its options and its schemas stay. This cannot be undone.</>,
-    action: async () => {
-      if (!(await attempt('empty the topic', () => send('DELETE', `/v1/topics/${encodeURIComponent(name)}/records`)))) return
-      succeeded(`Emptied ${name}.`)
-      setEmptiedAt(Date.now())
-      void topic.mutate()
-    },
-  })
+  const remove = () =>
+    confirm({
+      title: `Delete ${name}?`,
+      typed: name,
+      label: 'Delete the topic',
+      children: (
+        <>
+          All its records are deleted: {exact(topic.data?.records, topic.data?.records_estimated)}. This cannot be
+          undone.
+          {topic.data?.options.some((one) => one.name === 'lake.enable' && one.value === 'true') &&
+            ' Its Iceberg table is deleted later, by default after seven days.'}
+        </>
+      ),
+      action: async () => {
+        if (
+          await attempt('delete the topic', () =>
+            send('DELETE', `/v1/topics/${encodeURIComponent(name)}`).then(() => true),
+          )
+        ) {
+          succeeded(`Deleted ${name}.`)
+          go('#/topics')
+        }
+      },
+    })
+  const empty = () =>
+    confirm({
+      title: `Empty ${name}?`,
+      typed: name,
+      label: 'Delete all records',
+      children: (
+        <>
+          All its records are deleted: {exact(topic.data?.records, topic.data?.records_estimated)}. The topic, its
+          options and its schemas stay. This cannot be undone.
+        </>
+      ),
+      action: async () => {
+        if (!(await attempt('empty the topic', () => send('DELETE', `/v1/topics/${encodeURIComponent(name)}/records`))))
+          return
+        succeeded(`Emptied ${name}.`)
+        setEmptiedAt(Date.now())
+        void topic.mutate()
+      },
+    })
   const data = topic.data
   return (
     <>
-      <Heading title={name} parent={['Topics', '#/topics']} about={data && `${many(data.records, 'record', data.records_estimated)}, ${bytes(data.bytes)} on disk, ${many(data.partitions, 'partition')}, cleanup policy: ${data.cleanup_policy}${data.cold ? ', tiered storage' : ''}`}>
+      <Heading
+        title={name}
+        parent={['Topics', '#/topics']}
+        about={
+          data &&
+          `${many(data.records, 'record', data.records_estimated)}, ${bytes(data.bytes)} on disk, ${many(data.partitions, 'partition')}, cleanup policy: ${data.cleanup_policy}${data.cold ? ', tiered storage' : ''}`
+        }
+      >
         <ProjectBadge path={`/v1/topics/${name}`} />
         <ViewLink topic={name} />
-        {data?.link?.state === 'copying' && <Button size="xs" variant="default" component="a" href={link(['connectors', data.link.name])}>Read-only copy of link {data.link.name}</Button>}
+        {data?.link?.state === 'copying' && (
+          <Button size="xs" variant="default" component="a" href={link(['connectors', data.link.name])}>
+            Read-only copy of link {data.link.name}
+          </Button>
+        )}
         {data && !data.internal && data.records > 0 && <InferSchema topic={name} />}
-        {!data?.internal && <Button size="xs" variant="default" component="a" leftSection={<IconBinaryTree2 size={14} />} href={link(['flow'], { focus: `topics/${name}` })}>Flow</Button>}
-        <Button size="xs" variant="default" onClick={() => go(link(['sql'], { q: `SELECT * FROM ${identifier(name)} LIMIT 100` }))}>Query with SQL</Button>
+        {!data?.internal && (
+          <Button
+            size="xs"
+            variant="default"
+            component="a"
+            leftSection={<IconBinaryTree2 size={14} />}
+            href={link(['flow'], { focus: `topics/${name}` })}
+          >
+            Flow
+          </Button>
+        )}
+        <Button
+          size="xs"
+          variant="default"
+          onClick={() => go(link(['sql'], { q: `SELECT * FROM ${identifier(name)} LIMIT 100` }))}
+        >
+          Query with SQL
+        </Button>
         {may.delete && (
           <Menu position="bottom-end">
-            <Menu.Target><ActionIcon variant="default" size={30} aria-label="More"><IconDots size={16} /></ActionIcon></Menu.Target>
+            <Menu.Target>
+              <ActionIcon variant="default" size={30} aria-label="More">
+                <IconDots size={16} />
+              </ActionIcon>
+            </Menu.Target>
             <Menu.Dropdown>
-              <Menu.Item color="red" leftSection={<IconEraser size={15} />} onClick={empty}>Empty topic</Menu.Item>
-              <Menu.Item color="red" leftSection={<IconTrash size={15} />} onClick={remove}>Delete topic</Menu.Item>
+              <Menu.Item color="red" leftSection={<IconEraser size={15} />} onClick={empty}>
+                Empty topic
+              </Menu.Item>
+              <Menu.Item color="red" leftSection={<IconTrash size={15} />} onClick={remove}>
+                Delete topic
+              </Menu.Item>
             </Menu.Dropdown>
           </Menu>
         )}
       </Heading>
-      <Tabs value={tab} onChange={(value) => setTab(value ?? 'records')} keepMounted={false} styles={{ tab: { paddingInline: 10 } }}>
+      <Tabs
+        value={tab}
+        onChange={(value) => setTab(value ?? 'records')}
+        keepMounted={false}
+        styles={{ tab: { paddingInline: 10 } }}
+      >
         <Tabs.List mb="sm">
           <Tabs.Tab value="records">Records</Tabs.Tab>
           <Tabs.Tab value="readers">Readers</Tabs.Tab>
@@ -171,12 +431,29 @@ export default function Topic({ name }: { name: string }) {
           {!data?.internal && <Tabs.Tab value="lake">Lake</Tabs.Tab>}
           <Tabs.Tab value="options">Options</Tabs.Tab>
         </Tabs.List>
-        <Tabs.Panel value="records"><Records key={emptiedAt} topic={name} partitions={data?.partitions ?? 1} /></Tabs.Panel>
-        <Tabs.Panel value="readers"><Readers topic={name} /></Tabs.Panel>
-        <Tabs.Panel value="traffic"><LastHour path={`/v1/topics/${encodeURIComponent(name)}`} labels={{ records_in: 'Written', lag: 'Slowest group', bytes_in: 'Written', bytes_out: 'Read by Kafka clients' }} /></Tabs.Panel>
+        <Tabs.Panel value="records">
+          <Records key={emptiedAt} topic={name} partitions={data?.partitions ?? 1} />
+        </Tabs.Panel>
+        <Tabs.Panel value="readers">
+          <Readers topic={name} />
+        </Tabs.Panel>
+        <Tabs.Panel value="traffic">
+          <LastHour
+            path={`/v1/topics/${encodeURIComponent(name)}`}
+            labels={{
+              records_in: 'Written',
+              lag: 'Slowest group',
+              bytes_in: 'Written',
+              bytes_out: 'Read by Kafka clients',
+            }}
+          />
+        </Tabs.Panel>
         <Tabs.Panel value="partitions">{data && <Partitions topic={data} />}</Tabs.Panel>
         <Tabs.Panel value="lake">{data && <Lake topic={data} changed={() => void topic.mutate()} />}</Tabs.Panel>
-        <Tabs.Panel value="options"><ProjectWarning path={`/v1/topics/${name}`} />{data && <Options key={data.partitions} topic={data} changed={() => void topic.mutate()} />}</Tabs.Panel>
+        <Tabs.Panel value="options">
+          <ProjectWarning path={`/v1/topics/${name}`} />
+          {data && <Options key={data.partitions} topic={data} changed={() => void topic.mutate()} />}
+        </Tabs.Panel>
       </Tabs>
     </>
   )

@@ -19,20 +19,64 @@ function NewTopic({ close }: { close: () => void }) {
   const [keep, setKeep] = useState('')
   const usual = useApi<Option[]>('/v1/topic-options', 0).data?.find((one) => one.name === 'retention.ms')?.value
   const create = async () => {
-    const configs = () => (policy === 'compact' ? { 'cleanup.policy': 'compact' } : keep.trim() ? { 'retention.ms': parseOption('retention.ms', keep) } : {})
-    const made = await attempt('create the topic', () => send('POST', '/v1/topics', { name, partitions: Number(partitions), configs: configs() }))
+    const configs = () =>
+      policy === 'compact'
+        ? { 'cleanup.policy': 'compact' }
+        : keep.trim()
+          ? { 'retention.ms': parseOption('retention.ms', keep) }
+          : {}
+    const made = await attempt('create the topic', () =>
+      send('POST', '/v1/topics', { name, partitions: Number(partitions), configs: configs() }),
+    )
     if (!made) return
     succeeded(`Created the topic ${name}.`)
     close()
     go(link(['topics', name]))
   }
   return (
-    <form onSubmit={(event) => { event.preventDefault(); void create() }}>
+    <form
+      onSubmit={(event) => {
+        event.preventDefault()
+        void create()
+      }}
+    >
       <Stack>
-        <TextInput label="Name" required data-autofocus value={name} onChange={(event) => setName(event.currentTarget.value)} />
-        <NumberInput label="Partitions" description="Records with the same key stay in order within a partition." min={1} max={10_000} value={partitions} onChange={setPartitions} />
-        <Select label="Which records are kept" value={policy} onChange={setPolicy} allowDeselect={false} data={[{ value: 'delete', label: 'All, for some time' }, { value: 'compact', label: 'The newest of each key (compacted)' }]} />
-        {policy === 'delete' && <TextInput label="Keep them for" description="Such as 7 days, 12 hours or forever. Empty uses the node's default." placeholder={usual && showOption('retention.ms', usual)} pattern=".*[A-Za-z].*" title="A number needs a unit, such as 7 days." value={keep} onChange={(event) => setKeep(event.currentTarget.value)} />}
+        <TextInput
+          label="Name"
+          required
+          data-autofocus
+          value={name}
+          onChange={(event) => setName(event.currentTarget.value)}
+        />
+        <NumberInput
+          label="Partitions"
+          description="Records with the same key stay in order within a partition."
+          min={1}
+          max={10_000}
+          value={partitions}
+          onChange={setPartitions}
+        />
+        <Select
+          label="Which records are kept"
+          value={policy}
+          onChange={setPolicy}
+          allowDeselect={false}
+          data={[
+            { value: 'delete', label: 'All, for some time' },
+            { value: 'compact', label: 'The newest of each key (compacted)' },
+          ]}
+        />
+        {policy === 'delete' && (
+          <TextInput
+            label="Keep them for"
+            description="Such as 7 days, 12 hours or forever. Empty uses the node's default."
+            placeholder={usual && showOption('retention.ms', usual)}
+            pattern=".*[A-Za-z].*"
+            title="A number needs a unit, such as 7 days."
+            value={keep}
+            onChange={(event) => setKeep(event.currentTarget.value)}
+          />
+        )}
         <Button type="submit">Create topic</Button>
       </Stack>
     </form>
@@ -46,7 +90,8 @@ export default function Topics() {
   const { user } = useSession()
   const readers = useMemo(() => {
     const lags = new Map<string, Group[]>()
-    for (const group of groups.data ?? []) for (const topic of Object.keys(group.topics)) lags.set(topic, [...(lags.get(topic) ?? []), group])
+    for (const group of groups.data ?? [])
+      for (const topic of Object.keys(group.topics)) lags.set(topic, [...(lags.get(topic) ?? []), group])
     return lags
   }, [groups.data])
   const [internal, setInternal] = useQuery('internal')
@@ -59,8 +104,17 @@ export default function Topics() {
   return (
     <>
       <Heading title="Topics">
-        <Switch label="Internal topics" size="xs" checked={internal === 'yes'} onChange={(event) => setInternal(event.currentTarget.checked ? 'yes' : '')} />
-        {user.creates_topics && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>New topic</Button>}
+        <Switch
+          label="Internal topics"
+          size="xs"
+          checked={internal === 'yes'}
+          onChange={(event) => setInternal(event.currentTarget.checked ? 'yes' : '')}
+        />
+        {user.creates_topics && (
+          <Button size="xs" leftSection={<IconPlus size={15} />} onClick={add}>
+            New topic
+          </Button>
+        )}
       </Heading>
       <Card p={0}>
         <DataTable
@@ -68,19 +122,89 @@ export default function Topics() {
           id={(topic) => topic.id}
           filter={(topic) => topic.name}
           columns={[
-            { title: 'Name', cell: (topic) => <a className="name-link" href={link(['topics', topic.name])}>{topic.name}</a>, by: (topic) => topic.name },
-            { title: 'Records', cell: (topic) => <span title={topic.records_estimated ? 'An estimate: some records are aborted, compacted or in tiered storage' : undefined}>{count(topic.records, topic.records_estimated)}</span>, by: (topic) => topic.records, right: true },
+            {
+              title: 'Name',
+              cell: (topic) => (
+                <a className="name-link" href={link(['topics', topic.name])}>
+                  {topic.name}
+                </a>
+              ),
+              by: (topic) => topic.name,
+            },
+            {
+              title: 'Records',
+              cell: (topic) => (
+                <span
+                  title={
+                    topic.records_estimated
+                      ? 'An estimate: some records are aborted, compacted or in tiered storage'
+                      : undefined
+                  }
+                >
+                  {count(topic.records, topic.records_estimated)}
+                </span>
+              ),
+              by: (topic) => topic.records,
+              right: true,
+            },
             { title: 'Written', cell: (topic) => (speed(topic) ? rate(speed(topic)) : '–'), by: speed, right: true },
-            { title: 'Last write', cell: (topic) => (written(topic) ? ago(written(topic) * 1000) : <span title="Not written since the node started">–</span>), by: written, right: true, optional: true },
-            { title: 'Readers', cell: (topic) => (lags(topic).length > 0 ? many(lags(topic).length, 'group') + (lag(topic) ? `, ${count(lag(topic), lags(topic).some((group) => group.lag_estimated))} behind` : '') : '–'), by: lag, right: true, optional: true },
-            { title: 'Size', cell: (topic) => bytes(topic.bytes), by: (topic) => topic.bytes, right: true, optional: true },
-            { title: 'Partitions', cell: (topic) => topic.partitions, by: (topic) => topic.partitions, right: true, optional: true },
-            { title: 'Cleanup', cell: (topic) => topic.cleanup_policy + (topic.cold ? ', tiered storage' : ''), by: (topic) => topic.cleanup_policy, optional: true },
+            {
+              title: 'Last write',
+              cell: (topic) =>
+                written(topic) ? ago(written(topic) * 1000) : <span title="Not written since the node started">–</span>,
+              by: written,
+              right: true,
+              optional: true,
+            },
+            {
+              title: 'Readers',
+              cell: (topic) =>
+                lags(topic).length > 0
+                  ? many(lags(topic).length, 'group') +
+                    (lag(topic)
+                      ? `, ${count(
+                          lag(topic),
+                          lags(topic).some((group) => group.lag_estimated),
+                        )} behind`
+                      : '')
+                  : '–',
+              by: lag,
+              right: true,
+              optional: true,
+            },
+            {
+              title: 'Size',
+              cell: (topic) => bytes(topic.bytes),
+              by: (topic) => topic.bytes,
+              right: true,
+              optional: true,
+            },
+            {
+              title: 'Partitions',
+              cell: (topic) => topic.partitions,
+              by: (topic) => topic.partitions,
+              right: true,
+              optional: true,
+            },
+            {
+              title: 'Cleanup',
+              cell: (topic) => topic.cleanup_policy + (topic.cold ? ', tiered storage' : ''),
+              by: (topic) => topic.cleanup_policy,
+              optional: true,
+            },
           ]}
-          empty={<Empty title="No topics yet">{user.creates_topics ? 'Create one here, or let a Kafka client write to it.' : 'Topics appear here when you have a right on them.'}</Empty>}
+          empty={
+            <Empty title="No topics yet">
+              {user.creates_topics
+                ? 'Create one here, or let a Kafka client write to it.'
+                : 'Topics appear here when you have a right on them.'}
+            </Empty>
+          }
         />
       </Card>
-      <Modal opened={open} onClose={close} title="New topic"><NewTopic close={close} /></Modal>
+      <Modal opened={open} onClose={close} title="New topic">
+        <NewTopic close={close} />
+      </Modal>
     </>
   )
 }

@@ -7,7 +7,10 @@ import { send, useApi, type Group, type Topic } from '../api'
 import { Problem, succeeded } from '../components'
 import { go, link } from '../route'
 
-export type Acl = Record<'principal' | 'permission' | 'operation' | 'resource_type' | 'pattern_type' | 'name' | 'host', string>
+export type Acl = Record<
+  'principal' | 'permission' | 'operation' | 'resource_type' | 'pattern_type' | 'name' | 'host',
+  string
+>
 
 export const ROLES = [
   { value: 'none', label: 'none: only the topics that are chosen' },
@@ -17,14 +20,30 @@ export const ROLES = [
 ]
 
 /** `pattern` is a name, a prefix such as `orders-*`, or `*`. */
-export function acl(user: string, operation: string, resource_type: string, pattern: string, permission = 'allow'): Acl {
+export function acl(
+  user: string,
+  operation: string,
+  resource_type: string,
+  pattern: string,
+  permission = 'allow',
+): Acl {
   const prefix = /^(.+)\*$/.exec(pattern)?.[1]
-  return { principal: `User:${user}`, permission, operation, resource_type, host: '*', name: prefix ?? pattern, pattern_type: prefix ? 'prefixed' : 'literal' }
+  return {
+    principal: `User:${user}`,
+    permission,
+    operation,
+    resource_type,
+    host: '*',
+    name: prefix ?? pattern,
+    pattern_type: prefix ? 'prefixed' : 'literal',
+  }
 }
 
 export function UserForm({ existing, close }: { existing?: string; close: () => void }) {
   const topics = (useApi<Topic[]>('/v1/topics', 0).data ?? []).filter((one) => !one.internal).map((one) => one.name)
-  const known = (useApi<Group[]>('/v1/groups', 0).data ?? []).map((one) => one.group).filter((name) => !name.startsWith('millstream-'))
+  const known = (useApi<Group[]>('/v1/groups', 0).data ?? [])
+    .map((one) => one.group)
+    .filter((name) => !name.startsWith('millstream-'))
   const [name, setName] = useState(existing ?? '')
   const [password, setPassword] = useState('')
   const [role, setRole] = useState('none')
@@ -39,14 +58,18 @@ export function UserForm({ existing, close }: { existing?: string; close: () => 
   // A name with a star would be a pattern for the groups of others.
   const groups = chosenGroups ?? (user && !user.endsWith('*') ? [user] : [])
   const save = async () => {
-    const acls = role !== 'none' ? [] : [
-      ...reads.map((topic) => acl(user, 'read', 'topic', topic)),
-      ...(reads.length > 0 ? groups : []).map((group) => acl(user, 'read', 'group', group)),
-      ...writes.map((topic) => acl(user, 'write', 'topic', topic)),
-      ...(writes.length > 0 ? transactions : []).map((id) => acl(user, 'write', 'transactional-id', id)),
-    ]
+    const acls =
+      role !== 'none'
+        ? []
+        : [
+            ...reads.map((topic) => acl(user, 'read', 'topic', topic)),
+            ...(reads.length > 0 ? groups : []).map((group) => acl(user, 'read', 'group', group)),
+            ...writes.map((topic) => acl(user, 'write', 'topic', topic)),
+            ...(writes.length > 0 ? transactions : []).map((id) => acl(user, 'write', 'transactional-id', id)),
+          ]
     // A user of single sign-on without a role consists of ACLs only.
-    if (!exists && (password || acls.length === 0)) await send('POST', `/v1/users/${encodeURIComponent(user)}`, { password: password || null, role })
+    if (!exists && (password || acls.length === 0))
+      await send('POST', `/v1/users/${encodeURIComponent(user)}`, { password: password || null, role })
     setExists(true)
     if (acls.length > 0) await send('POST', '/v1/acls', acls)
     succeeded(existing ? `${user} has the new rights.` : `Created the user ${user}.`)
@@ -55,24 +78,78 @@ export function UserForm({ existing, close }: { existing?: string; close: () => 
     await mutate(() => true)
   }
   return (
-    <form onSubmit={(event) => { event.preventDefault(); save().catch(setError) }}>
+    <form
+      onSubmit={(event) => {
+        event.preventDefault()
+        save().catch(setError)
+      }}
+    >
       <Stack gap="sm">
         {!existing && (
           <>
-            <TextInput name="name" label="Name" required data-autofocus disabled={exists} value={name} onChange={(event) => setName(event.currentTarget.value)} />
-            <PasswordInput name="password" label="Password" autoComplete="new-password" minLength={8} disabled={exists} description="Empty for single sign-on or a client certificate." value={password} onChange={(event) => setPassword(event.currentTarget.value)} />
-            <NativeSelect name="role" label="Role" data={ROLES} disabled={exists} value={role} onChange={(event) => setRole(event.currentTarget.value)} />
+            <TextInput
+              name="name"
+              label="Name"
+              required
+              data-autofocus
+              disabled={exists}
+              value={name}
+              onChange={(event) => setName(event.currentTarget.value)}
+            />
+            <PasswordInput
+              name="password"
+              label="Password"
+              autoComplete="new-password"
+              minLength={8}
+              disabled={exists}
+              description="Empty for single sign-on or a client certificate."
+              value={password}
+              onChange={(event) => setPassword(event.currentTarget.value)}
+            />
+            <NativeSelect
+              name="role"
+              label="Role"
+              data={ROLES}
+              disabled={exists}
+              value={role}
+              onChange={(event) => setRole(event.currentTarget.value)}
+            />
           </>
         )}
         {role === 'none' && (
           <>
-            <TagsInput label="Reads the topics" description="Names, or prefixes such as orders-*." limit={50} data={topics} value={reads} onChange={setReads} />
-            {reads.length > 0 && <TagsInput label="In the consumer groups" description="A Kafka consumer needs the right for its group.id." limit={50} data={known} value={groups} onChange={setGroups} />}
+            <TagsInput
+              label="Reads the topics"
+              description="Names, or prefixes such as orders-*."
+              limit={50}
+              data={topics}
+              value={reads}
+              onChange={setReads}
+            />
+            {reads.length > 0 && (
+              <TagsInput
+                label="In the consumer groups"
+                description="A Kafka consumer needs the right for its group.id."
+                limit={50}
+                data={known}
+                value={groups}
+                onChange={setGroups}
+              />
+            )}
             <TagsInput label="Writes the topics" limit={50} data={topics} value={writes} onChange={setWrites} />
-            {writes.length > 0 && <TagsInput label="With the transactional ids" description="Only for producers that use transactions." value={transactions} onChange={setTransactions} />}
+            {writes.length > 0 && (
+              <TagsInput
+                label="With the transactional ids"
+                description="Only for producers that use transactions."
+                value={transactions}
+                onChange={setTransactions}
+              />
+            )}
           </>
         )}
-        {error !== undefined && <Problem title={exists ? 'The rights are not saved' : 'The user is not created'} error={error} />}
+        {error !== undefined && (
+          <Problem title={exists ? 'The rights are not saved' : 'The user is not created'} error={error} />
+        )}
         <Button type="submit">Save</Button>
       </Stack>
     </form>
