@@ -74,7 +74,8 @@ pub struct NativeClass<T> {
     content: PhantomData<Rc<T>>,
 }
 
-impl<T> NativeClass<T> {
+// `T` must borrow nothing, because a script can keep an object for as long as it wants.
+impl<T: 'static> NativeClass<T> {
     pub fn new(name: &'static str, methods: &[(&str, Native)]) -> Self {
         let class_name = c_string(name);
         let hooks = JSClassExoticMethods {
