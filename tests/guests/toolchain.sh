@@ -45,7 +45,7 @@ if ! [ -x /usr/bin/rustc ] || ! [ -x /usr/bin/cargo ] || ! dpkg -s rust-web-src 
   echo "no Rust target for WebAssembly. Run: rustup target add wasm32-unknown-unknown; or on Debian: apt-get install rustc-web cargo-web rust-web-src" >&2
   exit 1
 fi
-bash "$here/../../functions/sysroot.sh" wasm32-unknown-unknown "$cache/wasm-sysroot" >&2
+bash "$here/../../crates/processing/function/src/project/sysroot.sh" wasm32-unknown-unknown "$cache/wasm-sysroot" >&2
 linker=$(linker)
 flags=--sysroot=$cache/wasm-sysroot
 # Unlike rustup's rustc, Debian's does not pass the path of wasm-ld to the linker.

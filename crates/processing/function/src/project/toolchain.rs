@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Script that builds Rust's standard library from Debian's sources.
-const SYSROOT_SCRIPT: &str = include_str!("../../../../../functions/sysroot.sh");
+const SYSROOT_SCRIPT: &str = include_str!("sysroot.sh");
 
 /// Instructions for installing a toolchain.
 const INSTALL_HINT: &str = "Run: rustup target add wasm32-wasip2. \
