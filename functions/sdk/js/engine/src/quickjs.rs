@@ -1,9 +1,12 @@
 //! A safe wrapper of QuickJS. This file has the context, errors, modules and promises.
 //!
-//! All unsafe blocks here and below rely on the same facts, and have a comment only if they need
-//! more. An instance has one thread and one context, which is never freed. A [`Value`] or an
-//! [`Atom`] owns one reference, and is never the marker of an exception. Arguments are borrowed,
-//! except for those that pass through `into_raw`.
+//! All unsafe blocks here and below rely on three facts, which their comments do not repeat:
+//!
+//! - An instance has one thread and one context, which is never freed.
+//! - A [`Value`] or an [`Atom`] owns one reference, and is never the marker of an exception.
+//! - A small allocation never fails, because the host ends an instance at its memory limit.
+//!
+//! A call *borrows* an argument if the caller keeps its reference, and *takes* it otherwise.
 
 mod native;
 mod object;
@@ -59,6 +62,7 @@ impl Error {
             Self::Type(message) => (JS_NewTypeError, message),
         };
         // These functions would cut a long message.
+        // SAFETY: the format is empty, so the variadic function reads no further argument.
         let error = Value::allocated(unsafe { create(context(), c"".as_ptr()) });
         let defined = error.define_hidden("message", message.as_str().into());
         defined.map_or_else(Self::into_value, |()| error)
@@ -66,16 +70,20 @@ impl Error {
 
     /// Returns an exception that skips all `catch` and `finally` blocks.
     pub fn uncatchable(error: Value) -> Self {
+        // SAFETY: the call borrows the value, and ignores anything but an `Error` object.
         unsafe { JS_SetUncatchableError(context(), error.0) };
         Self::Thrown(error)
     }
 
     #[cold]
     fn pending() -> Self {
+        // SAFETY: the call hands over the runtime's reference to the exception. If there is none,
+        // it returns a primitive.
         Self::Thrown(Value(unsafe { JS_GetException(context()) }))
     }
 
     fn throw(self) -> JSValue {
+        // SAFETY: `JS_Throw` takes the reference that `into_raw` gives up.
         unsafe { JS_Throw(context(), self.into_value().into_raw()) }
     }
 }
@@ -95,12 +103,18 @@ pub fn run_module(
     importer: Importer,
     settle: fn(Value) -> Result<()>,
 ) -> Result<Value> {
+    // SAFETY: both hooks have the signatures that QuickJS calls. Only `load` reads the last
+    // argument, as the `Importer` that it is.
     unsafe { JS_SetModuleLoaderFunc(runtime(), Some(same_name), Some(load), importer as _) };
     let module = compile(name, source)?;
     let function = JS_MKPTR(JS_TAG_MODULE, module.cast());
+    // SAFETY: the call takes the reference that `compile` has left. The context's list of modules
+    // holds a second one.
     settle(Value::checked(unsafe {
         JS_EvalFunction(context(), function)
     })?)?;
+    // SAFETY: the module is still in the context's list, because QuickJS removes only modules with
+    // unresolved imports, and `compile` has resolved them.
     Value::checked(unsafe { JS_GetModuleNamespace(context(), module) })
 }
 
@@ -111,11 +125,13 @@ pub struct Owner(pub u32);
 /// Sets the owner of the jobs that are registered from now on, and of new rejections. The code
 /// after an `await` so stays with its record, even if another record settles the promise.
 pub fn set_owner(owner: Owner) {
+    // SAFETY: the only thread writes the variable, and nothing holds a reference to it.
     unsafe { ms_owner = owner.0 };
 }
 
 /// Returns the owner of the next job, if there is one.
 pub fn next_job() -> Option<Owner> {
+    // SAFETY: the call only reads the runtime's list of jobs.
     unsafe { ms_next_owner(context()) }
         .try_into()
         .ok()
@@ -124,10 +140,14 @@ pub fn next_job() -> Option<Owner> {
 
 /// Returns whether a pending promise has a callback of this owner.
 pub fn has_callbacks(owner: Owner) -> bool {
+    // SAFETY: `quickjs.sed` removes a callback from the list that this call reads before QuickJS
+    // frees it.
     unsafe { ms_has_callbacks(owner.0) }
 }
 
 pub fn run_job() -> Result<()> {
+    // SAFETY: the call accepts an empty queue, and writes the job's context to a temporary that
+    // outlives it.
     check(unsafe { JS_ExecutePendingJob(runtime(), &mut null_mut()) })
 }
 
@@ -138,20 +158,27 @@ pub fn take_unhandled() -> impl Iterator<Item = (Owner, Error)> {
 }
 
 pub fn collect_garbage() {
+    // SAFETY: the collector frees only objects whose references all come from other garbage, so the
+    // reference of a `Value` keeps its object alive.
     unsafe { JS_RunGC(runtime()) }
 }
 
 impl Value {
     /// Like `Promise.resolve`. The caller handles a rejection.
     pub fn to_promise(&self) -> Result<Self> {
+        // SAFETY: the call borrows any value, and returns a new reference or an exception.
         let promise = Self::checked(unsafe { JS_NewSettledPromise(context(), false, self.0) })?;
+        // SAFETY: the call borrows the promise. It runs `track_rejection`, and `UNHANDLED` is not
+        // borrowed here.
         unsafe { JS_PromiseMarkAsHandled(context(), promise.0) };
         Ok(promise)
     }
 
     /// Returns the result of a promise that has settled.
     pub fn outcome(&self) -> Option<Result<Self>> {
+        // SAFETY: the call checks the class, and returns a new reference or undefined.
         let result = || Self(unsafe { JS_PromiseResult(context(), self.0) });
+        // SAFETY: the call checks the class, and has a state for values that are not promises.
         match unsafe { JS_PromiseState(context(), self.0) } {
             rquickjs_sys::JSPromiseStateEnum_JS_PROMISE_FULFILLED => Some(Ok(result())),
             rquickjs_sys::JSPromiseStateEnum_JS_PROMISE_REJECTED => {
@@ -168,10 +195,13 @@ fn context() -> *mut JSContext {
 }
 
 fn runtime() -> *mut JSRuntime {
+    // SAFETY: the call reads a field of the context, which is never freed.
     unsafe { JS_GetRuntime(context()) }
 }
 
 fn new_context() -> *mut JSContext {
+    // SAFETY: the runtime is not null, because its creation needs only small allocations.
+    // `track_rejection` ignores the null pointer that it gets.
     unsafe {
         let runtime = JS_NewRuntime();
         JS_SetMaxStackSize(runtime, STACK_BYTES);
@@ -196,6 +226,8 @@ fn eval(name: &str, source: &str, flags: u32) -> Result<Value> {
     let name = c_string(name);
     let ended = [source, "\0"].concat();
     let length = source.len() as _;
+    // SAFETY: QuickJS requires a zero byte after the `length` bytes of the source, which `ended`
+    // has. It copies what it keeps of the source and the name.
     Value::checked(unsafe {
         JS_Eval(
             context(),
@@ -213,6 +245,7 @@ fn compile(name: &str, source: &str) -> Result<*mut JSModuleDef> {
         source,
         JS_EVAL_TYPE_MODULE | JS_EVAL_FLAG_COMPILE_ONLY,
     )?;
+    // SAFETY: with these flags, a successful `eval` returns a module, whose value is a pointer.
     Ok(unsafe { JS_VALUE_GET_PTR(module.into_raw()) }.cast())
 }
 
@@ -223,6 +256,7 @@ fn module_of(name: &str, exports: Value) -> Result<*mut JSModuleDef> {
     let export =
         |name| format!("const _{name} = import.meta.all.{name}; export {{ _{name} as {name} }};");
     let module = compile(name, &String::from_iter(names.iter().map(export)))?;
+    // SAFETY: `compile` has just returned the module, and the context's list keeps it alive.
     let meta = Value::checked(unsafe { JS_GetImportMeta(context(), module) })?;
     meta.define_hidden("all", exports)?;
     Ok(module)
@@ -234,15 +268,20 @@ extern "C" fn ms_parse_date(text: Value) -> f64 {
     crate::date::parse(&text.to_text().unwrap_or_default()).unwrap_or(f64::NAN)
 }
 
+/// # Safety
+/// `context` must be the instance's context, and `name` a C string.
 unsafe extern "C" fn same_name(
     context: *mut JSContext,
     _: *const c_char,
     name: *const c_char,
     _: *mut c_void,
 ) -> *mut c_char {
+    // SAFETY: QuickJS passes both as required, and frees the copy with its own allocator.
     unsafe { js_strdup(context, name) }
 }
 
+/// # Safety
+/// `name` must be a C string, and `importer` an [`Importer`].
 unsafe extern "C" fn load(
     _: *mut JSContext,
     name: *const c_char,
@@ -250,11 +289,14 @@ unsafe extern "C" fn load(
 ) -> *mut JSModuleDef {
     // SAFETY: `run_module` has passed an `Importer`.
     let importer: Importer = unsafe { std::mem::transmute(importer) };
+    // SAFETY: QuickJS frees the name only after this function has returned.
     let name = unsafe { CStr::from_ptr(name) }.to_string_lossy();
     let module = importer(&name).and_then(|exports| module_of(&name, exports));
     module.map_err(Error::throw).unwrap_or(null_mut())
 }
 
+/// # Safety
+/// `context` must be the instance's context, and the caller must hold a reference to `promise`.
 unsafe extern "C" fn track_rejection(
     context: *mut JSContext,
     promise: JSValue,
@@ -266,6 +308,8 @@ unsafe extern "C" fn track_rejection(
         if is_handled {
             unhandled.retain(|(_, other)| other.0 != promise);
         } else {
+            // SAFETY: the caller keeps the promise alive until we have our own reference. The only
+            // thread copies `ms_owner`.
             unhandled.push(unsafe { (Owner(ms_owner), Value(JS_DupValue(context, promise))) });
         }
     });

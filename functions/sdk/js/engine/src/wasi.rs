@@ -72,20 +72,25 @@ const MALLOC_ALIGNMENT: usize = 16;
 #[global_allocator]
 static ALLOCATOR: Libc = Libc;
 
-// SAFETY: these functions of libc have the same contract, up to their alignment.
+// SAFETY: libc's functions return null or a block of the requested size that is aligned to
+// `MALLOC_ALIGNMENT`, and `alloc` refuses a larger alignment. None of them unwinds.
 unsafe impl GlobalAlloc for Libc {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if layout.align() > MALLOC_ALIGNMENT {
             return std::ptr::null_mut();
         }
+        // SAFETY: `malloc` accepts any size, and needs no lock with one thread.
         unsafe { malloc(layout.size()) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, _: Layout, size: usize) -> *mut u8 {
+        // SAFETY: the caller passes a living block of this allocator, so of `malloc`. Its alignment
+        // has passed the check in `alloc`, and `realloc` gives the same.
         unsafe { realloc(block, size) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
+        // SAFETY: the caller passes a living block of this allocator, and does not use it again.
         unsafe { free(block) }
     }
 }

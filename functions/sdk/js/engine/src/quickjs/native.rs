@@ -25,6 +25,8 @@ impl std::ops::Index<usize> for Arguments<'_> {
 impl Value {
     pub fn function(name: &str, native: Native) -> Self {
         let name = c_string(name);
+        // SAFETY: QuickJS copies the name. It passes the last argument to `enter`, which reads it
+        // as the `Native` that it is. A function pointer needs no finalizer.
         Self::allocated(unsafe {
             JS_NewCClosure(
                 context(),
@@ -46,6 +48,8 @@ impl Value {
             let function = Self::function(name, native).into_raw();
             let getter = name.strip_prefix("get ");
             let name = Atom::new(getter.unwrap_or(name));
+            // SAFETY: both calls borrow the object and the name, and take the reference to the
+            // function that `into_raw` has given up.
             unsafe {
                 match getter {
                     Some(_) => JS_DefinePropertyGetSet(
@@ -81,7 +85,7 @@ impl<T: 'static> NativeClass<T> {
         let hooks = JSClassExoticMethods {
             set_property: Some(refuse_assignment),
             get_own_property_names: Some(refuse_listing),
-            // SAFETY: all members are optional functions.
+            // SAFETY: all members are optional function pointers, for which zero is `None`.
             ..unsafe { std::mem::zeroed() }
         };
         let definition = JSClassDef {
@@ -91,6 +95,9 @@ impl<T: 'static> NativeClass<T> {
             call: None,
             exotic: Box::leak(hooks.into()),
         };
+        // SAFETY: the id is new, and its class is registered before it gets a prototype or an
+        // object. QuickJS copies the definition and the name, but keeps the pointer to the hooks,
+        // which are leaked. It takes the prototype.
         unsafe {
             let id = JS_NewClassID(runtime(), &mut 0);
             JS_NewClass(runtime(), id, &definition);
@@ -105,13 +112,18 @@ impl<T: 'static> NativeClass<T> {
     }
 
     pub fn wrap(&self, content: &Rc<T>) -> Value {
+        // SAFETY: `new` has registered the class with this id.
         let object = Value::allocated(unsafe { JS_NewObjectClass(context(), self.id) });
+        // SAFETY: the object is new and of this class, so it has no pointer yet. It owns this count
+        // of the `Rc` until `finalize`.
         unsafe { JS_SetOpaque(object.0, Rc::into_raw(content.clone()) as _) };
         object
     }
 
     /// Returns the content of an object of this class.
     pub fn content(&self, object: &Value) -> Result<Rc<T>> {
+        // SAFETY: the call accepts any value, and returns null unless it is an object of this
+        // class.
         let content = unsafe { JS_GetOpaque(object.0, self.id) }.cast::<T>();
         if content.is_null() {
             let name = self.name;
@@ -119,22 +131,31 @@ impl<T: 'static> NativeClass<T> {
                 "a method of {name} was called without it; write {name}.method(..)"
             )));
         }
-        // SAFETY: only `wrap` sets the pointer in objects of this class.
+        // SAFETY: only `wrap` sets the pointer in objects of this class, from an `Rc<T>`. The
+        // borrowed object keeps its count, and the result gets a new one.
         unsafe {
             Rc::increment_strong_count(content);
             Ok(Rc::from_raw(content))
         }
     }
 
+    /// # Safety
+    /// `object` must be of a class that `Self::new` has registered, and must never be used again.
     unsafe extern "C" fn finalize(_: *mut JSRuntime, object: JSValue) {
+        // SAFETY: the object is still allocated, and the call writes its class to a temporary.
         let content = unsafe { JS_GetAnyOpaque(object, &mut 0) }.cast::<T>();
         if !content.is_null() {
+            // SAFETY: this releases the count that `wrap` gave to the object. QuickJS finalizes an
+            // object once.
             drop(unsafe { Rc::from_raw(content) });
         }
     }
 }
 
 /// An assignment such as `record.state.count = 1` would be lost without an error.
+///
+/// # Safety
+/// `context` must be the instance's context, and the caller must hold a reference to `name`.
 unsafe extern "C" fn refuse_assignment(
     context: *mut JSContext,
     _: JSValue,
@@ -143,6 +164,7 @@ unsafe extern "C" fn refuse_assignment(
     _: JSValue,
     _: c_int,
 ) -> c_int {
+    // SAFETY: the caller keeps the name alive until we have our own reference.
     let name = Atom(unsafe { JS_DupAtom(context, name) });
     let advice =
         "write a changed record with out.json(..) or out.row(..), and a state with state.set(..)";
@@ -151,7 +173,7 @@ unsafe extern "C" fn refuse_assignment(
 }
 
 /// A copy such as `{ ...record }` would be empty without an error.
-unsafe extern "C" fn refuse_listing(
+extern "C" fn refuse_listing(
     _: *mut JSContext,
     _: *mut *mut JSPropertyEnum,
     _: *mut u32,
@@ -165,6 +187,9 @@ unsafe extern "C" fn refuse_listing(
     -1
 }
 
+/// # Safety
+/// `native` must be a [`Native`]. `this` and the `count` values at `values` must stay alive and
+/// unchanged during the call.
 unsafe extern "C" fn enter(
     _: *mut JSContext,
     this: JSValue,
@@ -178,6 +203,8 @@ unsafe extern "C" fn enter(
     let this = &std::mem::ManuallyDrop::new(Value(this));
     let values = match count {
         0 => &[],
+        // SAFETY: the pointer is not null, because there are arguments. `Value` has the layout of
+        // `JSValue`, and a shared slice drops none of the caller's references.
         _ => unsafe { std::slice::from_raw_parts(values.cast(), count as _) },
     };
     native(&Arguments { this, values }).map_or_else(Error::throw, Value::into_raw)

@@ -52,6 +52,8 @@ pub struct Atom(pub(super) JSAtom);
 impl Atom {
     pub fn new(wtf8: impl AsRef<[u8]>) -> Self {
         // `JS_NewAtomLen` can mistake UTF-8 for Latin-1.
+        // SAFETY: the call borrows the string, which lives to the end of the statement, and returns
+        // a new reference to its atom.
         Self(unsafe { JS_ValueToAtom(context(), Value::wtf8(wtf8.as_ref()).0) })
     }
 
@@ -61,6 +63,7 @@ impl Atom {
     }
 
     pub fn to_value(&self) -> Value {
+        // SAFETY: `self` keeps the atom alive, and the call returns a new reference.
         Value::allocated(unsafe { JS_AtomToString(context(), self.0) })
     }
 }
@@ -73,6 +76,7 @@ impl fmt::Display for Atom {
 
 impl Drop for Atom {
     fn drop(&mut self) {
+        // SAFETY: this releases the one reference that `self` owns.
         unsafe { JS_FreeAtom(context(), self.0) }
     }
 }
@@ -92,13 +96,16 @@ impl Model {
     /// Moves `values[start..]` into a new object, if there is one value for each distinct name.
     pub fn fill(&self, values: &mut Vec<Value>, start: usize) -> Option<Value> {
         let own = &values[start..];
+        // SAFETY: `new` has made the model an object with only data properties, and no script can
+        // reach it. The call reads `own.len()` values, and only if the shape has that many.
         let object = Value::allocated(unsafe {
             ms_object_like(context(), self.0.0, own.as_ptr(), own.len())
         });
         if object.is_undefined() {
             return None;
         }
-        // SAFETY: the object has taken the values.
+        // SAFETY: the object has taken the values, so the vector must forget them. The slice above
+        // has checked `start`.
         unsafe { values.set_len(start) };
         Some(object)
     }
@@ -106,19 +113,23 @@ impl Model {
 
 impl Value {
     pub fn object() -> Self {
+        // SAFETY: the call needs only the context, and returns a new reference.
         Self::allocated(unsafe { JS_NewObject(context()) })
     }
 
     /// Moves `values[start..]` into a new array.
     pub fn array(values: &mut Vec<Self>, start: usize) -> Self {
         let own = &values[start..];
+        // SAFETY: `Value` has the layout of `JSValue`. The call takes the `own.len()` values, even
+        // if it fails, and the next statement forgets them.
         let array = unsafe { JS_NewArrayFrom(context(), own.len() as _, own.as_ptr().cast()) };
-        // SAFETY: the array has taken the values.
+        // SAFETY: the array has taken the values. The slice above has checked `start`.
         unsafe { values.set_len(start) };
         Self::allocated(array)
     }
 
     pub fn get(&self, name: &Atom) -> Result<Self> {
+        // SAFETY: the call borrows any value and the name, and throws for null and undefined.
         Self::checked(unsafe { JS_GetProperty(context(), self.0, name.0) })
     }
 
@@ -126,15 +137,19 @@ impl Value {
     #[inline]
     pub fn member(&self, name: &Atom, at: usize) -> Result<Self> {
         assert!(self.tag() == JS_TAG_OBJECT);
+        // SAFETY: the value is an object, as asserted. The call checks `at` against the shape, and
+        // returns a new reference.
         Self::checked(unsafe { ms_member(context(), self.0, name.0, at) })
     }
 
     pub fn element(&self, index: u32) -> Result<Self> {
+        // SAFETY: the call borrows any value, and checks the index itself.
         Self::checked(unsafe { JS_GetPropertyUint32(context(), self.0, index) })
     }
 
     pub fn length(&self) -> Result<u32> {
         let mut length = 0;
+        // SAFETY: the call borrows any value, and writes one `i64` to `length`.
         check(unsafe { JS_GetLength(context(), self.0, &mut length) })?;
         Ok(length.try_into().unwrap_or(u32::MAX))
     }
@@ -144,15 +159,20 @@ impl Value {
         assert!(self.tag() == JS_TAG_OBJECT);
         names.reserve(FAST_NAMES);
         let spare = names.spare_capacity_mut();
+        // SAFETY: the value is an object, as asserted. The call writes at most `spare.len()` names,
+        // and `Atom` has the layout of `JSAtom`.
         let count = unsafe { ms_names(context(), self.0, spare.as_mut_ptr().cast(), spare.len()) };
         if let Ok(count) = usize::try_from(count) {
-            // SAFETY: `ms_names` has written that many names.
+            // SAFETY: `ms_names` has written that many names after the old ones, each with its own
+            // reference.
             unsafe { names.set_len(names.len() + count) };
             return Ok(());
         }
         let mut list = std::ptr::null_mut();
         let mut count = 0;
         let flags = (JS_GPN_STRING_MASK | JS_GPN_ENUM_ONLY) as _;
+        // SAFETY: after a success, `list` has `count` entries, each with a reference to its atom.
+        // The `Atom`s take those over, so only the list itself is freed.
         unsafe {
             check(JS_GetOwnPropertyNames(
                 context(),
@@ -191,12 +211,14 @@ impl Value {
     }
 
     pub fn call_on(&self, this: &Self, arguments: &[Self]) -> Result<Self> {
-        // SAFETY: `JS_Call` copies the arguments before a function can assign to them.
         let start = arguments.as_ptr().cast_mut().cast();
+        // SAFETY: `Value` has the layout of `JSValue`. Nothing writes through `start`, because
+        // `JS_Call` copies the arguments before a function can assign to them.
         Self::checked(unsafe { JS_Call(context(), self.0, this.0, arguments.len() as _, start) })
     }
 
     fn define_with(&self, name: &Atom, value: Self, flags: u32) -> Result<()> {
+        // SAFETY: the call throws unless `self` is an object. It takes the value, even if it fails.
         check(unsafe {
             JS_DefinePropertyValue(context(), self.0, name.0, value.into_raw(), flags as _)
         })

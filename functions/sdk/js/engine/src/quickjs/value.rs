@@ -38,17 +38,21 @@ impl Value {
     pub const NULL: Self = Self(JS_NULL);
 
     pub fn ascii(bytes: &[u8]) -> Self {
+        // SAFETY: the call copies `bytes.len()` bytes, and every byte is a character of Latin-1. On
+        // wasm32, the length of a slice fits C's `int`.
         Self::allocated(unsafe { ms_latin1(context(), bytes.as_ptr(), bytes.len()) })
     }
 
     /// Creates a string from UTF-8 that may have unpaired surrogates.
     pub fn wtf8(bytes: &[u8]) -> Self {
+        // SAFETY: the call reads only `bytes.len()` bytes, and replaces invalid sequences.
         Self::allocated(unsafe {
             JS_NewStringLen(context(), bytes.as_ptr().cast(), bytes.len() as _)
         })
     }
 
     pub fn bigint(digits: &[u8]) -> Result<Self> {
+        // SAFETY: the call takes the reference to the new string.
         Self::checked(unsafe { ms_bigint(context(), Self::ascii(digits).into_raw()) })
     }
 
@@ -58,11 +62,16 @@ impl Value {
             JS_TAG_UNDEFINED => Kind::Undefined,
             JS_TAG_NULL => Kind::Null,
             JS_TAG_BOOL => Kind::Bool(self.0 == JS_TRUE),
+            // SAFETY: the tag says that the value holds an integer.
             JS_TAG_INT => Kind::Number(unsafe { JS_VALUE_GET_INT(self.0) }.into()),
             JS_TAG_BIG_INT | JS_TAG_SHORT_BIG_INT => Kind::Bigint,
             JS_TAG_STRING | JS_TAG_STRING_ROPE => Kind::String,
             JS_TAG_SYMBOL => Kind::Symbol,
+            // SAFETY: the tag says that the value is an object. The call returns only numbers from
+            // the list of `Class`.
             JS_TAG_OBJECT => Kind::Object(unsafe { ms_class(context(), self.0) }),
+            // SAFETY: the call only reinterprets bits. All other tags that a script can produce are
+            // those of floats.
             _ => Kind::Number(unsafe { JS_VALUE_GET_FLOAT64(self.0) }),
         }
     }
@@ -86,6 +95,7 @@ impl Value {
 
     pub fn to_number(&self) -> Result<f64> {
         let mut number = 0.0;
+        // SAFETY: the call borrows any value, and writes one `f64` to `number`.
         super::check(unsafe { JS_ToFloat64(context(), &mut number, self.0) })?;
         Ok(number)
     }
@@ -96,11 +106,14 @@ impl Value {
         let converted;
         let mut string = self;
         if self.tag() != JS_TAG_STRING {
+            // SAFETY: the call borrows any value, and returns a new reference or an exception.
             converted = Self::checked(unsafe { JS_ToString(context(), self.0) })?;
             string = &converted;
         }
         let mut size = 0;
-        // SAFETY: `JS_ToString` returns no rope, and a string does not change while we refer to it.
+        // SAFETY: `string` is no rope, because of its tag or because `JS_ToString` returns none.
+        // `size` has the number and the width of its characters. They do not change while we hold a
+        // reference, and `read` can't keep the slice.
         Ok(read(unsafe {
             let start = ms_characters(string.0, &mut size);
             match size % 2 {
@@ -128,10 +141,14 @@ impl Value {
             return self.to_text().map(String::into_bytes);
         }
         let mut length = 0;
+        // SAFETY: the call accepts any value. It throws and returns null for another type, and for
+        // an array whose buffer is detached or too short.
         let start = unsafe { JS_GetUint8Array(context(), &mut length, self.0) };
         if start.is_null() {
             return Err(Error::pending());
         }
+        // SAFETY: the array has `length` bytes at `start`, and no script can detach or resize its
+        // buffer before they are copied.
         Ok(unsafe { slice::from_raw_parts(start, length as _) }.to_vec())
     }
 
@@ -156,12 +173,15 @@ impl Value {
     }
 
     pub(super) fn tag(&self) -> i32 {
+        // SAFETY: the call only shifts the bits of the value.
         unsafe { JS_VALUE_GET_TAG(self.0) }
     }
 }
 
 impl Clone for Value {
     fn clone(&self) -> Self {
+        // SAFETY: `self` keeps the value alive, and the call adds the reference that the clone
+        // owns.
         Self(unsafe { JS_DupValue(context(), self.0) })
     }
 }
@@ -169,7 +189,9 @@ impl Clone for Value {
 impl Drop for Value {
     #[inline]
     fn drop(&mut self) {
+        // SAFETY: the call only compares the tag.
         if unsafe { JS_VALUE_HAS_REF_COUNT(self.0) } {
+            // SAFETY: this releases the one reference that `self` owns.
             unsafe { JS_FreeValue(context(), self.0) }
         }
     }
@@ -205,6 +227,7 @@ impl From<&str> for Value {
 
 impl From<&[u8]> for Value {
     fn from(bytes: &[u8]) -> Self {
+        // SAFETY: the call copies `bytes.len()` bytes, and keeps no pointer to them.
         Self::allocated(unsafe {
             JS_NewUint8ArrayCopy(context(), bytes.as_ptr(), bytes.len() as _)
         })
