@@ -18,9 +18,18 @@ struct Check(&'static str, &'static str);
 
 /// Servers and tools from conda-forge, which are installed for the checks that name them, as in
 /// `MILLSTREAM_TEST_MYSQL={mysql}`.
-const SERVERS: [(&str, &[&str]); 8] = [
+const SERVERS: [(&str, &[&str]); 9] = [
     ("actionlint", &["actionlint=1.7", "shellcheck"]),
     ("containers", &["kubernetes-helm=4", "docker-compose=5"]),
+    (
+        "engine",
+        &[
+            "rust=1.96.0",
+            "rust-std-wasm32-unknown-unknown=1.96.0",
+            "clang-19=19.1.7",
+            "llvm-tools-19=19.1.7",
+        ],
+    ),
     ("minio", &["minio-server=2025.01.20.14.49.07"]),
     ("mysql", &["mysql-server=8.4", "mysql-client=8.4"]),
     ("opensearch", &["opensearch=3.5"]),
@@ -444,6 +453,12 @@ const LONG: &[Check] = &[
         "all-sdks",
         "cargo test --workspace --test e2e --test function -- --ignored sdks:: project:: \
          tour::rust_ tour::javascript_ tour::python_ tour::go_",
+    ),
+    Check(
+        "all-engine",
+        "functions/sdk/js/engine/with-rebuilt.sh {engine} \
+         cargo test --workspace --test wasm --test e2e -- scripts:: a_script_and_its_old_component \
+         sdks::javascript:: sdks::web:: javascript_conforms javascript_templates",
     ),
     Check("all-fuzz", "cargo xtask fuzz --seconds 600"),
     Check("all-mutants", "cargo xtask mutants"),

@@ -6,7 +6,7 @@ mod like_node;
 
 use crate::bad_input::harness::{assert_contains, file};
 use crate::views::shop::Shop;
-use millstream_e2e::{Node, binary};
+use millstream_e2e::{Node, binary, guest};
 use serde_json::json;
 use std::process::Command;
 
@@ -138,6 +138,19 @@ fn projects_test_preview_apply_and_export_scripts() {
         assert_eq!(std::fs::read_to_string(exported).unwrap(), second);
         ok(&node, "diff --project copy --exit-code");
     }
+}
+
+/// If the variable were ignored, the step `all-engine` would pass on the checked-in engine.
+#[test]
+fn dev_build_loads_the_engine_that_a_test_names() {
+    let output = Command::new(binary())
+        .args(["function", "test"])
+        .arg(guest::conformance("js"))
+        .env("MILLSTREAM_TEST_ENGINE", "/nowhere/engine.wasm")
+        .output()
+        .unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("/nowhere/engine.wasm"), "{output:?}");
 }
 
 #[test]

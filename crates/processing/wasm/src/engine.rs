@@ -97,7 +97,7 @@ impl Engine {
 
     async fn script(&self, text: &str) -> Result<Compiled, Error> {
         let load = || async {
-            let engine = self.component(Bytes::from_static(SCRIPT_ENGINE)).await?;
+            let engine = self.component(script_engine()?).await?;
             Ok::<_, Error>(engine.pre.component().clone())
         };
         let engine = self.0.script_engine.get_or_try_init(load).await?;
@@ -150,6 +150,23 @@ impl Engine {
                 .and_then(|component| Compiled::new(shared, hash, &component, true).ok())
         };
         self.0.runtime.compute.run(load).await.ok()?
+    }
+}
+
+/// Returns the component that runs scripts. A dev build prefers the file that
+/// `MILLSTREAM_TEST_ENGINE` names, so that tests can run on an engine that was built again.
+///
+/// # Errors
+/// [`Error::Engine`] if that file is unreadable.
+pub fn script_engine() -> Result<Bytes, Error> {
+    match std::env::var_os("MILLSTREAM_TEST_ENGINE").map(PathBuf::from) {
+        Some(path) if cfg!(debug_assertions) => match std::fs::read(&path) {
+            Ok(engine) => Ok(engine.into()),
+            Err(error) => Err(Error::Engine {
+                reason: format!("MILLSTREAM_TEST_ENGINE={}: {error}", path.display()),
+            }),
+        },
+        _ => Ok(Bytes::from_static(SCRIPT_ENGINE)),
     }
 }
 

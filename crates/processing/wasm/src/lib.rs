@@ -29,7 +29,7 @@ mod ticker;
 
 pub use call::{Call, Context, NO_STATE, Processed, STATE_BYTES_MAX, State, StateChange, Tables};
 pub use compiled::{Compiled, ComponentHash};
-pub use engine::Engine;
+pub use engine::{Engine, script_engine};
 pub use error::Error;
 pub use http::{Http, HttpRequest, HttpResponse};
 pub use instance::{Instance, InstanceConfig};

@@ -1,6 +1,7 @@
 #!/bin/bash
-# Builds ../engine.wasm, and writes the checksums of it and its sources to BUILT_FROM.
+# Runs clippy, builds ../engine.wasm, and writes the checksums of it and its sources to BUILT_FROM.
 # With --check, it only compares them, and needs no compiler.
+# With --to FILE, it writes the engine to that absolute path, and changes no checked-in file.
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -17,10 +18,10 @@ if [ "${1:-}" = --check ]; then
 fi
 
 export CLANG=${CLANG:-clang-19}
-archiver=${LLVM_AR:-llvm-ar}
-for program in "$CLANG" "$archiver" npm rustup; do
+archiver=${LLVM_AR:-llvm-ar-19}
+for program in "$CLANG" "$archiver" npm cargo; do
   if ! command -v "$program" > /dev/null; then
-    echo "$program is missing. The engine needs rustup, Node.js, and on Debian the packages clang-19 and llvm." >&2
+    echo "$program is missing. The engine needs Rust, Node.js, and on Debian the packages clang-19 and llvm-19." >&2
     echo "CLANG and LLVM_AR can name other versions." >&2
     exit 1
   fi
@@ -45,6 +46,17 @@ flags+=('--cfg=sha2_backend_soft="compact"' '--cfg=aes_backend_soft="compact"')
 for folder in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/* "$(rustc --print sysroot)"; do
   flags+=("--remap-path-prefix=$folder=crates")
 done
-CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${flags[*]}") cargo build --release --locked --target $target
-install -m 644 "$CARGO_TARGET_DIR/$target/release/millstream_engine.wasm" ../engine.wasm
-checksums > BUILT_FROM
+CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${flags[*]}")
+export CARGO_ENCODED_RUSTFLAGS
+for crate in ../../rust .; do
+  cargo clippy --manifest-path $crate/Cargo.toml --release --locked --target $target -- -D warnings
+done
+cargo build --release --locked --target $target
+
+built=$CARGO_TARGET_DIR/$target/release/millstream_engine.wasm
+if [ "${1:-}" = --to ]; then
+  install -m 644 "$built" "$2"
+else
+  install -m 644 "$built" ../engine.wasm
+  checksums > BUILT_FROM
+fi

@@ -4,7 +4,7 @@
 use crate::functions::event;
 use crate::guests::{component, records};
 use millstream_wasm::packed::pack_call;
-use millstream_wasm::{Call, State};
+use millstream_wasm::{Call, State, script_engine};
 use serde_json::json;
 use wasmtime::component::{Component, Linker, ResourceTable};
 use wasmtime::{Config, Engine, Store, StoreContextMut};
@@ -92,9 +92,7 @@ async fn measure(
 #[tokio::test(flavor = "multi_thread")]
 async fn the_benchmark_stays_within_its_instructions() {
     let wasmtime = Engine::new(Config::new().consume_fuel(true)).unwrap();
-    let engine =
-        Component::from_binary(&wasmtime, &component("../../functions/sdk/js/engine.wasm"))
-            .unwrap();
+    let engine = Component::from_binary(&wasmtime, &script_engine().unwrap()).unwrap();
     let filter = measure(&engine, "filter", &Call::default()).await.unwrap();
     assert!(
         matches!(filter, (..=27_000, [450..550, 0, 0])),
