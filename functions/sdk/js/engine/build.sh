@@ -51,7 +51,7 @@ export CARGO_ENCODED_RUSTFLAGS
 for crate in ../../rust .; do
   cargo clippy --manifest-path $crate/Cargo.toml --release --locked --target $target -- -D warnings
 done
-cargo build --release --locked --target $target
+RUSTC_WRAPPER=$PWD/rustc.sh cargo build --release --locked --target $target
 
 built=$CARGO_TARGET_DIR/$target/release/millstream_engine.wasm
 if [ "${1:-}" = --to ]; then
