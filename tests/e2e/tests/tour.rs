@@ -89,6 +89,12 @@ fn tutorial_runs_as_printed() {
 }
 
 #[test]
+fn readmes_of_folders_run_as_printed() {
+    run_page("functions/README.md");
+    run_page("connectors/README.md");
+}
+
+#[test]
 fn guides_run_as_printed() {
     for guide in guides() {
         if !guide.starts_with(LANGUAGE_GUIDES)
@@ -168,11 +174,13 @@ fn rust_example_runs_as_printed() {
 #[ignore = "builds components; `cargo xtask test --all` runs it"]
 fn rust_pages_run_as_printed() {
     run_page(&format!("{LANGUAGE_GUIDES}rust.md"));
+    run_page("functions/sdk/rust/README.md");
 }
 
 #[test]
 fn javascript_pages_run_as_printed() {
     run_page(&format!("{LANGUAGE_GUIDES}javascript.md"));
+    run_page("functions/sdk/js/README.md");
     run_page("examples/enrich-over-http/README.md");
 }
 
@@ -186,6 +194,7 @@ fn javascript_example_with_a_package_runs_as_printed() {
 #[ignore = "builds components; `cargo xtask test --all` runs it"]
 fn python_pages_run_as_printed() {
     run_page(&format!("{LANGUAGE_GUIDES}python.md"));
+    run_page("functions/sdk/python/README.md");
     run_page("examples/silent-devices/README.md");
     run_page("examples/poll-api/README.md");
 }
@@ -194,6 +203,7 @@ fn python_pages_run_as_printed() {
 #[ignore = "builds components; `cargo xtask test --all` runs it"]
 fn go_pages_run_as_printed() {
     run_page(&format!("{LANGUAGE_GUIDES}go.md"));
+    run_page("functions/sdk/go/README.md");
     run_page("examples/drop-duplicates/README.md");
 }
 
