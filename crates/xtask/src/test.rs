@@ -21,6 +21,7 @@ struct Check(&'static str, &'static str);
 const SERVERS: [(&str, &[&str]); 9] = [
     ("actionlint", &["actionlint=1.7", "shellcheck"]),
     ("containers", &["kubernetes-helm=4", "docker-compose=5"]),
+    // Exact versions, because other compilers give other bytes than the checked-in engine.
     (
         "engine",
         &[
