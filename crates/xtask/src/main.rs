@@ -1,6 +1,7 @@
 //! Build and test tasks of the project.
 //!
 //! - `cargo xtask test` installs what the tests need and runs them.
+//! - `cargo xtask slt` runs the files of SQL cases.
 //! - `cargo xtask lint` checks the format, and runs `tidy`, `deny` and clippy.
 //! - `cargo xtask tidy` checks the code rules.
 //! - `cargo xtask deny` checks the licenses and sources of dependencies.
@@ -26,6 +27,7 @@ mod platforms;
 mod prerequisites;
 mod programs;
 mod shapes;
+mod slt;
 mod supervisor;
 mod test;
 mod tidy;
@@ -49,6 +51,8 @@ enum Step {
     Test(test::Test),
     /// Runs some jobs, in the same way as `test`.
     Programs(test::Programs),
+    /// Runs files of SQL cases, which `tests/sql/README.md` describes, against a node.
+    Slt(slt::Slt),
     /// Runs one job for `test` and `programs`.
     #[command(hide = true)]
     Supervise(supervisor::Supervisor),
@@ -111,6 +115,7 @@ fn main() -> ExitCode {
     let outcome = match Args::parse().step {
         Step::Test(test) => test.run(&root()),
         Step::Programs(programs) => programs.run(&root()),
+        Step::Slt(slt) => slt.run(&root()),
         Step::Supervise(supervisor) => return supervisor.run(),
         Step::Lint { selection } => test::lint(&root(), &selection),
         Step::Docs => docs::run(&root()),

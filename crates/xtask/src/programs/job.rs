@@ -10,6 +10,8 @@ use std::process::Command;
 
 /// Each test of this program is a job, so its tests share no memory.
 pub const END_TO_END: &str = "e2e";
+/// The program that runs the files of SQL cases.
+const SLT: &str = "slt/slt";
 /// Start of the names of the jobs that test a crate outside the workspace.
 const GUESTS: &str = "guests/";
 /// Beginnings of the names of the jobs that run pages as printed, with the default ports.
@@ -119,7 +121,8 @@ impl Job {
     pub fn has_source(&self, root: &Path, file: &Path) -> bool {
         let path = root.join(file).with_extension("");
         let Some(module) = self.module() else {
-            return path.starts_with(&self.folder);
+            let is_sql_case = self.program == SLT && file.starts_with("tests/sql");
+            return is_sql_case || path.starts_with(&self.folder);
         };
         let is_tested = |(tester, folder)| tester == module && file.starts_with(folder);
         path.starts_with(self.folder.join("tests").join(module))

@@ -31,7 +31,7 @@ const PARTS: [(&str, &[&str]); 7] = [
 /// Folder of the connectors, and their name in ARCHITECTURE.md.
 const CONNECTORS: &str = "connectors";
 /// Crates outside the product. They may depend on any crate, and no crate may depend on them.
-const TOOLS: [&str; 4] = ["e2e", "features", "fuzz", "xtask"];
+const TOOLS: [&str; 5] = ["e2e", "features", "fuzz", "slt", "xtask"];
 
 #[derive(Deserialize)]
 struct Metadata {

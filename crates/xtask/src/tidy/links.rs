@@ -6,7 +6,7 @@ use std::path::Path;
 
 /// Text in backticks that starts with one of these folders is a path from the root of the
 /// repository.
-const TOP_FOLDERS: [&str; 14] = [
+const TOP_FOLDERS: [&str; 16] = [
     "bench/",
     "connectors/",
     "console/",
@@ -20,6 +20,8 @@ const TOP_FOLDERS: [&str; 14] = [
     "tests/e2e/",
     "tests/fuzz/",
     "tests/guests/",
+    "tests/slt/",
+    "tests/sql/",
     "wit/",
 ];
 
