@@ -52,7 +52,6 @@ mod serializers;
 mod share_groups;
 mod sinks;
 mod spill;
-mod sql_forms;
 mod sqs_api;
 mod sqs_workers;
 mod suites;

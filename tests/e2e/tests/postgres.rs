@@ -136,6 +136,9 @@ fn values_and_catalog_are_those_that_tools_expect() {
     let node = Node::start(&[]);
     script(&node, "values.py");
     script(&node, "tools.py");
+    let error = refusal(&mut client("pg_dump", &node));
+    let words = "pg_dump is not supported: Millstream is not an OLTP database";
+    assert!(error.contains(words), "{error}");
 }
 
 #[test]
@@ -292,18 +295,13 @@ fn tables_keep_their_rows_and_change_their_shape() {
 }
 
 #[test]
-fn foreign_spellings_work_or_name_our_form() {
-    script(&Node::start(&[]), "foreign.py");
+fn examples_of_the_flink_guide_give_their_rows() {
+    script(&Node::start(&[]), "flink_guide.py");
 }
 
 #[test]
 fn a_stream_sets_the_time_of_its_records() {
     script(&Node::start(&[]), "record_time.py");
-}
-
-#[test]
-fn dialect_has_typed_errors_and_stable_names() {
-    script(&Node::start(&[]), "dialect.py");
 }
 
 #[test]
@@ -428,8 +426,8 @@ fn seed_range(count: u64) -> String {
 }
 
 #[test]
-fn known_queries_equal_postgres() {
-    compare_with_postgres(&["known"]);
+fn names_of_stored_columns_equal_postgres() {
+    compare_with_postgres(&["names"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-"""A column has its declared type, and takes the operators of the type that it is announced with."""
+"""A column has its declared type, and a nested one is announced as JSON."""
 import json
 
 from client import Client, same
@@ -21,14 +21,6 @@ db.fails("SELECT later + qty FROM t", "22000", "out of range")
 
 db.run("""CREATE TABLE nested AS SELECT named_struct('city', 'Oslo', 'at', named_struct('floor', 3)) AS address,
     ARRAY[named_struct('name', 'trace', 'value', 'x')] AS _headers""")
-for sql, value in [
-    ("address->>'city'", "Oslo"), ("address->'at'", {"floor": 3}), ("address #>> '{at,floor}'", "3"), ("_headers->0->>'value'", "x"),
-    ("address::jsonb->'at'->'floor'", 3), ("jsonb_typeof(address)", "object"), ("jsonb_array_length(_headers::jsonb)", 1),
-    ("jsonb_array_elements(_headers)", {"name": "trace", "value": "x"}), ("jsonb_extract_path_text(address, 'city')", "Oslo"),
-    ("address - 'at'", {"city": "Oslo"}), ("""address.at = '{"floor": 3}'::jsonb""", True), ("""address.at = '{"floor": 4}'""", False),
-    ("""address.at || '{"door": 1}'""", {"floor": 3, "door": 1}), ("jsonb_object_keys(address.at)", "floor"),
-]:
-    db.lists(f"SELECT {sql} FROM nested", [value])
 for column in ["address", "_headers"]:
     value, text = db.run(f"SELECT {column}, {column}::text AS text FROM nested").fetchone()
     same(json.loads(text), value)

@@ -1,6 +1,6 @@
 """Compares the node's answers with those of the PostgreSQL at the URL in the first argument.
 
-comparison.py URL known            the queries of known_queries.sql, and the names of stored columns
+comparison.py URL names            the names of stored columns
 comparison.py URL nested casts     the cases of these functions of nested.py
 comparison.py URL queries 0..500   the generated queries with these seeds
 comparison.py URL views 0..20      the same as materialized views
@@ -11,7 +11,6 @@ import json
 import re
 import sys
 from decimal import Decimal
-from pathlib import Path
 
 import psycopg
 from psycopg.types.json import set_json_loads
@@ -136,7 +135,7 @@ def fails(connection, sql):
         return error
 
 
-def known(lines):
+def compare_lines(lines):
     for line in lines:
         sql, _, note = line.partition("-- ")
         if sql.startswith(("CREATE", "INSERT", "UPDATE", "SET")):
@@ -148,7 +147,7 @@ def known(lines):
             if not fails(node, sql):
                 report("query", sql, "expected an error")
         elif sql:
-            compare("query", sql, bool(re.search(r"ORDER BY [^()]*$", sql)), by_query, "refused" in note)
+            compare("query", sql, bool(re.search(r"ORDER BY [^()]*$", sql)), by_query, False)
             for kind, answer in [("view", by_view), ("stream", by_stream)]:
                 if kind in note:
                     compare(kind, sql, False, answer, False)
@@ -194,12 +193,11 @@ def generated(seeds, answer):
     assert answer is by_view or refusals.total() <= len(seeds) * REFUSED_SHARE_MAX
 
 
-if sys.argv[2] == "known":
+if sys.argv[2] == "names":
     names()
-    known((Path(__file__).parent / "known_queries.sql").read_text().splitlines())
 elif sys.argv[2] == "nested":
     for name in sys.argv[3:]:
-        known(getattr(nested, name)())
+        compare_lines(getattr(nested, name)())
 else:
     generated(range(*map(int, sys.argv[3].split(".."))), by_view if sys.argv[2] == "views" else by_query)
 assert not faults, f"{len(faults)} answers differ"

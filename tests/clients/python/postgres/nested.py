@@ -1,5 +1,6 @@
 """Generates the cases in which a rule of PostgreSQL must hold below the top level of a query. Each
-function yields statements for both systems, and queries with the notes of known_queries.sql."""
+function yields statements for both systems, and queries. A query with the note "view" also runs as a
+materialized view, and one with "invalid" must fail."""
 import itertools
 import random
 

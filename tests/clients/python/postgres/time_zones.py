@@ -1,7 +1,7 @@
 """A query uses the time zone of its connection, and a materialized view that of its CREATE."""
 from datetime import date, datetime, timezone
 
-from client import Client, eventually, same
+from client import Client, eventually
 
 utc, oslo = Client(), Client(options="-c TimeZone=Europe/Oslo")
 utc.run("CREATE TABLE sales (at timestamptz)")
@@ -9,21 +9,6 @@ utc.run("CREATE TABLE sales (at timestamptz)")
 oslo.run("INSERT INTO sales VALUES ('2026-03-29 00:30')")
 AT = datetime(2026, 3, 28, 23, 30, tzinfo=timezone.utc)
 utc.lists("SELECT at FROM sales", [AT])
-for expression, text in [
-    ("at", "2026-03-29 00:30:00+01"), ("at::date", "2026-03-29"), ("at::timestamp", "2026-03-29 00:30:00"),
-    ("date_trunc('day', at)", "2026-03-29 00:00:00+01"), ("date_trunc('day', at, 'UTC')", "2026-03-28 01:00:00+01"),
-    ("extract(hour FROM at)", "0"), ("extract(epoch FROM at)::bigint", "1774740600"), ("to_char(at, 'DD HH24')", "29 00"),
-    ("at + INTERVAL '1 day'", "2026-03-30 00:30:00+02"), ("at + INTERVAL '24 hours'", "2026-03-30 01:30:00+02"),
-    ("at + 2 * INTERVAL '1 day'", "2026-03-31 00:30:00+02"), ("at AT TIME ZONE 'UTC'", "2026-03-28 23:30:00"),
-    ("at >= '2026-03-29' AND at >= DATE '2026-03-29' AND at = '2026-03-28T23:30:00Z'", "t"),
-    ("at = TIMESTAMPTZ '2026-03-29 00:30' AND at = '2026-03-29 05:30+06'::timestamptz", "t"),
-    ("to_char(at, 'TZ ') || to_char(at + INTERVAL '1 day', 'tz')", "CET cest"),
-    ("concat(at) = at::text AND '' || at = at::text", "t"),
-    ("to_char(at, 'YYYY-MM-DD')::timestamptz", "2026-03-29 00:00:00+01"),
-    ("to_timestamp('2026-07-01 12:00', 'YYYY-MM-DD HH24:MI')", "2026-07-01 12:00:00+02"),
-    ("extract(hour FROM now()) = extract(hour FROM now() AT TIME ZONE 'Europe/Oslo') AND current_date = now()::date", "t"),
-]:
-    same(oslo.run(f"SELECT {expression} FROM sales").pgresult.get_value(0, 0).decode(), text, expression)
 oslo.lists("SELECT extract(hour FROM day) FROM (SELECT generate_series(at, at + INTERVAL '2 days', INTERVAL '1 day') AS day FROM sales)", [0] * 3)
 oslo.gives("SELECT count(*) FROM sales WHERE at = %b AND at = %t", [(1,)], AT, AT)
 

@@ -1,7 +1,6 @@
 //! `CREATE FUNCTION` with a body in JavaScript, and the rights to the source of scripts.
 
 use super::run;
-use super::sql::run_statements;
 use crate::bad_input::harness::{assert_contains, file};
 use crate::listeners::http::{Curl, USERS};
 use crate::postgres::psql;
@@ -40,7 +39,7 @@ fn create(signature: &str, body: &str) -> String {
 fn a_body_runs_in_queries_streams_views_and_projects() {
     let mut node = Node::start(&[]);
     a_project_changes_only_with_its_body(&node);
-    run_statements(&Shop(&node), "javascript.txt");
+    replace_a_function_in_use(&node);
     values_return_unchanged(&node);
     let listed = run_program(psql(&node, "").arg("-q"), "SHOW USER FUNCTIONS;");
     assert_contains(&listed, &["in_row"]);
@@ -52,6 +51,23 @@ fn a_body_runs_in_queries_streams_views_and_projects() {
     shop.expect("SELECT word FROM each_word", &["a", "bc", "bc", "old"]);
     shop.expect("SELECT word FROM sizes", &["a", "bc", "old"]);
     assert_eq!(shop.rows("SELECT * FROM text.words('a')"), ["new"]);
+}
+
+/// The stream and the view must keep the first body, also after a restart.
+fn replace_a_function_in_use(node: &Node) {
+    let shop = Shop(node);
+    let signature = "text.words(line text) RETURNS TABLE(word text)";
+    let body = "return line.split(' ').map((word) => ({ word }))";
+    shop.sql(&create(signature, body));
+    shop.sql(
+        "CREATE TABLE lines (line text);
+        INSERT INTO lines VALUES ('a bc'), (NULL), ('bc');
+        CREATE STREAM each_word WITH (on_error = 'skip') AS SELECT word FROM lines, text.words(line);
+        CREATE MATERIALIZED VIEW sizes AS SELECT word, count(*) AS n FROM lines, text.words(coalesce(line, 'a')) GROUP BY 1",
+    );
+    shop.expect("SELECT word FROM each_word", &["a", "bc", "bc"]);
+    shop.expect("SELECT word, n FROM sizes", &["a,2", "bc,2"]);
+    shop.sql(&create(signature, "return [{ word: 'new' }]"));
 }
 
 fn a_project_changes_only_with_its_body(node: &Node) {

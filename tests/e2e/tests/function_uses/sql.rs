@@ -1,4 +1,4 @@
-//! `CREATE FUNCTION`.
+//! `CREATE FUNCTION`, in the cases that need more than statements. The others are in `tests/sql`.
 
 use super::{GUEST, deploy, run};
 use crate::views::shop::{Shop, TIMEOUT};
@@ -13,32 +13,25 @@ const IMPURE: [&str; 5] = [
     "SELECT dice(count(*)::text) AS d FROM latest(t) GROUP BY _value",
 ];
 
+const CARTS: &str = r#"CREATE FUNCTION shout(words text) RETURNS text AS 'upper';
+    CREATE FUNCTION items(cart text) RETURNS TABLE(sku text, n int) AS 'split';
+    CREATE TABLE carts (id bigint, cart text);
+    INSERT INTO carts (_key, id, cart) VALUES ('3', 3, '[{"sku":"a","n":4}]');
+    CREATE STREAM lines AS SELECT id, shout(sku) AS sku FROM carts LEFT JOIN items(cart) ON true;
+    CREATE MATERIALIZED VIEW totals AS SELECT shout(sku) AS sku, sum(n) AS n FROM latest(carts), items(cart) GROUP BY 1"#;
+
 #[test]
-fn scalar_and_table_functions_work_in_queries_streams_and_views() {
+fn streams_keep_a_replaced_function_and_queries_can_be_cancelled() {
     let node = Node::start(&[]);
     let shop = Shop(&node);
     for mode in ["upper", "keep", "split"] {
         deploy(&node, mode, &[]);
     }
-    run_statements(&shop, "statements.txt");
+    shop.sql(CARTS);
+    shop.expect("SELECT sku FROM lines", &["A"]);
+    shop.expect("SELECT sku FROM totals", &["A"]);
     streams_keep_their_component(&node);
     cancellation_interrupts_the_guest(&node);
-}
-
-/// Runs a file of this folder, whose first line explains its format.
-pub fn run_statements(shop: &Shop<'_>, file: &str) {
-    let path = format!("{}/tests/function_uses/{file}", env!("CARGO_MANIFEST_DIR"));
-    let statements = std::fs::read_to_string(path).unwrap();
-    for line in statements.lines().skip(1).filter(|line| !line.is_empty()) {
-        let line = &line.replace("\\n", "\n");
-        if let Some((sql, rows)) = line.split_once(" => ") {
-            shop.expect(sql, &Vec::from_iter(rows.split(" | ")));
-        } else if let Some((sql, words)) = line.split_once(" !! ") {
-            shop.refuses(sql, words);
-        } else {
-            shop.sql(line);
-        }
-    }
 }
 
 fn streams_keep_their_component(node: &Node) {
