@@ -3,6 +3,7 @@
 
 mod connectors;
 mod deletes;
+mod isolation;
 mod javascript;
 mod produce;
 mod sql;

@@ -4,6 +4,7 @@ use millstream_access::{Caller, Intent, Right};
 use millstream_operations::ProblemKind;
 use millstream_runtime::Claimant;
 use millstream_sql::{Access, Error, Right as TableRight, Session, StreamSpec, SystemTable};
+use millstream_task::function_spec::FunctionSpec;
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, Host};
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
@@ -85,6 +86,11 @@ pub(crate) struct CallerAccess {
 impl Access for CallerAccess {
     fn may(&self, right: TableRight, topic: &str) -> bool {
         self.caller.may(on_topic(right, topic))
+    }
+
+    fn may_change_function(&self, name: &str) -> bool {
+        let deployed = self.host.deployment(&FunctionSpec::key(name));
+        deployed.is_some_and(|function| self.caller.may_change(&function))
     }
 
     fn require(&self, right: TableRight, topic: &str) -> Result<(), Error> {

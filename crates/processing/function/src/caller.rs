@@ -1,6 +1,7 @@
 //! Calls one function for one use. Tasks, SQL, connectors, rules and checks on produce all use it.
 
-use crate::pool::{Mode, NO_TOPIC, Pool};
+use crate::logs::Label;
+use crate::pool::{Mode, Pool};
 use crate::spec::{component_hash, instance_limits};
 use crate::values::Codec;
 use crate::{Error, FunctionSpec, HttpClient, Input, Ports, Session};
@@ -10,7 +11,7 @@ use millstream_schema::{IdHeader, Registry, Schema, Validator, value_subject};
 use millstream_secret::{self as secret, Secrets};
 use millstream_task::script::Script;
 use millstream_task::{FunctionUse, OperatorError};
-use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
+use millstream_types::{ErrorKind, TopicPartition};
 use millstream_wasm::{Call, Context, Http, InstanceConfig, Processed};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ const HTTP_CALL_TIME: Duration = Duration::from_secs(2);
 
 /// A compiled function with its settings, grants and instances. It takes concurrent calls.
 pub struct Caller {
-    pool: Pool,
+    pub(crate) pool: Pool,
     /// File name of the function, if it is a script.
     script_name: Option<String>,
     /// Secrets of the settings, which the guest may quote in its errors.
@@ -86,7 +87,7 @@ impl Caller {
             settings: settings.to_string(),
             outputs: used_for.map_or(spec.outputs.len(), |_| 1),
             limits: instance_limits(spec),
-            log: ports.logs.sink(function, NO_TOPIC, PartitionIndex(0)),
+            log: ports.logs.sink(function, Label::without_batch()),
             context: context(spec, used_for),
         };
         let script = compiled.script().map(str::as_bytes).and_then(Script::parse);

@@ -27,10 +27,32 @@ pub struct LogLine {
     pub topic: String,
     /// Input partition of that task.
     pub partition: PartitionIndex,
+    /// User whose query logged the line.
+    #[serde(skip)]
+    pub user: Option<String>,
     pub message: String,
     /// Position among the function's lines on this node, from 1.
     #[serde(skip)]
     pub number: u64,
+}
+
+/// The batch to which a line belongs; see [`LogLine`].
+#[derive(Clone)]
+pub(crate) struct Label {
+    pub topic: String,
+    pub partition: PartitionIndex,
+    pub user: Option<String>,
+}
+
+impl Label {
+    /// Returns the label of an instance that has had no batch.
+    pub fn without_batch() -> Self {
+        Self {
+            topic: "(deploy)".to_owned(),
+            partition: PartitionIndex(0),
+            user: None,
+        }
+    }
 }
 
 /// Totals of the calls that have returned an outcome.
@@ -104,17 +126,11 @@ impl Logs {
     }
 
     /// Returns the log sink of one task.
-    pub(crate) fn sink(
-        &self,
-        function: &str,
-        topic: &str,
-        partition: PartitionIndex,
-    ) -> Arc<dyn LogSink> {
+    pub(crate) fn sink(&self, function: &str, label: Label) -> Arc<dyn LogSink> {
         Arc::new(Sink {
             logs: self.clone(),
             function: function.to_owned(),
-            topic: topic.to_owned(),
-            partition,
+            label,
         })
     }
 
@@ -125,8 +141,9 @@ impl Logs {
         let line = LogLine {
             at: self.clock.now(),
             level,
-            topic: from.topic.clone(),
-            partition: from.partition,
+            topic: from.label.topic.clone(),
+            partition: from.label.partition,
+            user: from.label.user.clone(),
             message: message.to_owned(),
             number: ring.last_number,
         };
@@ -156,8 +173,7 @@ impl LogSink for MaskedSink {
 struct Sink {
     logs: Logs,
     function: String,
-    topic: String,
-    partition: PartitionIndex,
+    label: Label,
 }
 
 impl LogSink for Sink {
@@ -174,7 +190,11 @@ mod tests {
     #[test]
     fn a_ring_keeps_the_last_lines_within_its_bounds() {
         let logs = Logs::new(Arc::new(SystemClock::new()));
-        let sink = logs.sink("f", "flights", PartitionIndex(3));
+        let label = Label {
+            partition: PartitionIndex(3),
+            ..Label::without_batch()
+        };
+        let sink = logs.sink("f", label);
         for index in 0..LINES_MAX + 10 {
             sink.line(LogLevel::Info, &format!("line {index}"));
         }

@@ -1,17 +1,21 @@
 //! Instances of one function, which its calls share, with their logs and metrics.
+//!
+//! A guest can keep its arguments in a variable, and return them to a later call. The calls of SQL
+//! come from different users, so each statement, stream and view has *private* instances.
 
-use crate::logs::MaskedSink;
+use crate::logs::{Label, MaskedSink};
 use crate::{FunctionSpec, Logs, Ports, Usage};
 use millstream_record::Columns;
 use millstream_runtime::Clock;
 use millstream_secret::Secrets;
+use millstream_task::SqlLog;
 use millstream_telemetry::{Counter, Gauge, catalogue};
 use millstream_types::PartitionIndex;
 use millstream_wasm::{
     Call, Compiled, Error, Instance, InstanceConfig, LogLevel, LogSink, Processed,
 };
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -19,8 +23,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const WAITING_INSTANCES: usize = 14;
 /// Time after which an unused instance is freed.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Stands for the topic in the log lines of an instance that has had no batch.
-pub const NO_TOPIC: &str = "(deploy)";
+
+/// Unused instances with the time of their last call, latest last.
+type Idle = Mutex<Vec<(PooledInstance, Duration)>>;
 
 /// Pool of instances.
 pub struct Pool {
@@ -31,8 +36,8 @@ pub struct Pool {
     clock: Arc<dyn Clock>,
     /// Limits the instances in use.
     slots: Semaphore,
-    /// Unused instances with the time of their last call, latest last.
-    idle: Mutex<Vec<(PooledInstance, Duration)>>,
+    idle: Idle,
+    private: Mutex<Vec<Weak<Private>>>,
     cpu: Mutex<Duration>,
     usage: Arc<Mutex<Usage>>,
     cpu_ms: Counter,
@@ -47,6 +52,14 @@ pub enum Mode<'a> {
     Task(&'a mut Retained),
     /// The guest runs on the calling thread. Threads limit such calls, so they never wait.
     Inline,
+    /// Like `Inline` or `Shared`, with an instance that no other owner has called or will call.
+    Private { owner: &'a Private, is_inline: bool },
+}
+
+/// The instances of one statement, stream or view, which end with it.
+pub struct Private {
+    idle: Idle,
+    log: SqlLog,
 }
 
 /// Resources that the task of a partition holds between calls.
@@ -82,16 +95,25 @@ impl Pool {
             clock: ports.engine.runtime().clock.clone(),
             slots: Semaphore::new(ports.engine.limits().calls_max + waiting),
             idle: Mutex::default(),
+            private: Mutex::default(),
             cpu: Mutex::default(),
         }
     }
 
     /// Configures one instance.
     pub async fn prepare(&self) -> Result<(), Error> {
-        let mut pooled = self.take()?;
+        let mut pooled = self.take(&self.idle)?;
         pooled.instance.prepare().await?;
-        self.put_back(pooled);
+        self.put_back(&self.idle, pooled);
         Ok(())
+    }
+
+    /// Returns a new owner of private instances.
+    pub fn private(&self, log: SqlLog) -> Arc<Private> {
+        let idle = Mutex::default();
+        let private = Arc::new(Private { idle, log });
+        self.private.lock().push(Arc::downgrade(&private));
+        private
     }
 
     /// Processes one batch. Dropping the future discards the instance.
@@ -101,7 +123,12 @@ impl Pool {
         call: &Call<'_>,
         mut mode: Mode<'_>,
     ) -> Result<Processed, Error> {
-        let is_inline = matches!(mode, Mode::Inline);
+        let (owner, is_inline) = match mode {
+            Mode::Shared | Mode::Task(_) => (None, false),
+            Mode::Inline => (None, true),
+            Mode::Private { owner, is_inline } => (Some(owner), is_inline),
+        };
+        let idle = owner.map_or(&self.idle, |owner| &owner.idle);
         if let Mode::Task(retained) = &mut mode {
             retained.permit = None;
         }
@@ -111,8 +138,8 @@ impl Pool {
         } else {
             self.slots.acquire().await.ok()
         };
-        let mut pooled = self.take()?;
-        *pooled.log.origin.lock() = (call.topic.to_owned(), PartitionIndex(call.partition));
+        let mut pooled = self.take(idle)?;
+        *pooled.log.label.lock() = label(call, owner);
         pooled.instance.set_inline(is_inline);
         let before = pooled.instance.cpu();
         let result = pooled.instance.call(records, call).await;
@@ -128,17 +155,22 @@ impl Pool {
         if let Mode::Task(retained) = mode {
             retained.permit = permit;
         }
-        self.put_back(pooled);
+        self.put_back(idle, pooled);
         result
     }
 
     /// Frees the instances that are evicted or have not been used for long.
     pub fn tick(&self) {
         let now = self.clock.elapsed();
-        self.idle.lock().retain_mut(|(pooled, since)| {
-            pooled.tick();
-            now.saturating_sub(*since) < IDLE_MAX
-        });
+        let tick = |idle: &Idle| {
+            idle.lock().retain_mut(|(pooled, since)| {
+                pooled.tick();
+                now.saturating_sub(*since) < IDLE_MAX
+            });
+        };
+        tick(&self.idle);
+        let mut private = self.private.lock();
+        private.retain(|owner| owner.upgrade().inspect(|it| tick(&it.idle)).is_some());
     }
 
     /// Returns the CPU time of all calls.
@@ -146,14 +178,17 @@ impl Pool {
         *self.cpu.lock()
     }
 
-    fn take(&self) -> Result<PooledInstance, Error> {
-        if let Some((pooled, _)) = self.idle.lock().pop() {
+    /// Takes an instance from `idle`, or one that has seen no record. All calls of a pool are private
+    /// or none is, so a private call finds in `self.idle` only the instance of [`Self::prepare`].
+    fn take(&self, idle: &Idle) -> Result<PooledInstance, Error> {
+        let own = idle.lock().pop();
+        if let Some((pooled, _)) = own.or_else(|| self.idle.lock().pop()) {
             return Ok(pooled);
         }
         let log = Arc::new(InstanceLog {
             logs: self.logs.clone(),
             function: self.config.function.clone(),
-            origin: Mutex::new((NO_TOPIC.to_owned(), PartitionIndex(0))),
+            label: Mutex::new(Some(Label::without_batch())),
         });
         let instance = self.compiled.instance(InstanceConfig {
             log: Arc::new(MaskedSink {
@@ -170,10 +205,10 @@ impl Pool {
         })
     }
 
-    fn put_back(&self, mut pooled: PooledInstance) {
+    fn put_back(&self, idle: &Idle, mut pooled: PooledInstance) {
         // In a busy pool, no instance is idle at the time of a tick.
         pooled.tick();
-        self.idle.lock().push((pooled, self.clock.elapsed()));
+        idle.lock().push((pooled, self.clock.elapsed()));
     }
 
     fn count_cpu(&self, used: Duration) {
@@ -183,6 +218,20 @@ impl Pool {
         self.cpu_ms
             .add(u64::try_from(total.as_millis() - counted_ms).unwrap_or(0));
     }
+}
+
+/// Returns the label of a call's log lines, or `None` if they are dropped.
+fn label(call: &Call<'_>, owner: Option<&Private>) -> Option<Label> {
+    let user = match owner.map(|owner| &owner.log) {
+        Some(SqlLog::Dropped) => return None,
+        Some(SqlLog::Kept { user }) => user.clone(),
+        None => None,
+    };
+    Some(Label {
+        topic: call.topic.to_owned(),
+        partition: PartitionIndex(call.partition),
+        user,
+    })
 }
 
 /// An instance with its share of the function's memory gauge.
@@ -216,14 +265,14 @@ impl Drop for PooledInstance {
 struct InstanceLog {
     logs: Logs,
     function: String,
-    origin: Mutex<(String, PartitionIndex)>,
+    label: Mutex<Option<Label>>,
 }
 
 impl LogSink for InstanceLog {
     fn line(&self, level: LogLevel, message: &str) {
-        let (topic, partition) = self.origin.lock().clone();
-        self.logs
-            .sink(&self.function, &topic, partition)
-            .line(level, message);
+        let label = self.label.lock().clone();
+        if let Some(label) = label {
+            self.logs.sink(&self.function, label).line(level, message);
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Opens deployed functions for SQL, connectors, rules and checks on produce.
 
-use crate::pool::Mode;
+use crate::pool::{Mode, Private};
 use crate::spec::checked_spec;
 use crate::{Caller, ComponentStore, FunctionSpec, MemoryComponents, Ports};
 use async_trait::async_trait;
@@ -9,7 +9,7 @@ use millstream_runtime::Publish;
 use millstream_task::object::parse_spec;
 use millstream_task::{
     Deployment, DeploymentSpec, Error, FunctionReference, FunctionRunner, FunctionUse,
-    OpenFunction, OperatorError, Origin,
+    OpenFunction, OperatorError, Origin, SqlLog,
 };
 use millstream_types::ErrorKind;
 use millstream_wasm::Call;
@@ -27,8 +27,8 @@ pub(crate) const TICK: Duration = Duration::from_secs(1);
 /// Interval at which a blocked thread checks for its cancellation.
 const CANCEL_CHECK: Duration = Duration::from_millis(10);
 
-/// Implements [`FunctionRunner`]. All uses of one kind share a function's instances. Clones share
-/// their state.
+/// Implements [`FunctionRunner`]. All uses of one kind share a function's instances, except those of
+/// SQL. Clones share their state.
 #[derive(Clone)]
 pub struct Runner {
     ports: Ports,
@@ -147,6 +147,38 @@ impl Runner {
         self.callers.lock().remove(&key);
     }
 
+    /// Opens a function. With a `log`, it gets private instances.
+    async fn open_use(
+        &self,
+        function: &FunctionReference,
+        used_for: FunctionUse,
+        log: Option<SqlLog>,
+    ) -> Result<Arc<dyn OpenFunction>, Error> {
+        let (spec, caller) = if function.script.is_some() {
+            let spec = Arc::default();
+            let caller = self.caller(function, &spec, used_for).await?;
+            (spec, caller)
+        } else if function.component.is_none()
+            && let Some(ready) = self.ready(&function.name, used_for)
+        {
+            ready
+        } else {
+            let spec = self.with_deployment(&function.name, |found| match &function.component {
+                Some(component) => Arc::new(pinned_spec(found, component)),
+                None => Arc::new(found.spec.clone()),
+            })?;
+            let caller = self.caller(function, &spec, used_for).await?;
+            (spec, caller)
+        };
+        Ok(Arc::new(Opened {
+            runner: self.clone(),
+            function: function.clone(),
+            used_for,
+            current: Mutex::new(Generation::new(spec, caller, log.as_ref())),
+            log,
+        }))
+    }
+
     async fn prepare(&self, key: &Key) -> Result<Arc<Caller>, Error> {
         let mut ports = self.ports.clone();
         let spec = if let Some(script) = &key.script {
@@ -183,28 +215,16 @@ impl FunctionRunner for Runner {
         function: &FunctionReference,
         used_for: FunctionUse,
     ) -> Result<Arc<dyn OpenFunction>, Error> {
-        let current = if function.script.is_some() {
-            let spec = Arc::default();
-            let caller = self.caller(function, &spec, used_for).await?;
-            (spec, caller)
-        } else if function.component.is_none()
-            && let Some(ready) = self.ready(&function.name, used_for)
-        {
-            ready
-        } else {
-            let spec = self.with_deployment(&function.name, |found| match &function.component {
-                Some(component) => Arc::new(pinned_spec(found, component)),
-                None => Arc::new(found.spec.clone()),
-            })?;
-            let caller = self.caller(function, &spec, used_for).await?;
-            (spec, caller)
-        };
-        Ok(Arc::new(Opened {
-            runner: self.clone(),
-            function: function.clone(),
-            used_for,
-            current: Mutex::new(current),
-        }))
+        let log = (used_for == FunctionUse::Sql).then_some(SqlLog::FOR_ADMINISTRATORS);
+        self.open_use(function, used_for, log).await
+    }
+
+    async fn open_with_log(
+        &self,
+        function: &FunctionReference,
+        log: SqlLog,
+    ) -> Result<Arc<dyn OpenFunction>, Error> {
+        self.open_use(function, FunctionUse::Sql, Some(log)).await
     }
 }
 
@@ -228,29 +248,50 @@ struct Opened {
     runner: Runner,
     function: FunctionReference,
     used_for: FunctionUse,
-    /// Caller of the last call, with its spec.
-    current: Mutex<(Arc<Value>, Arc<Caller>)>,
+    log: Option<SqlLog>,
+    /// Generation of the last call.
+    current: Mutex<Generation>,
 }
 
-enum Generation {
-    Open(Arc<Caller>),
-    New(Arc<Value>),
+/// One spec of a function, ready for calls.
+#[derive(Clone)]
+struct Generation {
+    spec: Arc<Value>,
+    caller: Arc<Caller>,
+    /// Private instances, for SQL.
+    private: Option<Arc<Private>>,
+}
+
+impl Generation {
+    fn new(spec: Arc<Value>, caller: Arc<Caller>, log: Option<&SqlLog>) -> Self {
+        Self {
+            private: log.map(|log| caller.pool.private(log.clone())),
+            spec,
+            caller,
+        }
+    }
 }
 
 impl Opened {
-    fn generation(&self) -> Result<Generation, Error> {
-        let current = self.current.lock();
-        let (spec, caller) = &*current;
-        if self.function.component.is_some() || self.function.script.is_some() {
-            return Ok(Generation::Open(caller.clone()));
+    /// Returns the generation that the next call must run.
+    async fn generation(&self) -> Result<Generation, Error> {
+        let Self {
+            runner, function, ..
+        } = self;
+        let current = self.current.lock().clone();
+        if function.component.is_some() || function.script.is_some() {
+            return Ok(current);
         }
-        self.runner.with_deployment(&self.function.name, |found| {
-            if found.spec == **spec {
-                Generation::Open(caller.clone())
-            } else {
-                Generation::New(Arc::new(found.spec.clone()))
-            }
-        })
+        let changed = runner.with_deployment(&function.name, |found| {
+            (found.spec != *current.spec).then(|| Arc::new(found.spec.clone()))
+        })?;
+        let Some(spec) = changed else {
+            return Ok(current);
+        };
+        let caller = runner.caller(function, &spec, self.used_for).await?;
+        let next = Generation::new(spec, caller, self.log.as_ref());
+        *self.current.lock() = next.clone();
+        Ok(next)
     }
 
     async fn run(
@@ -259,17 +300,12 @@ impl Opened {
         origin: Origin<'_>,
         records: &Columns,
     ) -> Result<Outcome, OperatorError> {
-        let caller = match self.generation()? {
-            Generation::Open(caller) => caller,
-            Generation::New(spec) => {
-                let caller = self
-                    .runner
-                    .caller(&self.function, &spec, self.used_for)
-                    .await?;
-                *self.current.lock() = (spec, caller.clone());
-                caller
-            }
-        };
+        let Generation {
+            caller, private, ..
+        } = self.generation().await?;
+        let is_inline = matches!(mode, Mode::Inline);
+        let private = private.as_deref();
+        let mode = private.map_or(mode, |owner| Mode::Private { owner, is_inline });
         let call = Call {
             topic: origin.topic,
             partition: origin.partition.0,

@@ -20,7 +20,7 @@ use datafusion::logical_expr::{LogicalPlan, ScalarUDF};
 use datafusion::sql::parser::Statement;
 use millstream_runtime::Compute;
 use millstream_sql_dialect::{logical_plan, unsupported};
-use millstream_task::{FunctionReference, FunctionRunner, FunctionUse};
+use millstream_task::{FunctionReference, FunctionRunner, FunctionUse, SqlLog};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -231,9 +231,15 @@ impl FunctionScope {
         let types = values::Types::of(state, &function)?;
         let runner = ports.runner.clone();
         let reference = function.reference(&types);
-        let opened = ports
-            .compute
-            .run(async move { runner.open(&reference, FunctionUse::Sql).await });
+        // A reader runs the query of a view that is not filled yet, and must not see its inputs.
+        let is_callers = self.access.is_some();
+        let opened = ports.compute.run(async move {
+            if is_callers {
+                return runner.open(&reference, FunctionUse::Sql).await;
+            }
+            let log = SqlLog::FOR_ADMINISTRATORS;
+            runner.open_with_log(&reference, log).await
+        });
         let mut guest = opened.await.map_err(|error| Error::Aborted {
             reason: error.to_string(),
         })?;

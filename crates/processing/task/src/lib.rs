@@ -66,7 +66,9 @@ pub use millstream_record::{Failure, Outcome, Output};
 pub use origins::Origins;
 pub use output::partitioner::partition_for_key as partition_of;
 pub use own_headers::keep_own_headers;
-pub use ports::functions::{FunctionReference, FunctionRunner, FunctionUse, OpenFunction, Origin};
+pub use ports::functions::{
+    FunctionReference, FunctionRunner, FunctionUse, OpenFunction, Origin, SqlLog,
+};
 pub use ports::operator::{
     Emptying, ErrorPolicy, Guarantee, Impact, Kind, Operator, OperatorError, Plan, StartAt, Work,
 };

@@ -219,8 +219,12 @@ impl DecoderFunction for OpenDecoder {
 }
 
 fn log_row(line: LogLine) -> Value {
-    json!({
+    let mut row = json!({
         "time": chrono::DateTime::from_timestamp_millis(line.at.0).map(|time| time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true)),
         "level": line.level, "topic": line.topic, "partition": line.partition, "message": line.message, "number": line.number,
-    })
+    });
+    if let Some(user) = line.user {
+        row["user"] = user.into();
+    }
+    row
 }

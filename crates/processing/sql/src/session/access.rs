@@ -28,6 +28,11 @@ pub trait Access: Send + Sync + 'static {
     /// The caller does not have it.
     fn require(&self, right: Right, topic: &str) -> Result<(), Error>;
 
+    /// Returns whether the caller may change a deployed function. Only then do its calls log.
+    fn may_change_function(&self, _name: &str) -> bool {
+        false
+    }
+
     /// Returns the user whose share of the query limits the caller's queries use, or `None` without
     /// a login.
     fn claimant(&self) -> Option<Claimant>;

@@ -4,12 +4,12 @@
 use super::proxy::wait;
 use super::services::Lookup;
 use super::{Channel, Message, Proxy, decode_columns, encode_columns, outcome};
-use crate::{Engine, Error};
+use crate::{Engine, Error, Session};
 use async_trait::async_trait;
 use millstream_record::{Columns, Outcome};
 use millstream_task::{
     Error as TaskError, FunctionReference, FunctionRunner, FunctionUse, OpenFunction,
-    OperatorError, Origin,
+    OperatorError, Origin, SqlLog,
 };
 use millstream_types::PartitionIndex;
 use std::sync::Arc;
@@ -20,12 +20,14 @@ struct RemoteGuest(Mutex<Channel>);
 /// Opens a function in the node, and calls it for each message.
 pub(super) async fn serve(
     engine: &Engine,
+    session: Option<&Session>,
     request: Message,
     channel: &Channel,
 ) -> Result<(), Error> {
     let ports = engine.function_ports()?;
-    let function: FunctionReference = request.head()?;
-    let guest = ports.runner.open(&function, FunctionUse::Sql).await?;
+    let (function, log): (FunctionReference, Option<SqlLog>) = request.head()?;
+    let log = log.unwrap_or_else(|| log_of_caller(session, &function.name));
+    let guest = ports.runner.open_with_log(&function, log).await?;
     channel.send(Message::default()).await?;
     let thread = ports.compute.dedicated("sql-guest", 1, || {});
     while let Some(input) = channel.recv().await? {
@@ -54,12 +56,31 @@ impl FunctionRunner for Proxy {
         Ok(self.lookup(&Lookup::Component(name.to_owned()))?)
     }
 
+    /// The node chooses the readers of the log by the rights of the caller.
     async fn open(
         &self,
         function: &FunctionReference,
         _: FunctionUse,
     ) -> Result<Arc<dyn OpenFunction>, TaskError> {
-        let channel = self.link.open("guest", Message::new(function));
+        self.open_guest(function, None).await
+    }
+
+    async fn open_with_log(
+        &self,
+        function: &FunctionReference,
+        log: SqlLog,
+    ) -> Result<Arc<dyn OpenFunction>, TaskError> {
+        self.open_guest(function, Some(log)).await
+    }
+}
+
+impl Proxy {
+    async fn open_guest(
+        &self,
+        function: &FunctionReference,
+        log: Option<SqlLog>,
+    ) -> Result<Arc<dyn OpenFunction>, TaskError> {
+        let channel = self.link.open("guest", Message::new(&(function, log)));
         channel.next().await?;
         Ok(Arc::new(RemoteGuest(Mutex::new(channel))))
     }
@@ -84,6 +105,16 @@ impl OpenFunction for RemoteGuest {
         _: &dyn Fn() -> bool,
     ) -> Result<Outcome, OperatorError> {
         wait(self.call(origin, input))
+    }
+}
+
+fn log_of_caller(session: Option<&Session>, function: &str) -> SqlLog {
+    match session.map(|session| &session.access) {
+        Some(access) if access.may_change_function(function) => SqlLog::Kept {
+            user: access.claimant().map(|claimant| claimant.user),
+        },
+        Some(_) => SqlLog::Dropped,
+        None => SqlLog::FOR_ADMINISTRATORS,
     }
 }
 

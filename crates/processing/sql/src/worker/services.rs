@@ -101,7 +101,7 @@ impl Services {
             }
             "index rows" => self.index_rows(request, channel).await,
             "uncommitted" => self.uncommitted(request, channel).await,
-            "guest" => guest::serve(&self.engine, request, channel).await,
+            "guest" => guest::serve(&self.engine, self.session.as_ref(), request, channel).await,
             "placement" => {
                 crate::distributed::serve_placement(&self.engine, request, channel).await
             }

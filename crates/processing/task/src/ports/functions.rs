@@ -15,7 +15,7 @@ pub enum FunctionUse {
     Connector,
     /// The transformer of a rule: at most one output for an event, with HTTP.
     Rule,
-    /// An SQL function, without HTTP.
+    /// An SQL function, without HTTP. Each opened function has instances of its own.
     Sql,
     /// The check on produce: one output with the same key for each record, without HTTP.
     Produce,
@@ -45,6 +45,23 @@ pub struct Origin<'a> {
     pub partition: PartitionIndex,
 }
 
+/// Sets whether the log lines of an SQL function are kept, and for whom. They can quote its arguments.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SqlLog {
+    /// Nobody gets the lines.
+    Dropped,
+    /// Only administrators and one user get the lines.
+    Kept {
+        /// The user whose query has made the calls.
+        user: Option<String>,
+    },
+}
+
+impl SqlLog {
+    /// The log of streams and views.
+    pub const FOR_ADMINISTRATORS: Self = Self::Kept { user: None };
+}
+
 /// Port to the deployed functions.
 #[async_trait]
 pub trait FunctionRunner: Send + Sync + 'static {
@@ -58,6 +75,16 @@ pub trait FunctionRunner: Send + Sync + 'static {
         function: &FunctionReference,
         used_for: FunctionUse,
     ) -> Result<Arc<dyn OpenFunction>, Error>;
+
+    /// Opens a function for [`FunctionUse::Sql`], and chooses the readers of its log. The default
+    /// is for runners without a log.
+    async fn open_with_log(
+        &self,
+        function: &FunctionReference,
+        _log: SqlLog,
+    ) -> Result<Arc<dyn OpenFunction>, Error> {
+        self.open(function, FunctionUse::Sql).await
+    }
 }
 
 /// A function that is ready for calls, also for concurrent ones.

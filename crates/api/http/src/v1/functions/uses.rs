@@ -137,8 +137,11 @@ pub fn retain_readable(
     let name = &function.key.name;
     let is_shared = !functions::uses(&node.access.image(), name).is_empty()
         || !deployments(node, name).is_empty();
-    let sees_others = !is_shared || caller.may(Right::Admin);
+    let is_admin = caller.may(Right::Admin);
+    let sees_others = !is_shared || is_admin;
     lines.retain(|line| match line["topic"].as_str() {
+        // A line of SQL can quote any table, and outlives the SQL function that has logged it.
+        Some("") => is_admin || line["user"].as_str().is_some_and(|it| caller.is_only(it)),
         Some(topic) if node.topics.topic(topic).is_some() => caller.may(Right::Read(topic)),
         _ => sees_others,
     });
