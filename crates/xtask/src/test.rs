@@ -224,6 +224,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SEEDS=20000 cargo test --workspace --test e2e generated_queries_equal_postgres -- --nocapture",
     ),
     Check(
+        "all-optimizer-rules",
+        "MILLSTREAM_SEEDS=3000 cargo test --workspace --test e2e without_our_rules -- --nocapture",
+    ),
+    Check(
         "all-cast-answers",
         "cargo test --workspace --test e2e generated_casts_equal_postgres -- --ignored",
     ),

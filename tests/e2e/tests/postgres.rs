@@ -452,6 +452,11 @@ fn generated_queries_equal_postgres() {
 }
 
 #[test]
+fn joins_by_key_equal_postgres_with_and_without_our_rules() {
+    compare_with_postgres(&["rules", &seed_range(60)]);
+}
+
+#[test]
 #[ignore = "long; cargo xtask test --all runs it"]
 fn generated_views_equal_postgres() {
     compare_with_postgres(&["views", &seed_range(300)]);

@@ -18,6 +18,7 @@ mod show;
 mod table_columns;
 mod typed_values;
 mod upsert;
+mod without_rule;
 mod words;
 
 pub use access::{Access, Right};

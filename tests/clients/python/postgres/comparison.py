@@ -4,6 +4,7 @@ comparison.py URL names            the names of stored columns
 comparison.py URL nested casts     the cases of these functions of nested.py
 comparison.py URL queries 0..500   the generated queries with these seeds
 comparison.py URL views 0..20      the same as materialized views
+comparison.py URL rules 0..100     generated joins by key, also without each of our optimizer rules
 """
 import collections
 import itertools
@@ -174,16 +175,36 @@ def names():
                 report(noun, query, f"found {found}\n    expected {expected}")
 
 
-def generated(seeds, answer):
-    invalid = 0
+def each_query(seeds, generator_class):
+    """Creates the tables and sets the time zone of each seed, and yields its query."""
     for seed in seeds:
         if seed == seeds.start or seed % QUERIES_PER_TABLES == 0:
             set_zone("UTC")
             create_tables(seed // QUERIES_PER_TABLES)
-        sql, zone, is_ordered = queries.query(seed)
+        sql, zone, is_ordered = queries.query(seed, generator_class)
         set_zone(zone)
+        yield f"seed {seed} in {zone}", sql, is_ordered
+
+
+def without(rule, sql):
+    return sql.replace("SELECT ", f"SELECT /* without {rule} */ ", 1)
+
+
+def without_rules(seeds):
+    rules = str(fails(node, without("any", "SELECT 1"))).split("one of ours: ")[1].split(", ")
+    for what, sql, is_ordered in each_query(seeds, queries.ByKey):
+        compare(what, sql, is_ordered, by_query, may_refuse=False)
+        for rule in rules:
+            compare(what, without(rule, sql), is_ordered, by_query)
+    print(f"{len(seeds)} queries, also without each of {rules}: {len(faults)} wrong, {refusals.total()} refused")
+    assert refusals.total() <= len(seeds) * len(rules) * REFUSED_SHARE_MAX, refusals
+
+
+def generated(seeds, answer):
+    invalid = 0
+    for what, sql, is_ordered in each_query(seeds, queries.Generator):
         try:
-            compare(f"seed {seed} in {zone}", sql, is_ordered and answer is by_query, answer)
+            compare(what, sql, is_ordered and answer is by_query, answer)
         except psycopg.Error:
             invalid += 1
     for reason, count in refusals.most_common():
@@ -198,6 +219,8 @@ if sys.argv[2] == "names":
 elif sys.argv[2] == "nested":
     for name in sys.argv[3:]:
         compare_lines(getattr(nested, name)())
+elif sys.argv[2] == "rules":
+    without_rules(range(*map(int, sys.argv[3].split(".."))))
 else:
     generated(range(*map(int, sys.argv[3].split(".."))), by_view if sys.argv[2] == "views" else by_query)
 assert not faults, f"{len(faults)} answers differ"

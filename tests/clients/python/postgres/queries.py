@@ -27,7 +27,10 @@ TABLES = {
     "a": (7, 1, NARROW + [("y", INT), ("b", BOOL)]), "b": (6, 2, NARROW + [("y", INT)]), "keyed": (4, 1, NARROW),
     "docs": (9, 1, [("id", INT), ("x", INT), ("v", JSON)]), "nothing": (0, 1, NARROW),
     "times": (8, 1, [("id", INT), ("at", INSTANT), ("wall", WALL), ("day", DATE)]),
+    "rooms": (3, 2, NARROW), "stays": (14, 1, NARROW + [("y", INT)]), "guests": (9, 3, NARROW + [("y", INT)]),
 }
+# Tables with a primary key, which have an index.
+KEYED = ["keyed", "rooms", "stays", "guests"]
 COMPARISONS = ["=", "=", "<>", "<", "<=", ">", ">=", "IS DISTINCT FROM", "IS NOT DISTINCT FROM"]
 
 
@@ -35,7 +38,7 @@ def tables(seed):
     """Yields each table's name, definition, partitions and rows."""
     rng = random.Random(seed)
     for name, (count, partitions, columns) in TABLES.items():
-        key = "PRIMARY KEY" if name == "keyed" else "NOT NULL"
+        key = "PRIMARY KEY" if name in KEYED else "NOT NULL"
         definition = ", ".join([f"id bigint {key}"] + [f"{column} {kind}" for column, kind in columns[1:]])
         cells = lambda: ["NULL" if rng.random() < 0.2 else rng.choice(VALUES[kind]) for _, kind in columns[1:]]
         rows = [f"({', '.join([str(n)] + cells())})" for n in rng.sample(range(count), count)]
@@ -314,8 +317,52 @@ class Generator:
         return f"{text} ORDER BY {keys}{limit}"
 
 
-def query(seed):
+class ByKey(Generator):
+    """Joins tables on their primary keys. The result often has only columns of one table, so that the
+    optimizer can move its sort or window below the join."""
+
+    def __init__(self, seed):
+        super().__init__(seed)
+        self.theme, self.zone = KEYED, "UTC"
+
+    def on_key(self, *scopes):
+        keyed, other = self.rng.sample(scopes, 2)
+        return f"{self.key(keyed)} = {self.pick(*[name for name, _ in other if name.endswith('.x')], self.column(other, INT))}"
+
+    def key(self, scope):
+        return self.pick(*[name for name, _ in scope if name.endswith(".id")])
+
+    def query(self, depth, ordered):
+        text, kinds = self.joined()
+        keys = ", ".join(f"c{n}{self.direction()}" for n in range(len(kinds)))
+        self.is_ordered = self.chance(0.8)
+        return (self.pick(f"{text} ORDER BY {keys}", self.limited(text, kinds)) if self.is_ordered else text), kinds
+
+    def joined(self):
+        source, scope = self.table()
+        outer = scope
+        for _ in range(self.pick(0, 1, 1, 1, 1, 1, 2)):
+            right, columns = self.table()
+            join = self.pick("JOIN", "LEFT JOIN", "RIGHT JOIN", "RIGHT JOIN", "FULL JOIN")
+            source += f" {join} {right} ON {self.on_key(scope, columns)}"
+            source += f" AND {self.condition(scope + columns, 0)}" * self.chance(0.2)
+            outer, scope = columns if join == "RIGHT JOIN" else outer, scope + columns
+        inner, columns = self.table()
+        exists = f"{self.pick('', 'NOT ')}EXISTS (SELECT 1 FROM {inner} WHERE {self.on_key(scope, columns)})"
+        tests = [exists, f"({exists} OR {self.condition(scope, 0)})", self.condition(scope, 0),
+                 f"{self.key(scope)} {self.pick('= 2', '> 1', '< 6', 'IN (0, 3, 5)')}",
+                 f"{self.column(scope, INT)} {self.pick('', 'NOT ')}IN (SELECT {self.key(columns)} FROM {inner})"]
+        where = f" WHERE {self.pick(*tests)}" * self.chance(0.3)
+        shown = self.pick(outer, outer, outer, scope)
+        items = [(self.column(shown, kind), kind) for kind in [self.kind(shown) for _ in range(self.pick(1, 2, 3))]]
+        if self.chance(0.4):
+            items.append(self.window(shown))
+        columns = ", ".join(f"{text} AS c{n}" for n, (text, _) in enumerate(items))
+        return f"SELECT {columns} FROM {source}{where}", [kind for _, kind in items]
+
+
+def query(seed, generator_class=Generator):
     """Returns a query, its time zone, and whether the order of its rows is defined."""
-    generator = Generator(seed)
+    generator = generator_class(seed)
     text, _ = generator.query(generator.pick(0, 1, 1, 1, 2), ordered=0.5)
     return text, generator.zone, generator.is_ordered

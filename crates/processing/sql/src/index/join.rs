@@ -11,7 +11,6 @@ use crate::files::exec::FileExec;
 use crate::limits::BATCH_ROWS_MAX;
 use crate::query::batch_bytes;
 use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DataFusionError, JoinType, Result};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
@@ -19,7 +18,6 @@ use datafusion::physical_expr::PhysicalExprRef;
 use datafusion::physical_expr_common::physical_expr::is_volatile;
 use datafusion::physical_plan::joins::HashJoinExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, execute_stream_partitioned,
     replace_children_if_necessary,
@@ -57,10 +55,11 @@ struct Lookup {
     keys: Vec<(usize, PhysicalExprRef)>,
 }
 
-/// A stream that has begun before its reader.
-struct Resumed {
-    schema: SchemaRef,
-    rows: Mutex<Option<BoxStream<'static, Result<RecordBatch>>>>,
+/// Replaces an input whose streams have begun before their reader.
+struct ResumedExec {
+    /// Properties of the input. A join keeps the order of its right input only if that claims one.
+    properties: Arc<PlanProperties>,
+    streams: Mutex<Vec<Option<BoxStream<'static, Result<RecordBatch>>>>>,
 }
 
 impl IndexJoinExec {
@@ -117,7 +116,7 @@ impl Lookup {
     /// Reads the first rows of the outer input, and returns the join that continues with them.
     async fn start(self, join: Plan, task: Arc<TaskContext>) -> Result<Plan> {
         let mut inputs = Vec::from_iter(join.children().into_iter().cloned());
-        let schema = inputs[self.outer].schema();
+        let properties = inputs[self.outer].properties().clone();
         let streams = execute_stream_partitioned(inputs[self.outer].clone(), task)?;
         let mut streams = Vec::from_iter(streams.into_iter().map(StreamExt::fuse));
         let mut read = vec![Vec::new(); streams.len()];
@@ -143,22 +142,12 @@ impl Lookup {
         if let Some(regions) = regions {
             self.scan.joined_keys.get_or_init(|| regions);
         }
-        let resumed = read.into_iter().zip(streams).map(|(first, rest)| {
-            let rows = Mutex::new(Some(stream::iter(first).map(Ok).chain(rest).boxed()));
-            Arc::new(Resumed {
-                schema: schema.clone(),
-                rows,
-            }) as Arc<dyn PartitionStream>
+        let resumed = read.into_iter().zip(streams);
+        let resumed = resumed.map(|(first, rest)| stream::iter(first).map(Ok).chain(rest).boxed());
+        inputs[self.outer] = Arc::new(ResumedExec {
+            properties,
+            streams: Mutex::new(resumed.map(Some).collect()),
         });
-        let resumed = resumed.collect();
-        inputs[self.outer] = Arc::new(StreamingTableExec::try_new(
-            schema,
-            resumed,
-            None,
-            [],
-            false,
-            None,
-        )?);
         replace_children_if_necessary(join, inputs)
     }
 
@@ -223,24 +212,45 @@ impl ExecutionPlan for IndexJoinExec {
     }
 }
 
-impl fmt::Debug for Resumed {
+impl fmt::Debug for ResumedExec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Resumed")
+        f.write_str(self.name())
     }
 }
 
-impl PartitionStream for Resumed {
-    fn schema(&self) -> &SchemaRef {
-        &self.schema
+impl DisplayAs for ResumedExec {
+    fn fmt_as(&self, _kind: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl ExecutionPlan for ResumedExec {
+    fn name(&self) -> &'static str {
+        "ResumedExec"
     }
 
-    fn execute(&self, _task: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let rows = self
-            .rows
-            .lock()
-            .take()
-            .ok_or_else(|| super::internal("a join has read its input twice").into());
-        let rows = std::future::ready::<Result<_>>(rows).try_flatten_stream();
-        Box::pin(RecordBatchStreamAdapter::new(self.schema.clone(), rows))
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn children(&self) -> Vec<&Plan> {
+        Vec::new()
+    }
+
+    fn with_new_children(self: Arc<Self>, _children: Vec<Plan>) -> Result<Plan> {
+        Ok(self)
+    }
+
+    fn apply_expressions(
+        &self,
+        _visit: &mut dyn FnMut(&PhysicalExprRef) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        Ok(TreeNodeRecursion::Continue)
+    }
+
+    fn execute(&self, stream: usize, _task: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let rows = self.streams.lock()[stream].take();
+        let rows = rows.ok_or_else(|| super::internal("a join has read its input twice"))?;
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
     }
 }

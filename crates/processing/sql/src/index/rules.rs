@@ -65,7 +65,10 @@ impl PhysicalOptimizerRule for IndexRule {
     }
 
     fn name(&self) -> &'static str {
-        "IndexRule"
+        match self {
+            Self::Limits => "index_limits",
+            Self::Joins => "index_joins",
+        }
     }
 
     fn schema_check(&self) -> bool {

@@ -2,7 +2,7 @@
 //! the right to read.
 
 use super::saved_views::WithViews;
-use super::{Parameter, Relations, Request, Right, Session, parameters, show};
+use super::{Parameter, Relations, Request, Right, Session, parameters, show, without_rule};
 use crate::catalog::CATALOG;
 use crate::engine::execute_plan;
 use crate::key_lookup::{Definition, LookupPlan, PlannedLookup};
@@ -111,6 +111,9 @@ impl Planner {
         goal: Goal,
     ) -> Result<SendableRecordBatchStream, DataFusionError> {
         let mut state = self.state()?;
+        if cfg!(debug_assertions) {
+            without_rule::apply(&mut state, &request.sql)?;
+        }
         let purpose = request.purpose;
         let plan = match &goal {
             Goal::ParameterTypes => {
