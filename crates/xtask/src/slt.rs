@@ -8,7 +8,7 @@ const ON_POSTGRES: &str = "files_pass_on_postgres";
 
 #[derive(clap::Args)]
 pub struct Slt {
-    /// Files to run [default: all in `tests/sql`]
+    /// Files or folders to run [default: all in `tests/sql`]
     files: Vec<PathBuf>,
     /// Run the files against a temporary PostgreSQL instead of a node.
     #[arg(long)]
@@ -40,6 +40,8 @@ impl Slt {
         command
             .args(["test", "--workspace", "--test=slt", "--"])
             .args(["--quiet", "--nocapture", "--exact", test])
+            // A backtrace would only show the runner.
+            .env("RUST_BACKTRACE", "0")
             .envs(self.bless.then_some(("MILLSTREAM_BLESS", "1")))
             .current_dir(root);
         if !self.files.is_empty() {

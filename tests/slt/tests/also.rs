@@ -18,20 +18,14 @@ pub enum Also {
 }
 
 impl Also {
-    /// Returns the objects that a line of a comment names. Panics at a misspelled mark, which would
-    /// otherwise check nothing.
-    pub fn parse(comment: &str) -> Vec<Self> {
-        let comment = comment.trim().to_lowercase();
-        let Some(words) = comment.strip_prefix("also") else {
-            return Vec::new();
-        };
-        let object = |word: &str| match word.trim() {
-            "view" => Self::View,
-            "stream" => Self::Stream,
-            _ => panic!("expected `# also: view, stream` or one of the two, found `# {comment}`"),
-        };
-        let words = words.trim_start_matches(':');
-        words.split(',').map(object).collect()
+    /// Returns the objects that a line of a comment names, given without its `#`.
+    pub fn parse(comment: &str) -> &'static [Self] {
+        match comment.trim() {
+            "also: view" => &[Self::View],
+            "also: stream" => &[Self::Stream],
+            "also: view, stream" => &[Self::View, Self::Stream],
+            _ => &[],
+        }
     }
 
     /// Returns the records that create, check and drop the object. They have the query's location.
@@ -45,7 +39,7 @@ impl Also {
             ..
         } = query
         else {
-            panic!("`# also` must stand above a query, but stands above:\n{query}");
+            unreachable!("`layout` allows the mark only above a query");
         };
         let statement = |sql, expected| Record::Statement {
             loc: loc.clone(),

@@ -10,6 +10,7 @@
 mod also;
 mod column;
 mod connection;
+mod layout;
 mod script;
 
 use millstream_connector_database::testing::{Database, Engine};
@@ -17,7 +18,7 @@ use millstream_e2e::Node;
 use script::{Script, Server};
 use std::path::{Path, PathBuf};
 
-/// Paths of the files to run, separated as in `PATH`. Without it, all files run.
+/// Paths of the files or folders to run, separated as in `PATH`. Without it, all files run.
 const FILES_VARIABLE: &str = "MILLSTREAM_SLT_FILES";
 /// If set, the tests write the rows that they find into the files.
 const BLESS_VARIABLE: &str = "MILLSTREAM_BLESS";
@@ -41,7 +42,9 @@ fn files_pass_on_a_node() {
 #[test]
 fn files_pass_on_postgres() {
     let mut files = files();
-    files.retain(|path| !is_only_for_millstream(path));
+    for path in files.extract_if(.., |path| is_only_for_millstream(path)) {
+        println!("not for PostgreSQL: {}", from_root(&path).display());
+    }
     let options = [("jit", "off"), ("timezone", "UTC")];
     let postgres = Database::start_with(Engine::Postgres, &options);
     run_each(&files, |script| {
@@ -67,10 +70,30 @@ fn each_wrong_case_fails_with_its_file_and_line() {
     ];
     for case in cases {
         std::fs::write(&path, format!("statement ok\nSELECT 1\n\n{case}\n")).unwrap();
-        let failures = Script::read(&path, false).run(Server::Node(&node));
+        let failures = Script::read(&path, false).unwrap().run(Server::Node(&node));
         let line = if case.starts_with('#') { 5 } else { 4 };
         assert_eq!(failures.len(), 1, "{case}: {failures:?}");
         assert!(failures[0].contains(&format!("wrong.slt:{line}\n")));
+    }
+}
+
+#[test]
+fn blessing_changes_no_file_with_a_failure() {
+    let node = Node::start(&[]);
+    let folder = node.folder().join(ONLY_MILLSTREAM);
+    std::fs::create_dir(&folder).unwrap();
+    let path = folder.join("blessed.slt");
+    let query = "query I\nSELECT 1\n----\n2\n";
+    for (before, row) in [
+        ("statement ok\nSELECT 1\n\n", "1"),
+        ("statement ok\nSELEKT 1\n\n", "2"),
+        ("# also: view\n", "2"),
+    ] {
+        std::fs::write(&path, format!("{before}{query}")).unwrap();
+        let failures = Script::read(&path, true).unwrap().run(Server::Node(&node));
+        assert_eq!(failures.is_empty(), row == "1", "{before}: {failures:?}");
+        let written = std::fs::read_to_string(&path).unwrap();
+        assert_eq!(written, format!("{before}{}", query.replace('2', row)));
     }
 }
 
@@ -79,7 +102,7 @@ fn run_each(files: &[PathBuf], run: impl Fn(Script) -> Vec<String>) {
     let bless = std::env::var_os(BLESS_VARIABLE).is_some();
     let mut failed = 0;
     for path in files {
-        let failures = run(Script::read(path, bless));
+        let failures = Script::read(path, bless).map_or_else(|fault| vec![fault], &run);
         for failure in &failures {
             println!("\n{failure}");
         }
@@ -91,13 +114,18 @@ fn run_each(files: &[PathBuf], run: impl Fn(Script) -> Vec<String>) {
 }
 
 fn files() -> Vec<PathBuf> {
-    if let Some(paths) = std::env::var_os(FILES_VARIABLE) {
-        return std::env::split_paths(&paths).collect();
+    let paths = std::env::var_os(FILES_VARIABLE).unwrap_or_else(|| root().join(FOLDER).into());
+    std::env::split_paths(&paths).flat_map(files_in).collect()
+}
+
+fn files_in(path: PathBuf) -> Vec<PathBuf> {
+    if !path.is_dir() {
+        return vec![path];
     }
-    let root = glob::Pattern::escape(root().to_str().unwrap());
-    let paths = glob::glob(&format!("{root}/{FOLDER}/**/*.slt")).unwrap();
+    let folder = glob::Pattern::escape(path.to_str().unwrap());
+    let paths = glob::glob(&format!("{folder}/**/*.slt")).unwrap();
     let paths: Vec<_> = paths.map(Result::unwrap).collect();
-    assert!(!paths.is_empty(), "{FOLDER} has no .slt file");
+    assert!(!paths.is_empty(), "{folder} has no .slt file");
     paths
 }
 

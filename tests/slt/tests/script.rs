@@ -4,7 +4,7 @@
 use crate::also::Also;
 use crate::column::Column;
 use crate::connection::Connection;
-use crate::{from_root, is_only_for_millstream, root};
+use crate::{from_root, is_only_for_millstream, layout, root};
 use futures::executor::block_on;
 use millstream_connector_database::testing::Database;
 use millstream_e2e::{Node, binary};
@@ -33,28 +33,19 @@ pub struct Script {
 }
 
 impl Script {
-    /// Panics if the file is missing or malformed.
-    pub fn read(path: &Path, bless: bool) -> Self {
+    /// # Errors
+    /// The file is missing or malformed.
+    pub fn read(path: &Path, bless: bool) -> Result<Self, String> {
         let name = from_root(path).display().to_string();
-        let text = std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{name}: {error}"));
-        let records = sqllogictest::parse_with_name(&text, name.as_str())
-            .unwrap_or_else(|error| panic!("{error}"));
-        // The runner would ignore these records, or skip a case on both servers.
-        for record in &records {
-            let is_supported = match record {
-                Record::Include { .. } | Record::Halt { .. } => false,
-                Record::Condition(Condition::OnlyIf { label } | Condition::SkipIf { label }) => {
-                    [MILLSTREAM, POSTGRES].contains(&label.as_str())
-                }
-                _ => true,
-            };
-            assert!(is_supported, "{name}: `{record}` is not supported");
-        }
-        Self {
+        let text = std::fs::read_to_string(path).map_err(|error| format!("{name}: {error}"))?;
+        layout::check(&text, is_only_for_millstream(path))
+            .map_err(|fault| format!("{name}:{fault}"))?;
+        let records = sqllogictest::parse_with_name(&text, name.as_str());
+        Ok(Self {
             path: path.to_owned(),
-            records,
+            records: records.map_err(|error| error.to_string())?,
             bless,
-        }
+        })
     }
 
     /// Runs all records, and returns a message for each that fails.
@@ -73,7 +64,11 @@ impl Script {
                 _ => {
                     let also = std::mem::take(&mut also);
                     let outcome = if self.bless && server.decides(&self.path, record) {
-                        bless(&mut runner, record)
+                        bless(&mut runner, record).and_then(|()| match also[..] {
+                            // A query can write, so only one with a mark runs twice.
+                            [] => Ok(()),
+                            _ => check(&mut runner, server, record, &also),
+                        })
                     } else {
                         check(&mut runner, server, record, &also)
                     };
@@ -81,7 +76,8 @@ impl Script {
                 }
             }
         }
-        if self.bless {
+        // After a failed statement, the rows of later queries are wrong too.
+        if self.bless && failures.is_empty() {
             let text = String::from_iter(self.records.iter().map(|record| format!("{record}\n")));
             std::fs::write(&self.path, text.trim_end().to_owned() + "\n").unwrap();
         }
@@ -192,7 +188,7 @@ fn with_command_line(mut record: Record<Column>, node: &Node) -> Record<Column> 
     if let Record::System { command, .. } = &mut record {
         let binary = std::path::absolute(binary()).unwrap();
         *command = format!(
-            "set -e; cd '{}'; millstream() {{ MILLSTREAM_HTTP={} '{}' \"$@\"; }}\n{command}",
+            "set -eo pipefail; cd '{}'; millstream() {{ MILLSTREAM_HTTP={} '{}' \"$@\"; }}\n{command}",
             root().display(),
             node.http,
             binary.display(),
