@@ -28,7 +28,7 @@ has_target() {
 }
 
 if [ "$wanted" != debian ] && command -v rustc > /dev/null; then
-  if ! has_target wasm32-unknown-unknown && command -v rustup > /dev/null; then
+  if ! { has_target wasm32-unknown-unknown && has_target wasm32-wasip2; } && command -v rustup > /dev/null; then
     rustup target add wasm32-unknown-unknown wasm32-wasip2 >&2 || true
   fi
   if has_target wasm32-unknown-unknown; then
