@@ -11,6 +11,7 @@ const OVERTIME: Duration = Duration::from_secs(300);
 const SLOWEST: &[&str] = &[
     "e2e tour::",
     "e2e differential::",
+    "slt/",
     "e2e browser::",
     "e2e verbs::",
     "e2e cluster::faults::",
