@@ -12,12 +12,13 @@ use std::time::SystemTime;
 
 const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/upgrade");
 /// Archive of the last release with other formats. All other archives must open.
-const REFUSED: &str = "0.2.0.tar.zst";
-/// A refusal names both versions and the way across.
-const REFUSAL: [&str; 6] = [
-    "has format 2,",
-    "0.2.0",
-    "Millstream 0.3",
+const REFUSED: &str = "0.3.0.tar.zst";
+/// A refusal names the format that it found in [`REFUSED`], and the release that wrote it.
+const OLD_FOLDER: [&str; 2] = ["has format 3,", "0.3 wrote format 3"];
+const OLD_BUCKET: [&str; 2] = ["has format 4,", "0.3 wrote format 4"];
+/// Each refusal also names this release and the way across.
+const REFUSAL: [&str; 4] = [
+    "Millstream 0.4",
     "millstream link create",
     "millstream export",
     "millstream apply",
@@ -113,22 +114,27 @@ fn assert_unchanged(without: &[&str], attempts: impl FnOnce(&Path)) {
     }
 }
 
-fn assert_refused(folder: &Path, line: &str) {
+fn assert_refusal(error: &str, old_format: &[&str]) {
+    assert_contains(error, old_format);
+    assert_contains(error, &REFUSAL);
+}
+
+fn assert_refused(folder: &Path, line: &str, old_format: &[&str]) {
     let mut command = Command::new(binary());
     command.args(line.split(' ')).current_dir(folder);
     let output = command.output().unwrap();
     let error = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(1), "{line}: {error}");
-    assert_contains(&error, &REFUSAL);
+    assert_refusal(&error, old_format);
 }
 
 #[test]
 fn an_old_data_folder_is_refused_and_unchanged() {
     assert_unchanged(&[], |old| {
-        assert_refused(old, &format!("{SERVE} --data-dir data"));
-        assert_refused(old, "cluster accept-copy data");
-        assert_refused(old, "doctor --data-dir data -o json");
-        assert_refused(old, "log repair data --yes");
+        assert_refused(old, &format!("{SERVE} --data-dir data"), &OLD_FOLDER);
+        assert_refused(old, "cluster accept-copy data", &OLD_FOLDER);
+        assert_refused(old, "doctor --data-dir data -o json", &OLD_FOLDER);
+        assert_refused(old, "log repair data --yes", &OLD_FOLDER);
     });
 }
 
@@ -137,17 +143,15 @@ fn an_old_bucket_is_refused_and_unchanged() {
     assert_unchanged(&[], |old| {
         let url = format!("tier.url={}", old.join("bucket").display());
         let mut node = Node::start(&[]);
-        assert_refused(
-            node.folder(),
-            &format!("{SERVE} --data-dir empty --set {url}"),
-        );
+        let serve = format!("{SERVE} --data-dir empty --set {url}");
+        assert_refused(node.folder(), &serve, &OLD_BUCKET);
 
         // A cluster that exists already keeps serving its clients.
         node.ok(&["topic", "create", "kept"]);
         assert!(node.stop());
         node.restart_with(&url);
-        assert_contains(&node.fails(&["tier", "restore", "--yes"]), &REFUSAL);
-        assert_contains(&node.fails(&["tier", "backup", "--start"]), &REFUSAL);
+        assert_refusal(&node.fails(&["tier", "restore", "--yes"]), &OLD_BUCKET);
+        assert_refusal(&node.fails(&["tier", "backup", "--start"]), &OLD_BUCKET);
         assert!(node.stop());
     });
 }
@@ -157,7 +161,8 @@ fn an_old_bucket_without_a_backup_is_refused_and_unchanged() {
     assert_unchanged(&["bucket/millstream=cluster"], |old| {
         let url = format!("tier.url={}", old.join("bucket").display());
         let new = tempfile::tempdir().unwrap();
-        assert_refused(new.path(), &format!("{SERVE} --data-dir empty --set {url}"));
+        let serve = format!("{SERVE} --data-dir empty --set {url}");
+        assert_refused(new.path(), &serve, &OLD_BUCKET);
     });
 }
 

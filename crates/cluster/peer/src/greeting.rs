@@ -35,7 +35,7 @@ pub enum Channel {
 
 const MAGIC: &[u8; 4] = b"MSTP";
 /// Nodes with different numbers refuse each other. Raise it with the format of the data folder.
-const VERSION: u8 = 3;
+const VERSION: u8 = 4;
 const SIGNED_BYTES: usize = 4 + 1 + 1 + 16 + 16 + 4;
 const GREETING_BYTES: usize = SIGNED_BYTES + SECRET_BYTES;
 const ACCEPTED_BYTES: usize = 16 + 4 + SECRET_BYTES;

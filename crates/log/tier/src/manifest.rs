@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 /// Format of manifests and checkpoints; others are refused. It also stands for the rest of the
 /// bucket, including the metadata and internal topics in a backup.
-pub const FORMAT: u32 = 4;
+pub const FORMAT: u32 = 5;
 /// Start of a manifest whose first field is the CRC-32C of everything after the field's comma.
 const CRC_FIELD: &str = "{\"crc32c\": ";
 

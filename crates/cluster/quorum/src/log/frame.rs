@@ -22,7 +22,7 @@ pub(crate) const FRAME_HEAD_LEN: usize = 8;
 pub(crate) const BODY_LEN_MAX: usize = 256 << 20;
 /// Format version that this code writes and reads. It also stands for the rest of the data folder:
 /// raise it when any stored format changes, and keep no reader for the old one.
-pub(crate) const FORMAT: u32 = 3;
+pub(crate) const FORMAT: u32 = 4;
 
 pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
     u32::try_from(checksum(CrcAlgorithm::Crc32Iscsi, bytes))

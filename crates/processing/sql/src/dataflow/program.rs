@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// Memory that the output of one operator may take for one record, even if the state limit is lower.
 const OUTPUT_BYTES_MIN: usize = 256 << 20;
 /// Version of the entries that operators store.
-const STATE_FORMAT: u32 = 3;
+const STATE_FORMAT: u32 = 4;
 
 /// Determines when results are emitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
