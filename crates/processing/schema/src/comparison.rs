@@ -73,7 +73,7 @@ impl Comparison {
         match data_type {
             DataType::Time32(_) | DataType::Time64(_) => Some(Self::Time),
             DataType::Duration(_) | DataType::Interval(_) => Some(Self::Interval),
-            DataType::List(item) => Self::of_encoded(item.data_type()).map(|_| Self::Opaque),
+            DataType::List(item) => Self::of_encoded(item.data_type()),
             _ => None,
         }
     }

@@ -1,11 +1,24 @@
 //! Decimal numbers in JSON, Avro and Protobuf.
 
-use arrow::datatypes::i256;
+use arrow::datatypes::{DataType, i256};
 use std::str::FromStr;
 
 /// Keyword of a JSON Schema with the precision and scale of a number, such as `[10, 2]`. Other
 /// tools ignore it.
 pub(crate) const KEYWORD: &str = "millstream.decimal";
+/// Type of a `numeric` whose scale is not known while planning, such as a quotient. Its values are
+/// written without zeros at the end of their fraction.
+pub const FREE_NUMERIC: DataType = DataType::Decimal128(38, 18);
+
+/// Removes the zeros at the end of a number's fraction.
+#[must_use]
+pub fn without_trailing_zeros(number: &str) -> &str {
+    if number.contains('.') {
+        number.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        number
+    }
+}
 
 /// Returns the unscaled number of a decimal: `-12.5` with scale 2 is -1250.
 pub(crate) fn unscaled<T: FromStr>(digits: &str, scale: usize) -> Option<T> {

@@ -1,7 +1,7 @@
 //! Encodes Arrow rows as JSON, for the records of a stream and for JSON lines.
 
-use crate::{ColumnType, Error, JSON_TEXT, Shape, UTC};
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray};
+use crate::{ColumnType, Error, FREE_NUMERIC, JSON_TEXT, Shape, UTC, without_trailing_zeros};
+use arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, RecordBatch, StringArray};
 use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type};
 use arrow::error::ArrowError;
@@ -146,6 +146,10 @@ impl EncoderFactory for Overrides {
                 Ok(has_names
                     .then(|| NullableEncoder::new(Box::new(Floats(array)), array.nulls().cloned())))
             }
+            numeric if *numeric == FREE_NUMERIC => Ok(Some(NullableEncoder::new(
+                Box::new(FreeNumerics(array.as_primitive())),
+                array.nulls().cloned(),
+            ))),
             _ if self.is_record => Ok(row_strings(array)?
                 .map(|strings| NullableEncoder::new(Box::new(strings), array.logical_nulls()))),
             _ => Ok(None),
@@ -208,6 +212,15 @@ struct Text<'a>(&'a dyn Array);
 impl Encode for Text<'_> {
     fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
         out.extend_from_slice(self.0.as_string::<i32>().value(row).as_bytes());
+    }
+}
+
+struct FreeNumerics<'a>(&'a Decimal128Array);
+
+impl Encode for FreeNumerics<'_> {
+    fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
+        let digits = self.0.value_as_string(row);
+        out.extend_from_slice(without_trailing_zeros(&digits).as_bytes());
     }
 }
 
