@@ -232,6 +232,10 @@ const LONG: &[Check] = &[
         "cargo test --workspace --test e2e generated_casts_equal_postgres -- --ignored",
     ),
     Check(
+        "all-signatures",
+        "cargo test --workspace --test e2e all_signatures_equal_postgres -- --ignored --nocapture",
+    ),
+    Check(
         "all-view-answers",
         "cargo test --workspace --test e2e generated_views_equal_postgres -- --ignored --nocapture",
     ),

@@ -103,7 +103,7 @@ gives(f"SELECT host FROM whole WHERE pod {TEAM}", [("c",)])
 for value in ("coalesce(level, note)", "_value->'level'"):
     refuses(f"SELECT host FROM hosts WHERE {value} LIKE 'err%'", "its strings have quotes")
 for condition in ("level LIKE 'err%'", "level ~ '^err'", "upper(level) = 'ERROR'", "starts_with(level, 'err')", "length(level) = 5"):
-    refuses(f"SELECT host FROM hosts WHERE {condition}", "(level #>> '{}')", "_value")
+    refuses(f"SELECT host FROM hosts WHERE {condition}", "(value #>> '{}')")
 gives("SELECT host FROM hosts WHERE (level #>> '{}') LIKE 'err%' AND level::text LIKE '\"err%'", [("a",)])
 
 run("topic alter hosts --config lake.enable=true")

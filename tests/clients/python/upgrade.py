@@ -299,7 +299,7 @@ def check_rounds(n):
         assert (found := read(topic)) == rounds, (topic, found)
     assert (found := read("paged")) == sorted(rounds * SEGMENTS), found
     until_equal("compaction", lambda: read("compacted"), ["last"] * (n - 1) + [str(n), "last"])
-    until_rows("SELECT * FROM totals", [f"item 1,{2 * n},{10 * n},5.0,11,2"])
+    until_rows("SELECT * FROM totals", [f"item 1,{2 * n},{10 * n},5,11,2"])
     until_rows("SELECT n FROM sessions", [2 * n])
     until_rows("SELECT n FROM hours ORDER BY since", [2, 3][:n])
     until_rows("SELECT id, earlier FROM pairs ORDER BY 1", ["11,", "19,", "21,11", "29,19"][: 2 * n])

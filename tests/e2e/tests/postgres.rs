@@ -383,11 +383,15 @@ fn oracle() -> Database {
     database
 }
 
-/// Runs `comparison.py` with a new node and a new PostgreSQL, and prints its summary.
 fn compare_with_postgres(args: &[&str]) {
+    script_with_postgres("comparison.py", args);
+}
+
+/// Runs a script with a new node and a new PostgreSQL, and prints its summary.
+fn script_with_postgres(name: &str, args: &[&str]) {
     let database = oracle();
     let node = Node::start(&[]);
-    let mut script = python(&clients_folder().join("python"), &node, "comparison.py");
+    let mut script = python(&clients_folder().join("python"), &node, name);
     eprint!(
         "{}",
         run_program(script.arg(database.url("c")).args(args), "")
@@ -439,6 +443,17 @@ fn chained_joins_and_far_times_equal_postgres() {
 #[ignore = "long; cargo xtask test --all runs it"]
 fn generated_casts_equal_postgres() {
     compare_with_postgres(&["nested", "casts"]);
+}
+
+#[test]
+fn sample_of_signatures_equals_postgres() {
+    script_with_postgres("signatures.py", &["sample"]);
+}
+
+#[test]
+#[ignore = "long; cargo xtask test --all runs it"]
+fn all_signatures_equal_postgres() {
+    script_with_postgres("signatures.py", &[]);
 }
 
 #[test]

@@ -113,7 +113,7 @@ impl Frontend for PostgresFrontend {
         // The rewriter never stops early.
         let _ = walk_mut(query, &mut used);
         if !used.tables.is_empty() {
-            simplify::simplify(query, state);
+            simplify::simplify(query, &used.tables)?;
         }
         let mut snapshot = Snapshot::new(self.settings.clone());
         if !used.tables.is_empty()

@@ -8,19 +8,23 @@ pub(crate) mod types;
 
 use crate::error::{Error, code};
 use arrow::array::timezone::Tz;
-use arrow::array::{Array, ArrayRef, AsArray, ListArray};
+use arrow::array::{
+    Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, ListArray, StringArray,
+    Time64MicrosecondArray,
+};
 use arrow::buffer::NullBuffer;
+use arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{
     DataType, Date32Type, FieldRef, Float32Type, Float64Type, Int64Type, IntervalMonthDayNanoType,
     IntervalUnit, Schema, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
 };
+use arrow::error::ArrowError;
 use bytes::{BufMut, BytesMut};
-use millstream_schema::Encoder;
-use millstream_sql_dialect::value_text as text;
+use millstream_schema::{Encoder, FREE_NUMERIC, without_trailing_zeros};
+use millstream_sql_dialect::{interval_text, time_text, value_text as text};
 use pgwire::api::Type;
 use std::borrow::Cow;
-use std::fmt::Display;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -61,7 +65,7 @@ pub(crate) struct Values {
 
 impl Values {
     pub(crate) fn new(field: &FieldRef, array: &ArrayRef, zone: Option<Tz>) -> Result<Self, Error> {
-        let failed = |error: &dyn Display| {
+        Self::of_type(types::of_field(field), field, array, zone).map_err(|error| {
             Error::new(
                 code::DATA_EXCEPTION,
                 format!(
@@ -69,43 +73,38 @@ impl Values {
                     field.name()
                 ),
             )
-        };
-        let options = CastOptions {
-            safe: false,
-            ..CastOptions::default()
-        };
-        let cast =
-            |to: &DataType| cast_with_options(array, to, &options).map_err(|error| failed(&error));
-        let data_type = types::of_field(field);
+        })
+    }
+
+    fn of_type(
+        data_type: Type,
+        field: &FieldRef,
+        array: &ArrayRef,
+        zone: Option<Tz>,
+    ) -> Result<Self, Box<dyn std::error::Error>> {
         let nulls = array.logical_nulls();
-        if let Some(item) =
-            types::list_item(array.data_type()).filter(|_| types::element(&data_type).is_some())
-        {
-            let array = cast(&DataType::List(item.clone()))?;
-            let elements = Self::new(item, array.as_list::<i32>().values(), zone)?;
-            return Ok(Self {
-                data_type,
-                array,
-                nulls,
-                zone,
-                elements: Some(Box::new(elements)),
-            });
-        }
-        let array = if array.data_type().is_nested() {
-            Arc::new(
-                Encoder::for_results()
-                    .texts(field, array.as_ref())
-                    .map_err(|error| failed(&error))?,
-            )
-        } else {
-            cast(&arrow_type(&data_type))?
+        let mut elements = None;
+        let array = match (
+            types::list_item(array.data_type()),
+            types::element(&data_type),
+        ) {
+            (Some(item), Some(element)) => {
+                let lists = cast(array, &DataType::List(item.clone()))?;
+                let items = lists.as_list::<i32>().values();
+                elements = Some(Box::new(Self::of_type(element.clone(), item, items, zone)?));
+                lists
+            }
+            _ if array.data_type().is_nested() => {
+                Arc::new(Encoder::for_results().texts(field, array.as_ref())?)
+            }
+            _ => plain_values(array, &data_type)?,
         };
         Ok(Self {
             data_type,
             array,
             nulls,
+            elements,
             zone,
-            elements: None,
         })
     }
 
@@ -223,6 +222,10 @@ impl Values {
                 out.put_i32(interval.days);
                 out.put_i32(interval.months);
             }
+            Type::UUID => {
+                let digits = array.as_string::<i32>().value(row).replace('-', "");
+                out.put_u128(u128::from_str_radix(&digits, 16).ok()?);
+            }
             Type::JSONB => {
                 // The version of the format.
                 out.put_u8(1);
@@ -251,6 +254,50 @@ impl Values {
             .as_primitive::<TimestampMicrosecondType>()
             .value(row)
     }
+}
+
+/// Converts values to the [`arrow_type`]. A table has its times and intervals as text.
+fn plain_values(array: &ArrayRef, data_type: &Type) -> Result<ArrayRef, ArrowError> {
+    let is_text = array.data_type().is_string();
+    Ok(match *data_type {
+        Type::NUMERIC if *array.data_type() == FREE_NUMERIC => {
+            let trimmed = |number: &str| Some(without_trailing_zeros(number).to_owned());
+            Arc::new(read_texts::<_, StringArray>(array, trimmed)?)
+        }
+        Type::TIME if is_text => {
+            Arc::new(read_texts::<_, Time64MicrosecondArray>(array, parse_time)?)
+        }
+        Type::INTERVAL if is_text => {
+            let parse = |text: &str| parse_interval_month_day_nano(&interval_text(text)?).ok();
+            Arc::new(read_texts::<_, IntervalMonthDayNanoArray>(array, parse)?)
+        }
+        _ => cast(array, &arrow_type(data_type))?,
+    })
+}
+
+fn read_texts<T, A: FromIterator<Option<T>>>(
+    array: &ArrayRef,
+    read: fn(&str) -> Option<T>,
+) -> Result<A, ArrowError> {
+    let value = |text| read(text).ok_or_else(|| ArrowError::ParseError(format!("{text:?}")));
+    let texts = cast(array, &DataType::Utf8)?;
+    let values = texts.as_string::<i32>().iter();
+    values.map(|text| text.map(value).transpose()).collect()
+}
+
+/// Returns the microseconds of a time of day. Unlike Arrow's cast, it reads `24:00:00`.
+fn parse_time(text: &str) -> Option<i64> {
+    let add = |sum: f64, part: &str| Some(sum * 60.0 + part.parse::<f64>().ok()?);
+    let seconds = time_text(text)?.split(':').try_fold(0.0, add)?;
+    Some((seconds * 1e6).round() as i64)
+}
+
+fn cast(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
+    let options = CastOptions {
+        safe: false,
+        ..CastOptions::default()
+    };
+    cast_with_options(array, to, &options)
 }
 
 fn arrow_type(data_type: &Type) -> DataType {

@@ -315,13 +315,6 @@ pub(crate) fn for_new_table(request: &Request) -> Request {
     }
 }
 
-pub(crate) fn for_writing(request: &Request) -> Request {
-    Request {
-        purpose: Purpose::Write,
-        ..request.clone()
-    }
-}
-
 /// Keeps routine statements, which tools send by themselves, away from the topics of producers.
 pub(crate) fn require_sql_table(
     topic: &TopicView,

@@ -4,7 +4,7 @@ use crate::commits::CONFLICT_BACKOFF;
 use crate::permissions::Client;
 use crate::queries::Destination;
 use crate::records::{Records, Usage};
-use crate::tables::{for_writing, require_sql_table};
+use crate::tables::require_sql_table;
 use crate::transaction::{Change, Changes, Target};
 use crate::{Statements, Transaction};
 use arrow::array::RecordBatch;
@@ -295,14 +295,9 @@ impl Writing<'_> {
     async fn records(&mut self, target: Target, insert: &Insert) -> Result<Change, Error> {
         let statements = self.statements;
         let client = &self.client;
-        let query = client.session.insert_query(insert).await?;
-        let request = if insert.columns.is_empty() {
-            &for_writing(&self.request)
-        } else {
-            &self.request
-        };
+        let request = &insert.request(&self.request);
         let mut rows = statements
-            .rows(client, request, &query, Destination::Topic)
+            .rows(client, request, &insert.query, Destination::Topic)
             .await?;
         let writer = RecordWriter::new(insert, &rows.schema, statements.streams.lookup.as_ref())?
             .with_time_zone(request.time_zone.clone());

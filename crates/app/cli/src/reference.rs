@@ -6,6 +6,8 @@ mod metrics;
 mod options;
 mod page;
 #[cfg(feature = "sql")]
+mod signatures;
+#[cfg(feature = "sql")]
 mod system_tables;
 
 use page::Page;
@@ -37,6 +39,12 @@ fn metrics_page_is_current() {
 #[test]
 fn system_tables_page_is_current() {
     check("system-tables.md", &system_tables::page());
+}
+
+#[cfg(feature = "sql")]
+#[test]
+fn signatures_page_is_current() {
+    check("sql-signatures.md", &signatures::page());
 }
 
 #[cfg(all(feature = "sql", feature = "functions"))]

@@ -18,7 +18,7 @@ pub use kinds::connectors::types as connector_types;
 pub use kinds::sql::run_as_sql_worker;
 pub use millstream_connect::Environment;
 #[cfg(feature = "sql")]
-pub use millstream_sql::SystemTable;
+pub use millstream_sql::{Listed, SystemTable, list_signatures};
 pub use node::{Bound, Node, Testing, check_bucket};
 pub use project_schema::project_schema;
 pub use settings::{

@@ -6,22 +6,22 @@
 //! one sort, however many versions a key has, and a view needs no operator for it.
 
 use crate::Error;
-use crate::functions::LABEL;
+use crate::functions::kernel::Kernel;
 use crate::set_returning::call_with;
 use crate::statement::{keywords, unsupported};
+use crate::stubs::LABEL;
 use crate::syntax::{standard_sql, string};
 use crate::tokens::PositionedToken;
 use crate::walk::walk_mut;
-use arrow::datatypes::{DataType, Field};
+use arrow::datatypes::Field;
 use datafusion::common::metadata::FieldMetadata;
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{JoinType, Result, ScalarValue};
 use datafusion::execution::{FunctionRegistry, SessionState};
 use datafusion::logical_expr::expr::WindowFunction;
-use datafusion::logical_expr::type_coercion::binary::BinaryTypeCoercer;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{
-    Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, Operator, WindowFrame, col, lit,
+    Expr, Join, LogicalPlan, LogicalPlanBuilder, Operator, WindowFrame, col, lit,
 };
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
@@ -33,10 +33,20 @@ use std::ops::ControlFlow;
 
 const USAGE: &str = "write payments p ASOF JOIN rates r MATCH_CONDITION (p.paid_at >= r.valid_from) ON p.currency = r.currency";
 /// Label of the match condition, and name of the column that is true for versions.
-const IS_VERSION: &str = "__as_of_version";
+pub(crate) const IS_VERSION: &str = "__as_of_version";
 const TIME: &str = "__as_of_time";
 /// Decides between versions with the same time, if the right side has this column.
 const OFFSET: &str = "_offset";
+
+/// Marks the match condition in a bound plan, until [`expand`] takes it apart.
+static MATCH: Kernel = Kernel {
+    name: IS_VERSION,
+    body: |args| args.column(0),
+};
+
+pub(crate) fn marked(condition: Expr) -> Expr {
+    MATCH.call_like_first(vec![condition])
+}
 
 /// Returns the right side of an `ASOF JOIN`, if a plan is the union of both sides.
 #[must_use]
@@ -152,9 +162,7 @@ impl<'a> AsOf<'a> {
         let mut conditions = join.filter.iter().flat_map(split_conjunction);
         let matched = match conditions.next() {
             Some(Expr::ScalarFunction(call))
-                if join.join_type == JoinType::Left
-                    && call.name() == LABEL
-                    && call.args.get(1) == Some(&lit(IS_VERSION)) =>
+                if join.join_type == JoinType::Left && call.name() == MATCH.name =>
             {
                 &call.args[0]
             }
@@ -273,7 +281,7 @@ fn reads_only(expr: &Expr, side: &LogicalPlan) -> bool {
         .all(|column| side.schema().has_column(column))
 }
 
-/// Splits a comparison into its values of the left and the right side, which get a common type.
+/// Splits a comparison into its values of the left and the right side.
 fn compared(condition: &Expr, join: &Join) -> Result<Option<([Expr; 2], Operator)>> {
     let Expr::BinaryExpr(binary) = condition else {
         return Ok(None);
@@ -288,17 +296,5 @@ fn compared(condition: &Expr, join: &Join) -> Result<Option<([Expr; 2], Operator
     let Some((left, Some(sign), right)) = form else {
         return Ok(None);
     };
-    let schema = join.schema.as_ref();
-    let types = [left.get_type(schema)?, right.get_type(schema)?];
-    let (mut common, _) = BinaryTypeCoercer::new(&types[0], &sign, &types[1]).get_input_types()?;
-    // A coarser unit would make different times equal.
-    if let (
-        DataType::Timestamp(unit, _),
-        [DataType::Timestamp(one, _), DataType::Timestamp(other, _)],
-    ) = (&mut common, &types)
-    {
-        *unit = *one.max(other);
-    }
-    let convert = |value: &Expr| value.clone().cast_to(&common, schema);
-    Ok(Some(([convert(left)?, convert(right)?], sign)))
+    Ok(Some(([*left.clone(), *right.clone()], sign)))
 }

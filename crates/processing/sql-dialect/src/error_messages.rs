@@ -2,12 +2,13 @@
 //! alternatives. Only this module reads the words of those errors.
 
 use crate::foreign::our_form;
+use crate::signatures::{Kind, has, list_signatures};
 use crate::statement::{no_sequences, unsupported};
 use crate::{Error, SqlState};
 use arrow::error::ArrowError;
 use datafusion::common::{Column, SchemaError};
 use datafusion::error::DataFusionError;
-use regex::{Captures, Regex};
+use regex::Regex;
 use std::sync::LazyLock;
 
 /// Context for error messages.
@@ -23,12 +24,82 @@ const CANDIDATES_MAX: usize = 5;
 /// Catalog and schema prefix of table names in DataFusion's messages.
 const TABLE_PREFIX: &str = "millstream.public.";
 
-/// Matches the name of a type without or with parameters, or a remark that repeats it.
-static ARROW_TYPE: LazyLock<Regex> = LazyLock::new(|| {
-    let plain = r"\b(Utf8(?:View)?|LargeUtf8|Int16|Int32|U?Int64|Float32|Float64|Boolean|Date32)\b";
-    let with_parameters = r"\b(Decimal(?:128)?|Timestamp|Time64|Interval|Duration)\([^()]*\)";
-    let remark = r" \(DataType: (?:[^()]|\([^()]*\))*\)\.?";
-    Regex::new(&[plain, with_parameters, remark].join("|")).expect("the pattern is valid")
+/// Words in DataFusion's messages, with the SQLSTATE that PostgreSQL has for the same fault. The
+/// first match counts.
+const STATES: [(SqlState, &[&str]); 13] = [
+    (
+        SqlState::Windowing,
+        &[
+            "Window function calls cannot be nested",
+            "Invalid window frame",
+            "requires an ORDER BY clause",
+            "requires exactly one ORDER BY column",
+            "is defined multiple times",
+        ],
+    ),
+    (
+        SqlState::Grouping,
+        &[
+            "must appear in the GROUP BY clause",
+            "Aggregate function calls cannot",
+            "Aggregate functions are not allowed",
+            "is not in grouping columns",
+        ],
+    ),
+    (
+        SqlState::InvalidColumnReference,
+        &[
+            "For SELECT DISTINCT",
+            "SELECT DISTINCT ON expressions",
+            "Order by column out of bounds",
+            "Order by index starts",
+            "Cannot find column with position",
+            "given as column alias",
+        ],
+    ),
+    (
+        SqlState::Syntax,
+        &[
+            "different number of columns",
+            "same number of columns",
+            "should only return one column",
+            "Inconsistent data length",
+            "SELECT * with no tables",
+            "WITHIN GROUP clauses cannot",
+        ],
+    ),
+    (
+        SqlState::WrongObjectType,
+        &[
+            "WITHIN GROUP",
+            "FILTER clause can only",
+            "no window function named",
+        ],
+    ),
+    (
+        SqlState::DuplicateAlias,
+        &["specified more than once", "duplicate qualified field"],
+    ),
+    (SqlState::UndefinedTable, &["Invalid qualifier"]),
+    (SqlState::UndefinedObject, &["is not defined!"]),
+    (SqlState::DatatypeMismatch, &["non-boolean predicate"]),
+    (SqlState::NegativeLimit, &["LIMIT must be >="]),
+    (SqlState::NegativeOffset, &["OFFSET must be >="]),
+    (SqlState::InvalidText, &["Cannot cast string"]),
+    (
+        SqlState::OutOfRange,
+        &[
+            "Arithmetic overflow",
+            "Can't cast value",
+            "too large to store",
+            "too small to store",
+        ],
+    ),
+];
+
+/// Matches a constant in the name of an expression, such as `Int64(1)`.
+static TYPED_CONSTANT: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"\b(?:Utf8|U?Int64|Boolean)\(([^()]*)\)").expect("the pattern is valid")
 });
 /// Matches the first position in the debug text of a syntax tree.
 static TREE_POSITION: LazyLock<Regex> =
@@ -36,52 +107,29 @@ static TREE_POSITION: LazyLock<Regex> =
 
 /// Converts an error of DataFusion.
 pub fn explain_error(error: DataFusionError, context: &ErrorContext<'_>) -> Error {
-    match error {
-        DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => {
-            explain_error(*inner, context)
-        }
-        DataFusionError::Shared(inner) => explain_ref(inner.as_ref(), context),
-        DataFusionError::Collection(errors) => match errors.into_iter().next() {
-            Some(first) => explain_error(first, context),
-            None => Error::Internal {
-                reason: "an empty list of errors".to_owned(),
-            },
-        },
-        DataFusionError::External(inner) => match inner.downcast::<Error>() {
-            Ok(ours) => *ours,
-            Err(other) => match other.downcast::<DataFusionError>() {
-                Ok(inner) => explain_error(*inner, context),
-                Err(other) => Error::Invalid {
-                    reason: other.to_string(),
-                },
-            },
-        },
-        other => explain_ref(&other, context),
-    }
+    explain(&error, context)
 }
 
-fn explain_ref(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
+fn explain(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
     match error {
         DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => {
-            explain_ref(inner, context)
+            explain(inner, context)
         }
-        DataFusionError::Shared(inner) => explain_ref(inner, context),
-        DataFusionError::External(inner) => match inner.downcast_ref::<Error>() {
-            Some(ours) => ours.clone(),
-            None => Error::Invalid {
-                reason: inner.to_string(),
+        DataFusionError::Shared(inner) => explain(inner, context),
+        DataFusionError::Collection(errors) if !errors.is_empty() => explain(&errors[0], context),
+        DataFusionError::External(inner) => explain_external(inner.as_ref(), context),
+        DataFusionError::ArrowError(inner, _) => match inner.as_ref() {
+            ArrowError::ExternalError(inner) => explain_external(inner.as_ref(), context),
+            ArrowError::OffsetOverflowError(bytes) => Error::Invalid {
+                reason: format!(
+                    "a column needs {bytes} bytes in one batch, and the limit is {}; use smaller values",
+                    i32::MAX
+                ),
             },
+            other => by_words(&other.to_string()),
         },
         DataFusionError::SQL(..) => syntax_error(error),
         DataFusionError::SchemaError(schema, _) => schema_error(schema),
-        DataFusionError::Plan(reason)
-            if reason.contains("to grouping function is not in") && reason.contains("json") =>
-        {
-            unsupported(
-                "grouping of a JSON value",
-                "cast it to text in a subquery, and group by that column",
-            )
-        }
         DataFusionError::Plan(reason) => plan_error(reason, context),
         // `range` reports a failed allocation instead of ending its worker.
         DataFusionError::Execution(reason)
@@ -116,8 +164,20 @@ fn explain_ref(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
         DataFusionError::ExecutionJoin(error) => Error::Aborted {
             reason: error.to_string(),
         },
-        DataFusionError::ArrowError(error, _) => arrow_error(error),
-        other => invalid(strip_prefixes(&other.strip_backtrace())),
+        other => by_words(&other.strip_backtrace()),
+    }
+}
+
+fn explain_external(
+    error: &(dyn std::error::Error + 'static),
+    context: &ErrorContext<'_>,
+) -> Error {
+    match (error.downcast_ref::<Error>(), error.downcast_ref()) {
+        (Some(ours), _) => ours.clone(),
+        (None, Some(inner)) => explain(inner, context),
+        (None, None) => Error::Invalid {
+            reason: error.to_string(),
+        },
     }
 }
 
@@ -139,73 +199,44 @@ fn not_implemented(reason: &str) -> Error {
         return unsupported("FLOOR of a time", "write date_trunc('hour', time)");
     }
     let mut what = reason.trim_end_matches('.');
-    while let Some(rest) = [" supported", " yet", " not", " is"]
+    while let Some(rest) = [" supported", " implemented", " yet", " not", " is", " are"]
         .iter()
         .find_map(|word| what.strip_suffix(word))
     {
         what = rest;
     }
-    let what = match what.strip_prefix("Unsupported SQL type ") {
-        Some(name) if name.to_ascii_lowercase().contains("serial") => return no_sequences(),
-        Some(name) => format!("the type {name}"),
-        // The rest would be the parser's syntax tree.
-        None if what.contains(" { ") => match TREE_POSITION.captures(what) {
-            Some(at) => format!("the expression at line {}, column {}", &at[1], &at[2]),
-            None => "an expression of this statement".to_owned(),
-        },
-        None => with_sql_types(what.trim_start_matches("Unsupported ")),
+    // The rest would be the parser's syntax tree.
+    let what = match TREE_POSITION.captures(what) {
+        Some(at) => format!("the expression at line {}, column {}", &at[1], &at[2]),
+        None if what.contains(" { ") => "an expression of this statement".to_owned(),
+        None => what.trim_start_matches("Unsupported ").to_owned(),
     };
-    Error::Unsupported {
-        what,
-        instead: "write the query in another way".to_owned(),
+    unsupported(&what, "write the query in another way")
+}
+
+/// Converts an error of which DataFusion has only a text.
+fn by_words(text: &str) -> Error {
+    let mut text = text.lines().next().unwrap_or_default();
+    while let Some(rest) = (MESSAGE_PREFIXES.iter()).find_map(|prefix| text.strip_prefix(prefix)) {
+        text = rest;
     }
-}
-
-/// Replaces Arrow's names of types in a message that quotes no values.
-fn with_sql_types(message: &str) -> String {
-    let named = ARROW_TYPE.replace_all(message, |found: &Captures<'_>| {
-        let name = found.get(1).or_else(|| found.get(2));
-        match name.map_or("", |name| name.as_str()) {
-            "Utf8" | "Utf8View" | "LargeUtf8" => "text",
-            "Int16" => "smallint",
-            "Int32" => "integer",
-            "Int64" | "UInt64" => "bigint",
-            "Float32" => "real",
-            "Float64" => "double precision",
-            "Boolean" => "boolean",
-            "Date32" => "date",
-            "Decimal" | "Decimal128" => "numeric",
-            "Timestamp" => "timestamp",
-            "Time64" => "time",
-            "Interval" | "Duration" => "interval",
-            _ => "",
-        }
-    });
-    named.into_owned()
-}
-
-fn arrow_error(error: &ArrowError) -> Error {
-    let reason = match error {
-        ArrowError::OffsetOverflowError(bytes) => format!(
-            "a column needs {bytes} bytes in one batch, and the limit is {}; use smaller values",
-            i32::MAX
-        ),
-        ArrowError::CastError(text) => match text.rsplit_once(" to value of ") {
-            Some((value, to)) => format!("{value} to value of {}", with_sql_types(to)),
-            None => strip_prefixes(&error.to_string()),
-        },
-        other => strip_prefixes(&other.to_string()),
-    };
-    invalid(reason)
-}
-
-/// Some of DataFusion's operators pass on only the text of Arrow's error.
-fn invalid(reason: String) -> Error {
-    if reason.starts_with("Divide by zero") {
+    if text.starts_with("Divide by zero") {
         return SqlState::DivisionByZero
             .error("division by zero; use nullif(x, 0) to get null instead");
     }
-    Error::Invalid { reason }
+    if let Some((_, rest)) = text.split_once("While expanding wildcard, column ")
+        && let Some((column, _)) = rest.split_once(" must appear")
+    {
+        return SqlState::Grouping.error(format!(
+            "the column {column} must be in GROUP BY or in an aggregate function, such as max"
+        ));
+    }
+    let reason = TYPED_CONSTANT.replace_all(text, "$1").into_owned();
+    let has_words = |(_, words): &&(_, &[&str])| words.iter().any(|one| text.contains(one));
+    match STATES.iter().find(has_words) {
+        Some((state, _)) => state.error(reason),
+        None => Error::Invalid { reason },
+    }
 }
 
 /// Prefixes that DataFusion and Arrow add to messages.
@@ -220,24 +251,6 @@ const MESSAGE_PREFIXES: [&str; 9] = [
     "Invalid argument error: ",
     "Arrow error: ",
 ];
-
-/// Removes the prefixes of a message.
-fn strip_prefixes(text: &str) -> String {
-    // The message is from a function that checks its own arguments.
-    let ours = text
-        .split_once("user-defined coercion failed with: ")
-        .map(|(_, ours)| ours);
-    let mut text = ours.map_or(text, |ours| {
-        ours.split(". No function matches").next().unwrap_or(ours)
-    });
-    while let Some(rest) = MESSAGE_PREFIXES
-        .iter()
-        .find_map(|prefix| text.strip_prefix(prefix))
-    {
-        text = rest;
-    }
-    text.lines().next().unwrap_or_default().to_owned()
-}
 
 /// Converts an error of the SQL parser.
 pub(crate) fn syntax_error(error: &DataFusionError) -> Error {
@@ -271,15 +284,11 @@ fn schema_error(error: &SchemaError) -> Error {
             let relation = field.relation.as_ref().map(ToString::to_string);
             unknown_column(field.name.as_str(), relation.as_deref(), valid_fields)
         }
-        SchemaError::AmbiguousReference { field } => Error::Invalid {
-            reason: format!(
-                "the column {:?} is in more than one table; write table.column",
-                field.name
-            ),
-        },
-        other => Error::Invalid {
-            reason: other.to_string(),
-        },
+        SchemaError::AmbiguousReference { field } => SqlState::AmbiguousColumn.error(format!(
+            "the column {:?} is in more than one table; write table.column",
+            field.name
+        )),
+        other => by_words(&other.to_string()),
     }
 }
 
@@ -293,6 +302,15 @@ fn unknown_column(name: &str, relation: Option<&str>, valid: &[Column]) -> Error
                 .map(|table| table.table().to_owned())
         })
         .collect();
+    if let Some(table) = relation.and_then(|path| path.rsplit('.').next())
+        && !valid.is_empty()
+        && !tables.iter().any(|other| other.ends_with(table))
+    {
+        return SqlState::UndefinedTable.error(format!(
+            "FROM has no table {table:?} for the column {name:?}; {}",
+            hint(table, &tables, "tables")
+        ));
+    }
     let only = tables
         .first()
         .filter(|first| tables.iter().all(|table| table == *first));
@@ -325,12 +343,12 @@ fn plan_error(reason: &str, context: &ErrorContext<'_>) -> Error {
             .or_else(|| reason.strip_prefix("table function '"))
             .and_then(|rest| rest.split_once('\''));
         return match function {
-            Some(("nextval" | "currval" | "setval" | "lastval", _)) => no_sequences(),
-            Some((name, _)) => SqlState::UndefinedFunction.error(format!(
-                "function {name:?} does not exist; {}",
-                our_form("function", name).unwrap_or("SHOW FUNCTIONS lists all functions")
-            )),
-            None => invalid(with_sql_types(&strip_prefixes(reason))),
+            Some((name, _)) => unknown_function(name),
+            None if reason.starts_with("Unsupported") => not_implemented(reason),
+            None if reason.contains("subquery can only be used in") => {
+                unsupported("a subquery in this place", "compute it in FROM")
+            }
+            None => by_words(reason),
         };
     };
     let table = table
@@ -342,6 +360,30 @@ fn plan_error(reason: &str, context: &ErrorContext<'_>) -> Error {
         table: table.to_owned(),
         hint: hint(table, &(context.tables)(), "topics"),
     }
+}
+
+fn unknown_function(name: &str) -> Error {
+    if ["nextval", "currval", "setval", "lastval"].contains(&name) {
+        return no_sequences();
+    }
+    if has(name, &[Kind::Window]) {
+        return SqlState::WrongObjectType.error(format!("the window function {name} needs OVER"));
+    }
+    let mut near = Vec::from_iter(list_signatures().into_iter().map(|one| one.name));
+    near.dedup();
+    let edits_max = (name.len() / 3).min(2);
+    near.retain(|other| (1..=edits_max).contains(&edit_distance(name, other)));
+    near.sort_by_key(|other| edit_distance(name, other));
+    near.truncate(CANDIDATES_MAX);
+    let instead = match our_form("function", name) {
+        Some(instead) => instead.to_owned(),
+        None if near.is_empty() => "SHOW FUNCTIONS lists all functions".to_owned(),
+        None => format!(
+            "did you mean {}? SHOW FUNCTIONS lists all functions",
+            near.join(" or ")
+        ),
+    };
+    SqlState::UndefinedFunction.error(format!("function {name:?} does not exist; {instead}"))
 }
 
 /// Suggests existing names that are similar to `name`.

@@ -5,7 +5,7 @@ use crate::Error;
 use crate::statement::unsupported;
 use crate::syntax::{normalized, plain_arguments, string_of};
 use crate::tokens::tokens;
-use datafusion::sql::sqlparser::ast::{Expr, Function};
+use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Function};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::Token;
 
@@ -43,16 +43,10 @@ pub(crate) fn check_call(call: &Function) -> Result<(), Error> {
     let args = plain_arguments(call).unwrap_or_default();
     let instead = match (name.as_str(), args.as_slice()) {
         _ if call.name.0.len() > 1 => return Ok(()),
-        ("arrays_overlap", _) => "write array_has_any(a, b), in which two nulls are equal",
-        ("datepart", _) => "write date_part, which counts the days of the week from 0",
-        ("element_at", _) => "write items[1] or attributes['key']",
+        _ if args.iter().any(|arg| is_named(arg)) => "pass its arguments by position, not by name",
         ("from_unixtime", [_, _]) => {
             "write to_char(to_timestamp(seconds), 'YYYY-MM-DD HH24:MI:SS')"
         }
-        ("json_contains", _) => "write document @> part, or document ? 'key'",
-        ("json_exists", _) => "write document #> '{a,b}' IS NOT NULL",
-        ("json_keys", _) => "write jsonb_object_keys(document->'a')",
-        ("json_length", _) => "write jsonb_array_length(document->'a')",
         ("regexp_extract", [first, second, ..]) if is_pattern_first(first, second) => {
             "pass the text first and the pattern second, as in Flink, or use regexp_substr"
         }
@@ -61,9 +55,20 @@ pub(crate) fn check_call(call: &Function) -> Result<(), Error> {
     Err(unsupported(&format!("this call of {name}"), instead))
 }
 
-/// Returns our form of a `function` or `column` that does not exist.
+/// Returns our form of a `function` or `column` that does not exist, or of a `refused` signature.
 pub(crate) fn our_form(kind: &'static str, name: &str) -> Option<&'static str> {
     entries(kind).find_map(|(spelling, instead)| (spelling == name).then_some(instead))
+}
+
+/// The parser reads `name := value` as an operator.
+const fn is_named(argument: &Expr) -> bool {
+    matches!(
+        argument,
+        Expr::BinaryOp {
+            op: BinaryOperator::Assignment,
+            ..
+        }
+    )
 }
 
 /// ksqlDB has this order of the arguments.

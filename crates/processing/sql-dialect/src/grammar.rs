@@ -1,10 +1,11 @@
 //! PostgreSQL's dialect, minus the one rule that doubles the parser's work with every level of
 //! nested calls.
 
-use datafusion::sql::sqlparser::ast::Expr;
+use datafusion::sql::sqlparser::ast::{Expr, UnaryOperator};
 use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
+use datafusion::sql::sqlparser::tokenizer::Token;
 use std::any::TypeId;
 
 /// The dialect for `sqlparser`.
@@ -21,6 +22,12 @@ macro_rules! as_postgres {
     };
 }
 
+/// The parser would take `ISNULL` for an alias.
+fn is_at_isnull(parser: &Parser<'_>) -> bool {
+    matches!(&parser.peek_token_ref().token, Token::Word(word)
+        if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull"))
+}
+
 impl Dialect for Postgres {
     fn dialect(&self) -> TypeId {
         INNER.dialect()
@@ -33,6 +40,15 @@ impl Dialect for Postgres {
         false
     }
 
+    /// The parser would read `-2 ^ 2` as `-(2 ^ 2)`.
+    fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
+        parser.consume_token(&Token::Minus).then(|| {
+            let expr = Box::new(parser.parse_subexpr(self.prec_value(Precedence::Caret))?);
+            let op = UnaryOperator::Minus;
+            Ok(Expr::UnaryOp { op, expr })
+        })
+    }
+
     /// The parser would read `a IS DISTINCT FROM b AND c` as `a IS DISTINCT FROM (b AND c)`.
     fn parse_infix(
         &self,
@@ -41,6 +57,10 @@ impl Dialect for Postgres {
         precedence: u8,
     ) -> Option<Result<Expr, ParserError>> {
         use Keyword::{DISTINCT, FROM, IS, NOT};
+        if is_at_isnull(parser) {
+            parser.advance_token();
+            return Some(Ok(Expr::IsNull(Box::new(left.clone()))));
+        }
         let comparison = if parser.parse_keywords(&[IS, DISTINCT, FROM]) {
             Expr::IsDistinctFrom
         } else if parser.parse_keywords(&[IS, NOT, DISTINCT, FROM]) {
@@ -85,6 +105,9 @@ impl Dialect for Postgres {
     }
 
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
+        if is_at_isnull(parser) {
+            return Some(Ok(self.prec_value(Precedence::Is)));
+        }
         INNER.get_next_precedence(parser)
     }
 

@@ -2,23 +2,22 @@
 //! `s ~ '^[0-9]+$' AND s::int > 5`. DataFusion merges and reorders conditions, and computes both
 //! sides of AND and OR, and the arguments of an aggregate with FILTER, for all rows.
 
+use crate::functions::kernel::KernelCall;
 use crate::functions::unchecked_formula;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr::{Case, Cast};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::{merge_schema, split_binary_owned, split_conjunction};
-use datafusion::logical_expr::{
-    Expr, ExprSchemable, LogicalPlan, Operator, binary_expr, lit, when,
-};
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator, binary_expr, lit};
 
 /// Functions that fail on no value.
 const TOTAL: [&str; 5] = [
     "get_field",
     "json_as_text",
-    "json_contains",
     "json_get",
-    "jsonb_indexed",
+    "json_boolean",
+    "json_float",
 ];
 
 /// Reason why an expression can fail. Conditions run in this order.
@@ -120,32 +119,9 @@ pub(crate) fn is_guarded_by_join(condition: &Expr, input: &LogicalPlan) -> Resul
         && below.exists(|node| Ok(matches!(node, LogicalPlan::Join(_))))?)
 }
 
-/// Computes the argument of an aggregate only for the rows that pass its FILTER.
-pub(crate) fn behind_filter(call: &Expr, schema: &DFSchema) -> Option<Expr> {
-    let mut call = call.clone();
-    let (args, filter) = match &mut call {
-        Expr::AggregateFunction(call)
-            if !call.params.distinct || call.params.order_by.is_empty() =>
-        {
-            (&mut call.params.args, call.params.filter.as_deref()?)
-        }
-        Expr::WindowFunction(call) => {
-            let params = &mut call.params;
-            (&mut params.args, params.filter.as_deref()?)
-        }
-        _ => return None,
-    };
-    let value = args.first_mut()?;
-    let is_guarded = matches!(&*value, Expr::Case(case) if matches!(&case.when_then_expr[..], [(test, _)] if **test == *filter));
-    if is_guarded || risk(value, schema) == Risk::None {
-        return None;
-    }
-    // `jsonb_agg` needs the mark of its argument.
-    if crate::jsonb::is_json(&value.to_field(schema).ok()?.1) {
-        return None;
-    }
-    *value = when(filter.clone(), value.clone()).end().ok()?;
-    Some(call)
+/// Returns whether an expression can fail for some row.
+pub(crate) fn can_fail(expr: &Expr, schema: &DFSchema) -> bool {
+    risk(expr, schema) != Risk::None
 }
 
 fn chain(expr: Expr, op: Operator, schema: &DFSchema, is_condition: bool) -> Result<Expr> {
@@ -209,6 +185,10 @@ fn is_division(expr: &Expr) -> bool {
         if matches!(binary.op, Operator::Divide | Operator::Modulo) && binary.right.any_column_refs())
 }
 
+fn reads_text(args: &[Expr], schema: &DFSchema) -> bool {
+    matches!(args, [text] if text.get_type(schema).is_ok_and(|layout| layout.is_string()))
+}
+
 fn own_risk(expr: &Expr, schema: &DFSchema) -> Risk {
     match expr {
         _ if is_division(expr) => Risk::Division,
@@ -228,6 +208,8 @@ fn own_risk(expr: &Expr, schema: &DFSchema) -> Risk {
                 _ => Risk::None,
             },
             None if TOTAL.contains(&call.name()) => Risk::None,
+            // The binder reads a text with a kernel.
+            None if KernelCall::of(expr).is_some() && reads_text(&call.args, schema) => Risk::Cast,
             None => Risk::Function,
         },
         _ => Risk::None,

@@ -1,29 +1,16 @@
 //! JSON values as PostgreSQL's `jsonb` spells, compares and orders them. In a plan, a JSON value is
-//! text in any spelling, whose field has the mark [`JSON_TEXT`].
+//! text in any spelling.
 
-use crate::Error;
 use crate::json_text::{is_json_text, paired};
-use arrow::datatypes::{DataType, Field, FieldRef};
+use crate::{Error, SqlState};
 use jiter::{Jiter, JiterError, Peek};
-use millstream_schema::JSON_TEXT;
 use serde_json::Value;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
 const DEPTH_MAX: usize = 200;
 /// Largest exponent of a number, which is written without one.
 const EXPONENT_MAX: u32 = 400;
-
-/// Returns a field for JSON values.
-pub(crate) fn field(name: &str) -> FieldRef {
-    let mark = HashMap::from([(JSON_TEXT.to_owned(), "true".to_owned())]);
-    Arc::new(Field::new(name, DataType::Utf8, true).with_metadata(mark))
-}
-
-pub(crate) fn is_json(field: &Field) -> bool {
-    field.data_type().is_string() && field.metadata().contains_key(JSON_TEXT)
-}
 
 /// Returns a JSON text in the spelling of `jsonb`.
 ///
@@ -70,11 +57,9 @@ impl Jsonb {
                 let reason = format!("the value {start:?} is beyond the limits of jsonb: {reason}; read its members with -> or ->>");
                 return Error::Invalid { reason };
             }
-            Error::Invalid {
-                reason: format!(
+            SqlState::InvalidText.error(format!(
                     "the text {start:?} is not JSON: {reason}; a JSON string has double quotes, as in '\"a\"', and ->> returns text"
-                ),
-            }
+            ))
         })
     }
 

@@ -4,12 +4,15 @@
 //! text --parse_query--> statement --logical_plan--> plan --optimize--> plan to run
 //! ```
 //!
-//! Each step rewrites or rejects what DataFusion would understand differently. [`build_session`]
-//! registers PostgreSQL's functions. These steps can take any amount of memory, stack and time, so
+//! DataFusion's planner resolves the names of a statement. The binder (`bind`) then resolves its
+//! types with the table in `signatures.txt`, so a plan says all that it means. [`build_session`]
+//! registers the functions. These steps can take any amount of memory, stack and time, so
 //! a node runs them in worker processes.
 
 mod as_of;
+mod bind;
 mod budget;
+mod coercion;
 mod error;
 mod error_messages;
 mod foreign;
@@ -29,25 +32,31 @@ mod plan;
 mod result_types;
 mod semantics;
 mod set_returning;
+mod signatures;
 mod sizes;
-mod source_types;
 mod statement;
+mod stubs;
 mod subqueries;
 mod syntax;
 mod tokens;
+mod types;
 pub mod value_text;
 pub mod walk;
 
 pub use as_of::as_of_versions;
+pub use bind::Targets;
 pub use budget::QueryBudget;
 pub use error::{Error, SqlState};
 pub use error_messages::{ErrorContext, explain_error};
 pub use foreign::refuse_foreign_definition;
 pub use functions::internal::{function_parameters, internal_function};
-pub use functions::text_form::postgres_texts;
+pub use functions::interval_text::interval_text;
+pub use functions::keys::{key_function, uuid_key};
+pub use functions::time_text::time_text;
+pub use functions::time_zone::session_zone;
 pub use functions::{
-    ARRAY_ELEMENTS_MAX, date_bin, parse_bytea, parse_instant, plain_digits, text_array,
-    unchecked_formula, wall_clock_text, without_exponent,
+    ARRAY_ELEMENTS_MAX, parse_bytea, parse_instant, plain_digits, text_array, unchecked_formula,
+    wall_clock_text, without_exponent,
 };
 pub use grammar::Postgres;
 pub use guards::{guard_condition, guard_expression};
@@ -56,21 +65,23 @@ pub use moving_frames::window_aggregate;
 pub use names::output::{expr_name, item_name, result_names};
 pub use names::stored::{check_distinct, name_columns};
 pub use names::{JoinedColumn, resolve_names};
-pub use plan::{build_session, logical_plan, optimize};
-pub use semantics::local_time::zoned_type;
-pub use semantics::{Semantics, rewrite_condition};
+pub use plan::{Planned, bind_condition, build_session, logical_plan, optimize, plan_statement};
+pub use semantics::Semantics;
 pub use set_returning::call_with;
-pub use sizes::{array_bytes, constant_bytes_max};
-pub use source_types::{
-    encoded_column, interval_text, key_function, time_text, typed_column, typed_columns, uuid_key,
+pub use signatures::{
+    Listed, declare_function, is_aggregate, is_built_in, is_declared, list_signatures,
+    written_field,
 };
+pub use sizes::{array_bytes, constant_bytes_max};
 pub use statement::{
     StatementKind, first_words, identifier, oltp_feature, parse_continuous_query, parse_query,
     statement_kind, unsupported,
 };
+pub use stubs::{WINDOW_TIME, unbound_call, unbound_operator};
 pub use subqueries::SharedRows;
 pub use syntax::calls::cast;
 pub use syntax::schemas::{split_schema, topic_name};
 pub use syntax::table_calls::{LATEST_SUFFIX, PARQUET_SUFFIX};
 pub use syntax::using::rewrite as merge_using_columns;
 pub use tokens::{PositionedToken, split_statements, tokens};
+pub use types::{Type, is_encoded, typed_column};

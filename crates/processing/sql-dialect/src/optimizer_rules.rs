@@ -78,8 +78,8 @@ fn push_down_fields(
     }
 }
 
-/// Computes an aggregate with DISTINCT in two steps, unless that changes a type: the sum of sums of
-/// `integer` is a `numeric`.
+/// Computes an aggregate with DISTINCT in two steps, unless that changes a type: a sum of sums of
+/// decimals has more digits.
 fn split_distinct(
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,

@@ -3,7 +3,7 @@
 //! others below an OFFSET.
 
 use crate::opaque_filters::OPAQUE;
-use crate::semantics::columns::replace_columns;
+use crate::plan::replace_columns;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::functions::expr_fn::random;
@@ -62,7 +62,11 @@ fn uses_order(node: &LogicalPlan) -> bool {
         }
         // The windows of one SELECT can share a sort.
         LogicalPlan::Window(window) => {
-            let shares = matches!(&*window.input, LogicalPlan::Window(below) if below.window_expr.iter().any(has_keys));
+            let input = match &*window.input {
+                LogicalPlan::Projection(projection) => &projection.input,
+                other => other,
+            };
+            let shares = matches!(input, LogicalPlan::Window(below) if below.window_expr.iter().any(has_keys));
             !shares && window.window_expr.iter().any(has_keys)
         }
         _ => false,

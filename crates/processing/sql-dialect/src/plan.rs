@@ -1,21 +1,34 @@
 //! Sets up a DataFusion session with this dialect, and plans statements in it.
 
+use crate::bind::{Binder, Targets};
 use crate::moving_frames::MovingFrames;
+use crate::stubs::Provider;
 use crate::{
-    as_of, functions, guards, lateral, names, opaque_filters, optimizer_rules, orders,
-    result_types, semantics, subqueries, syntax,
+    as_of, coercion, functions, guards, lateral, names, opaque_filters, optimizer_rules, orders,
+    result_types, stubs, subqueries, syntax,
 };
-use datafusion::common::Result;
+use arrow::datatypes::Field;
 use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DFSchema, Result};
 use datafusion::execution::{SessionState, SessionStateBuilder};
-use datafusion::logical_expr::{Cast, Expr, LogicalPlan};
+use datafusion::logical_expr::{Cast, Expr, LogicalPlan, Projection};
 use datafusion::sql::parser::Statement;
+use datafusion::sql::planner::PlannerContext;
+use datafusion::sql::sqlparser::ast::Expr as SqlExpr;
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// A bound plan that is not yet optimized.
+pub struct Planned {
+    pub plan: LogicalPlan,
+    /// The marked field of each parameter, by its name, such as `$1`.
+    pub parameters: BTreeMap<String, Field>,
+}
 
 /// Builds a session with PostgreSQL's types and functions.
 pub fn build_session(builder: SessionStateBuilder) -> Result<SessionState> {
     let mut state = builder
-        .with_type_planner(Arc::new(functions::PostgresTypes))
+        .with_analyzer_rules(coercion::analyzer_rules())
         .with_analyzer_rule(Arc::new(MovingFrames))
         .with_optimizer_rules(optimizer_rules::rules())
         .build();
@@ -24,27 +37,53 @@ pub fn build_session(builder: SessionStateBuilder) -> Result<SessionState> {
     Ok(state)
 }
 
-/// Converts a statement to a plan that is not yet optimized. The passes over the syntax tree come
-/// first, then DataFusion's planner, then the passes over its plan.
-pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
+/// Like [`plan_statement`], for a query whose parameters are of no interest.
+pub async fn logical_plan(state: &SessionState, statement: Statement) -> Result<LogicalPlan> {
+    Ok(plan_statement(state, statement, None).await?.plan)
+}
+
+/// Converts a statement to a plan. The passes over the syntax tree come first, then DataFusion's
+/// planner, the binder, and the passes over the bound plan. With `targets`, the rows get the types
+/// of the columns into which they are written.
+pub async fn plan_statement(
+    state: &SessionState,
+    mut statement: Statement,
+    targets: Option<&Targets>,
+) -> Result<Planned> {
     syntax::scalar_tables::rewrite(&mut statement, state);
     let joined = names::resolve_names(state, &mut statement).await?;
-    syntax::rewrite(&mut statement)?;
+    syntax::standard_sql(&mut statement).map_or(Ok(()), syntax::rewrite)?;
     syntax::time_series::rewrite(&mut statement);
     names::repeated::rewrite(&mut statement, &joined);
-    names::labels::rewrite(&mut statement, state);
-    // Aliases are the texts of expressions, and must not show the rewrite of arrays.
-    syntax::arrays::rewrite(&mut statement);
+    names::labels::rewrite(&mut statement);
     as_of::mark(&mut statement)?;
-    let planned = state.statement_to_plan(statement).await?;
-    result_types::check(planned.schema().fields())?;
-    let planned = lateral::rewrite(crate::source_types::rewrite(planned)?)?;
-    crate::set_returning::check_depths(&planned)?;
-    subqueries::check(&planned)?;
-    let planned = subqueries::outer_types::rewrite(planned, state)?;
-    let planned = semantics::rewrite(planned, state)?;
-    functions::text_form::check(&planned)?;
-    subqueries::rewrite(as_of::expand(planned, state)?)
+    syntax::standard_sql(&mut statement).map_or(Ok(()), stubs::rewrite)?;
+    let mut provider = Provider::new(state);
+    provider.open_tables(&statement).await?;
+    let unbound = provider.planner().statement_to_plan(statement)?;
+    let mut binder = Binder::new(state);
+    let plan = binder.statement(unbound, targets)?;
+    result_types::check(plan.schema().fields())?;
+    let plan = lateral::rewrite(plan)?;
+    subqueries::check(&plan)?;
+    Ok(Planned {
+        plan: subqueries::rewrite(as_of::expand(plan, state)?)?,
+        parameters: binder.into_parameters(),
+    })
+}
+
+/// Gives a condition on rows of `schema` the meaning that it has after WHERE.
+pub fn bind_condition(
+    mut condition: SqlExpr,
+    schema: &DFSchema,
+    state: &SessionState,
+) -> Result<Expr> {
+    syntax::rewrite(&mut condition)?;
+    stubs::rewrite(&mut condition)?;
+    let provider = Provider::new(state);
+    let unbound =
+        (provider.planner()).sql_to_expr(condition, schema, &mut PlannerContext::new())?;
+    Binder::new(state).row_condition(&unbound, schema)
 }
 
 /// Optimizes the plan of a batch query.
@@ -66,7 +105,7 @@ fn align_recursion(mut plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         return Ok(Transformed::no(plan));
     };
     for term in [&mut query.static_term, &mut query.recursive_term] {
-        semantics::columns::replace_columns(term, |index, column, schema| {
+        replace_columns(term, |index, column, schema| {
             let own = schema.field(index).as_ref().clone();
             let field = own.with_metadata(query.schema.field(index).metadata().clone());
             Ok(Some(Expr::Cast(Cast::new_from_field(
@@ -76,4 +115,25 @@ fn align_recursion(mut plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         })?;
     }
     Ok(Transformed::yes(plan))
+}
+
+/// Replaces the columns for which `convert` has a result, and keeps their names. Returns whether
+/// there was one.
+pub(crate) fn replace_columns(
+    plan: &mut Arc<LogicalPlan>,
+    convert: impl Fn(usize, &Expr, &DFSchema) -> Result<Option<Expr>>,
+) -> Result<bool> {
+    let mut is_changed = false;
+    let mut exprs = Vec::new();
+    for (index, column) in plan.schema().columns().into_iter().enumerate() {
+        let old = Expr::Column(column.clone());
+        let new = convert(index, &old, plan.schema())?;
+        is_changed |= new.is_some();
+        exprs.push(new.map_or(old, |new| new.alias_qualified(column.relation, column.name)));
+    }
+    if is_changed {
+        let projection = Projection::try_new(exprs, plan.clone())?;
+        *plan = Arc::new(LogicalPlan::Projection(projection));
+    }
+    Ok(is_changed)
 }

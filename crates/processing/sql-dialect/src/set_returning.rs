@@ -6,8 +6,6 @@ use crate::Error;
 use crate::grammar::Postgres;
 use crate::statement::unsupported;
 use crate::walk::{walk_expressions_mut, walk_mut};
-use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident,
@@ -46,24 +44,6 @@ pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
         },
         _ => Ok(()),
     }
-}
-
-/// Refuses `SELECT unnest(a), unnest(unnest(b))`. PostgreSQL pairs `a` with the outer lists of `b`,
-/// and DataFusion with the inner ones.
-pub(crate) fn check_depths(plan: &LogicalPlan) -> datafusion::common::Result<()> {
-    plan.apply_with_subqueries(|node| {
-        if let LogicalPlan::Unnest(unnest) = node
-            && unnest
-                .list_type_columns
-                .windows(2)
-                .any(|pair| pair[0].1.depth != pair[1].1.depth)
-        {
-            let what = "a nested function that returns rows beside another such function";
-            return Err(unsupported(what, "move the inner call to FROM").into());
-        }
-        Ok(TreeNodeRecursion::Continue)
-    })
-    .map(drop)
 }
 
 struct Rewriter;

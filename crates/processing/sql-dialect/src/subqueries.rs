@@ -7,7 +7,6 @@ mod direct;
 mod domain;
 mod functions;
 mod joins;
-pub(crate) mod outer_types;
 mod shared;
 
 use crate::statement::unsupported;
@@ -167,7 +166,7 @@ fn has_part(expr: &Expr, matches: impl Fn(&Expr) -> bool) -> bool {
     expr.exists(|part| Ok(matches(part))).unwrap_or(true)
 }
 
-const fn subquery_of(expr: &Expr) -> Option<&Subquery> {
+pub(crate) const fn subquery_of(expr: &Expr) -> Option<&Subquery> {
     match expr {
         Expr::ScalarSubquery(subquery)
         | Expr::Exists(Exists { subquery, .. })
@@ -229,11 +228,6 @@ fn three_valued(expr: Expr) -> Result<Transformed<Expr>> {
         Expr::InSubquery(test) if is_new(&test.subquery) => {
             (&test.expr, &test.subquery, test.negated)
         }
-        // The optimizer turns this list into a test.
-        Expr::InList(list) => match &list.list[..] {
-            [Expr::ScalarSubquery(subquery)] => (&list.expr, subquery, list.negated),
-            _ => return Ok(Transformed::no(expr)),
-        },
         Expr::SetComparison(test) => match (test.op, test.quantifier) {
             (Operator::Eq, SetQuantifier::Any) => (&test.expr, &test.subquery, false),
             (Operator::NotEq, SetQuantifier::All) => (&test.expr, &test.subquery, true),

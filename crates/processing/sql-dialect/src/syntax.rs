@@ -2,11 +2,8 @@
 //! differently.
 
 mod array_query;
-pub(crate) mod arrays;
 pub(crate) mod calls;
-mod float_literals;
 pub(crate) mod forms;
-mod json_calls;
 mod named_windows;
 mod row_values;
 pub(crate) mod scalar_tables;
@@ -21,7 +18,7 @@ pub(crate) mod using;
 use crate::Error;
 use crate::set_returning::call_with;
 use crate::statement::{identifier, unsupported};
-use crate::walk::{walk_expressions, walk_expressions_mut, walk_mut};
+use crate::walk::{walk_expressions, walk_mut};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, LimitClause,
@@ -32,27 +29,10 @@ use std::collections::HashSet;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
-/// Most digits of an exact literal.
-const DIGITS_MAX: usize = 38;
-
-pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
-    let sql = match statement {
-        Statement::Explain(explain) => return rewrite(&mut explain.statement),
-        Statement::Statement(sql) => sql,
-        _ => return Ok(()),
-    };
-    let columns = column_names(&*sql);
-    walk_mut(sql, &mut Rewriter { columns })
-        .break_value()
-        .map_or(Ok(()), Err)
-}
-
-/// Changes all expressions in a part of a statement, the inner ones first.
-fn for_each(part: &mut impl VisitMut, change: impl Fn(&mut Expr)) {
-    let ControlFlow::Continue(()) = walk_expressions_mut(part, |expr| {
-        change(expr);
-        ControlFlow::<Infallible>::Continue(())
-    });
+pub(crate) fn rewrite(tree: &mut (impl Visit + VisitMut)) -> Result<(), Error> {
+    let columns = column_names(&*tree);
+    let error = walk_mut(tree, &mut Rewriter { columns }).break_value();
+    error.map_or(Ok(()), Err)
 }
 
 /// Returns the standard SQL in a statement of DataFusion.
@@ -92,8 +72,6 @@ impl VisitorMut for Rewriter {
 
     /// `FETCH FIRST n ROWS ONLY` is `LIMIT n`. DataFusion refuses the other forms.
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
-        float_literals::in_recursion(query);
-        json_calls::cast_cells(&mut query.body);
         let unlimited = || LimitClause::LimitOffset {
             limit: None,
             offset: None,
@@ -130,6 +108,7 @@ impl VisitorMut for Rewriter {
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
         forms::keep_names(&mut select.projection);
+        sort_keys::resolve_grouped_positions(select);
         ControlFlow::Continue(())
     }
 
@@ -172,7 +151,6 @@ impl VisitorMut for Rewriter {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
-        arrays::cast_each(expr);
         match expr {
             Expr::Cast {
                 expr,
@@ -189,31 +167,11 @@ impl VisitorMut for Rewriter {
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
         forms::rewrite(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
         match expr {
-            Expr::Value(literal) if is_float(&literal.value) => {
-                *expr = calls::cast(string(&literal.to_string()), DataType::DoublePrecision);
-            }
             Expr::AtTimeZone {
                 timestamp,
                 time_zone,
             } => {
                 *expr = call_with("timezone", [*time_zone.clone(), *timestamp.clone()]);
-            }
-            Expr::Cast {
-                expr,
-                data_type: DataType::Numeric(_) | DataType::Decimal(_),
-                ..
-            } => keep_digits(expr),
-            Expr::Cast {
-                expr, data_type, ..
-            } => convert_literal(expr, data_type),
-            Expr::Interval(interval) if interval.leading_field.is_none() => {
-                convert_literal(
-                    &mut interval.value,
-                    &DataType::Interval {
-                        fields: None,
-                        precision: None,
-                    },
-                );
             }
             Expr::Function(call) if has_row_argument(call) => {
                 return ControlFlow::Break(unsupported(
@@ -226,7 +184,6 @@ impl VisitorMut for Rewriter {
                     .map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
                 if let Some(replacement) = calls::replacement(call)
                     .or_else(|| array_query::replacement(call))
-                    .or_else(|| json_calls::replacement(call))
                     .or_else(|| time_calls::replacement(call))
                 {
                     *expr = replacement;
@@ -240,57 +197,6 @@ impl VisitorMut for Rewriter {
         }
         ControlFlow::Continue(())
     }
-}
-
-/// Returns whether a number has an exponent, or too many digits for a decimal.
-fn is_float(literal: &Value) -> bool {
-    matches!(literal, Value::Number(text, _) if text.contains(['e', 'E']) || text.bytes().filter(u8::is_ascii_digit).count() > DIGITS_MAX)
-}
-
-/// Turns a literal with a fraction into text, because DataFusion would read it as a float.
-fn keep_digits(expr: &mut Expr) {
-    let unsigned = if let Expr::UnaryOp { expr, .. } = &*expr {
-        expr.as_ref()
-    } else {
-        &*expr
-    };
-    if let Expr::Value(literal) = unsigned
-        && matches!(&literal.value, Value::Number(digits, _) if digits.contains('.') && !digits.contains(['e', 'E', '_']))
-    {
-        *expr = Expr::value(Value::SingleQuotedString(expr.to_string()));
-    }
-}
-
-/// Reads a literal as PostgreSQL does: an interval without a unit has seconds, not months, and `\x`
-/// starts hexadecimal bytes.
-fn convert_literal(literal: &mut Expr, to: &DataType) {
-    let Some(text) = string_of(literal) else {
-        return;
-    };
-    match (to, text.strip_prefix("\\x")) {
-        (DataType::Interval { fields: None, .. }, _) if text.trim().parse::<f64>().is_ok() => {
-            *literal = string(&format!("{text} seconds"));
-        }
-        (DataType::Interval { fields: None, .. }, _) => {
-            if let Some(words) = time_calls::clock_in_words(text) {
-                *literal = string(&words);
-            }
-        }
-        (DataType::Bytea, Some(digits)) => {
-            *literal = Expr::value(Value::HexStringLiteral(digits.to_owned()))
-        }
-        _ => {}
-    }
-}
-
-fn is_json_cast(expr: &Expr) -> bool {
-    matches!(
-        expr,
-        Expr::Cast {
-            data_type: DataType::JSON | DataType::JSONB,
-            ..
-        }
-    )
 }
 
 fn has_row_argument(call: &Function) -> bool {

@@ -1,8 +1,9 @@
 //! PostgreSQL's text forms of floats, times and the elements of arrays.
 
+use crate::functions::time_zone::with_rules;
 use arrow::array::timezone::Tz;
 use arrow::datatypes::IntervalMonthDayNano;
-use chrono::{DateTime, Offset};
+use chrono::{DateTime, Offset, TimeZone};
 use std::fmt::{Display, LowerExp};
 
 pub(crate) const DAY_MICROS: i64 = 86_400_000_000;
@@ -55,10 +56,8 @@ pub fn instant(micros: i64, zone: Option<Tz>) -> Option<String> {
     let Some(zone) = zone else {
         return Some(timestamp(micros)? + "+00");
     };
-    let offset = DateTime::from_timestamp_micros(micros)?
-        .with_timezone(&zone)
-        .offset()
-        .fix();
+    let time = with_rules(DateTime::from_timestamp_micros(micros)?.naive_utc());
+    let offset = zone.offset_from_utc_datetime(&time).fix();
     let local = timestamp(micros + i64::from(offset.local_minus_utc()) * 1_000_000)?;
     Some(local + offset.to_string().trim_end_matches(":00"))
 }

@@ -9,22 +9,25 @@ use crate::worker::statement::Call;
 use crate::worker::{Workers, encode_columns};
 use crate::{Engine, Error};
 use arrow::array::{Array, AsArray};
-use arrow::datatypes::{DataType, Schema, SchemaRef};
+use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::common::DFSchema;
-use datafusion::common::tree_node::TreeNode;
+use datafusion::config::Dialect;
 use datafusion::error::DataFusionError;
 use datafusion::execution::SessionState;
+use datafusion::logical_expr::Expr;
 use datafusion::logical_expr::simplify::SimplifyContext;
-use datafusion::logical_expr::{Expr, ExprSchemable};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::physical_expr::PhysicalExpr;
+use datafusion::sql::sqlparser::ast::Expr as Written;
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use futures::future::BoxFuture;
 use millstream_record::Columns;
 use millstream_runtime::Compute;
 use millstream_schema::SchemaLookup;
-use millstream_sql_dialect::{guard_condition, rewrite_condition, tokens, unsupported};
+use millstream_sql_dialect::walk::walk_expressions_mut;
+use millstream_sql_dialect::{bind_condition, guard_condition, is_aggregate, tokens, unsupported};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// A compiled condition.
@@ -156,21 +159,16 @@ fn compile(
     let named =
         |schema: &SchemaRef| DFSchema::try_from_qualified_schema(topic, schema).map_err(explain);
     let table = named(&layout.schema)?;
-    let condition = state
-        .create_logical_expr(text, &table)
-        .map_err(|error| add_field_hint(explain(error), &layout))?;
-    let has_aggregate =
-        |one: &Expr| matches!(one, Expr::AggregateFunction(_) | Expr::WindowFunction(_));
-    if condition
-        .exists(|one| Ok(has_aggregate(one)))
-        .map_err(explain)?
-    {
+    let mut written = (state.sql_to_expr(text, &Dialect::PostgreSQL)).map_err(explain)?;
+    if has_aggregate(&mut written) {
         let what = "an aggregate such as count in a condition on records";
         return Err(unsupported(
             what,
             "write the whole query with millstream sql",
         ));
     }
+    let condition = bind_condition(written, &table, &state)
+        .map_err(|error| add_field_hint(explain(error), &layout))?;
     let mut projection: Vec<usize> = condition
         .column_refs()
         .into_iter()
@@ -183,16 +181,7 @@ fn compile(
         .map(|index| layout.schema.fields()[*index].clone())
         .collect();
     let narrow = named(&Arc::new(Schema::new(fields)))?;
-    let condition = rewrite_condition(condition, &narrow, &state).map_err(explain)?;
-    let condition = apply_rewrites(&state, condition, &narrow).map_err(explain)?;
     let condition = simplify(&state, condition, &narrow).map_err(explain)?;
-    let kind = condition.get_type(&narrow).map_err(explain)?;
-    if !matches!(kind, DataType::Boolean | DataType::Null) {
-        let reason = format!(
-            "{text:?} is not a condition: its type is {kind}; expected a boolean, as in amount > 100"
-        );
-        return Err(Error::Invalid { reason });
-    }
     let raw_filter = RawFilter::of(std::slice::from_ref(&condition), &layout);
     let condition = guard_condition(condition, &narrow).map_err(explain)?;
     let predicate = state
@@ -223,18 +212,16 @@ fn simplify(
     simplifier.simplify(simplifier.coerce(condition, schema)?)
 }
 
-/// Applies the rewrites that give a query PostgreSQL's semantics. They precede type coercion.
-fn apply_rewrites(
-    state: &SessionState,
-    mut condition: Expr,
-    schema: &DFSchema,
-) -> Result<Expr, DataFusionError> {
-    for rewrite in state.analyzer().function_rewrites() {
-        condition = condition
-            .transform_up(|one| rewrite.rewrite(one, schema, state.config_options()))?
-            .data;
-    }
-    Ok(condition)
+fn has_aggregate(condition: &mut Written) -> bool {
+    let found = walk_expressions_mut(condition, |expr| match expr {
+        Written::Function(call)
+            if call.over.is_some() || is_aggregate(&call.name.to_string().to_lowercase()) =>
+        {
+            ControlFlow::Break(())
+        }
+        _ => ControlFlow::Continue(()),
+    });
+    found.is_break()
 }
 
 /// Explains in the error message how to access the fields of a topic without a schema.
@@ -243,7 +230,7 @@ fn add_field_hint(error: Error, layout: &Layout) -> Error {
         Error::UnknownColumn { column, place, .. } if layout.values.is_none() => {
             let hint = format!(
                 "the topic has no schema, so that its fields are in _value: write _value->>'{column}' for text, or \
-                 (_value->>'{column}')::double for a number"
+                 (_value->>'{column}')::numeric for a number"
             );
             Error::UnknownColumn {
                 column,

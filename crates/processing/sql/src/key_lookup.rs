@@ -78,7 +78,9 @@ pub(crate) struct Definition {
 impl StatementKey {
     /// Returns `None` if the request cannot be a lookup.
     pub(crate) fn of(request: &Request) -> Option<Self> {
-        let is_read = matches!(request.purpose, crate::Purpose::Read) && !request.is_stored;
+        let is_read = matches!(request.purpose, crate::Purpose::Read)
+            && !request.is_stored
+            && request.target.is_none();
         (is_read && !request.parameters.is_empty() && request.sql.len() <= TEXT_BYTES_MAX).then(
             || Self {
                 sql: request.sql.clone(),
@@ -167,7 +169,7 @@ impl KeyLookup {
             parameter_types,
             ..
         } = &self.planned;
-        let key = operand::key(plan, parameters, parameter_types);
+        let key = operand::key(plan, &self.table.layout.schema, parameters, parameter_types);
         let Some(selection) = key.and_then(|key| self.table.select_exactly(&key)) else {
             return Ok(None);
         };

@@ -50,15 +50,15 @@ pub use distributed::{NodeStream, Nodes};
 pub use engine::{Engine, EngineConfig};
 pub use files::{BucketConnections, BucketKeys};
 pub use limits::Limits;
-pub use millstream_sql_dialect::{Error, parse_instant, split_statements};
+pub use millstream_sql_dialect::{Error, Listed, list_signatures, parse_instant, split_statements};
 pub use output::{Format, encode};
 pub use query::{QueryStream, batch_bytes};
 pub use session::{
     Access, AddColumns, Command, CreateTable, CreateView, DropTable, Frontend, Insert,
-    LoadFrontend, Modify, OnExisting, Outcome, Parameter, QueryNames, RecordWriter, Relation,
-    RelationKind, Relations, Request, Returning, Right, Rows, SavedViews, Session, StreamOutline,
-    Upsert, Words, Write, has_same_tokens, keep_columns, parameter_count, quoted, table_schema,
-    target_columns, with_or_replace,
+    InsertTarget, LoadFrontend, Modify, OnExisting, Outcome, Parameter, QueryNames, RecordWriter,
+    Relation, RelationKind, Relations, Request, Returning, Right, Rows, SavedViews, Session,
+    StreamOutline, Upsert, Words, Write, has_same_tokens, keep_columns, parameter_count, quoted,
+    table_schema, target_columns, with_or_replace,
 };
 pub use stream::{
     Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream,

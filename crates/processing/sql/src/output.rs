@@ -14,7 +14,7 @@ use arrow::ipc::writer::StreamWriter;
 use arrow::util::pretty::pretty_format_batches_with_schema;
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
-use millstream_schema::Encoder;
+use millstream_schema::{Encoder, FREE_NUMERIC};
 use std::collections::HashSet;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -180,6 +180,7 @@ impl Writer {
     fn write(&mut self, batch: &RecordBatch) -> Result<Bytes, Error> {
         match self {
             Self::Table { .. } => {
+                let batch = &as_json(batch, has_free_numeric)?;
                 let mut out = Vec::new();
                 let mut from = 0;
                 while from < batch.num_rows() {
@@ -301,7 +302,9 @@ fn open(
 
 /// CSV has no nested values, so such columns are written as JSON text.
 fn csv(batch: &RecordBatch, with_header: bool, out: &mut Vec<u8>) -> Result<(), Error> {
-    let flat = flatten(batch)?;
+    let flat = as_json(batch, |field| {
+        field.data_type().is_nested() || has_free_numeric(field)
+    })?;
     WriterBuilder::new()
         .with_header(with_header)
         .build(out)
@@ -309,20 +312,22 @@ fn csv(batch: &RecordBatch, with_header: bool, out: &mut Vec<u8>) -> Result<(), 
         .map_err(|error| encoding_error(&error))
 }
 
-fn flatten(batch: &RecordBatch) -> Result<RecordBatch, Error> {
-    if !batch
-        .schema()
-        .fields()
-        .iter()
-        .any(|field| field.data_type().is_nested())
-    {
+/// Arrow would print such a number with all of its 18 decimal places.
+fn has_free_numeric(field: &FieldRef) -> bool {
+    let nested = Schema::new(vec![field.clone()]);
+    (nested.flattened_fields().iter()).any(|field| *field.data_type() == FREE_NUMERIC)
+}
+
+/// Replaces the values of some columns by their JSON texts.
+fn as_json(batch: &RecordBatch, is_chosen: fn(&FieldRef) -> bool) -> Result<RecordBatch, Error> {
+    if !batch.schema().fields().iter().any(is_chosen) {
         return Ok(batch.clone());
     }
     let schema = batch.schema();
     let mut fields = Vec::new();
     let mut columns = Vec::new();
     for (field, column) in schema.fields().iter().zip(batch.columns()) {
-        if !field.data_type().is_nested() {
+        if !is_chosen(field) {
             fields.push(field.clone());
             columns.push(column.clone());
             continue;

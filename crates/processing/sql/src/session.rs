@@ -7,6 +7,7 @@ mod command;
 mod create_function;
 mod declaration;
 mod frontend;
+mod insert_target;
 mod modify;
 mod outcome;
 mod parameters;
@@ -16,7 +17,6 @@ mod returning;
 mod saved_views;
 mod show;
 mod table_columns;
-mod typed_values;
 mod upsert;
 mod without_rule;
 mod words;
@@ -26,6 +26,7 @@ pub use add_columns::{AddColumns, keep_columns};
 pub use command::{Command, CreateTable, CreateView, DropTable, Insert, OnExisting, Write};
 pub use declaration::{QueryNames, StreamOutline, has_same_tokens, with_or_replace};
 pub use frontend::{Frontend, LoadFrontend, Relation, RelationKind, Relations};
+pub use insert_target::InsertTarget;
 pub use modify::Modify;
 pub use outcome::{Outcome, Rows};
 pub use parameters::{Parameter, parameter_count};
@@ -44,7 +45,7 @@ use crate::query::Context;
 use crate::uncommitted::Overlay;
 use crate::worker::statement::Call;
 use crate::{Engine, Error, Follower, QueryStream, StreamSpec, Tail, Uncommitted};
-use arrow::datatypes::{DataType, SchemaRef};
+use arrow::datatypes::{Field, SchemaRef};
 use futures::future::BoxFuture;
 use millstream_sql_dialect::unsupported;
 use std::sync::Arc;
@@ -60,6 +61,8 @@ pub struct Request {
     pub purpose: crate::Purpose,
     /// Set if the rows are written to a topic.
     pub is_stored: bool,
+    /// Columns to whose types the rows are converted.
+    pub target: Option<InsertTarget>,
     /// Partitions for which [`Session::uncommitted`] has changes.
     pub tails: Vec<Tail>,
     /// Queries that take the place of views in `CREATE MATERIALIZED VIEW`, by name.
@@ -110,12 +113,12 @@ impl Session {
         Ok(self.start(request, Goal::Columns).await?.schema())
     }
 
-    /// Infers the types of the parameters that have none from their use. Returns one entry per
-    /// parameter, which is `Null` if nothing was inferred.
+    /// Infers the types of the parameters that have none from their use. Returns a field with
+    /// the marks of its type for each parameter. Its layout is `Null` if nothing was inferred.
     ///
     /// # Errors
     /// The engine cannot plan now. The errors of the statement itself are reported when it runs.
-    pub async fn parameter_types(&self, mut request: Request) -> Result<Vec<DataType>, Error> {
+    pub async fn parameter_types(&self, mut request: Request) -> Result<Vec<Field>, Error> {
         let mut update = None;
         let mut returned = None;
         let mut command = Command::parse(&request.sql)?;
@@ -147,50 +150,37 @@ impl Session {
             }
             _ => None,
         };
-        let first = insert.as_ref().map_or(&request.sql, |insert| &insert.query);
-        let mut queries = vec![first.clone()];
-        queries.extend(update.map(|update| update.query));
-        queries
-            .extend(returned.filter(|query| parameter_count(query).is_ok_and(|count| count > 0)));
-        let mut types = vec![DataType::Null; request.parameters.len()];
-        for sql in queries {
-            let part = Request {
+        let of_insert = |insert: Insert| {
+            let may_write = self.access.may(Right::Write, &insert.topic);
+            let part = if may_write {
+                insert.request(&request)
+            } else {
+                request.clone()
+            };
+            Request {
+                sql: insert.query,
+                ..part
+            }
+        };
+        let mut parts = vec![insert.map_or_else(|| request.clone(), of_insert)];
+        parts.extend(update.map(of_insert));
+        if let Some(sql) = returned.filter(|sql| parameter_count(sql).is_ok_and(|count| count > 0))
+        {
+            parts.push(Request {
                 sql,
                 ..request.clone()
-            };
+            });
+        }
+        let mut types = vec![parameters::untyped(); request.parameters.len()];
+        for part in parts {
             let inferred = self.start(part, Goal::ParameterTypes).await?.schema();
             for (known, field) in types.iter_mut().zip(inferred.fields()) {
-                if known.is_null() {
-                    known.clone_from(field.data_type());
-                }
-            }
-        }
-        if let Some(insert) = insert.filter(|insert| self.access.may(Right::Write, &insert.topic)) {
-            let columns = records::target_columns(&insert, self.engine.schemas().as_ref())?;
-            for (parameter, column) in parameters::in_values(&insert.query)? {
-                if let (Some(inferred), Some(column)) =
-                    (types.get_mut(parameter), columns.get(column))
-                {
-                    inferred.clone_from(column.data_type());
+                if known.data_type().is_null() {
+                    known.clone_from(field);
                 }
             }
         }
         Ok(types)
-    }
-
-    /// Returns the query that gives the rows of an `INSERT`.
-    ///
-    /// # Errors
-    /// A column does not exist, or the rows are malformed.
-    pub async fn insert_query(&self, insert: &Insert) -> Result<String, Error> {
-        if let Some(workers) = self.engine.workers() {
-            let call = Call::InsertQuery(insert.clone());
-            return workers
-                .call(&self.engine, Some(self), call, None)
-                .await?
-                .head();
-        }
-        typed_values::rewrite(insert, self.engine.schemas().as_ref())
     }
 
     /// Checks that the query of a new view can be planned, and that the view does not read itself.

@@ -1,6 +1,7 @@
 //! System tables, which describe the node: `system.topics` and others. Their rows come from a port.
 
 pub mod rows;
+mod signatures;
 
 pub use rows::SystemTable;
 
@@ -41,6 +42,9 @@ impl SchemaProvider for SystemSchema {
     }
 
     async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>, DataFusionError> {
+        if name == signatures::NAME {
+            return Ok(Some(Arc::new(signatures::table(&self.0).await?)));
+        }
         let found = SystemTable::ALL
             .into_iter()
             .find(|table| table.name() == name);
@@ -53,7 +57,7 @@ impl SchemaProvider for SystemSchema {
     }
 
     fn table_exist(&self, name: &str) -> bool {
-        SystemTable::ALL.iter().any(|table| table.name() == name)
+        name == signatures::NAME || SystemTable::ALL.iter().any(|table| table.name() == name)
     }
 }
 

@@ -20,7 +20,8 @@ use datafusion::sql::sqlparser::ast::{
 use datafusion::sql::sqlparser::parser::Parser;
 use millstream_sql_dialect::walk::{walk, walk_mut};
 use millstream_sql_dialect::{
-    LATEST_SUFFIX, Postgres, identifier, merge_using_columns, resolve_names, unsupported,
+    LATEST_SUFFIX, Planned, Postgres, Targets, identifier, merge_using_columns, resolve_names,
+    unsupported,
 };
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -42,16 +43,27 @@ impl Context {
     pub(crate) async fn plan(
         &self,
         state: &SessionState,
-        mut statement: Statement,
+        statement: Statement,
         purpose: Purpose,
     ) -> Result<LogicalPlan, DataFusionError> {
+        let planned = self.plan_statement(state, statement, purpose, None).await;
+        Ok(planned?.plan)
+    }
+
+    pub(crate) async fn plan_statement(
+        &self,
+        state: &SessionState,
+        mut statement: Statement,
+        purpose: Purpose,
+        targets: Option<&Targets>,
+    ) -> Result<Planned, DataFusionError> {
         // A plain view is planned in the middle of the statement that reads it.
         let adds_value = &self.bindings.adds_value;
         let outer = adds_value.swap(false, Ordering::Relaxed);
         let planning = async {
             let mut first = statement.clone();
             let names_value = rewrite(&mut first, self, purpose)?;
-            let planned = self.functions.plan(state, first).await;
+            let planned = self.functions.plan(state, first, targets).await;
             // A statement that is valid without further columns keeps its meaning.
             if planned.is_ok() || !names_value {
                 return planned;
@@ -59,15 +71,15 @@ impl Context {
             resolve_names(state, &mut statement).await?;
             adds_value.store(true, Ordering::Relaxed);
             rewrite(&mut statement, self, purpose)?;
-            self.functions.plan(state, statement).await
+            self.functions.plan(state, statement, targets).await
         };
         let planned = Box::pin(planning).await;
         adds_value.store(outer, Ordering::Relaxed);
-        let plan = planned?;
+        let planned = planned?;
         if !self.bindings.is_replaced {
-            self.bindings.sampled_types.lock().check(&plan)?;
+            self.bindings.sampled_types.lock().check(&planned.plan)?;
         }
-        Ok(plan)
+        Ok(planned)
     }
 }
 

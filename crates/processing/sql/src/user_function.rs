@@ -15,11 +15,13 @@ pub(crate) use javascript::Body;
 use crate::{Access, Error, Right};
 use call::GuestCall;
 use datafusion::error::DataFusionError;
-use datafusion::execution::{FunctionRegistry, SessionState};
-use datafusion::logical_expr::{LogicalPlan, ScalarUDF};
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::ScalarUDF;
 use datafusion::sql::parser::Statement;
 use millstream_runtime::Compute;
-use millstream_sql_dialect::{logical_plan, unsupported};
+use millstream_sql_dialect::{
+    Planned, Targets, declare_function, is_declared, plan_statement, unsupported,
+};
 use millstream_task::{FunctionReference, FunctionRunner, FunctionUse, SqlLog};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
@@ -169,7 +171,8 @@ impl FunctionScope {
         &self,
         state: &SessionState,
         mut statement: Statement,
-    ) -> Result<LogicalPlan, DataFusionError> {
+        targets: Option<&Targets>,
+    ) -> Result<Planned, DataFusionError> {
         let mut functions = Vec::new();
         for name in syntax::called_names(&statement) {
             functions.extend(self.bind(state, &name)?);
@@ -177,12 +180,12 @@ impl FunctionScope {
         let mut extended = None;
         for function in functions {
             syntax::rewrite_tables(&mut statement, &function)?;
-            let call = self.open(state, function).await?;
-            extended
-                .get_or_insert_with(|| Box::new(state.clone()))
-                .register_udf(Arc::new(ScalarUDF::new_from_impl(call)))?;
+            let call = ScalarUDF::new_from_impl(self.open(function.clone()).await?);
+            let types = Vec::from_iter(function.arguments.iter().map(|(_, name)| name.as_str()));
+            let state = extended.get_or_insert_with(|| Box::new(state.clone()));
+            declare_function(state, call, Some(&types))?;
         }
-        logical_plan(extended.as_deref().unwrap_or(state), statement).await
+        plan_statement(extended.as_deref().unwrap_or(state), statement, targets).await
     }
 
     /// Checks the name and the types of a new function, and that it can run.
@@ -196,7 +199,7 @@ impl FunctionScope {
             let reason = format!("{name} is a built-in function; choose another name");
             return Err(Error::AlreadyExists { reason });
         }
-        self.open(state, function).await.map(drop)
+        self.open(function).await.map(drop)
     }
 
     /// Returns the function with this name, at the version that the whole statement uses.
@@ -224,11 +227,11 @@ impl FunctionScope {
         Ok(Some(function))
     }
 
-    async fn open(&self, state: &SessionState, function: SqlFunction) -> Result<GuestCall, Error> {
+    async fn open(&self, function: SqlFunction) -> Result<GuestCall, Error> {
         let ports = self.ports.as_ref();
         let ports =
             ports.ok_or_else(|| unsupported("CREATE FUNCTION", "this node has no functions"))?;
-        let types = values::Types::of(state, &function)?;
+        let types = values::Types::of(&function)?;
         let runner = ports.runner.clone();
         let reference = function.reference(&types);
         // A reader runs the query of a view that is not filled yet, and must not see its inputs.
@@ -257,13 +260,13 @@ pub(crate) fn user_calls(state: &SessionState, statement: &Statement) -> BTreeSe
     names
 }
 
+/// The names of the session count too, because rules recognize the calls in bound plans by them.
 fn is_built_in(state: &SessionState, name: &str) -> bool {
     RESERVED_NAMES.contains(&name)
         || name.starts_with("pg_")
+        || millstream_sql_dialect::is_built_in(name)
+        || is_declared(state, name)
         || state.scalar_functions().contains_key(name)
-        || state.higher_order_functions().contains_key(name)
-        || state.aggregate_functions().contains_key(name)
-        || state.window_functions().contains_key(name)
         || state.table_functions().contains_key(name)
 }
 

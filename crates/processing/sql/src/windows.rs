@@ -1,7 +1,7 @@
 //! The table functions `tumble`, `hop` and `session`. They return the rows of a table with the
 //! columns `window_start` and `window_end`, and leave out rows without a time.
 //!
-//! They expand to ordinary plans, so that batch queries and views share them: `tumble` to
+//! They expand to ordinary plans, which the dialect then binds, so that batch queries and views share them: `tumble` to
 //! `date_bin`, `hop` to an unnest, `session` to window functions.
 
 mod hop;
@@ -19,8 +19,9 @@ use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::planner::{
     PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning,
 };
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
+use datafusion::logical_expr::{Expr, LogicalPlan, lit};
 use datafusion::sql::sqlparser::ast::{Expr as SqlExpr, FunctionArg, FunctionArgExpr, TableFactor};
+use millstream_sql_dialect::{WINDOW_TIME, unbound_call};
 
 pub(crate) const DAY_MS: i64 = 86_400_000;
 const START: &str = "window_start";
@@ -100,7 +101,8 @@ impl Call {
             alias: None,
             sample: None,
         })?;
-        let time = timestamp(usage, context.sql_to_expr(time?, table.schema())?, &table)?;
+        let time = context.sql_to_expr(time?, table.schema())?;
+        let time = unbound_call(WINDOW_TIME, vec![time, lit(format!("write {usage}"))]);
         let rest = arguments
             .map(|argument| context.sql_to_expr(argument?, table.schema()))
             .collect::<Result<_>>()?;
@@ -168,21 +170,6 @@ pub(crate) fn ticks(times: &ArrayRef) -> Result<Int64Array> {
     Ok(cast(times, &DataType::Int64)?
         .as_primitive::<Int64Type>()
         .clone())
-}
-
-/// Checks the type of the time, and gives it a unit of milliseconds or finer.
-fn timestamp(usage: &str, time: Expr, table: &LogicalPlan) -> Result<Expr> {
-    match time.get_type(table.schema())? {
-        DataType::Timestamp(TimeUnit::Second, zone) => time.cast_to(
-            &DataType::Timestamp(TimeUnit::Millisecond, zone),
-            table.schema(),
-        ),
-        DataType::Timestamp(..) => Ok(time),
-        other => Err(usage_error(
-            usage,
-            &format!("the time {time} has the type {other}, expected a timestamp"),
-        )),
-    }
 }
 
 fn usage_error(usage: &str, problem: &str) -> DataFusionError {

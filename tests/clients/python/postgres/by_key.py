@@ -61,8 +61,6 @@ WRITES = [
 ]
 
 node, postgres = Client(), Client(conninfo=sys.argv[1])
-# The node announces a UUID as text.
-postgres.connection.adapters.register_loader("uuid", psycopg.types.string.TextLoader)
 random.seed(sys.argv[2])
 
 

@@ -1,5 +1,7 @@
 """What SQL keeps and what it may remove: retention, DROP, TRUNCATE, ALTER, ON CONFLICT and schemas."""
 import os
+from datetime import time
+from uuid import UUID
 
 from client import Client, eventually, same
 from confluent_kafka import Producer
@@ -82,10 +84,10 @@ for partitions in [1, 4]:
 
 db.fails("CREATE TABLE spans (i interval PRIMARY KEY)", "0A000", "interval")
 db.run("CREATE TABLE blobs (k bytea PRIMARY KEY, t time); ALTER TABLE blobs ADD b bytea")
-db.fails("INSERT INTO blobs VALUES ('a', 'noon')", "22000", "not a time")
+db.fails("INSERT INTO blobs VALUES ('a', 'noon')", "22007", "not a time")
 db.run("INSERT INTO blobs VALUES (%s, '9:00', NULL)", [b"\0\xff"])
 db.run(r"INSERT INTO blobs VALUES ('\x00FF', NULL, '\x01') ON CONFLICT (k) DO UPDATE SET b = excluded.b || '\xfe'")
-db.gives("SELECT * FROM blobs WHERE k = %s", [(b"\0\xff", "09:00:00", b"\1\xfe")], b"\0\xff")
+db.gives("SELECT * FROM blobs WHERE k = %s", [(b"\0\xff", time(9), b"\1\xfe")], b"\0\xff")
 db.run(r"UPDATE blobs SET b = '\x80'; CREATE TABLE blob_copies AS SELECT b FROM blobs; CREATE STREAM blob_stream AS SELECT b FROM blob_copies")
 db.lists("SELECT b FROM blob_copies", [b"\x80"])
 eventually(lambda: db.run("SELECT b FROM blob_stream").fetchall())
@@ -94,7 +96,7 @@ db.lists(r"SELECT b FROM blob_stream WHERE b = '\x80'", [b"\x80"])
 LOWER = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"
 db.run(f"""CREATE TABLE devices (id uuid PRIMARY KEY, n int); ALTER TABLE devices ADD owner UUID; INSERT INTO devices VALUES ('{LOWER}', 1, NULL);
     INSERT INTO devices VALUES ('{LOWER.upper()}', 2, '{LOWER.upper()}') ON CONFLICT (id) DO UPDATE SET n = excluded.n, owner = excluded.owner""")
-db.gives("SELECT * FROM devices WHERE id = %s", [(LOWER, 2, LOWER)], LOWER.upper())
+db.gives("SELECT * FROM devices WHERE id = %s", [(UUID(LOWER), 2, UUID(LOWER))], LOWER.upper())
 db.gives("SELECT n FROM devices JOIN (SELECT %s::text AS id) AS seen USING (id)", [(2,)], LOWER.upper())
 
 admin.create_topics([NewTopic("shop.events", 1)])["shop.events"].result()

@@ -14,11 +14,11 @@ db.lists("SELECT rate FROM total", [30])
 
 # Nothing stays of a transaction that fails, whether BEGIN, a query string or a pipeline delimits it.
 for end in ["ROLLBACK", "COMMIT"]:
-    db.fails("BEGIN; DELETE FROM rates; INSERT INTO rates VALUES (1, 'x')", "22000")
+    db.fails("BEGIN; DELETE FROM rates; INSERT INTO rates VALUES (1, 'x')", "22P02")
     db.fails("SELECT 1", "25P02")
     same(db.run(end).statusmessage, "ROLLBACK")
 for last in ["INSERT INTO rates VALUES (1, 'x')", "SELECT 'x'::int"]:
-    db.fails(f"DELETE FROM rates; INSERT INTO notes VALUES (1); {last}", "22000")
+    db.fails(f"DELETE FROM rates; INSERT INTO notes VALUES (1); {last}", "22P02")
 try:
     db.connection.cursor().executemany("INSERT INTO rates VALUES (%s, %s::int)", [(1, "11"), (3, "x")])
     raise AssertionError("x is a number")

@@ -125,7 +125,7 @@ class Limit:
 
 
 LIMITS = [
-    Limit("sql", "mysql/time mysql/uuid", "unordered", "convert it first",
+    Limit("sql", "mysql/uuid", "unordered", "convert it first",
           "Some [types that travel as text](capturing-tables.md#types-that-travel-as-text) have no order or no `max`."),
     Limit("mysql", "real:nan double:nan double:infinity numeric:nan", "refused", "NaN|Infinity", "MySQL has no NaN and no infinity."),
     Limit("mysql", "numeric:huge", "refused", "range", "`decimal(65,30)` has 35 digits before the point."),

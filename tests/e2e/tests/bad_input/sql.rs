@@ -45,7 +45,7 @@ fn an_invalid_statement_is_refused_with_a_reason() {
         ("SELECT 1/0", &["division by zero"]),
         (
             "SELECT CAST('x' AS INT)",
-            &["Cannot cast string 'x'", "integer"],
+            &["\"x\" is not a valid integer", "integer"],
         ),
         (
             "CREATE STREAM s AS SELECT nope FROM raw",

@@ -61,6 +61,29 @@ fn a_step_does_not_copy_values_in_debeziums_encoding() {
 }
 
 #[test]
+fn a_wider_integer_needs_no_repair() {
+    let shop = Shop::start(Engine::Postgres);
+    shop.change("ALTER TABLE items ADD q int");
+    shop.change("UPDATE items SET q = 7");
+    shop.until("SELECT max(q) / 2 FROM latest(TOPIC)", "3");
+    shop.sql("CREATE STREAM twice AS SELECT abs(q) * 2 AS n FROM TOPIC");
+    shop.sql(
+        "CREATE MATERIALIZED VIEW most AS SELECT max(coalesce(q, 0) + 1) AS n, \
+         sum(q) / count(q) AS whole, avg(q) AS mean FROM latest(TOPIC)",
+    );
+    shop.change("ALTER TABLE items ALTER q TYPE bigint");
+    for q in [5_000_000_000_i64, 6_000_000_000] {
+        shop.change(&format!("UPDATE items SET q = {q}"));
+        shop.until("SELECT max(n) / 2 FROM twice", &q.to_string());
+        let all = "SELECT n - 1 FROM most WHERE whole = n - 1 AND mean = whole";
+        shop.until(all, &q.to_string());
+        for name in ["twice", "most"] {
+            shop.node.ok(&["stream", "restart", name]);
+        }
+    }
+}
+
+#[test]
 fn a_wider_numeric_needs_no_repair() {
     let shop = Shop::start(Engine::Postgres);
     shop.change(

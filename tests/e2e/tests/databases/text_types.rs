@@ -23,13 +23,10 @@ const COMMON: &[&str] = &[
     "SELECT count(*) FROM t GROUP BY mood HAVING max(n) > 100",
     "SELECT id FROM t WHERE at > '9:30' ORDER BY at, id",
     "SELECT id FROM t WHERE c = 'ab' AND mood = 'sad' ORDER BY id",
-];
-const COMMON_REFUSED: &[&str] = &[
-    "SELECT id FROM t ORDER BY mood",
-    "SELECT max(mood) FROM t",
-    "SELECT greatest(n, n) FROM t",
+    "SELECT greatest(n, n) FROM t ORDER BY id",
     "SELECT max(n) OVER () FROM t",
 ];
+const COMMON_REFUSED: &[&str] = &["SELECT id FROM t ORDER BY mood", "SELECT max(mood) FROM t"];
 
 pub fn postgres() {
     let table = "CREATE TYPE mood AS ENUM ('sad', 'fine');
@@ -55,12 +52,14 @@ pub fn postgres() {
         "SELECT max(x) FROM (SELECT unnest(ns) AS x FROM t) d",
         "SELECT DISTINCT ON (n) id FROM t ORDER BY n, id",
         "SELECT count(*) FROM (SELECT n FROM t WHERE id = 1 INTERSECT SELECT n FROM t WHERE id = 4) d",
+        "SELECT id FROM t WHERE doc = '{\"a\":1}'",
+        "SELECT id FROM t ORDER BY ns, id",
+        "SELECT id / 2, sum(id) / 2, pg_typeof(id + 1) FROM t GROUP BY id ORDER BY id",
+        "SELECT concat(c, '|'), (c LIKE 'ab')::int, octet_length(c), c::text || '|' FROM t ORDER BY id",
     ];
     let refused = [
         "SELECT id FROM t WHERE i = '24 hours'",
         "SELECT id FROM t WHERE ip < '9.0.0.0'",
-        "SELECT id FROM t WHERE doc = '{\"a\":1}'",
-        "SELECT id FROM t ORDER BY ns",
     ];
     check(Engine::Postgres, table, (&answered, &refused));
 }
@@ -68,7 +67,7 @@ pub fn postgres() {
 pub fn mysql() {
     let table = "CREATE TABLE t (id int PRIMARY KEY, n decimal(50, 1), at time, c char(5), mood enum('sad', 'fine'));
         INSERT INTO t VALUES (5, -3, '100:00', 'abc', 'fine')";
-    check(Engine::Mysql, table, (&[], &["SELECT max(at) FROM t"]));
+    check(Engine::Mysql, table, (&["SELECT max(at) FROM t"], &[]));
 }
 
 fn check(engine: Engine, table: &str, (answered, refused): (&[&str], &[&str])) {

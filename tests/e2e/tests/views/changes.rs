@@ -266,7 +266,7 @@ fn columns_keep_their_types() {
     let types = [
         "n", "span", "gap", "clock", "plain", "bytes", "third", "spans[1]",
     ]
-    .map(|column| format!("arrow_typeof({column})"))
+    .map(|column| format!("pg_typeof({column})"))
     .join(", ");
     assert_eq!(
         shop.rows(&format!("SELECT *, {types} FROM v")),

@@ -71,13 +71,14 @@ fn a_computed_column_has_the_type_of_all_its_values() {
     captured_row(&node);
     shop.sql(
         "CREATE MATERIALIZED VIEW v AS SELECT at, raw, max(price) AS a, max(coalesce(price, '0')) AS b, \
-         max(CASE WHEN id > 0 THEN doc ELSE NULL END) AS c, max(ids[1]) AS d, max(price::text) AS e, \
-         max(coalesce(ids[1], 'none')) AS f, max(at::time) AS g, max(id::int) AS h FROM t GROUP BY 1, 2",
+         (array_agg(CASE WHEN id > 0 THEN doc ELSE NULL END))[1] AS c, max(ids[1]) AS d, max(price::text) AS e, \
+         max(coalesce(ids[1]::text, 'none')) AS f, max(at::time) AS g, max(id::int) AS h FROM t GROUP BY 1, 2",
     );
     assert_eq!(
         types(&node, "v", "a, b, c, d, e, f, g, h"),
-        "numeric numeric json uuid - - time int32"
+        "numeric numeric - uuid - - time int32"
     );
+    shop.expect("SELECT pg_typeof(c) FROM v", &["jsonb"]);
     shop.expect(
         "SELECT a FROM v WHERE at = '2024-01-31 10:00:00.5' AND raw = '\\xff00'::bytea",
         &["9.50"],

@@ -8,17 +8,17 @@ use crate::values::types;
 use arrow::array::{Array, AsArray, StringArray};
 use arrow::compute::cast;
 use arrow::datatypes::DataType;
-use datafusion::catalog::{TableFunctionArgs, TableFunctionImpl, TableProvider};
-use datafusion::common::{Result, ScalarValue, exec_err};
-use datafusion::execution::{FunctionRegistry, SessionState};
+use datafusion::common::{Result, exec_err};
+use datafusion::execution::SessionState;
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature,
-    Volatility, lit,
+    ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature,
+    Volatility,
 };
 use datafusion::sql::sqlparser::keywords::{
     ALL_KEYWORDS, ALL_KEYWORDS_INDEX, RESERVED_FOR_COLUMN_ALIAS,
 };
 use datafusion_pg_catalog::pg_catalog::{array_bounds_udf, quote_ident_udf};
+use millstream_sql_dialect::declare_function;
 use pgwire::api::Type;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -35,7 +35,7 @@ pub(super) fn reads_relations(name: &str) -> bool {
     relation_function(name).is_some()
 }
 
-/// Registers the functions in `names` that this module implements.
+/// Declares the functions in `names` that this module implements.
 pub(super) fn register(
     state: &mut SessionState,
     names: &BTreeSet<String>,
@@ -43,13 +43,6 @@ pub(super) fn register(
 ) -> Result<()> {
     if names.contains("pg_get_keywords") {
         state.register_udtf("pg_get_keywords", tables::library()?.keywords.clone());
-    }
-    if let Some(series) = state
-        .table_functions()
-        .get("generate_series")
-        .map(|series| series.function().clone())
-    {
-        state.register_udtf("generate_series", Arc::new(Series(series)));
     }
     for name in names {
         let function = match (
@@ -74,7 +67,8 @@ pub(super) fn register(
             }
             (_, None) => continue,
         };
-        state.register_udf(Arc::new(function))?;
+        let arguments = (name == "parse_ident").then_some(["text"].as_slice());
+        declare_function(state, function, arguments)?;
     }
     Ok(())
 }
@@ -158,7 +152,6 @@ fn session_function(name: &str) -> Option<(DataType, Body)> {
         }),
         "quote_ident" => text(|_, args| args.get(0).map(quote_ident)),
         "format" => text(|_, args| format(args)),
-        "like_escape" => text(|_, args| like_escape(args.get(0)?, args.get(1)?.chars().next())),
         "pg_size_pretty" => text(|_, args| size_pretty(args.get(0)?.parse().ok()?)),
         // Topics have no comments, defaults, constraints or locks, and `system.topics` has their
         // sizes.
@@ -225,25 +218,6 @@ fn format(args: &Arguments<'_>) -> Option<String> {
     Some(result)
 }
 
-/// Converts a pattern of LIKE to one whose escape character is the backslash.
-fn like_escape(pattern: &str, escape: Option<char>) -> Option<String> {
-    let mut characters = pattern.chars();
-    let mut result = String::new();
-    while let Some(character) = characters.next() {
-        let is_escape = Some(character) == escape;
-        let character = if is_escape {
-            characters.next()?
-        } else {
-            character
-        };
-        if character == '\\' || (is_escape && matches!(character, '%' | '_')) {
-            result.push('\\');
-        }
-        result.push(character);
-    }
-    Some(result)
-}
-
 fn size_pretty(bytes: i64) -> Option<String> {
     let units = ["bytes", "kB", "MB", "GB", "TB", "PB"]
         .into_iter()
@@ -253,29 +227,6 @@ fn size_pretty(bytes: i64) -> Option<String> {
     sizes
         .find(|(size, _)| size.abs() < 10_240)
         .map(|(size, unit)| format!("{size} {unit}"))
-}
-
-/// `generate_series` for integers of any size. Drivers send parameters in the smallest type that
-/// holds them.
-#[derive(Debug)]
-struct Series(Arc<dyn TableFunctionImpl>);
-
-impl TableFunctionImpl for Series {
-    fn call_with_args(&self, call: TableFunctionArgs<'_, '_>) -> Result<Arc<dyn TableProvider>> {
-        let widened = call.exprs().iter().map(|argument| match argument {
-            Expr::Literal(value, _) if value.data_type().is_integer() && value.is_null() => {
-                Ok(lit(ScalarValue::Null))
-            }
-            Expr::Literal(value, _) if value.data_type().is_integer() => {
-                value.cast_to(&DataType::Int64).map(lit)
-            }
-            other => Ok(other.clone()),
-        });
-        self.0.call_with_args(TableFunctionArgs::new(
-            &widened.collect::<Result<Vec<_>>>()?,
-            call.session(),
-        ))
-    }
 }
 
 /// Arguments of one call as text.

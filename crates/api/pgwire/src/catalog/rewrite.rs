@@ -1,19 +1,20 @@
 //! Replaces PostgreSQL's syntax that the engine lacks by equivalents, and collects the catalog
 //! tables and the functions that a query names.
 
-use super::syntax::{array, as_string, expr_name, normalized, null, path, sql_type, string, take};
+use super::syntax::{array, expr_name, normalized, null, path, sql_type, string, take};
 use super::{PG_CATALOG, tables};
 use crate::values::{parameter, types};
 use datafusion::sql::sqlparser::ast::{
-    ArrayElemTypeDef, BinaryOperator, DataType, Expr, Ident, ObjectName, Query, TableFactor, Value,
-    VisitorMut,
+    BinaryOperator, DataType, Expr, Ident, ObjectName, Query, TableFactor, VisitorMut,
 };
-use millstream_sql_dialect::{call_with, cast, text_array};
+use millstream_sql_dialect::{call_with, cast};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 /// Types whose values are oids that are read and written as names.
 const OID_ALIASES: [&str; 3] = ["regclass", "regtype", "regnamespace"];
+/// Types for which the engine has another name.
+const CATALOG_TYPES: [&str; 3] = ["oid", "name", "bpchar"];
 
 #[derive(Default)]
 pub(super) struct Rewriter {
@@ -47,10 +48,11 @@ impl VisitorMut for Rewriter {
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-        if matches!(expr, Expr::Like { .. } | Expr::ILike { .. }) {
-            self.functions.insert("like_escape".to_owned());
+        if let Expr::BinaryOp { op, .. } = expr
+            && let Some(plain) = plain_operator(op)
+        {
+            *op = plain;
         }
-        adjust(expr);
         if let Some(equivalent) = equivalent(expr, &self.schemas) {
             *expr = equivalent;
         }
@@ -67,48 +69,6 @@ impl Rewriter {
             name.0.remove(0);
         }
         self.functions.extend(path(name).pop());
-    }
-}
-
-/// Rewrites the parts of an expression.
-fn adjust(expr: &mut Expr) {
-    match expr {
-        Expr::BinaryOp { op, .. } => {
-            if let Some(plain) = plain_operator(op) {
-                *op = plain;
-            }
-        }
-        Expr::AnyOp { right: list, .. }
-        | Expr::AllOp { right: list, .. }
-        | Expr::Cast {
-            expr: list,
-            data_type: DataType::Array(_),
-            ..
-        } => {
-            if let Some(elements) = as_string(list).and_then(text_array) {
-                **list = array(
-                    elements
-                        .into_iter()
-                        .map(|element| element.map_or_else(null, string)),
-                );
-            }
-        }
-        // The engine knows only the backslash as an escape character.
-        Expr::Like {
-            pattern,
-            escape_char,
-            ..
-        }
-        | Expr::ILike {
-            pattern,
-            escape_char,
-            ..
-        } => {
-            if let Some(escape) = escape_char.take() {
-                **pattern = call_with("like_escape", [take(pattern), Expr::Value(escape)]);
-            }
-        }
-        _ => {}
     }
 }
 
@@ -150,25 +110,15 @@ fn equivalent(expr: &mut Expr, schemas: &[String]) -> Option<Expr> {
         } if is_function_column(left) && right.to_string() == "0" => {
             Some(Expr::IsNotNull(Box::new(take(left))))
         }
-        // The engine's own `any` does not coerce the elements.
-        Expr::AnyOp {
-            left,
-            compare_op: BinaryOperator::Eq,
-            right,
-            ..
-        } => in_list(left, right, false),
-        Expr::AllOp {
-            left,
-            compare_op: BinaryOperator::NotEq,
-            right,
-        } => in_list(left, right, true),
         Expr::InSubquery {
             expr,
             subquery,
             negated,
-        } if lists_search_path(subquery) => {
-            in_list(expr, &array(schemas.iter().map(string)), *negated)
-        }
+        } if lists_search_path(subquery) && !schemas.is_empty() => Some(Expr::InList {
+            expr: Box::new(take(expr)),
+            list: schemas.iter().map(string).collect(),
+            negated: *negated,
+        }),
         _ => None,
     }
 }
@@ -176,33 +126,6 @@ fn equivalent(expr: &mut Expr, schemas: &[String]) -> Option<Expr> {
 fn is_function_column(expr: &Expr) -> bool {
     matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
         && expr_name(expr).is_some_and(|name| ["typreceive", "typsend"].contains(&name.as_str()))
-}
-
-/// Converts a comparison with the elements of an array literal.
-fn in_list(value: &mut Expr, list: &Expr, negated: bool) -> Option<Expr> {
-    let list = elements(list).filter(|list| !list.is_empty())?;
-    Some(Expr::InList {
-        expr: Box::new(take(value)),
-        list,
-        negated,
-    })
-}
-
-fn elements(list: &Expr) -> Option<Vec<Expr>> {
-    match list {
-        Expr::Array(literal) => Some(literal.elem.clone()),
-        Expr::Cast {
-            expr,
-            data_type: DataType::Array(ArrayElemTypeDef::SquareBracket(element, _)),
-            ..
-        } => Some(
-            elements(expr)?
-                .into_iter()
-                .map(|one| cast(one, element.as_ref().clone()))
-                .collect(),
-        ),
-        _ => None,
-    }
 }
 
 /// Recognizes Grafana's subquery for the schemas of the search path, which uses a scalar function
@@ -259,17 +182,10 @@ fn plain_cast(value: &mut Expr, data_type: &DataType) -> Option<Expr> {
                 [take(value), string("pg_catalog."), string("")],
             ));
         }
-        "oid" => "bigint".to_owned(),
-        "oid[]" => "bigint[]".to_owned(),
-        "uuid[]" => "text[]".to_owned(),
-        "name" | "\"char\"" | "bpchar" | "uuid" | "character varying" => "text".to_owned(),
-        "bytea" => {
-            return Some(Expr::value(Value::HexStringLiteral(
-                as_string(value)?.strip_prefix("\\x")?.to_owned(),
-            )));
-        }
-        _ if plain.len() < name.len() => {
-            types::named(plain).map_or_else(|| plain.to_owned(), parameter::engine_type)
+        "\"char\"" => "text".to_owned(),
+        _ if plain.len() < name.len() || CATALOG_TYPES.contains(&plain.trim_end_matches("[]")) => {
+            let known = types::named(plain).and_then(parameter::engine_type);
+            known.unwrap_or_else(|| plain.to_owned())
         }
         _ => return None,
     };

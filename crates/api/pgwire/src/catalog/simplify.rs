@@ -2,47 +2,56 @@
 //! defaults or triggers, so these catalog tables are always empty, and the queries about them use
 //! SQL that the engine cannot plan.
 
-use super::syntax::{array, boolean, is_null, item_name, null, sql_type, take};
-use super::{syntax, tables};
-use datafusion::execution::SessionState;
+use super::syntax::{
+    array, boolean, expr_name, first_argument, is_null, item_name, null, sql_type, take,
+};
+use super::tables;
+use datafusion::common::Result;
 use datafusion::sql::sqlparser::ast::{
     Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select, SelectItem, SetExpr,
     TableFactor, TableWithJoins, Visitor, VisitorMut,
 };
 use millstream_sql_dialect::walk::{walk, walk_mut};
-use millstream_sql_dialect::{call_with, cast};
-use std::collections::HashSet;
+use millstream_sql_dialect::{Type, call_with, cast, is_aggregate, written_field};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::iter::zip;
 use std::ops::ControlFlow;
 
-pub(super) fn simplify(query: &mut Query, state: &SessionState) {
+/// `used` has the schema and the name of each catalog table in the query.
+pub(super) fn simplify(query: &mut Query, used: &BTreeSet<(&str, String)>) -> Result<()> {
+    let mut types = HashMap::new();
+    for (_, table) in used {
+        for field in tables::schema(table)?.fields() {
+            types.insert(field.name().clone(), Type::of(field));
+        }
+    }
     // The visitor never stops early.
-    let _ = walk_mut(query, &mut Simplifier(state));
+    let _ = walk_mut(query, &mut Simplifier { types });
+    Ok(())
 }
 
-struct Simplifier<'a>(&'a SessionState);
+struct Simplifier {
+    /// The types of the columns of catalog tables and emptied subqueries. A name suffices, because
+    /// the catalog's names start with a prefix for their table.
+    types: HashMap<String, Type>,
+}
 
-impl VisitorMut for Simplifier<'_> {
+impl VisitorMut for Simplifier {
     type Break = ();
 
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         let names: Option<Vec<String>> = select.projection.iter().map(item_name).collect();
         if let Some(names) = names
             && select.from.iter().any(is_empty_join)
-            && (has_groups(select) || !self.aggregates(select))
+            && (has_groups(select) || !aggregates(select))
         {
             let mut taken = HashSet::new();
-            let column = |(index, name): (usize, String)| {
-                let name = if taken.insert(name.clone()) {
-                    name
-                } else {
-                    format!("{name}_{index}")
-                };
-                SelectItem::ExprWithAlias {
-                    expr: null(),
-                    alias: Ident::with_quote('"', name),
+            for (index, (item, mut name)) in zip(&mut select.projection, names).enumerate() {
+                if !taken.insert(name.clone()) {
+                    name = format!("{name}_{index}");
                 }
-            };
-            select.projection = names.into_iter().enumerate().map(column).collect();
+                *item = self.null_column(item, name);
+            }
             (select.from, select.selection) = (Vec::new(), Some(boolean(false)));
             (select.distinct, select.having) = (None, None);
             select.group_by = GroupByExpr::Expressions(Vec::new(), Vec::new());
@@ -61,45 +70,82 @@ impl VisitorMut for Simplifier<'_> {
         if let Some(constant) = constant(expr) {
             *expr = constant;
         } else if let Expr::Subquery(query) = expr {
-            self.aggregate_lookup(query);
+            aggregate_lookup(query);
         }
         ControlFlow::Continue(())
     }
 }
 
-impl Simplifier<'_> {
-    fn aggregates(&self, select: &Select) -> bool {
-        let mut finder = AggregateFinder {
-            state: self.0,
-            depth: 0,
-        };
-        select.having.is_some() || walk(&select.projection, &mut finder).is_break()
+impl Simplifier {
+    /// Returns a null in the type of an item. An untyped one would be text outside of its subquery.
+    fn null_column(&mut self, item: &SelectItem, name: String) -> SelectItem {
+        let mut value = null();
+        if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
+            && let Some(kind) = self.type_of(expr)
+            && let Some(written) = sql_type(&kind.to_string())
+        {
+            value = cast(value, written);
+            self.types.entry(name.clone()).or_insert(kind);
+        }
+        SelectItem::ExprWithAlias {
+            expr: value,
+            alias: Ident::with_quote('"', name),
+        }
     }
 
-    /// Wraps the value of a lookup in a catalog table in `max`. The engine runs correlated
-    /// subqueries only if they aggregate, and the maximum of at most one row is its value.
-    fn aggregate_lookup(&self, query: &mut Query) {
-        let is_catalog = |from: &TableWithJoins| matches!(&from.relation, TableFactor::Table { name, .. } if tables::find(name).is_some());
-        if let (SetExpr::Select(select), None, None) =
-            (query.body.as_mut(), &query.limit_clause, &query.order_by)
-            && select.from.iter().any(is_catalog)
-            && !has_groups(select)
-            && !self.aggregates(select)
-            && let [SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }] =
-                &mut select.projection[..]
-        {
-            *expr = call_with("max", [take(expr)]);
+    /// Knows the forms of expressions that tools use in their queries.
+    fn type_of(&self, expr: &Expr) -> Option<Type> {
+        let first = || self.type_of(first_argument(expr)?);
+        match expr {
+            Expr::Identifier(_) | Expr::CompoundIdentifier(_) => {
+                self.types.get(&expr_name(expr)?).cloned()
+            }
+            Expr::Nested(inner) => self.type_of(inner),
+            Expr::Cast { data_type, .. } => {
+                Some(Type::of(&written_field("", &data_type.to_string()).ok()?))
+            }
+            Expr::Function(_) => match expr_name(expr)?.as_str() {
+                "count" | "row_number" | "generate_subscripts" => Some(Type::BigInt),
+                "min" | "max" | "bool_and" | "bool_or" | "coalesce" => first(),
+                "array_agg" => Some(Type::Array(Box::new(first().unwrap_or(Type::Text)))),
+                "unnest" => match first()? {
+                    Type::Array(element) => Some(*element),
+                    _ => None,
+                },
+                _ => None,
+            },
+            _ => None,
         }
     }
 }
 
+fn aggregates(select: &Select) -> bool {
+    let mut finder = AggregateFinder { depth: 0 };
+    select.having.is_some() || walk(&select.projection, &mut finder).is_break()
+}
+
+/// Wraps the value of a lookup in a catalog table in `max`. The engine runs correlated
+/// subqueries only if they aggregate, and the maximum of at most one row is its value.
+fn aggregate_lookup(query: &mut Query) {
+    let is_catalog = |from: &TableWithJoins| matches!(&from.relation, TableFactor::Table { name, .. } if tables::find(name).is_some());
+    if let (SetExpr::Select(select), None, None) =
+        (query.body.as_mut(), &query.limit_clause, &query.order_by)
+        && select.from.iter().any(is_catalog)
+        && !has_groups(select)
+        && !aggregates(select)
+        && let [SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }] =
+            &mut select.projection[..]
+    {
+        *expr = call_with("max", [take(expr)]);
+    }
+}
+
 /// Stops at the first aggregate function outside of subqueries.
-struct AggregateFinder<'a> {
-    state: &'a SessionState,
+struct AggregateFinder {
     depth: usize,
 }
 
-impl Visitor for AggregateFinder<'_> {
+impl Visitor for AggregateFinder {
     type Break = ();
 
     fn pre_visit_query(&mut self, _query: &Query) -> ControlFlow<()> {
@@ -113,9 +159,8 @@ impl Visitor for AggregateFinder<'_> {
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-        let name = syntax::expr_name(expr)
-            .filter(|_| self.depth == 0 && matches!(expr, Expr::Function(_)));
-        let found = name.is_some_and(|name| self.state.aggregate_functions().contains_key(&name));
+        let name = expr_name(expr).filter(|_| self.depth == 0 && matches!(expr, Expr::Function(_)));
+        let found = name.is_some_and(|name| is_aggregate(&name));
         if found {
             ControlFlow::Break(())
         } else {
@@ -159,8 +204,14 @@ fn has_groups(select: &Select) -> bool {
 
 /// Recognizes a query that the simplifier has emptied, or would have but for its `*`.
 fn is_empty(body: &SetExpr) -> bool {
-    let is_emptied =
-        |item: &SelectItem| matches!(item, SelectItem::ExprWithAlias { expr, .. } if is_null(expr));
+    let is_emptied = |item: &SelectItem| match item {
+        SelectItem::ExprWithAlias {
+            expr: Expr::Cast { expr, .. },
+            ..
+        } => is_null(expr),
+        SelectItem::ExprWithAlias { expr, .. } => is_null(expr),
+        _ => false,
+    };
     match body {
         SetExpr::Select(select)
             if select
@@ -206,7 +257,7 @@ fn is_empty_table(table: &TableFactor) -> bool {
         // No table has storage options.
         TableFactor::UNNEST { array_exprs, .. } => array_exprs
             .iter()
-            .all(|list| syntax::expr_name(list).as_deref() == Some("reloptions")),
+            .all(|list| expr_name(list).as_deref() == Some("reloptions")),
         _ => false,
     }
 }

@@ -1,6 +1,9 @@
 //! Reads and builds parts of syntax trees.
 
-use datafusion::sql::sqlparser::ast::{Array, DataType, Expr, Ident, ObjectName, Value};
+use datafusion::sql::sqlparser::ast::{
+    Array, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName,
+    Value,
+};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
 pub(super) use millstream_sql_dialect::{expr_name, item_name, result_names as column_names};
@@ -37,22 +40,21 @@ pub(super) fn string(text: impl Into<String>) -> Expr {
     Expr::value(Value::SingleQuotedString(text.into()))
 }
 
-pub(super) fn as_string(expr: &Expr) -> Option<&str> {
-    let Expr::Value(literal) = expr else {
-        return None;
-    };
-    if let Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) = &literal.value {
-        Some(text)
-    } else {
-        None
-    }
-}
-
 pub(super) fn array(elements: impl IntoIterator<Item = Expr>) -> Expr {
     Expr::Array(Array {
         elem: elements.into_iter().collect(),
         named: true,
     })
+}
+
+pub(super) fn first_argument(expr: &Expr) -> Option<&Expr> {
+    if let Expr::Function(call) = expr
+        && let FunctionArguments::List(list) = &call.args
+        && let FunctionArg::Unnamed(FunctionArgExpr::Expr(first)) = list.args.first()?
+    {
+        return Some(first);
+    }
+    None
 }
 
 pub(super) fn sql_type(name: &str) -> Option<DataType> {

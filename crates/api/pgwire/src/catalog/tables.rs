@@ -24,6 +24,16 @@ use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
+/// Columns whose type is an array of column numbers or oids.
+const NUMBER_ARRAYS: [&str; 6] = [
+    "conkey",
+    "confkey",
+    "indkey",
+    "indoption",
+    "indclass",
+    "proargtypes",
+];
+
 /// The parts of `datafusion-pg-catalog` that stay in memory.
 pub(super) struct Library {
     schemas: HashMap<&'static str, SchemaRef>,
@@ -56,16 +66,20 @@ pub(super) fn is_empty(name: &str) -> bool {
     definition(name).is_none_or(|definition| definition.rows.is_none())
 }
 
+pub(super) fn schema(name: &str) -> Result<SchemaRef> {
+    if let Some(definition) = definition(name) {
+        let words = definition.columns.split_whitespace();
+        let fields = Vec::from_iter(words.map(|word| column(word).0));
+        return Ok(Arc::new(Schema::new(fields)));
+    }
+    let schema = library()?.schemas.get(name).cloned();
+    schema.ok_or_else(|| internal_datafusion_err!("{name} has no columns"))
+}
+
 pub(super) fn build(name: &str, snapshot: &Snapshot) -> Result<Arc<dyn TableProvider>> {
     let batch = match definition(name) {
         Some(definition) => batch(definition, snapshot)?,
-        None => {
-            let schema = library()?
-                .schemas
-                .get(name)
-                .ok_or_else(|| internal_datafusion_err!("{name} has no columns"))?;
-            RecordBatch::new_empty(schema.clone())
-        }
+        None => RecordBatch::new_empty(schema(name)?),
     };
     Ok(Arc::new(MemTable::try_new(
         batch.schema(),
@@ -84,7 +98,7 @@ pub(super) fn library() -> Result<&'static Library> {
             schemas.extend(
                 provider
                     .build_table_by_name(name)?
-                    .map(|table| (*name, without_metadata(&table.schema()))),
+                    .map(|table| (*name, adapted(&table.schema()))),
             );
         }
         Ok(Library {
@@ -97,11 +111,16 @@ pub(super) fn library() -> Result<&'static Library> {
         .map_err(|error| internal_datafusion_err!("the catalog can't be loaded: {error}"))
 }
 
-fn without_metadata(schema: &Schema) -> SchemaRef {
-    let fields = schema
-        .fields()
-        .iter()
-        .map(|field| Field::new(field.name(), field.data_type().clone(), true));
+/// Removes the metadata, and restores the arrays that the library has as text.
+fn adapted(schema: &Schema) -> SchemaRef {
+    let fields = schema.fields().iter().map(|field| {
+        let data_type = if NUMBER_ARRAYS.contains(&field.name().as_str()) {
+            DataType::new_list(DataType::Int32, true)
+        } else {
+            field.data_type().clone()
+        };
+        Field::new(field.name(), data_type, true)
+    });
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
 

@@ -3,12 +3,12 @@
 
 use super::quote_ident;
 use super::snapshot::{Snapshot, Table};
-use super::syntax::{expr_name, normalized};
+use super::syntax::{expr_name, first_argument, normalized};
 use arrow::array::StringArray;
 use arrow::compute::like;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
-    JoinConstraint, JoinOperator, Query, Select, TableFactor, Value, Visitor,
+    BinaryOperator, DataType, Expr, JoinConstraint, JoinOperator, Query, Select, TableFactor,
+    Value, Visitor,
 };
 use millstream_sql_dialect::walk::walk;
 use std::collections::BTreeSet;
@@ -122,6 +122,12 @@ impl Source<'_> {
                 list,
                 negated: false,
             } => list.iter().any(|value| equals(expr, value)),
+            Expr::AnyOp {
+                left,
+                compare_op: BinaryOperator::Eq,
+                right,
+                ..
+            } => elements(right).is_none_or(|list| list.iter().any(|value| equals(left, value))),
             Expr::Case {
                 conditions,
                 else_result,
@@ -232,16 +238,20 @@ fn constant(expr: &Expr) -> Option<&str> {
     }
 }
 
-/// Returns the only argument of a call of `function`.
+/// Returns the elements of an array that is written out or is a parameter.
+fn elements(list: &Expr) -> Option<&[Expr]> {
+    match list {
+        Expr::Array(array) => Some(&array.elem),
+        Expr::Nested(inner) | Expr::Cast { expr: inner, .. } => elements(inner),
+        _ => None,
+    }
+}
+
+/// Returns the first argument of a call of `function`.
 fn argument<'a>(expr: &'a Expr, function: &str) -> Option<&'a Expr> {
     if let Expr::Nested(inner) = expr {
         return argument(inner, function);
     }
-    if let Expr::Function(call) = expr
-        && let FunctionArguments::List(list) = &call.args
-        && let [FunctionArg::Unnamed(FunctionArgExpr::Expr(only))] = &list.args[..]
-    {
-        return (expr_name(expr)? == function).then_some(only);
-    }
-    None
+    let first = first_argument(expr)?;
+    (expr_name(expr)? == function).then_some(first)
 }

@@ -105,7 +105,7 @@ fn column(
             Ok(Arc::new(times.with_timezone(UTC)))
         }
         // pandas writes the integers of a column with nulls as `1.0`.
-        Type::INT4 | Type::INT8 => {
+        Type::INT2 | Type::INT4 | Type::INT8 => {
             let whole = texts.map(|text| text.map(|text| text.strip_suffix(".0").unwrap_or(text)));
             Ok(Arc::new(whole.collect::<StringArray>()))
         }

@@ -7,7 +7,8 @@ use super::statement::Statement;
 use super::{Response, Session};
 use crate::error::{Error, code};
 use crate::message::{Bind, Formats, Target};
-use crate::values::{Column, parameter, types};
+use crate::values::parameter::ParameterType;
+use crate::values::{Column, types};
 use bytes::Bytes;
 use millstream_sql::{Parameter, parameter_count, split_statements};
 use parking_lot::Mutex;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 
 pub(super) struct Prepared {
     statement: Statement,
-    types: Vec<Type>,
+    types: Vec<ParameterType>,
     bytes: usize,
     /// Hash of the column types that were last described to the client, which uses those types to
     /// decode later rows.
@@ -115,7 +116,11 @@ impl Session<'_> {
                 let prepared = self.prepared.get(&name)?.clone();
                 let columns = self.statement_columns(&prepared).await?;
                 self.writer.send(&ParameterDescription::new(
-                    prepared.types.iter().map(Type::oid).collect(),
+                    prepared
+                        .types
+                        .iter()
+                        .map(|one| one.data_type.oid())
+                        .collect(),
                 ))?;
                 (prepared, columns, Formats::default())
             }
@@ -139,7 +144,11 @@ impl Session<'_> {
         };
         // The scale of a result can depend on the values, and JDBC rounds all later rows to the
         // described scale.
-        if prepared.types.contains(&Type::NUMERIC) {
+        if prepared
+            .types
+            .iter()
+            .any(|one| one.data_type == Type::NUMERIC)
+        {
             columns.iter_mut().for_each(|column| column.modifier = -1);
         }
         *prepared.described.lock() = Some(fingerprint(&columns));
@@ -183,22 +192,22 @@ impl Session<'_> {
 
     /// Infers undeclared parameter types from the parameters' uses. A type that cannot be inferred
     /// defaults to text.
-    async fn parameter_types(&mut self, sql: &str, declared: &[u32]) -> Result<Vec<Type>, Error> {
-        let mut types: Vec<Type> = declared
-            .iter()
-            .map(|oid| Type::from_oid(*oid).unwrap_or(Type::UNKNOWN))
-            .collect();
-        types.resize(parameter_count(sql)?.max(declared.len()), Type::UNKNOWN);
-        if types.contains(&Type::UNKNOWN) {
-            let nulls = types.iter().map(parameter::null).collect();
+    async fn parameter_types(
+        &mut self,
+        sql: &str,
+        declared: &[u32],
+    ) -> Result<Vec<ParameterType>, Error> {
+        let mut oids = declared.to_vec();
+        oids.resize(parameter_count(sql)?.max(declared.len()), 0);
+        let mut types = Vec::from_iter(oids.into_iter().map(ParameterType::declared));
+        if types.iter().any(|one| !one.is_declared) {
+            let nulls = types.iter().map(ParameterType::null).collect();
             let (request, _) = self.request(sql, nulls).await?;
             let inferred = self.connection.session().parameter_types(request).await?;
-            for (data_type, inferred) in types
-                .iter_mut()
-                .zip(&inferred)
-                .filter(|(known, _)| **known == Type::UNKNOWN)
-            {
-                *data_type = types::of_arrow(inferred);
+            for (one, inferred) in types.iter_mut().zip(&inferred) {
+                if !one.is_declared {
+                    one.data_type = types::of_field(inferred);
+                }
             }
         }
         Ok(types)
@@ -210,7 +219,7 @@ impl Session<'_> {
     ) -> Result<Option<Vec<Column>>, Error> {
         match &prepared.statement {
             Statement::Query(sql) | Statement::Returning(sql, _) => {
-                let nulls = prepared.types.iter().map(parameter::null).collect();
+                let nulls = prepared.types.iter().map(ParameterType::null).collect();
                 let (request, frontend) = self.request(sql, nulls).await?;
                 let schema = self.connection.session().columns(request).await?;
                 Ok(Some(frontend.columns(&schema)))
@@ -255,18 +264,18 @@ impl Session<'_> {
 
 impl Portal {
     fn parameters(&self) -> Result<Vec<Parameter>, Error> {
-        let decode = |(index, (value, data_type)): (usize, (&Option<Bytes>, &Type))| {
+        let decode = |(index, (value, kind)): (usize, (&Option<Bytes>, &ParameterType))| {
             let Some(value) = value else {
-                return Ok(parameter::null(data_type));
+                return Ok(kind.null());
             };
             let is_binary = self.value_formats.is_binary(index);
-            parameter::decode(data_type, value, is_binary).ok_or_else(|| {
+            kind.decode(value, is_binary).ok_or_else(|| {
                 let (code, format) = if is_binary {
                     (code::INVALID_BINARY, "binary")
                 } else {
                     (code::INVALID_TEXT, "text")
                 };
-                let name = types::sql_name(data_type, -1);
+                let name = types::sql_name(&kind.data_type, -1);
                 Error::new(
                     code,
                     format!(

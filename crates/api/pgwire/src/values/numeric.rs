@@ -2,13 +2,23 @@
 //! the scale, followed by digits of base 10,000.
 
 use bytes::{Buf, BufMut, BytesMut};
+use millstream_sql_dialect::without_exponent;
 
 const NEGATIVE: i16 = 0x4000;
 /// Limit of weight and scale, above those of any Arrow decimal.
 const PLACES_MAX: i16 = 100;
+/// The values of a captured `numeric` that have no digits, with their signs.
+const SPECIAL: [(&str, u16); 3] = [("NaN", 0xC000), ("Infinity", 0xD000), ("-Infinity", 0xF000)];
 
-/// Encodes a decimal number without an exponent.
 pub(super) fn encode(text: &str, out: &mut BytesMut) -> Option<()> {
+    if let Some((_, sign)) = SPECIAL.iter().find(|(name, _)| *name == text) {
+        [0, 0, *sign, 0]
+            .into_iter()
+            .for_each(|word| out.put_u16(word));
+        return Some(());
+    }
+    let plain = without_exponent(text);
+    let text = plain.as_deref().unwrap_or(text);
     let unsigned = text.trim_start_matches('-');
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
     let before = whole.len().next_multiple_of(4);

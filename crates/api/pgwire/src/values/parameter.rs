@@ -5,17 +5,56 @@ use crate::message::Fields;
 use bytes::{Buf, Bytes};
 use millstream_sql::Parameter;
 use millstream_sql_dialect::without_exponent;
-use millstream_sql_dialect::{ARRAY_ELEMENTS_MAX, text_array};
+use millstream_sql_dialect::{ARRAY_ELEMENTS_MAX, text_array, time_text};
 use pgwire::api::Type;
 use serde_json::Value;
 
 /// Maximum precision of a decimal of 128 bits.
 const DIGITS_MAX: usize = 38;
 
-pub(crate) fn null(data_type: &Type) -> Parameter {
-    Parameter {
-        value: Value::Null,
-        sql_type: (*data_type != Type::UNKNOWN).then(|| engine_type(data_type)),
+/// The type of a parameter of a prepared statement.
+pub(crate) struct ParameterType {
+    pub(crate) data_type: Type,
+    /// Set if the client has named the type. Otherwise each use of the value gives it a type again,
+    /// which can be one that clients do not see: a `citext` is announced as `text`.
+    pub(crate) is_declared: bool,
+}
+
+impl ParameterType {
+    pub(crate) fn declared(oid: u32) -> Self {
+        let data_type = Type::from_oid(oid).unwrap_or(Type::UNKNOWN);
+        Self {
+            is_declared: data_type != Type::UNKNOWN,
+            data_type,
+        }
+    }
+
+    pub(crate) fn null(&self) -> Parameter {
+        Parameter {
+            value: Value::Null,
+            sql_type: self.cast(),
+        }
+    }
+
+    /// Returns the [`value`] with its type in the engine.
+    pub(crate) fn decode(&self, bytes: &Bytes, is_binary: bool) -> Option<Parameter> {
+        let value = value(&self.data_type, bytes, is_binary)?;
+        let sql_type = self.cast().map(|plain| match (&self.data_type, &value) {
+            (&Type::NUMERIC, value) => exact_numeric(std::slice::from_ref(value)),
+            (&Type::NUMERIC_ARRAY, Value::Array(values)) => exact_numeric(values) + "[]",
+            _ => plain,
+        });
+        Some(Parameter { value, sql_type })
+    }
+
+    /// Bytes and arrays always need their type, because their values are not its text form.
+    fn cast(&self) -> Option<String> {
+        let is_text_form =
+            self.data_type != Type::BYTEA && types::element(&self.data_type).is_none();
+        if is_text_form && !self.is_declared {
+            return None;
+        }
+        engine_type(&self.data_type)
     }
 }
 
@@ -30,36 +69,17 @@ pub(crate) fn value(data_type: &Type, bytes: &Bytes, is_binary: bool) -> Option<
     })
 }
 
-/// Returns the [`value`] with its type in the engine.
-pub(crate) fn decode(data_type: &Type, bytes: &Bytes, is_binary: bool) -> Option<Parameter> {
-    let value = value(data_type, bytes, is_binary)?;
-    let sql_type = match (data_type, &value) {
-        (&Type::NUMERIC, value) => exact_numeric(std::slice::from_ref(value)),
-        (&Type::NUMERIC_ARRAY, Value::Array(values)) => exact_numeric(values) + "[]",
-        _ => engine_type(data_type),
-    };
-    Some(Parameter {
-        value,
-        sql_type: Some(sql_type),
-    })
-}
-
-/// Returns the type of the engine that holds the values of a type.
-pub(crate) fn engine_type(data_type: &Type) -> String {
+/// Returns the type of the engine that holds the values of a type, if there is one.
+pub(crate) fn engine_type(data_type: &Type) -> Option<String> {
     if let Some(element) = types::element(data_type) {
-        return engine_type(element) + "[]";
+        return Some(engine_type(element)? + "[]");
     }
-    match *data_type {
+    Some(match *data_type {
         Type::OID => "bigint".to_owned(),
+        Type::VARCHAR | Type::BPCHAR | Type::NAME | Type::CHAR => "text".to_owned(),
         Type::TIMESTAMP | Type::TIMESTAMPTZ => data_type.name().to_owned(),
-        Type::BOOL | Type::BYTEA | Type::DATE | Type::TIME | Type::INTERVAL => {
-            types::sql_name(data_type, -1)
-        }
-        Type::INT2 | Type::INT4 | Type::INT8 | Type::FLOAT4 | Type::FLOAT8 | Type::NUMERIC => {
-            types::sql_name(data_type, -1)
-        }
-        _ => "text".to_owned(),
-    }
+        _ => types::sql_name(types::named(data_type.name())?, -1),
+    })
 }
 
 /// Returns a decimal type that holds these numbers without rounding.
@@ -85,7 +105,7 @@ fn normalize_text(data_type: &Type, text: &str) -> Option<String> {
         },
         // JDBC adds its time zone to dates and times.
         Type::DATE => text.split_whitespace().next().map(str::to_owned),
-        Type::TIME => text.split(['+', '-']).next().map(str::to_owned),
+        Type::TIME => time_text(text).or_else(|| Some(text.to_owned())),
         Type::TIMESTAMP => {
             let zone = text
                 .rfind(['+', '-'])
@@ -94,28 +114,8 @@ fn normalize_text(data_type: &Type, text: &str) -> Option<String> {
         }
         Type::TIMESTAMPTZ if !text.contains(':') => Some(text.replacen(' ', " 00:00:00", 1)),
         Type::NUMERIC => without_exponent(text).or_else(|| Some(text.to_owned())),
-        Type::INTERVAL => Some(
-            text.split_whitespace()
-                .map(with_units)
-                .collect::<Vec<_>>()
-                .join(" "),
-        ),
         _ => Some(text.to_owned()),
     }
-}
-
-/// Rewrites the word `-1:30:00` of an interval as `-1 hours -30 minutes -00 seconds`.
-fn with_units(word: &str) -> String {
-    let sign = if word.starts_with('-') { "-" } else { "" };
-    let unsigned = word.trim_start_matches(['-', '+']);
-    if !word.contains(':') {
-        return format!("{sign}{unsigned}");
-    }
-    let parts = unsigned.splitn(3, ':').zip(["hours", "minutes", "seconds"]);
-    parts
-        .map(|(count, unit)| format!("{sign}{count} {unit}"))
-        .collect::<Vec<_>>()
-        .join(" ")
 }
 
 fn binary(data_type: &Type, mut bytes: Bytes) -> Option<String> {

@@ -1,7 +1,8 @@
-//! PostgreSQL's types, and the type that a client sees for each Arrow type.
+//! PostgreSQL's types, and the type that a client sees for each column.
 
 use arrow::datatypes::{DataType, Field, FieldRef};
-use millstream_schema::JSON_TEXT;
+use millstream_schema::FREE_NUMERIC;
+use millstream_sql_dialect::Type as SqlType;
 use pgwire::api::Type;
 
 pub(crate) struct Definition {
@@ -80,38 +81,7 @@ pub(crate) static ALL: [Definition; 21] = [
 ];
 
 pub(crate) fn of_field(field: &Field) -> Type {
-    let is_json = field.data_type().is_string() && field.metadata().contains_key(JSON_TEXT);
-    if is_json {
-        Type::JSONB
-    } else {
-        of_arrow(field.data_type())
-    }
-}
-
-/// Lists of plain values are arrays. All other nested values are `jsonb`.
-pub(crate) fn of_arrow(data_type: &DataType) -> Type {
-    use DataType as T;
-    if let Some(item) = list_item(data_type).filter(|item| !item.data_type().is_nested()) {
-        return definition(&of_field(item)).map_or(Type::JSONB, |known| known.array.clone());
-    }
-    match data_type {
-        nested if nested.is_nested() => Type::JSONB,
-        T::Boolean => Type::BOOL,
-        T::Int8 | T::UInt8 | T::Int16 => Type::INT2,
-        T::UInt16 | T::Int32 => Type::INT4,
-        T::UInt32 | T::Int64 | T::UInt64 => Type::INT8,
-        T::Float16 | T::Float32 => Type::FLOAT4,
-        T::Float64 => Type::FLOAT8,
-        T::Date32 | T::Date64 => Type::DATE,
-        T::Time32(_) | T::Time64(_) => Type::TIME,
-        T::Timestamp(_, None) => Type::TIMESTAMP,
-        T::Timestamp(_, Some(_)) => Type::TIMESTAMPTZ,
-        T::Duration(_) | T::Interval(_) => Type::INTERVAL,
-        T::Dictionary(_, values) => of_arrow(values),
-        decimal if decimal.is_decimal() => Type::NUMERIC,
-        bytes if bytes.is_binary() => Type::BYTEA,
-        _ => Type::TEXT,
-    }
+    announced(&SqlType::of(field))
 }
 
 pub(crate) const fn list_item(data_type: &DataType) -> Option<&FieldRef> {
@@ -137,6 +107,7 @@ pub(crate) fn size(data_type: &Type) -> i16 {
 /// Returns `atttypmod`.
 pub(crate) fn modifier(data_type: &DataType) -> i32 {
     match data_type {
+        free if *free == FREE_NUMERIC => -1,
         DataType::Decimal128(precision, scale @ 0..)
         | DataType::Decimal256(precision, scale @ 0..) => {
             (i32::from(*precision) << 16) + i32::from(*scale) + 4
@@ -166,6 +137,33 @@ pub(crate) fn named(name: &str) -> Option<&'static Type> {
     ALL.iter()
         .flat_map(|known| [&known.scalar, &known.array])
         .find(|one| one.name() == name || sql_name(one, -1) == name)
+}
+
+/// Arrays of plain values are arrays. All other nested values are `jsonb`.
+fn announced(kind: &SqlType) -> Type {
+    use SqlType as T;
+    match kind {
+        T::Boolean => Type::BOOL,
+        T::SmallInt => Type::INT2,
+        T::Integer => Type::INT4,
+        T::BigInt => Type::INT8,
+        T::Numeric => Type::NUMERIC,
+        T::Real => Type::FLOAT4,
+        T::Double => Type::FLOAT8,
+        T::Unknown | T::Text | T::RecordKey | T::RecordValue | T::Captured(_) => Type::TEXT,
+        T::Bytea => Type::BYTEA,
+        T::Date => Type::DATE,
+        T::Time => Type::TIME,
+        T::Timestamp => Type::TIMESTAMP,
+        T::TimestampTz => Type::TIMESTAMPTZ,
+        T::Interval => Type::INTERVAL,
+        T::Json => Type::JSON,
+        T::Uuid => Type::UUID,
+        T::Array(item) if !matches!(**item, T::Array(_) | T::Struct(_) | T::Map(_)) => {
+            definition(&announced(item)).map_or(Type::JSONB, |known| known.array.clone())
+        }
+        T::Jsonb | T::Array(_) | T::Struct(_) | T::Map(_) => Type::JSONB,
+    }
 }
 
 fn definition(scalar: &Type) -> Option<&'static Definition> {

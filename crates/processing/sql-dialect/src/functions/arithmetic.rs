@@ -1,30 +1,32 @@
 //! Arithmetic that fails on overflow and on a division by zero, as in PostgreSQL. DataFusion's
 //! wraps around, or returns an infinity.
 
-use super::finite::first_undefined;
+use super::decimals::DECIMAL_FORMULA;
+use super::kernel::SIGNATURE;
+use crate::types::Type;
 use crate::{Error, SqlState};
-use arrow::array::{Array, ArrayRef, AsArray, Datum, Float64Array};
+use arrow::array::{ArrayRef, AsArray, Datum};
 use arrow::compute::cast;
 use arrow::compute::kernels::numeric::{add, div, mul, rem, sub};
-use arrow::datatypes::{DataType, Decimal128Type, Field, FieldRef, Float64Type};
+use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Field, FieldRef, Float64Type};
 use arrow::error::ArrowError;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::binary::BinaryTypeCoercer;
 use datafusion::logical_expr::expr::{Cast, ScalarFunction};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ReturnFieldArgs,
-    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, binary_expr, lit,
+    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, binary_expr, lit,
 };
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::physical_expr_common::datum::apply;
+use std::iter::zip;
 use std::sync::Arc;
 
-/// Replaces `+`, `-` and `*` on numbers, and `/` and `%` on floats, by [`Checked`]. Runs after type
-/// coercion.
+/// Replaces the operators on numbers that can fail by [`Checked`]. Runs after type coercion.
 #[derive(Debug)]
 pub(super) struct Arithmetic;
 
@@ -81,8 +83,7 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     {
         let of_left = type_of(&left, schema)?;
         let of_right = type_of(&right, schema)?;
-        let is_checked = |side: &DataType| side.is_floating() || (!divides && is_exact(side));
-        if is_checked(&of_left) && is_checked(&of_right) {
+        if of_left.is_numeric() && of_right.is_numeric() {
             let result = BinaryTypeCoercer::new(&of_left, &op, &of_right).get_result_type()?;
             return Ok(Transformed::yes(Checked::join(*left, op, *right, result)));
         }
@@ -94,13 +95,13 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     })))
 }
 
-/// Returns whether an expression is a constant of at least 1 in magnitude, so that a division by it
+/// Returns whether an expression is a constant of at least 1, so that a division by it
 /// needs no check.
 fn is_safe_divisor(expr: &Expr) -> bool {
     match expr {
         Expr::Cast(Cast { expr, .. }) => is_safe_divisor(expr),
         Expr::Literal(value, _) => {
-            matches!(value.cast_to(&DataType::Float64), Ok(ScalarValue::Float64(Some(value))) if value.abs() >= 1.0)
+            matches!(value.cast_to(&DataType::Float64), Ok(ScalarValue::Float64(Some(value))) if value >= 1.0)
         }
         _ => false,
     }
@@ -115,16 +116,15 @@ fn type_of(expr: &Expr, schema: &DFSchema) -> Result<DataType> {
     }
 }
 
-fn is_exact(data_type: &DataType) -> bool {
-    data_type.is_integer()
-        || matches!(
-            data_type,
-            DataType::Decimal128(..) | DataType::Decimal256(..)
-        )
-}
-
 /// Returns the operators of a checked formula, for analysis, or `None` for any other expression.
 pub fn unchecked_formula(expr: &Expr) -> Option<Expr> {
+    if let Expr::ScalarFunction(call) = expr
+        && call.name() == DECIMAL_FORMULA.name
+        && let [left, symbol, right] = call.args.as_slice()
+    {
+        let op = operator(symbol.as_literal()?.try_as_str()??)?;
+        return Some(binary_expr(left.clone(), op, right.clone()));
+    }
     let (formula, args) = as_checked(expr)?;
     let join = |left, op, right| Ok(binary_expr(left, op, right));
     formula.evaluate(args.iter().cloned(), join).ok()
@@ -146,7 +146,6 @@ pub(super) struct Checked {
     /// Formula in postfix notation.
     steps: Vec<Step>,
     result: DataType,
-    signature: Signature,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -175,11 +174,7 @@ impl Checked {
             }
         }
         steps.push(Step::Operator(op));
-        let function = Self {
-            steps,
-            result,
-            signature: Signature::variadic_any(Volatility::Immutable),
-        };
+        let function = Self { steps, result };
         Expr::ScalarFunction(ScalarFunction::new_udf(
             Arc::new(ScalarUDF::new_from_impl(function)),
             args,
@@ -200,21 +195,13 @@ impl Checked {
     /// Reverses [`Self::parameters`].
     pub(super) fn from_parameters(parameters: &[String]) -> Option<Self> {
         let (result, steps) = parameters.split_first()?;
-        let steps = steps.iter().map(|step| {
-            Some(match step.as_str() {
-                "" => Step::Argument,
-                "+" => Step::Operator(Operator::Plus),
-                "-" => Step::Operator(Operator::Minus),
-                "*" => Step::Operator(Operator::Multiply),
-                "/" => Step::Operator(Operator::Divide),
-                "%" => Step::Operator(Operator::Modulo),
-                _ => return None,
-            })
+        let steps = steps.iter().map(|step| match step.as_str() {
+            "" => Some(Step::Argument),
+            symbol => operator(symbol).map(Step::Operator),
         });
         Some(Self {
             steps: steps.collect::<Option<_>>()?,
             result: result.parse().ok()?,
-            signature: Signature::variadic_any(Volatility::Immutable),
         })
     }
 
@@ -254,7 +241,7 @@ impl ScalarUDFImpl for Checked {
     }
 
     fn signature(&self) -> &Signature {
-        &self.signature
+        &SIGNATURE
     }
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
@@ -271,43 +258,59 @@ impl ScalarUDFImpl for Checked {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        self.evaluate(args.args, |left, op, right| {
-            let kernel: fn(&dyn Datum, &dyn Datum) -> Result<ArrayRef, ArrowError> = match op {
-                Operator::Plus => add,
-                Operator::Minus => sub,
-                Operator::Divide => |left, right| check_divisor(left, right, div(left, right)?),
-                Operator::Modulo => |left, right| check_divisor(left, right, rem(left, right)?),
-                _ => mul,
-            };
-            let result = apply(&left, &right, |left, right| {
-                kernel(left, right).map_err(out_of_range)
-            })?;
-            let results = match &result {
-                ColumnarValue::Array(results) => results.clone(),
-                ColumnarValue::Scalar(one) => one.to_array()?,
-            };
-            check_digits(&results)?;
-            match first_undefined(&[left, right], &results)?.as_deref() {
-                Some([left, right]) => {
-                    let reason = format!(
-                        "{left:?} {op} {right:?} is out of range for a float; scale the values down"
-                    );
-                    Err(Error::Invalid { reason }.into())
-                }
-                _ => Ok(result),
-            }
-        })
+        self.evaluate(args.args, |left, op, right| checked(&left, op, &right))
     }
 }
 
-/// Fails for decimals of 39 digits, which fit 128 bits. Arrow would print only the first 38.
-pub(super) fn check_digits(values: &ArrayRef) -> Result<(), Error> {
-    let decimals = values.as_primitive_opt::<Decimal128Type>();
-    if decimals.is_some_and(|all| all.iter().flatten().any(has_too_many_digits)) {
-        Err(too_many_digits())
-    } else {
-        Ok(())
+pub(crate) fn operator(symbol: &str) -> Option<Operator> {
+    Some(match symbol {
+        "+" => Operator::Plus,
+        "-" => Operator::Minus,
+        "*" => Operator::Multiply,
+        "/" => Operator::Divide,
+        "%" => Operator::Modulo,
+        _ => return None,
+    })
+}
+
+/// Applies an operator to numbers.
+pub(crate) fn checked(
+    left: &ColumnarValue,
+    op: Operator,
+    right: &ColumnarValue,
+) -> Result<ColumnarValue> {
+    let kernel: fn(&dyn Datum, &dyn Datum) -> Result<ArrayRef, ArrowError> = match op {
+        Operator::Plus => add,
+        Operator::Minus => sub,
+        Operator::Divide => div,
+        Operator::Modulo => rem,
+        _ => mul,
+    };
+    let result = apply(left, right, kernel).map_err(|error| coded(error, &left.data_type()))?;
+    let mut results = match &result {
+        ColumnarValue::Array(results) => results.clone(),
+        ColumnarValue::Scalar(one) => one.to_array()?,
+    };
+    check_digits(&results)?;
+    if results.data_type().is_floating() {
+        results = checked_floats([left, right], op, results)?;
     }
+    Ok(match result {
+        ColumnarValue::Array(_) => results.into(),
+        ColumnarValue::Scalar(_) => ScalarValue::try_from_array(&results, 0)?.into(),
+    })
+}
+
+/// Fails for decimals of 39 or 77 digits, which fit their bits. Arrow would not print the last one.
+pub(super) fn check_digits(values: &ArrayRef) -> Result<(), Error> {
+    let narrow = values.as_primitive_opt::<Decimal128Type>();
+    let wide = values.as_primitive_opt::<Decimal256Type>();
+    if narrow.is_some_and(|all| all.iter().flatten().any(has_too_many_digits))
+        || wide.is_some_and(|all| all.validate_decimal_precision(76).is_err())
+    {
+        return Err(too_many_digits());
+    }
+    Ok(())
 }
 
 pub(super) const fn has_too_many_digits(value: i128) -> bool {
@@ -316,47 +319,63 @@ pub(super) const fn has_too_many_digits(value: i128) -> bool {
 
 pub(super) fn too_many_digits() -> Error {
     SqlState::OutOfRange.error(
-        "a result is out of range for numeric, which has 38 digits with its decimal places; cast the values to fewer places or to DOUBLE PRECISION",
+        "a result is out of range for numeric, which has 38 digits with its decimal places, and 20 whole digits without a scale; cast the values to fewer places, as in numeric(38,0), or to float8",
     )
 }
 
-/// Fails if a quotient is not a finite number because its divisor is zero.
-fn check_divisor(
-    left: &dyn Datum,
-    right: &dyn Datum,
-    quotients: ArrayRef,
-) -> Result<ArrayRef, ArrowError> {
-    let floats = cast(&quotients, &DataType::Float64)?;
-    let floats = floats.as_primitive::<Float64Type>();
-    if floats.iter().flatten().all(f64::is_finite) {
-        return Ok(quotients);
-    }
-    let (left, left_is_one) = left.get();
-    let (right, right_is_one) = right.get();
-    let left = cast(left, &DataType::Float64)?;
-    let right = cast(right, &DataType::Float64)?;
-    let left = left.as_primitive::<Float64Type>();
-    let right = right.as_primitive::<Float64Type>();
-    let at =
-        |side: &Float64Array, is_one: bool, row: usize| side.value(if is_one { 0 } else { row });
-    let is_wrong = (0..floats.len())
-        .filter(|row| floats.is_valid(*row))
-        .any(|row| at(right, right_is_one, row) == 0.0 && !at(left, left_is_one, row).is_nan());
-    if is_wrong {
-        Err(ArrowError::DivideByZero)
-    } else {
-        Ok(quotients)
-    }
+pub(super) fn division_by_zero() -> Error {
+    SqlState::DivisionByZero.error("division by zero; use nullif(x, 0) to get null instead")
 }
 
-fn out_of_range(error: ArrowError) -> ArrowError {
-    match error {
+/// Fails on a division by zero, an overflow or an underflow. Clears the sign of each NaN, with
+/// which it would sort first.
+fn checked_floats(sides: [&ColumnarValue; 2], op: Operator, results: ArrayRef) -> Result<ArrayRef> {
+    let can_underflow = matches!(op, Operator::Multiply | Operator::Divide);
+    let floats = cast(&results, &DataType::Float64)?;
+    let floats = floats.as_primitive::<Float64Type>();
+    let is_suspect = |result: f64| !result.is_finite() || (can_underflow && result == 0.0);
+    if !floats.values().iter().copied().any(is_suspect) {
+        return Ok(results);
+    }
+    let left = cast(&sides[0].to_array(floats.len())?, &DataType::Float64)?;
+    let right = cast(&sides[1].to_array(floats.len())?, &DataType::Float64)?;
+    let operands = zip(
+        left.as_primitive::<Float64Type>().values(),
+        right.as_primitive::<Float64Type>().values(),
+    );
+    for (result, (left, right)) in zip(floats, operands) {
+        let Some(result) = result.filter(|result| is_suspect(*result)) else {
+            continue;
+        };
+        if matches!(op, Operator::Divide | Operator::Modulo) && *right == 0.0 && !left.is_nan() {
+            return Err(division_by_zero().into());
+        }
+        let is_exact = result == 0.0 && (*left == 0.0 || *right == 0.0);
+        if left.is_finite() && right.is_finite() && !is_exact {
+            let kind = Type::of_layout(results.data_type());
+            let reason =
+                format!("{left:?} {op} {right:?} is out of range for {kind}; scale the values");
+            return Err(SqlState::OutOfRange.error(reason).into());
+        }
+    }
+    let unsigned = floats.unary::<_, Float64Type>(|it| if it.is_nan() { f64::NAN } else { it });
+    Ok(cast(&unsigned, results.data_type())?)
+}
+
+fn coded(error: DataFusionError, layout: &DataType) -> DataFusionError {
+    let DataFusionError::ArrowError(cause, _) = &error else {
+        return error;
+    };
+    match cause.as_ref() {
+        ArrowError::DivideByZero => division_by_zero().into(),
+        ArrowError::ArithmeticOverflow(_) if layout.is_decimal() => too_many_digits().into(),
         ArrowError::ArithmeticOverflow(reason) => {
             let formula = reason.trim_start_matches("Overflow happened on: ");
-            ArrowError::ComputeError(format!(
-                "{formula} is out of range; cast a side to DOUBLE PRECISION"
-            ))
+            let kind = Type::of_layout(layout);
+            let reason =
+                format!("{formula} is out of range for {kind}; cast a side to a larger type");
+            SqlState::OutOfRange.error(reason).into()
         }
-        other => other,
+        _ => error,
     }
 }

@@ -5,50 +5,43 @@ use crate::{Error, jsonb};
 use arrow::array::{Array, ArrayRef, AsArray, ListArray, StringArray, new_empty_array};
 use arrow::buffer::OffsetBuffer;
 use arrow::compute::cast;
-use arrow::datatypes::{
-    DataType, Field, FieldRef, Float64Type, Int64Type, TimeUnit, TimestampMicrosecondType,
-};
-use chrono::NaiveDateTime;
+use arrow::datatypes::{DataType, Field, FieldRef, Int64Type};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
-use millstream_schema::Encoder;
 use regex::Regex;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+
+/// The result for one row. `None` is null.
+pub(super) type Answer = Result<Option<ScalarValue>, Error>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Type {
     Boolean,
     Integer,
-    Float,
     Text,
     Bytes,
-    Timestamp,
-    /// An array of texts, or its literal such as `'{a,b}'`.
+    /// An array of texts.
     Texts,
-    /// JSON text. A struct or an array is converted.
+    /// JSON text.
     Json,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Definition {
     pub(super) name: &'static str,
-    /// Arguments for a message, such as `json, path [, create]`.
-    pub(super) usage: &'static str,
+    /// A call can leave out the last ones.
     pub(super) arguments: &'static [Type],
-    /// Number of arguments that a call must have.
-    pub(super) required: usize,
     pub(super) returns: fn() -> FieldRef,
-    pub(super) body: fn(&mut Row<'_>) -> Result<Option<ScalarValue>, Error>,
+    pub(super) body: fn(&mut Row<'_>) -> Answer,
 }
 
 #[derive(Debug)]
 pub(super) struct ByRow {
     definition: Definition,
     signature: Signature,
-    aliases: Vec<String>,
 }
 
 /// Arguments of one call, none of which is null.
@@ -56,20 +49,15 @@ pub(super) struct Row<'a> {
     columns: &'a [ArrayRef],
     at: usize,
     pub(super) name: &'static str,
-    /// The last regular expression, with its source.
+    /// The last regular expression, with its flags and pattern.
     pub(super) regex: Option<(String, Regex)>,
 }
 
 impl ByRow {
-    /// A function whose name starts with `jsonb_` also gets the name with `json_`.
     pub(super) fn new(definition: Definition) -> Self {
-        let rest = definition.name.strip_prefix("jsonb_");
-        // That of the JSON functions keeps the order of the text, as PostgreSQL's does.
-        let rest = rest.filter(|rest| *rest != "object_keys" && *rest != "contains");
         Self {
             definition,
             signature: Signature::user_defined(Volatility::Immutable),
-            aliases: Vec::from_iter(rest.map(|rest| format!("json_{rest}"))),
         }
     }
 }
@@ -93,27 +81,13 @@ impl ScalarUDFImpl for ByRow {
         self.definition.name
     }
 
-    fn aliases(&self) -> &[String] {
-        &self.aliases
-    }
-
     fn signature(&self) -> &Signature {
         &self.signature
     }
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
-        let Definition {
-            name,
-            usage,
-            arguments,
-            required,
-            ..
-        } = self.definition;
-        let pairs = arguments.iter().zip(types);
-        let coerced: Option<Vec<_>> = pairs.map(|(wanted, given)| wanted.coerce(given)).collect();
-        let coerced = coerced.filter(|_| (required..=arguments.len()).contains(&types.len()));
-        let reason = format!("the arguments do not fit {name}({usage}); correct or cast them");
-        Ok(coerced.ok_or(Error::Invalid { reason })?)
+        let given = self.definition.arguments.iter().take(types.len());
+        Ok(given.map(|kind| kind.layout()).collect())
     }
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
@@ -130,16 +104,9 @@ impl ScalarUDFImpl for ByRow {
         if args.number_rows == 0 {
             return Ok(ColumnarValue::Array(new_empty_array(&data_type)));
         }
-        let mut columns = Vec::new();
-        let values = args.args.iter().zip(&args.arg_fields);
-        for ((value, field), wanted) in values.zip(self.definition.arguments) {
-            // A constant stays one value for all rows.
-            let column = value.to_array(1)?;
-            columns.push(match wanted {
-                Type::Json if column.data_type().is_nested() => to_json(field, &column)?,
-                _ => column,
-            });
-        }
+        // A constant stays one value for all rows.
+        let columns = args.args.iter().map(|value| value.to_array(1));
+        let columns = columns.collect::<Result<Vec<_>>>()?;
         let mut row = Row {
             columns: &columns,
             at: 0,
@@ -162,32 +129,15 @@ impl ScalarUDFImpl for ByRow {
     }
 }
 
-fn to_json(field: &FieldRef, column: &ArrayRef) -> Result<ArrayRef, Error> {
-    let texts = Encoder::for_results().texts(field, column.as_ref());
-    let texts = texts.map_err(|error| invalid(format!("a value has no JSON form: {error}")))?;
-    Ok(Arc::new(texts))
-}
-
 impl Type {
-    fn coerce(self, given: &DataType) -> Option<DataType> {
-        let is_text = given.is_string() || given.is_null();
-        Some(match self {
-            Self::Boolean if is_text || *given == DataType::Boolean => DataType::Boolean,
-            Self::Integer if is_text || given.is_integer() => DataType::Int64,
-            Self::Float if is_text || given.is_numeric() => DataType::Float64,
-            Self::Text | Self::Texts | Self::Json if is_text => DataType::Utf8,
-            Self::Bytes if given.is_binary() || given.is_null() => DataType::Binary,
-            Self::Timestamp
-                if is_text || matches!(given, DataType::Timestamp(..) | DataType::Date32) =>
-            {
-                DataType::Timestamp(TimeUnit::Microsecond, None)
-            }
-            Self::Texts if matches!(given, DataType::List(_)) => {
-                DataType::new_list(DataType::Utf8, true)
-            }
-            Self::Json if given.is_nested() => given.clone(),
-            _ => return None,
-        })
+    fn layout(self) -> DataType {
+        match self {
+            Self::Boolean => DataType::Boolean,
+            Self::Integer => DataType::Int64,
+            Self::Text | Self::Json => DataType::Utf8,
+            Self::Bytes => DataType::Binary,
+            Self::Texts => DataType::new_list(DataType::Utf8, true),
+        }
     }
 }
 
@@ -224,26 +174,10 @@ impl<'a> Row<'a> {
         Some(column.as_primitive::<Int64Type>().value(at))
     }
 
-    pub(super) fn float(&self, index: usize) -> Option<f64> {
-        let (column, at) = self.get(index)?;
-        Some(column.as_primitive::<Float64Type>().value(at))
-    }
-
-    pub(super) fn timestamp(&self, index: usize) -> Option<NaiveDateTime> {
-        let (column, at) = self.get(index)?;
-        column
-            .as_primitive::<TimestampMicrosecondType>()
-            .value_as_datetime(at)
-    }
-
     pub(super) fn texts(&self, index: usize) -> Result<Vec<Option<String>>, Error> {
         let found = self.get(index);
         let list = found.and_then(|(column, at)| Some(column.as_list_opt::<i32>()?.value(at)));
-        let Some(list) = list else {
-            let steps = super::json_path::steps(self.text(index));
-            let steps = steps.map_err(|error| invalid(error.to_string()))?;
-            return Ok(steps.into_iter().map(Some).collect());
-        };
+        let list = list.ok_or_else(|| invalid(format!("{} takes an array of texts", self.name)))?;
         let texts = list.as_string::<i32>().iter();
         Ok(texts.map(|text| text.map(str::to_owned)).collect())
     }

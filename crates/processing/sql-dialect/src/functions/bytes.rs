@@ -1,63 +1,64 @@
-//! PostgreSQL's text form of `bytea`. Arrow's casts copy the bytes of a text.
+//! PostgreSQL's text forms of `bytea`. Arrow's casts copy the bytes of a text.
 
-use super::by_row::{ByRow, Definition, Row, Type, field, invalid, text_field};
-use crate::Error;
+use super::by_row::{Answer, Definition, Row, Type, field, text_field};
+use super::kernel::{Kernel, map_texts};
+use super::text_form::invalid_text;
+use crate::{Error, SqlState};
+use arrow::array::BinaryArray;
+use arrow::compute::kernels::length::length;
 use arrow::datatypes::DataType;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use datafusion::common::ScalarValue;
-use datafusion::logical_expr::{Expr, ScalarUDF};
 use millstream_schema::rows::record_bytes;
 
-const INPUT: Definition = Definition {
-    name: "byteain",
-    usage: "text",
-    arguments: &[Type::Text],
-    required: 1,
-    returns: || field(DataType::Binary),
-    body: |row| Ok(Some(ScalarValue::Binary(Some(parse_bytea(row.text(0))?)))),
+/// Bytes in one line of base64, which has 76 characters (RFC 2045).
+const BASE64_LINE_BYTES: usize = 57;
+
+pub(super) const KERNELS: &[&Kernel] = &[&BYTEA_INPUT, &KEY_BYTES, &BYTEA_LENGTH];
+
+pub(crate) static BYTEA_INPUT: Kernel = Kernel {
+    name: "text_as_bytea",
+    body: |args| map_texts::<BinaryArray, _>(&args.column(0)?, parse_bytea),
 };
 
-const OUTPUT: Definition = Definition {
-    name: "byteaout",
-    usage: "bytea",
-    arguments: &[Type::Bytes],
-    required: 1,
+/// Converts the column `_key`, in which a backslash is no escape.
+pub(crate) static KEY_BYTES: Kernel = Kernel {
+    name: "key_as_bytea",
+    body: |args| map_texts::<BinaryArray, _>(&args.column(0)?, |key| Ok(record_bytes(key))),
+};
+
+static BYTEA_LENGTH: Kernel = Kernel {
+    name: "bytea_length",
+    body: |args| Ok(length(&args.column(0)?)?),
+};
+
+const ENCODE: Definition = Definition {
+    name: "encode",
+    arguments: &[Type::Bytes, Type::Text],
     returns: text_field,
-    body: |row| Ok(Some(format!("\\x{}", hex::encode(row.bytes(0))).into())),
+    body: encode,
 };
 
-const LENGTH: Definition = Definition {
-    name: "byteaoctetlen",
-    returns: || field(DataType::Int32),
-    body: |row| Ok(i32::try_from(row.bytes(0).len()).ok().map(Into::into)),
-    ..OUTPUT
+const DECODE: Definition = Definition {
+    name: "decode",
+    arguments: &[Type::Text, Type::Text],
+    returns: || field(DataType::Binary),
+    body: decode,
 };
 
-const KEY_INPUT: Definition = Definition {
-    name: "byteakeyin",
-    body: |row| Ok(Some(ScalarValue::Binary(Some(record_bytes(row.text(0)))))),
-    ..INPUT
-};
-
-pub(super) const ALL: [Definition; 6] = [
-    INPUT,
-    KEY_INPUT,
-    OUTPUT,
-    LENGTH,
-    Definition {
-        name: "convert_to",
-        usage: "text, 'UTF8'",
-        arguments: &[Type::Text, Type::Text],
-        required: 2,
-        body: convert_to,
-        ..INPUT
-    },
+pub(super) const ALL: [Definition; 4] = [
+    ENCODE,
+    DECODE,
     Definition {
         name: "convert_from",
-        usage: "bytea, 'UTF8'",
-        arguments: &[Type::Bytes, Type::Text],
-        required: 2,
         body: convert_from,
-        ..OUTPUT
+        ..ENCODE
+    },
+    Definition {
+        name: "convert_to",
+        body: convert_to,
+        ..DECODE
     },
 ];
 
@@ -66,45 +67,63 @@ pub(super) const ALL: [Definition; 6] = [
 /// # Errors
 /// The text has neither form.
 pub fn parse_bytea(text: &str) -> Result<Vec<u8>, Error> {
-    let bytes = match text.strip_prefix("\\x") {
-        Some(digits) => hex::decode(String::from_iter(digits.split_ascii_whitespace())).ok(),
-        None => unescape(text),
-    };
-    bytes.ok_or_else(|| {
-        let start = String::from_iter(text.chars().take(40));
-        invalid(format!(
-            "the text {start:?} is not a bytea; write '\\x00ff', or convert_to(text, 'UTF8') for the bytes of a text"
-        ))
-    })
-}
-
-pub(crate) fn from_text(text: &Expr) -> Expr {
-    call(INPUT, text)
-}
-
-/// Returns the argument of an expression that [`from_text`] has made.
-pub(crate) fn text_of(bytes: &Expr) -> Option<&Expr> {
-    match bytes {
-        Expr::ScalarFunction(call) if call.name() == INPUT.name => call.args.first(),
-        _ => None,
+    let expected = r"a bytea; write '\x00ff', or convert_to(text, 'UTF8') for the bytes of a text";
+    match text.strip_prefix("\\x") {
+        Some(digits) => hex::decode(without_spaces(digits)).map_err(|_| {
+            SqlState::InvalidParameter.error(invalid_text(text, expected).to_string())
+        }),
+        None => unescape(text).ok_or_else(|| invalid_text(text, expected)),
     }
 }
 
-/// Converts the column `_key`, in which a backslash is no escape.
-pub(crate) fn from_key(key: &Expr) -> Expr {
-    call(KEY_INPUT, key)
+fn encode(row: &mut Row<'_>) -> Answer {
+    let bytes = row.bytes(0);
+    let line = |bytes: &[u8]| match bytes.len() {
+        BASE64_LINE_BYTES => BASE64_STANDARD.encode(bytes) + "\n",
+        _ => BASE64_STANDARD.encode(bytes),
+    };
+    let escaped = |byte: &u8| match byte {
+        b'\\' => r"\\".to_owned(),
+        1..0x80 => char::from(*byte).to_string(),
+        _ => format!("\\{byte:03o}"),
+    };
+    let text = match row.text(1).to_ascii_lowercase().as_str() {
+        "hex" => hex::encode(bytes),
+        "base64" => bytes.chunks(BASE64_LINE_BYTES).map(line).collect(),
+        "escape" => bytes.iter().map(escaped).collect(),
+        _ => return Err(unknown_format(row)),
+    };
+    Ok(Some(text.into()))
 }
 
-pub(crate) fn to_text(bytes: &Expr) -> Expr {
-    call(OUTPUT, bytes)
+fn decode(row: &mut Row<'_>) -> Answer {
+    let text = row.text(0);
+    let invalid = |cause: String| {
+        let reason = format!("decode got a text that is not {}: {cause}", row.text(1));
+        SqlState::InvalidParameter.error(reason)
+    };
+    let bytes = match row.text(1).to_ascii_lowercase().as_str() {
+        "hex" => hex::decode(without_spaces(text)).map_err(|error| invalid(error.to_string())),
+        "base64" => (BASE64_STANDARD.decode(without_spaces(text)))
+            .map_err(|error| invalid(error.to_string())),
+        "escape" => {
+            unescape(text).ok_or_else(|| invalid_text(text, r"escaped; write \\ for a backslash"))
+        }
+        _ => Err(unknown_format(row)),
+    };
+    Ok(Some(ScalarValue::Binary(Some(bytes?))))
 }
 
-pub(crate) fn length(bytes: &Expr) -> Expr {
-    call(LENGTH, bytes)
+fn unknown_format(row: &Row<'_>) -> Error {
+    SqlState::InvalidParameter.error(format!(
+        "{} has no format {:?}; use 'hex', 'base64' or 'escape'",
+        row.name,
+        row.text(1)
+    ))
 }
 
-fn call(definition: Definition, argument: &Expr) -> Expr {
-    ScalarUDF::new_from_impl(ByRow::new(definition)).call(vec![argument.clone()])
+fn without_spaces(text: &str) -> String {
+    text.split_ascii_whitespace().collect()
 }
 
 fn unescape(mut text: &str) -> Option<Vec<u8>> {
@@ -114,7 +133,8 @@ fn unescape(mut text: &str) -> Option<Vec<u8>> {
         let (byte, length) = if escape.starts_with('\\') {
             (b'\\', 1)
         } else {
-            (u8::from_str_radix(escape.get(..3)?, 8).ok()?, 3)
+            let digits = escape.get(..3).filter(|digits| !digits.starts_with('+'))?;
+            (u8::from_str_radix(digits, 8).ok()?, 3)
         };
         bytes.push(byte);
         text = &escape[length..];
@@ -123,15 +143,16 @@ fn unescape(mut text: &str) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-fn convert_to(row: &mut Row<'_>) -> Result<Option<ScalarValue>, Error> {
+fn convert_to(row: &mut Row<'_>) -> Answer {
     require_utf8(row)?;
     Ok(Some(ScalarValue::Binary(Some(row.text(0).into()))))
 }
 
-fn convert_from(row: &mut Row<'_>) -> Result<Option<ScalarValue>, Error> {
+fn convert_from(row: &mut Row<'_>) -> Answer {
     require_utf8(row)?;
-    let text = std::str::from_utf8(row.bytes(0))
-        .map_err(|error| invalid(format!("convert_from: {error}; use encode(bytes, 'hex')")))?;
+    let text = std::str::from_utf8(row.bytes(0)).map_err(|error| {
+        SqlState::InvalidEncoding.error(format!("convert_from: {error}; use encode(bytes, 'hex')"))
+    })?;
     Ok(Some(text.into()))
 }
 
@@ -140,6 +161,7 @@ fn require_utf8(row: &Row<'_>) -> Result<(), Error> {
     if encoding.replace('-', "").eq_ignore_ascii_case("utf8") {
         return Ok(());
     }
-    let what = format!("the encoding {encoding:?} in {}", row.name);
-    Err(crate::unsupported(&what, "use 'UTF8'"))
+    let name = row.name;
+    let reason = format!("the encoding {encoding:?} in {name} is not supported: use 'UTF8'");
+    Err(SqlState::InvalidParameter.error(reason))
 }

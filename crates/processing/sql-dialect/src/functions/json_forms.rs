@@ -1,122 +1,255 @@
-//! The function behind `->`, and the functions with which [`crate::semantics`] makes JSON text
-//! behave as `jsonb`.
+//! Kernels that convert JSON from and to other types, and that build it.
 
-use super::json_lookup::values_at;
-use crate::json_text::is_json_text;
-use crate::jsonb::{self, Jsonb};
-use arrow::array::{AsArray, StringArray};
-use arrow::compute::cast;
-use arrow::datatypes::{DataType, Field, FieldRef};
-use datafusion::common::Result;
-use datafusion::common::utils::take_function_args;
-use datafusion::logical_expr::{
-    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-    Volatility,
+use super::json_values::type_of;
+use super::kernel::{Arguments, Kernel};
+use crate::json_text::{as_text, is_json_text};
+use crate::jsonb::{Jsonb, jsonb_text};
+use crate::{Error, SqlState};
+use arrow::array::{
+    ArrayRef, AsArray, BooleanArray, Float64Array, ListBuilder, StringArray, StringBuilder,
 };
-use datafusion_functions_json::udfs::json_get_json_udf;
-use std::sync::{Arc, LazyLock};
+use arrow::datatypes::Field;
+use datafusion::common::Result;
+use millstream_schema::Encoder;
+use serde_json::Value;
+use std::borrow::Cow;
+use std::iter::zip;
+use std::sync::Arc;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum JsonForm {
-    /// The value at the path in the other arguments.
-    Member,
-    /// A text as JSON, in its own spelling.
-    Json,
-    /// A text as JSON, in the spelling of `jsonb`.
-    Jsonb,
-    /// JSON in one spelling for all equal values.
-    Canonical,
-    /// A text that compares as the value does.
-    SortKey,
-    /// JSON as plain text.
-    Text,
-    /// A scalar as an array of one element, which it is for an index of `jsonb`. It takes a path as
-    /// `Member` does and returns plain text, because computed JSON keeps a query on one node.
-    Indexed,
-}
+pub(super) const KERNELS: &[&Kernel] = &[
+    &AS_JSON,
+    &AS_JSONB,
+    &CANONICAL,
+    &SORT_KEY,
+    &NUMBER_KEY,
+    &FLOAT,
+    &BOOLEAN,
+    &SCALAR,
+    &DOCUMENT,
+    &FROM_TEXT,
+    &FROM_NUMBER,
+    &FROM_TIME,
+    &ARRAY,
+    &OBJECT,
+];
 
-static SIGNATURE: LazyLock<Signature> =
-    LazyLock::new(|| Signature::variadic_any(Volatility::Immutable));
-
-impl JsonForm {
-    pub(super) fn named(name: &str) -> Option<Self> {
-        let all = [
-            Self::Json,
-            Self::Jsonb,
-            Self::Canonical,
-            Self::SortKey,
-            Self::Text,
-            Self::Indexed,
-        ];
-        all.into_iter().find(|form| form.name() == name)
-    }
-
-    pub(crate) fn of(self, value: Expr) -> Expr {
-        ScalarUDF::new_from_impl(self).call(vec![value])
-    }
-
-    fn convert(self, text: &str) -> Result<String> {
-        Ok(match self {
-            Self::Indexed if !text.trim_start().starts_with(['[', '{']) => format!("[{text}]"),
-            Self::Member | Self::Text | Self::Indexed => text.to_owned(),
-            Self::Json if is_json_text(text) => text.to_owned(),
-            Self::Json | Self::Jsonb => Jsonb::parse(text)?.to_string(),
-            Self::Canonical => Jsonb::parse(text)?.canonical().to_string(),
-            Self::SortKey => Jsonb::parse(text)?.sort_key(),
-        })
-    }
-}
-
-impl ScalarUDFImpl for JsonForm {
-    fn name(&self) -> &'static str {
-        match self {
-            Self::Member => "json_get",
-            Self::Json => "as_json",
-            Self::Jsonb => "as_jsonb",
-            Self::Canonical => "jsonb_canonical",
-            Self::SortKey => "jsonb_sort_key",
-            Self::Text => "jsonb_out",
-            Self::Indexed => "jsonb_indexed",
-        }
-    }
-
-    fn signature(&self) -> &Signature {
-        &SIGNATURE
-    }
-
-    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
-        Ok(DataType::Utf8)
-    }
-
-    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
-        if *self == Self::Member {
-            json_get_json_udf().return_field_from_args(args)?;
-        }
-        Ok(match self {
-            Self::SortKey | Self::Text | Self::Indexed => {
-                Arc::new(Field::new(self.name(), DataType::Utf8, true))
+/// A text as JSON, in its own spelling.
+pub(crate) static AS_JSON: Kernel = Kernel {
+    name: "as_json",
+    body: |args| {
+        map_texts(args, |text| {
+            if !is_json_text(text) {
+                Jsonb::parse(text)?;
             }
-            _ => jsonb::field(self.name()),
+            Ok(Some(text.into()))
         })
-    }
+    },
+};
 
-    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        if *self == Self::Member {
-            return values_at(&args, |value| Some(value.into()));
+/// A text as JSON, in the spelling of `jsonb`.
+pub(crate) static AS_JSONB: Kernel = Kernel {
+    name: "as_jsonb",
+    body: |args| map_texts(args, |text| Ok(Some(jsonb_text(text)?.into()))),
+};
+
+/// JSON in one spelling for all equal values.
+pub(crate) static CANONICAL: Kernel = Kernel {
+    name: "jsonb_canonical",
+    body: |args| {
+        map_texts(args, |text| {
+            Ok(Some(Jsonb::parse(text)?.canonical().to_string().into()))
+        })
+    },
+};
+
+/// A text that compares as the value does.
+pub(crate) static SORT_KEY: Kernel = Kernel {
+    name: "jsonb_sort_key",
+    body: |args| map_texts(args, |text| Ok(Some(Jsonb::parse(text)?.sort_key().into()))),
+};
+
+/// The sort key of a number. This kernel and the next two return null for other values.
+pub(crate) static NUMBER_KEY: Kernel = Kernel {
+    name: "json_number_key",
+    body: |args| {
+        map_texts(args, |text| match Jsonb::parse(text) {
+            Ok(number @ Jsonb::Number(_)) => Ok(Some(number.sort_key().into())),
+            _ => Ok(None),
+        })
+    },
+};
+
+pub(crate) static FLOAT: Kernel = Kernel {
+    name: "json_float",
+    body: |args| {
+        let values = args.column(0)?;
+        let read = |text: Option<&str>| text?.trim().parse().ok();
+        let numbers: Float64Array = values.as_string::<i32>().iter().map(read).collect();
+        Ok(Arc::new(numbers))
+    },
+};
+
+pub(crate) static BOOLEAN: Kernel = Kernel {
+    name: "json_boolean",
+    body: |args| {
+        let values = args.column(0)?;
+        let read = |text: Option<&str>| text?.trim().parse().ok();
+        let flags: BooleanArray = values.as_string::<i32>().iter().map(read).collect();
+        Ok(Arc::new(flags))
+    },
+};
+
+/// The text of a string, or of a value whose `json_typeof` is the second argument.
+pub(crate) static SCALAR: Kernel = Kernel {
+    name: "json_scalar",
+    body: |args| {
+        let wanted = args.text(1);
+        map_texts(args, |text| {
+            match type_of(text).unwrap_or("text") {
+            found if ["null", "string", wanted].contains(&found) => Ok(as_text(text.trim())),
+            found => Err(SqlState::InvalidParameter.error(format!(
+                "cannot cast the JSON {found} {text:.40}; expected a {wanted}; filter by jsonb_typeof"
+            ))),
         }
-        let rows = args.number_rows;
-        let values = if *self == Self::Indexed && args.args.len() > 1 {
-            values_at(&args, |value| Some(value.into()))?
-        } else {
-            let [values] = take_function_args(self.name(), args.args)?;
-            values
-        };
-        let texts = cast(&values.to_array(rows)?, &DataType::Utf8)?;
-        let converted = texts
-            .as_string::<i32>()
-            .iter()
-            .map(|text| text.map(|text| self.convert(text)).transpose())
-            .collect::<Result<StringArray>>()?;
-        Ok(ColumnarValue::Array(Arc::new(converted)))
+        })
+    },
+};
+
+/// A struct, a map or an array of those as JSON, in the spelling that clients get.
+pub(crate) static DOCUMENT: Kernel = Kernel {
+    name: "to_jsonb",
+    body: |args| {
+        let values = args.column(0)?;
+        let field = Arc::new(Field::new("", values.data_type().clone(), true));
+        let texts = Encoder::for_results().texts(&field, &values);
+        Ok(Arc::new(texts.map_err(|error| {
+            let reason = format!("a value has no JSON form: {error}; cast it to text");
+            SqlState::InvalidParameter.error(reason)
+        })?))
+    },
+};
+
+pub(crate) static FROM_TEXT: Kernel = Kernel {
+    name: "text_to_json",
+    body: |args| map_texts(args, |text| Ok(Some(quoted(text).into()))),
+};
+
+/// Takes the text of a number. NaN and the infinities become strings.
+pub(crate) static FROM_NUMBER: Kernel = Kernel {
+    name: "number_to_json",
+    body: |args| {
+        map_texts(args, |text| {
+            let is_finite = text.ends_with(|last: char| last.is_ascii_digit());
+            Ok(Some(if is_finite {
+                text.into()
+            } else {
+                quoted(text).into()
+            }))
+        })
+    },
+};
+
+/// Takes the text of a timestamp, and spells it as ISO 8601 does.
+pub(crate) static FROM_TIME: Kernel = Kernel {
+    name: "timestamp_to_json",
+    body: |args| {
+        map_texts(args, |text| {
+            let lacks_minutes = text
+                .rfind(['+', '-'])
+                .is_some_and(|at| at + 3 == text.len());
+            let minutes = if lacks_minutes { ":00" } else { "" };
+            Ok(Some(quoted(&(text.replacen(' ', "T", 1) + minutes)).into()))
+        })
+    },
+};
+
+/// Joins an array of JSON values. The second argument is the text between them.
+pub(crate) static ARRAY: Kernel = Kernel {
+    name: "json_array_of",
+    body: |args| Ok(Arc::new(joined(&args.column(0)?, args.text(1)))),
+};
+
+/// Takes two arrays of JSON values, with names and with values. The third argument is null for
+/// `jsonb`, and else the text inside of the braces.
+pub(crate) static OBJECT: Kernel = Kernel {
+    name: "json_object_of",
+    body: |args| {
+        let names = args.column(0)?;
+        let values = args.column(1)?;
+        let padding = args.constant(2).and_then(|it| it.try_as_str()?);
+        let rows = zip(
+            names.as_list::<i32>().iter(),
+            values.as_list::<i32>().iter(),
+        );
+        let objects = rows.map(|(names, values)| {
+            let both = names.zip(values);
+            both.map(|(names, values)| object(&names, &values, padding))
+                .transpose()
+        });
+        Ok(Arc::new(objects.collect::<Result<StringArray, _>>()?))
+    },
+};
+
+/// Converts each text of the first argument that is not null.
+pub(super) fn map_texts(
+    args: &Arguments<'_>,
+    convert: impl Fn(&str) -> Result<Option<Cow<'_, str>>, Error>,
+) -> Result<ArrayRef> {
+    let values = args.column(0)?;
+    let all = values.as_string::<i32>().iter();
+    let texts = all.map(|text| text.map_or(Ok(None), &convert));
+    Ok(Arc::new(texts.collect::<Result<StringArray, _>>()?))
+}
+
+/// Like [`map_texts`], for results that are arrays of texts.
+pub(super) fn text_lists(
+    args: &Arguments<'_>,
+    convert: impl Fn(&str) -> Result<Vec<Option<String>>, Error>,
+) -> Result<ArrayRef> {
+    let mut lists = ListBuilder::new(StringBuilder::new());
+    for text in args.column(0)?.as_string::<i32>() {
+        lists.append_option(text.map(&convert).transpose()?);
     }
+    Ok(Arc::new(lists.finish()))
+}
+
+fn quoted(text: &str) -> String {
+    Value::from(text).to_string()
+}
+
+fn joined(values: &ArrayRef, separator: &str) -> StringArray {
+    let Some(lists) = values.as_list_opt::<i32>() else {
+        return values.as_string::<i32>().clone();
+    };
+    let array = |list: ArrayRef| {
+        let texts = joined(&list, separator);
+        let elements = Vec::from_iter(texts.iter().map(|text| text.unwrap_or("null")));
+        format!("[{}]", elements.join(separator))
+    };
+    lists.iter().map(|list| list.map(array)).collect()
+}
+
+/// In `jsonb`, shorter names come first, and the last of two equal names counts.
+fn object(names: &ArrayRef, values: &ArrayRef, padding: Option<&str>) -> Result<String, Error> {
+    let mut members = Vec::new();
+    for (name, value) in zip(names.as_string::<i32>(), values.as_string::<i32>()) {
+        let name = name.and_then(as_text).ok_or_else(|| {
+            SqlState::InvalidParameter.error("a name of a JSON object is null; use coalesce")
+        })?;
+        members.push((name, value.unwrap_or("null")));
+    }
+    if padding.is_none() {
+        members.reverse();
+        members.sort_by(|(one, _), (other, _)| (one.len(), one).cmp(&(other.len(), other)));
+        members.dedup_by(|one, other| one.0 == other.0);
+    }
+    let colon = if padding.is_some() { " : " } else { ": " };
+    let members = members
+        .iter()
+        .map(|(name, value)| quoted(name) + colon + value);
+    let padding = padding.unwrap_or_default();
+    Ok(format!(
+        "{{{padding}{}{padding}}}",
+        Vec::from_iter(members).join(", ")
+    ))
 }

@@ -1,27 +1,18 @@
 //! PostgreSQL's functions that search and change JSON, also those behind its operators.
 
 use super::by_row::Type::{Boolean, Integer, Json, Text, Texts};
-use super::by_row::{Definition, Row, field, invalid, list, text_field, text_list, texts_field};
-use crate::Error;
+use super::by_row::{Answer, Definition, Row, field, text_field};
 use crate::json_text::is_json_text;
-use crate::jsonb::{self, Jsonb};
-use arrow::array::{ArrayRef, StringArray, StructArray};
-use arrow::datatypes::{DataType, Field, FieldRef, Fields};
+use crate::jsonb::Jsonb;
+use crate::{Error, SqlState};
+use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
-use std::sync::Arc;
-
-type Answer = Result<Option<ScalarValue>, Error>;
-
-/// Name of the function behind the operator.
-pub(super) const CONCAT: &str = "||";
 
 /// Base of the functions that return a boolean. Like `->`, they return null for a first argument
 /// that is not JSON, because `_value` can be any text.
 const TEST: Definition = Definition {
     name: "jsonb_contains",
-    usage: "json, json",
     arguments: &[Json, Json],
-    required: 2,
     returns: || field(DataType::Boolean),
     body: |row| {
         test(row, |json| {
@@ -31,9 +22,9 @@ const TEST: Definition = Definition {
 };
 
 /// Base of the functions that return JSON.
-pub(super) const CHANGE: Definition = Definition {
-    name: CONCAT,
-    returns: || jsonb::field("item"),
+const CHANGE: Definition = Definition {
+    name: "jsonb_concat",
+    returns: text_field,
     body: |row| Ok(spelled(&concat(row.json(0)?, row.json(1)?))),
     ..TEST
 };
@@ -41,9 +32,7 @@ pub(super) const CHANGE: Definition = Definition {
 /// Base of the functions with one argument.
 const SINGLE: Definition = Definition {
     name: "jsonb_strip_nulls",
-    usage: "json",
     arguments: &[Json],
-    required: 1,
     body: |row| Ok(spelled(&strip_nulls(row.json(0)?))),
     ..CHANGE
 };
@@ -51,13 +40,12 @@ const SINGLE: Definition = Definition {
 /// Base of the functions with an array of names.
 const WITH_PATH: Definition = Definition {
     name: "jsonb_delete_path",
-    usage: "json, text[]",
     arguments: &[Json, Texts],
     body: |row| change_at(row, None, false),
     ..CHANGE
 };
 
-pub(super) const ALL: [Definition; 18] = [
+pub(super) const ALL: [Definition; 13] = [
     TEST,
     CHANGE,
     SINGLE,
@@ -73,7 +61,6 @@ pub(super) const ALL: [Definition; 18] = [
     },
     Definition {
         name: "jsonb_exists",
-        usage: "json, text",
         arguments: &[Json, Text],
         body: |row| test(row, |json| Ok(has(&json, row.text(1)))),
         ..TEST
@@ -100,73 +87,30 @@ pub(super) const ALL: [Definition; 18] = [
     },
     Definition {
         name: "jsonb_delete",
-        body: delete_names,
+        body: |row| delete_names(row, &row.texts(1)?),
         ..WITH_PATH
     },
     Definition {
+        name: "jsonb_delete_name",
+        arguments: &[Json, Text],
+        body: |row| delete_names(row, &[Some(row.text(1).to_owned())]),
+        ..CHANGE
+    },
+    Definition {
         name: "jsonb_delete_index",
-        usage: "json, integer",
         arguments: &[Json, Integer],
         body: delete_index,
         ..CHANGE
     },
     Definition {
         name: "jsonb_set",
-        usage: "json, text[], json [, boolean]",
         arguments: &[Json, Texts, Json, Boolean],
-        required: 3,
         body: |row| change_at(row, Some(row.json(2)?), row.boolean(3).unwrap_or(true)),
         ..CHANGE
     },
     Definition {
-        name: "jsonb_extract_path",
-        body: |row| Ok(extract(row)?.as_ref().and_then(spelled)),
-        ..WITH_PATH
-    },
-    Definition {
-        name: "jsonb_extract_path_text",
-        returns: text_field,
-        body: |row| {
-            Ok(extract(row)?
-                .as_ref()
-                .and_then(as_text)
-                .map(ScalarValue::from))
-        },
-        ..WITH_PATH
-    },
-    Definition {
-        name: "jsonb_merge",
-        usage: "json[]",
-        arguments: &[Texts],
-        body: merge,
-        ..SINGLE
-    },
-    Definition {
         name: "jsonb_pretty",
-        returns: text_field,
         body: |row| Ok(Some(pretty(&row.json(0)?, 0).into())),
-        ..SINGLE
-    },
-    Definition {
-        name: "jsonb_object_keys",
-        returns: texts_field,
-        body: |row| {
-            Ok(Some(text_list(
-                members(row)?.into_iter().map(|(name, _)| Some(name)),
-            )))
-        },
-        ..SINGLE
-    },
-    Definition {
-        name: "jsonb_each",
-        returns: || pairs_field(jsonb::field("value")),
-        body: |row| each(row, |value| Some(value.to_string())),
-        ..SINGLE
-    },
-    Definition {
-        name: "jsonb_each_text",
-        returns: || pairs_field(named_text("value")),
-        body: |row| each(row, as_text),
         ..SINGLE
     },
 ];
@@ -186,14 +130,6 @@ fn document(row: &Row<'_>) -> Result<Option<Jsonb>, Error> {
 
 fn spelled(json: &Jsonb) -> Option<ScalarValue> {
     Some(json.to_string().into())
-}
-
-fn as_text(json: &Jsonb) -> Option<String> {
-    match json {
-        Jsonb::Null => None,
-        Jsonb::String(text) => Some(text.clone()),
-        other => Some(other.to_string()),
-    }
 }
 
 /// Only at the top level does an array contain a bare value.
@@ -262,21 +198,6 @@ fn concat(left: Jsonb, right: Jsonb) -> Jsonb {
     }
 }
 
-/// Joins the objects of `jsonb_object_agg`. Of equal names, the last one counts.
-fn merge(row: &mut Row<'_>) -> Answer {
-    let mut members = std::collections::BTreeMap::new();
-    for text in row.texts(0)?.iter().flatten() {
-        if let Jsonb::Object(more) = Jsonb::parse(text)? {
-            members.extend(
-                more.into_iter()
-                    .map(|(name, value)| ((name.len(), name), value)),
-            );
-        }
-    }
-    let members = members.into_iter().map(|((_, name), value)| (name, value));
-    Ok(spelled(&Jsonb::Object(members.collect())))
-}
-
 fn strip_nulls(json: Jsonb) -> Jsonb {
     match json {
         Jsonb::Array(elements) => Jsonb::Array(elements.into_iter().map(strip_nulls).collect()),
@@ -293,8 +214,7 @@ fn strip_nulls(json: Jsonb) -> Jsonb {
     }
 }
 
-fn delete_names(row: &mut Row<'_>) -> Answer {
-    let names = row.texts(1)?;
+fn delete_names(row: &Row<'_>, names: &[Option<String>]) -> Answer {
     let is_named = |name: &String| names.iter().flatten().any(|one| one == name);
     let mut json = row.json(0)?;
     match &mut json {
@@ -317,22 +237,6 @@ fn delete_index(row: &mut Row<'_>) -> Answer {
     Ok(spelled(&Jsonb::Array(elements)))
 }
 
-fn extract(row: &Row<'_>) -> Result<Option<Jsonb>, Error> {
-    let child = |json, step: Option<String>| match json {
-        Jsonb::Object(mut members) => {
-            let at = position(&members, &step?).ok()?;
-            Some(members.swap_remove(at).1)
-        }
-        Jsonb::Array(mut elements) => {
-            let at = element(&elements, step?.parse().ok()?).ok()?;
-            Some(elements.swap_remove(at))
-        }
-        _ => None,
-    };
-    let path = row.texts(1)?;
-    Ok(document(row)?.and_then(|json| path.into_iter().try_fold(json, child)))
-}
-
 /// Replaces the value at a path, or deletes it without `new`.
 fn change_at(row: &Row<'_>, new: Option<Jsonb>, creates: bool) -> Answer {
     let mut json = row.json(0)?;
@@ -340,8 +244,11 @@ fn change_at(row: &Row<'_>, new: Option<Jsonb>, creates: bool) -> Answer {
         return Err(expected(row, "an object or an array"));
     }
     let path: Option<Vec<String>> = row.texts(1)?.into_iter().collect();
-    let path = path.ok_or_else(|| invalid(format!("the path of {} has a null", row.name)))?;
-    change(&mut json, &path, new, creates)?;
+    let has_null = || SqlState::NullValue.error(format!("the path of {} has a null", row.name));
+    let path = path.ok_or_else(has_null)?;
+    if creates || json != Jsonb::Array(Vec::new()) {
+        change(&mut json, &path, new, creates)?;
+    }
     Ok(spelled(&json))
 }
 
@@ -366,7 +273,7 @@ fn change(
         },
         Jsonb::Array(elements) => {
             let index = step.parse().map_err(|_| {
-                invalid(format!(
+                SqlState::InvalidText.error(format!(
                     "the step {step:?} of a path is in an array; expected an integer"
                 ))
             })?;
@@ -411,48 +318,13 @@ fn pretty(json: &Jsonb, depth: usize) -> String {
     )
 }
 
-fn members(row: &Row<'_>) -> Result<Vec<(String, Jsonb)>, Error> {
-    match row.json(0)? {
-        Jsonb::Object(members) => Ok(members),
-        _ => Err(expected(row, "an object")),
-    }
-}
-
-fn each(row: &Row<'_>, convert: fn(&Jsonb) -> Option<String>) -> Answer {
-    let members = members(row)?;
-    let names = StringArray::from_iter_values(members.iter().map(|(name, _)| name));
-    let values: StringArray = members.iter().map(|(_, value)| convert(value)).collect();
-    let value = match row.name {
-        "jsonb_each" => jsonb::field("value"),
-        _ => named_text("value"),
-    };
-    let columns: Vec<ArrayRef> = vec![Arc::new(names), Arc::new(values)];
-    Ok(Some(list(Arc::new(StructArray::new(
-        pair(value),
-        columns,
-        None,
-    )))))
-}
-
-fn named_text(name: &str) -> FieldRef {
-    Arc::new(Field::new(name, DataType::Utf8, true))
-}
-
-fn pair(value: FieldRef) -> Fields {
-    vec![named_text("key"), value].into()
-}
-
-fn pairs_field(value: FieldRef) -> FieldRef {
-    field(DataType::List(field(DataType::Struct(pair(value)))))
-}
-
 fn expected(row: &Row<'_>, what: &str) -> Error {
     let name = match row.name {
-        "jsonb_delete" | "jsonb_delete_index" => "the operator -",
+        "jsonb_delete" | "jsonb_delete_name" | "jsonb_delete_index" => "the operator -",
         "jsonb_delete_path" => "the operator #-",
         name => name,
     };
-    invalid(format!(
+    SqlState::InvalidParameter.error(format!(
         "{name} takes {what} here, and found {:.40}; filter by jsonb_typeof",
         row.text(0)
     ))

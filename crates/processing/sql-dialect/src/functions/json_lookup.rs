@@ -1,135 +1,118 @@
-//! Follows the paths of the JSON library's functions with [`Parts`]. The library itself returns null
-//! if any member on the way is beyond its parser, and takes the first of two equal names.
+//! The functions behind `->`, `->>`, `#>` and `#>>`. They take a text and the *steps* of a path, and
+//! return null if the text is not JSON.
+//!
+//! The layout of a step tells its meaning. A text is a name and an `Int64` an index. An `Int32` is
+//! an index of `jsonb`, for which a scalar is an array with one element. An array has several steps,
+//! each of which can be a name or an index.
 
-use crate::json_text::{Parts, as_text, is_json_text, paired};
-use arrow::array::{Array, ArrayRef, AsArray, StringArray};
+use super::kernel::SIGNATURE;
+use crate::json_text::{Parts, as_text, is_json_text};
+use arrow::array::{Array, AsArray, StringArray};
 use arrow::compute::cast;
 use arrow::datatypes::{ArrowNativeType, DataType};
 use datafusion::common::Result;
-use datafusion::common::utils::base_type;
 use datafusion::logical_expr::{
     ColumnarValue, ExpressionPlacement, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
 };
-use datafusion_functions_json::udfs;
-use serde_json::Value;
-use std::borrow::Cow;
 use std::sync::Arc;
 
-#[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) struct Lookup(Arc<ScalarUDF>);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Lookup {
+    Json,
+    Text,
+}
 
 impl Lookup {
-    /// Returns the replacement of the library's function with this name.
     pub(super) fn named(name: &str) -> Option<ScalarUDF> {
-        let function = match name {
-            "json_as_text" => udfs::json_as_text_udf(),
-            "json_get_bool" => udfs::json_get_bool_udf(),
-            "json_get_float" => udfs::json_get_float_udf(),
-            "json_get_int" => udfs::json_get_int_udf(),
-            "json_get_str" => udfs::json_get_str_udf(),
-            "json_length" => udfs::json_length_udf(),
-            "json_object_keys" => udfs::json_object_keys_udf(),
-            _ => return None,
-        };
-        Some(Self(function).into())
+        let mut all = [Self::Json, Self::Text].into_iter();
+        all.find(|one| one.name() == name).map(ScalarUDF::from)
     }
 }
 
 impl ScalarUDFImpl for Lookup {
-    fn name(&self) -> &str {
-        self.0.name()
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Json => "json_get",
+            Self::Text => "json_as_text",
+        }
     }
 
     fn signature(&self) -> &Signature {
-        self.0.signature()
+        &SIGNATURE
     }
 
-    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
-        self.0.return_type(types)
+    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Utf8)
     }
 
+    /// Moves all `->>` of a column to its scan, where `parse_json_once` joins them.
     fn placement(&self, args: &[ExpressionPlacement]) -> ExpressionPlacement {
-        self.0.inner().placement(args)
+        use ExpressionPlacement::{Column, KeepInPlace, Literal, MoveTowardsLeafNodes};
+        match (self, args) {
+            (Self::Text, [Column, Literal, rest @ ..]) if rest.iter().all(|it| *it == Literal) => {
+                MoveTowardsLeafNodes
+            }
+            _ => KeepInPlace,
+        }
     }
 
-    fn invoke_with_args(&self, mut call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let result = call.return_type().clone();
-        if self.name() == "json_as_text" && call.args.len() > 1 {
-            return values_at(&call, as_text)?.cast_to(&result, None);
+    fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let texts = cast(&call.args[0].to_array(call.number_rows)?, &DataType::Utf8)?;
+        let texts = texts.as_string::<i32>();
+        let mut values = Vec::from_iter(texts);
+        for steps in &call.args[1..] {
+            follow(&mut values, steps)?;
         }
-        call.args = vec![match self.name() {
-            "json_length" | "json_object_keys" => values_at(&call, outline)?,
-            _ => values_at(&call, |value| Some(paired(value)))?,
-        }];
-        self.0
-            .inner()
-            .invoke_with_args(call)?
-            .cast_to(&result, None)
+        let found = std::iter::zip(values, texts).map(|(value, whole)| {
+            // Only a step into an object or an array has checked the value.
+            let is_checked = value?.len() < whole?.len();
+            let value = value
+                .filter(|it| is_checked || is_json_text(it))?
+                .trim_ascii();
+            match self {
+                Self::Json => Some(value.into()),
+                Self::Text => as_text(value),
+            }
+        });
+        Ok(ColumnarValue::Array(Arc::new(
+            found.collect::<StringArray>(),
+        )))
     }
 }
 
-/// Returns the converted value of the first argument at the path in the others.
-pub(super) fn values_at(
-    call: &ScalarFunctionArgs,
-    convert: fn(&str) -> Option<Cow<'_, str>>,
-) -> Result<ColumnarValue> {
-    let texts = cast(&call.args[0].to_array(call.number_rows)?, &DataType::Utf8)?;
-    let mut values = Vec::from_iter(texts.as_string::<i32>());
-    for steps in &call.args[1..] {
-        let is_index = base_type(&steps.data_type()).is_integer();
-        let to = if steps.data_type().is_nested() {
-            DataType::new_list(DataType::Utf8, true)
-        } else {
-            DataType::Utf8
-        };
-        // A constant stays one value for all rows.
-        let steps: ArrayRef = cast(&steps.to_array(1)?, &to)?;
-        let paths = steps.as_list_opt::<i32>();
-        let names = paths
-            .map_or(&steps, |paths| paths.values())
-            .as_string::<i32>();
-        for (row, value) in values.iter_mut().enumerate() {
-            let row = row.min(steps.len() - 1);
-            let mut path = paths.map_or(row..row + 1, |paths| {
-                paths.offsets()[row].as_usize()..paths.offsets()[row + 1].as_usize()
-            });
-            *value = value.filter(|_| steps.is_valid(row)).and_then(|json| {
-                path.try_fold(json, |json, at| {
-                    child(json, names.is_valid(at).then(|| names.value(at))?, is_index)
-                })
-            });
-        }
+fn follow(values: &mut [Option<&str>], steps: &ColumnarValue) -> Result<()> {
+    let layout = steps.data_type();
+    // A constant stays one value for all rows.
+    let steps = steps.to_array(1)?;
+    let paths = steps.as_list_opt::<i32>();
+    let names = cast(paths.map_or(&steps, |it| it.values()), &DataType::Utf8)?;
+    let names = names.as_string::<i32>();
+    for (row, value) in values.iter_mut().enumerate() {
+        let row = row.min(steps.len() - 1);
+        let mut path = paths.map_or(row..row + 1, |paths| {
+            paths.offsets()[row].as_usize()..paths.offsets()[row + 1].as_usize()
+        });
+        *value = value.filter(|_| steps.is_valid(row)).and_then(|json| {
+            path.try_fold(json, |json, at| {
+                child(json, names.is_valid(at).then(|| names.value(at))?, &layout)
+            })
+        });
     }
-    let found: StringArray = values
-        .into_iter()
-        .map(|value| convert(value?.trim_ascii()))
-        .collect();
-    Ok(ColumnarValue::Array(Arc::new(found)))
+    Ok(())
 }
 
-fn child<'a>(json: &'a str, step: &str, is_index: bool) -> Option<&'a str> {
-    let mut parts = Parts::of(json)?;
+fn child<'a>(json: &'a str, step: &str, layout: &DataType) -> Option<&'a str> {
+    let Some(mut parts) = Parts::of(json) else {
+        return (*layout == DataType::Int32 && matches!(step, "0" | "-1")).then_some(json);
+    };
     if parts.is_object {
-        return parts.member(step).filter(|_| !is_index);
+        return parts.member(step).filter(|_| !layout.is_integer());
     }
-    let index: isize = step.parse().ok()?;
+    let index: isize = step.parse().ok().filter(|_| !layout.is_string())?;
     let start = if index < 0 {
         Parts::of(json)?.count()
     } else {
         0
     };
     Some(parts.nth(start.checked_add_signed(index)?)?.1)
-}
-
-/// Returns an object or an array with zeros for its values, or `None` for any other text.
-fn outline(json: &str) -> Option<Cow<'_, str>> {
-    let parts = Parts::of(json).filter(|_| is_json_text(json))?;
-    Some(Cow::Owned(if parts.is_object {
-        format!(
-            "{{{}}}",
-            Vec::from_iter(parts.map(|(name, _)| format!("{}:0", Value::from(name)))).join(",")
-        )
-    } else {
-        format!("{:?}", vec![0_u8; parts.count()])
-    }))
 }

@@ -54,7 +54,7 @@ fn keys_by_column(projection: &Projection) -> Result<Keys> {
     Ok(keys)
 }
 
-/// Matches `column ->> 'key'`. A numeric key is excluded, because it is also an index of an array.
+/// Matches `column ->> 'key'`. The empty key is excluded, because the elements of an array have it.
 fn member(expr: &Expr) -> Option<(&Column, &str)> {
     let Expr::ScalarFunction(call) = expr else {
         return None;
@@ -62,9 +62,8 @@ fn member(expr: &Expr) -> Option<(&Column, &str)> {
     let [Expr::Column(column), key] = call.args.as_slice() else {
         return None;
     };
-    let key = super::postgres_semantics::text(key)?;
-    (call.name() == "json_as_text" && !key.is_empty() && key.parse::<isize>().is_err())
-        .then_some((column, key))
+    let key = key.as_literal()?.try_as_str()??;
+    (call.name() == "json_as_text" && !key.is_empty()).then_some((column, key))
 }
 
 fn rewrite(projection: &Projection, keys: &Keys) -> Result<LogicalPlan> {

@@ -1,159 +1,91 @@
-//! PostgreSQL's functions on JSON values as text: `json_typeof`, and the elements of an array.
+//! Kernels that return the type and the parts of a JSON value in its own spelling.
 //!
-//! `json_array_elements` returns rows. [`crate::set_returning`] replaces it by `unnest` of the list
-//! that the function of the same name returns here.
+//! `json_array_elements` and the like return rows. [`crate::set_returning`] replaces each by
+//! `unnest` of the array that its kernel returns. Such a kernel's second argument is the name of the
+//! function.
 
-use crate::json_text::as_text;
-use crate::{Error, jsonb};
-use arrow::array::{ArrayRef, AsArray, ListBuilder, StringBuilder};
-use arrow::compute::cast;
-use arrow::datatypes::{DataType, Field, FieldRef};
-use datafusion::common::{Result, ScalarValue};
-use datafusion::logical_expr::{
-    ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
-};
-use serde_json::value::RawValue;
+use super::json_forms::{map_texts, text_lists};
+use super::kernel::{Arguments, Kernel};
+use crate::json_text::{Parts, as_text, is_json_text};
+use crate::{Error, SqlState};
+use arrow::array::{ArrayRef, AsArray, Int32Array, ListArray, StructArray};
+use arrow::datatypes::DataType;
+use datafusion::common::{Result, internal_err};
+use std::borrow::Cow;
 use std::sync::Arc;
 
-/// Function of this module.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Function {
-    TypeOf,
-    /// Elements as JSON.
-    Elements,
-    /// Elements as text: strings without quotes, and SQL NULL for JSON null.
-    ElementsText,
-}
+pub(super) const KERNELS: &[&Kernel] = &[&TYPE_OF, &LENGTH, &ELEMENTS, &NAMES, &VALUES, &PAIRS];
 
-#[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) struct JsonValues {
-    function: Function,
-    signature: Signature,
-    aliases: Vec<String>,
-}
+static TYPE_OF: Kernel = Kernel {
+    name: "json_typeof",
+    body: |args| map_texts(args, |text| Ok(type_of(text).map(Cow::from))),
+};
 
-impl JsonValues {
-    pub(super) fn all() -> [Self; 3] {
-        [Function::TypeOf, Function::Elements, Function::ElementsText].map(|function| Self {
-            function,
-            signature: Signature::user_defined(Volatility::Immutable),
-            aliases: vec![function.name().replace("json_", "jsonb_")],
-        })
-    }
-}
-
-impl Function {
-    const fn name(self) -> &'static str {
-        match self {
-            Self::TypeOf => "json_typeof",
-            Self::Elements => "json_array_elements",
-            Self::ElementsText => "json_array_elements_text",
-        }
-    }
-}
-
-impl ScalarUDFImpl for JsonValues {
-    fn name(&self) -> &'static str {
-        self.function.name()
-    }
-
-    fn aliases(&self) -> &[String] {
-        &self.aliases
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
-        match types {
-            [given] if given.is_string() || given.is_null() => Ok(vec![DataType::Utf8]),
-            [given] if given.is_nested() => Ok(vec![given.clone()]),
-            _ => {
-                let reason = format!(
-                    "{0} takes one JSON value, for example {0}(_value->'items')",
-                    self.name()
-                );
-                Err(Error::Invalid { reason }.into())
-            }
-        }
-    }
-
-    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
-        Ok(match self.function {
-            Function::TypeOf => DataType::Utf8,
-            Function::Elements | Function::ElementsText => DataType::List(self.item()),
-        })
-    }
-
-    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let is_scalar = args
-            .args
+/// Returns null for a text that is not JSON, because `_value` can be any text.
+static LENGTH: Kernel = Kernel {
+    name: "json_array_length",
+    body: |args| {
+        let length = |text: &str| match parts(text, "jsonb_array_length", false) {
+            Err(_) if !is_json_text(text) => Ok(None),
+            found => found.map(|elements| Some(elements.count() as i32)),
+        };
+        let values = args.column(0)?;
+        let lengths = values
+            .as_string::<i32>()
             .iter()
-            .all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
-        let arrays = ColumnarValue::values_to_arrays(&args.args)?;
-        let Some(values) = arrays.first() else {
-            return Err(Error::Internal {
-                reason: format!("{} has one argument", self.name()),
-            }
-            .into());
-        };
-        let values: ArrayRef = if values.data_type().is_nested() {
-            Arc::new(super::json_build::encode(&args.arg_fields[0], values)?)
-        } else {
-            cast(values, &DataType::Utf8)?
-        };
-        let values = values.as_string::<i32>();
-        let results: ArrayRef = match self.function {
-            Function::TypeOf => {
-                let mut types = StringBuilder::new();
-                values
-                    .iter()
-                    .for_each(|value| types.append_option(value.and_then(type_of)));
-                Arc::new(types.finish())
-            }
-            Function::Elements | Function::ElementsText => {
-                let mut lists = ListBuilder::new(StringBuilder::new()).with_field(self.item());
-                for value in values {
-                    match value {
-                        Some(value) => {
-                            for element in elements(value, self.name())? {
-                                lists.values().append_option(self.element_text(element));
-                            }
-                            lists.append(true);
-                        }
-                        None => lists.append(false),
-                    }
-                }
-                Arc::new(lists.finish())
-            }
-        };
-        Ok(if is_scalar {
-            ColumnarValue::Scalar(ScalarValue::try_from_array(&results, 0)?)
-        } else {
-            ColumnarValue::Array(results)
+            .map(|it| it.map_or(Ok(None), length));
+        Ok(Arc::new(lengths.collect::<Result<Int32Array, _>>()?))
+    },
+};
+
+pub(crate) static ELEMENTS: Kernel = Kernel {
+    name: "json_elements",
+    body: |args| values(args, false),
+};
+
+pub(crate) static VALUES: Kernel = Kernel {
+    name: "json_values",
+    body: |args| values(args, true),
+};
+
+pub(crate) static NAMES: Kernel = Kernel {
+    name: "json_names",
+    body: |args| {
+        text_lists(args, |text| {
+            let members = parts(text, args.text(1), true)?;
+            Ok(members.map(|(name, _)| Some(name.into_owned())).collect())
         })
-    }
-}
+    },
+};
 
-impl JsonValues {
-    fn item(&self) -> FieldRef {
-        match self.function {
-            Function::Elements => jsonb::field(Field::LIST_FIELD_DEFAULT_NAME),
-            _ => Arc::new(Field::new_list_field(DataType::Utf8, true)),
-        }
-    }
-
-    fn element_text(&self, element: &RawValue) -> Option<String> {
-        match self.function {
-            Function::ElementsText => as_text(element.get()).map(String::from),
-            _ => Some(element.get().to_owned()),
-        }
-    }
-}
+/// Takes a null in the layout of its result, and the results of [`NAMES`] and [`VALUES`].
+pub(crate) static PAIRS: Kernel = Kernel {
+    name: "json_pairs",
+    body: |args| {
+        let DataType::List(item) = args.result else {
+            return internal_err!("json_pairs returns no array");
+        };
+        let DataType::Struct(fields) = item.data_type() else {
+            return internal_err!("json_pairs returns no structs");
+        };
+        let (_, ends, names, nulls) = args.column(1)?.as_list::<i32>().clone().into_parts();
+        let values = args.column(2)?.as_list::<i32>().values().clone();
+        let pairs = Arc::new(StructArray::try_new(
+            fields.clone(),
+            vec![names, values],
+            None,
+        )?);
+        Ok(Arc::new(ListArray::try_new(
+            item.clone(),
+            ends,
+            pairs,
+            nulls,
+        )?))
+    },
+};
 
 /// Returns the type of a JSON value, or `None` for a text that is not JSON.
-fn type_of(value: &str) -> Option<&'static str> {
+pub(super) fn type_of(value: &str) -> Option<&'static str> {
     Some(match value.trim_start().bytes().next()? {
         b'{' => "object",
         b'[' => "array",
@@ -165,12 +97,30 @@ fn type_of(value: &str) -> Option<&'static str> {
     })
 }
 
-fn elements<'a>(value: &'a str, name: &str) -> Result<Vec<&'a RawValue>> {
-    serde_json::from_str(value).map_err(|_| {
-        let found = type_of(value).unwrap_or("text");
-        let reason = format!(
-            "{name} takes a JSON array, and found a value of the type {found}; filter by json_typeof(...) = 'array'"
-        );
-        Error::Invalid { reason }.into()
+fn values(args: &Arguments<'_>, is_object: bool) -> Result<ArrayRef> {
+    let name = args.text(1);
+    let returns_text = name.ends_with("_text");
+    text_lists(args, |text| {
+        let values = parts(text, name, is_object)?.map(|(_, value)| {
+            let value = if returns_text {
+                as_text(value)?
+            } else {
+                value.into()
+            };
+            Some(value.into_owned())
+        });
+        Ok(values.collect())
+    })
+}
+
+fn parts<'a>(json: &'a str, name: &str, is_object: bool) -> Result<Parts<'a>, Error> {
+    let parts = Parts::of(json).filter(|parts| parts.is_object == is_object && is_json_text(json));
+    parts.ok_or_else(|| {
+        let wanted = if is_object { "object" } else { "array" };
+        let found = type_of(json).filter(|_| is_json_text(json));
+        SqlState::InvalidParameter.error(format!(
+            "{name} takes a JSON {wanted}, and found a value of the type {}; filter by json_typeof(...) = '{wanted}'",
+            found.unwrap_or("text")
+        ))
     })
 }

@@ -2,8 +2,7 @@
 //! order reaches the fraction, as in PostgreSQL. It works for every type that can be sorted.
 //! `percentile_cont` interpolates between two numbers; DataFusion's does that with only six digits.
 
-use crate::Error;
-use crate::array_bytes;
+use crate::{Error, SqlState, array_bytes};
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::{SortOptions, concat, sort, sum};
 use arrow::datatypes::{DataType, Field, FieldRef, Float64Type, Schema};
@@ -18,15 +17,13 @@ use std::sync::Arc;
 pub(super) struct Percentile {
     signature: Signature,
     interpolates: bool,
-    aliases: Vec<String>,
 }
 
 impl Percentile {
     pub(super) fn all() -> [Self; 2] {
-        [(false, "quantile_disc"), (true, "quantile_cont")].map(|(interpolates, alias)| Self {
-            signature: Signature::user_defined(Volatility::Immutable),
+        [false, true].map(|interpolates| Self {
+            signature: Signature::any(2, Volatility::Immutable),
             interpolates,
-            aliases: vec![alias.to_owned()],
         })
     }
 }
@@ -48,30 +45,11 @@ impl AggregateUDFImpl for Percentile {
         }
     }
 
-    fn aliases(&self) -> &[String] {
-        &self.aliases
-    }
-
     fn signature(&self) -> &Signature {
         &self.signature
     }
 
     /// The planner passes the sorted expression first.
-    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
-        match types {
-            [value, _] if self.interpolates && !value.is_numeric() => {
-                Err(invalid("percentile_cont sorts numbers"))
-            }
-            [_, fraction] if self.interpolates && fraction.is_numeric() => {
-                Ok(vec![DataType::Float64; 2])
-            }
-            [value, fraction] if fraction.is_numeric() => {
-                Ok(vec![value.clone(), DataType::Float64])
-            }
-            _ => Err(invalid("a percentile takes a fraction and an order")),
-        }
-    }
-
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         types
             .first()
@@ -123,31 +101,25 @@ impl AggregateUDFImpl for Percentile {
     }
 }
 
-/// Evaluates the fraction, which must be a constant.
-fn fraction(args: &AccumulatorArgs<'_>) -> Result<f64> {
-    let out_of_range = || invalid("the fraction of a percentile is a constant from 0 to 1");
-    let expr = args.exprs.get(1).ok_or_else(out_of_range)?;
+/// Evaluates the fraction, which must be a constant. It is `None` for NULL.
+fn fraction(args: &AccumulatorArgs<'_>) -> Result<Option<f64>> {
     let one_row = RecordBatchOptions::new().with_row_count(Some(1));
     let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &one_row)?;
-    let value = expr
-        .evaluate(&row)
-        .and_then(|value| value.into_array(1))
-        .map_err(|_| out_of_range())?;
-    let value = value
-        .as_primitive_opt::<Float64Type>()
-        .and_then(sum)
-        .ok_or_else(out_of_range)?;
-    if (0.0..=1.0).contains(&value) {
-        Ok(value)
-    } else {
-        Err(out_of_range())
+    let value = args.exprs[1].evaluate(&row).and_then(|it| it.into_array(1));
+    let value = value.map_err(|_| invalid("the fraction of a percentile is a constant"))?;
+    match sum(value.as_primitive::<Float64Type>()) {
+        Some(value) if !(0.0..=1.0).contains(&value) => {
+            let reason = format!("the fraction of a percentile is from 0 to 1, not {value}");
+            Err(SqlState::OutOfRange.error(reason).into())
+        }
+        fraction => Ok(fraction),
     }
 }
 
 /// Collects all values without nulls.
 #[derive(Debug)]
 struct Values {
-    fraction: f64,
+    fraction: Option<f64>,
     interpolates: bool,
     order: SortOptions,
     data_type: DataType,
@@ -202,14 +174,14 @@ impl Accumulator for Values {
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
         let values = sort(&self.concat_values()?, Some(self.order))?;
-        if values.is_empty() {
+        let (Some(fraction), false) = (self.fraction, values.is_empty()) else {
             return ScalarValue::try_from(&self.data_type);
-        }
+        };
         if let Some(numbers) = values
             .as_primitive_opt::<Float64Type>()
             .filter(|_| self.interpolates)
         {
-            let position = self.fraction * (numbers.len() - 1) as f64;
+            let position = fraction * (numbers.len() - 1) as f64;
             let low = numbers.value(position.floor() as usize);
             let high = numbers.value(position.ceil() as usize);
             let value = if low.total_cmp(&high).is_eq() {
@@ -219,7 +191,7 @@ impl Accumulator for Values {
             };
             return Ok(ScalarValue::Float64(Some(value)));
         }
-        let position = (self.fraction * values.len() as f64).ceil() as usize;
+        let position = (fraction * values.len() as f64).ceil() as usize;
         ScalarValue::try_from_array(&values, position.saturating_sub(1).min(values.len() - 1))
     }
 

@@ -1,65 +1,16 @@
-//! PostgreSQL's templates for dates and times, such as `YYYY-MM-DD HH24:MI:SS`. [`Template::write`]
-//! formats them. Functions that parse text use DataFusion, so their templates are translated to
-//! chrono's format.
+//! PostgreSQL's templates for dates and times, such as `YYYY-MM-DD HH24:MI:SS`.
+
+mod read;
 
 use chrono::{DateTime, Datelike, FixedOffset, Timelike};
 use std::fmt::Write as _;
 
-/// Fields of a template with chrono's format for parsing. Longer names precede their prefixes.
-const FIELDS: [(&str, Option<&str>); 53] = [
-    ("Y,YYY", None),
-    ("YYYY", Some("%Y")),
-    ("YYY", None),
-    ("YY", Some("%y")),
-    ("Y", None),
-    ("IYYY", Some("%G")),
-    ("IYY", None),
-    ("IY", Some("%g")),
-    ("IDDD", None),
-    ("IW", Some("%V")),
-    ("ID", Some("%u")),
-    ("I", None),
-    ("HH24", Some("%H")),
-    ("HH12", Some("%I")),
-    ("HH", Some("%I")),
-    ("MONTH", Some("%B")),
-    ("MON", Some("%b")),
-    ("MI", Some("%M")),
-    ("MM", Some("%m")),
-    ("MS", Some("%3f")),
-    ("US", Some("%6f")),
-    ("FF1", None),
-    ("FF2", None),
-    ("FF3", Some("%3f")),
-    ("FF4", None),
-    ("FF5", None),
-    ("FF6", Some("%6f")),
-    ("SSSSS", None),
-    ("SSSS", None),
-    ("SS", Some("%S")),
-    ("A.M.", None),
-    ("P.M.", None),
-    ("AM", Some("%p")),
-    ("PM", Some("%p")),
-    ("A.D.", None),
-    ("B.C.", None),
-    ("AD", None),
-    ("BC", None),
-    ("DAY", Some("%A")),
-    ("DDD", Some("%j")),
-    ("DD", Some("%d")),
-    ("DY", Some("%a")),
-    ("D", None),
-    ("WW", None),
-    ("W", None),
-    ("CC", None),
-    ("J", None),
-    ("Q", None),
-    ("RM", None),
-    ("TZH", None),
-    ("TZM", None),
-    ("TZ", None),
-    ("OF", None),
+/// Fields of a template. Longer names precede their prefixes.
+const FIELDS: [&str; 53] = [
+    "Y,YYY", "YYYY", "YYY", "YY", "Y", "IYYY", "IYY", "IY", "IDDD", "IW", "ID", "I", "HH24",
+    "HH12", "HH", "MONTH", "MON", "MI", "MM", "MS", "US", "FF1", "FF2", "FF3", "FF4", "FF5", "FF6",
+    "SSSSS", "SSSS", "SS", "A.M.", "P.M.", "AM", "PM", "A.D.", "B.C.", "AD", "BC", "DAY", "DDD",
+    "DD", "DY", "D", "WW", "W", "CC", "J", "Q", "RM", "TZH", "TZM", "TZ", "OF",
 ];
 const MONTHS: [&str; 12] = [
     "January",
@@ -92,7 +43,7 @@ const JULIAN: i32 = 1_721_425;
 
 /// A parsed template.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Template(Vec<Part>);
+pub(crate) struct Template(Vec<Part>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Part {
@@ -104,7 +55,6 @@ enum Part {
 struct Field {
     /// Name in [`FIELDS`].
     name: &'static str,
-    chrono: Option<&'static str>,
     case: Case,
     /// `FM`: no padding with zeros or spaces.
     is_unpadded: bool,
@@ -193,14 +143,21 @@ impl Template {
         Self(pieces)
     }
 
-    /// Converts the template to chrono's format. The error is the name of a field that chrono
-    /// cannot parse.
-    pub(super) fn chrono(&self) -> Result<String, &'static str> {
-        let piece = |piece: &Part| match piece {
-            Part::Text(text) => Ok(text.replace('%', "%%")),
-            Part::Field(field) => field.chrono.map(str::to_owned).ok_or(field.name),
-        };
-        self.0.iter().map(piece).collect()
+    fn names(&self) -> impl Iterator<Item = &'static str> {
+        self.0.iter().filter_map(|part| match part {
+            Part::Field(field) => Some(field.name),
+            Part::Text(_) => None,
+        })
+    }
+
+    pub(super) fn has(&self, field: &str) -> bool {
+        self.names().any(|name| name == field)
+    }
+
+    /// Returns whether a field is none of a time of day.
+    pub(super) fn has_date(&self) -> bool {
+        let of_clock = ["HH", "MI", "SS", "MS", "US", "FF", "AM", "PM", "A.M", "P.M"];
+        !(self.names()).all(|name| of_clock.iter().any(|start| name.starts_with(start)))
     }
 
     /// Formats a time. `zone` is the name of its time zone.
@@ -215,12 +172,11 @@ impl Template {
 }
 
 fn field(rest: &str) -> Option<(Field, &str)> {
-    FIELDS.into_iter().find_map(|(name, chrono)| {
+    FIELDS.into_iter().find_map(|name| {
         let case = Case::of(rest.get(..name.len())?, name)?;
         Some((
             Field {
                 name,
-                chrono,
                 case,
                 is_unpadded: false,
                 ordinal: None,
@@ -420,17 +376,4 @@ mod tests {
         ("FMHH24:FMMI", "14:7"),
         ("Month", "March    "),
     ];
-
-    #[test]
-    fn templates_convert_to_chrono_formats() {
-        assert_eq!(
-            Template::parse("DD.MM.YYYY HH24:MI").chrono(),
-            Ok("%d.%m.%Y %H:%M".to_owned())
-        );
-        assert_eq!(
-            Template::parse("YYYY-MM-DD\"T\"HH24").chrono(),
-            Ok("%Y-%m-%dT%H".to_owned())
-        );
-        assert_eq!(Template::parse("Q YYYY").chrono(), Err("Q"));
-    }
 }

@@ -1,222 +1,137 @@
-//! PostgreSQL's functions that search and split text by regular expressions, and `make_timestamp`.
+//! Functions on texts that DataFusion lacks, or in which it has other limits than PostgreSQL.
 
-use super::by_row::Type::{Float, Integer, Text};
-use super::by_row::{Definition, Row, field, invalid, list, text_field, text_list, texts_field};
-use crate::Error;
-use arrow::array::{ListBuilder, StringBuilder};
-use arrow::datatypes::{DataType, TimeUnit};
-use chrono::NaiveDate;
-use datafusion::common::ScalarValue;
-use regex::Regex;
+use super::by_row::Type::{Integer, Text};
+use super::by_row::{Answer, Definition, Row, text_field};
+use super::kernel::{Kernel, map_texts};
+use crate::{Error, SqlState};
+use arrow::array::{AsArray, StringArray};
+use arrow::datatypes::Int64Type;
+use datafusion::common::Result;
 use std::sync::Arc;
 
-type Answer = Result<Option<ScalarValue>, Error>;
+/// Most characters of the result of `lpad` and `rpad`, as in PostgreSQL.
+const PADDED_CHARACTERS_MAX: i64 = (1 << 28) - 2;
 
-/// Flink's function, in whose patterns a dot does not match a newline.
-pub(super) const EXTRACT: &str = "regexp_extract";
+pub(super) const KERNELS: &[&Kernel] = &[&UNPADDED, &LIMITED, &CHECKED_COUNT, &LIKE_PATTERN];
 
-const SPLIT: Definition = Definition {
-    name: "regexp_split_to_array",
-    usage: "text, pattern [, flags]",
-    arguments: &[Text, Text, Text],
-    required: 2,
-    returns: texts_field,
-    body: split,
+/// Removes the spaces at the end of a `character`.
+pub(crate) static UNPADDED: Kernel = Kernel {
+    name: "unpadded",
+    body: |args| map_texts::<StringArray, _>(&args.column(0)?, |it| Ok(it.trim_end_matches(' '))),
 };
 
-pub(super) const ALL: [Definition; 7] = [
-    SPLIT,
-    Definition {
-        name: "regexp_split_to_table",
-        ..SPLIT
+/// `limited_text(text, length)` cuts a text after a number of characters.
+pub(crate) static LIMITED: Kernel = Kernel {
+    name: "limited_text",
+    body: |args| {
+        let length = args.column(1)?.as_primitive::<Int64Type>().value(0);
+        map_texts::<StringArray, _>(&args.column(0)?, |text| Ok(split_after(text, length).0))
     },
-    Definition {
-        name: "regexp_matches",
-        returns: || field(DataType::List(texts_field())),
-        body: all_matches,
-        ..SPLIT
+};
+
+/// `checked_count(count, function)` prepares a length or position for DataFusion's function.
+pub(crate) static CHECKED_COUNT: Kernel = Kernel {
+    name: "checked_count",
+    body: |args| {
+        let function = args.text(1);
+        let counts = args.column(0)?;
+        let counts = counts.as_primitive::<Int64Type>();
+        let checked = counts.try_unary::<_, Int64Type, _>(|count| checked_count(count, function));
+        Ok(Arc::new(checked?))
     },
+};
+
+/// `like_pattern(pattern, escape)` makes the backslash the escape character of a pattern.
+pub(crate) static LIKE_PATTERN: Kernel = Kernel {
+    name: "like_pattern",
+    body: |args| {
+        let escape = args.text(1);
+        map_texts::<StringArray, _>(&args.column(0)?, |pattern| like_pattern(pattern, escape))
+    },
+};
+
+pub(super) const ALL: [Definition; 2] = [
     Definition {
-        name: "regexp_substring",
-        usage: "text, pattern",
-        arguments: &[Text, Text],
+        name: "overlay",
+        arguments: &[Text, Text, Integer, Integer],
         returns: text_field,
-        body: substring,
-        ..SPLIT
+        body: overlay,
     },
     Definition {
-        name: "regexp_substr",
-        usage: "text, pattern [, start [, n [, flags [, group]]]]",
-        arguments: &[Text, Text, Integer, Integer, Text, Integer],
+        name: "chr",
+        arguments: &[Integer],
         returns: text_field,
-        body: nth_match,
-        ..SPLIT
-    },
-    Definition {
-        name: EXTRACT,
-        usage: "text, pattern [, group]",
-        arguments: &[Text, Text, Integer],
-        returns: text_field,
-        body: extract,
-        ..SPLIT
-    },
-    Definition {
-        name: "make_timestamp",
-        usage: "year, month, day, hour, minute, seconds",
-        arguments: &[Integer, Integer, Integer, Integer, Integer, Float],
-        required: 6,
-        returns: || field(DataType::Timestamp(TimeUnit::Microsecond, None)),
-        body: make_timestamp,
+        body: character,
     },
 ];
 
-/// Returns the pattern, which is the second argument.
-fn regex<'a>(row: &'a mut Row<'_>, flags: &str) -> Result<&'a Regex, Error> {
-    let name = row.name;
-    let mut case = "";
-    for flag in flags.chars() {
-        match flag {
-            'i' => case = "i",
-            'c' => case = "",
-            'g' if name == "regexp_matches" => {}
-            _ => {
-                return Err(invalid(format!(
-                    "{name} has no flag {flag:?}; leave it out"
-                )));
-            }
+fn checked_count(count: i64, function: &str) -> Result<i64, Error> {
+    let (state, expected) = match function {
+        "substr" if count < 0 => (SqlState::NegativeSubstring, "a length of at least 0"),
+        "split_part" if count == 0 => (SqlState::InvalidParameter, "a position other than 0"),
+        "lpad" | "rpad" if count > PADDED_CHARACTERS_MAX => {
+            (SqlState::TooLarge, "a smaller length")
         }
-    }
-    let pattern = row.text(1);
-    let dot = if name == EXTRACT { "-s" } else { "s" };
-    let source = format!("(?{case}{dot}){pattern}");
-    let compiled = match row.regex.take().filter(|(last, _)| *last == source) {
-        Some((_, regex)) => regex,
-        None => Regex::new(&source).map_err(|error| {
-            let error = error.to_string();
-            let cause = error.rsplit("error: ").next().unwrap_or_default();
-            let pattern = pattern.trim_start_matches("(?s)");
-            invalid(format!(
-                "the regular expression {pattern:?} is invalid: {cause}"
-            ))
-        })?,
+        "lpad" | "rpad" => return Ok(count.max(0)),
+        _ => return Ok(count),
     };
-    Ok(&row.regex.insert((source, compiled)).1)
+    Err(state.error(format!("{function} got {count}; expected {expected}")))
 }
 
-/// An empty match does not split at either end, or right after another match.
-fn split(row: &mut Row<'_>) -> Answer {
-    let text = row.text(0);
-    let flags = row.text(2);
-    let mut parts = Vec::new();
-    let mut start = 0;
-    for found in regex(row, flags)?.find_iter(text) {
-        if !found.is_empty() || (found.start() > start && found.start() < text.len()) {
-            parts.push(Some(&text[start..found.start()]));
-            start = found.end();
-        }
-    }
-    parts.push(Some(&text[start..]));
-    Ok(Some(text_list(parts)))
-}
-
-fn all_matches(row: &mut Row<'_>) -> Answer {
-    let text = row.text(0);
-    let flags = row.text(2);
-    let regex = regex(row, flags)?;
-    let count = if flags.contains('g') { usize::MAX } else { 1 };
-    let mut matches = ListBuilder::new(StringBuilder::new());
-    let mut from = Some(0);
-    // Unlike `captures_iter`, PostgreSQL also finds an empty match right after another match.
-    for _ in 0..count {
-        let Some(groups) = from.and_then(|from| regex.captures_at(text, from)) else {
-            break;
-        };
-        let wanted = groups.iter().skip(usize::from(groups.len() > 1));
-        matches.append_value(wanted.map(|one| one.map(|one| one.as_str())));
-        let whole = groups.get_match();
-        from = if whole.is_empty() {
-            text[whole.end()..]
-                .chars()
-                .next()
-                .map(|next| whole.end() + next.len_utf8())
+fn like_pattern(pattern: &str, escape: &str) -> Result<String, Error> {
+    let mut converted = String::new();
+    let mut characters = pattern.chars();
+    while let Some(character) = characters.next() {
+        let plain = if escape.starts_with(character) {
+            characters.next().ok_or_else(|| {
+                SqlState::InvalidEscape.error(format!(
+                    "the LIKE pattern {pattern:?} ends with its escape character; write that twice"
+                ))
+            })?
+        } else if character == '\\' {
+            character
         } else {
-            Some(whole.end())
+            converted.push(character);
+            continue;
         };
+        if matches!(plain, '%' | '_' | '\\') {
+            converted.push('\\');
+        }
+        converted.push(plain);
     }
-    Ok(Some(list(Arc::new(matches.finish()))))
+    Ok(converted)
 }
 
-/// `substring(text FROM pattern)` returns the first group, if the pattern has one.
-fn substring(row: &mut Row<'_>) -> Answer {
-    let text = row.text(0);
-    let groups = regex(row, "")?.captures(text);
-    let found = groups.and_then(|groups| groups.get(usize::from(groups.len() > 1)));
-    Ok(found.map(|found| found.as_str().into()))
-}
-
-fn extract(row: &mut Row<'_>) -> Answer {
-    let text = row.text(0);
-    let group = usize::try_from(row.integer(2).unwrap_or(0)).ok();
-    let groups = regex(row, "")?.captures(text);
-    let found = groups.and_then(|groups| groups.get(group?));
-    Ok(found.map(|found| found.as_str().into()))
-}
-
-fn nth_match(row: &mut Row<'_>) -> Answer {
-    let at_least = |index: usize, least: i64| {
-        let value = row.integer(index).unwrap_or(least);
-        usize::try_from(value.saturating_sub(least)).map_err(|_| {
-            let position = index + 1;
-            invalid(format!(
-                "argument {position} of regexp_substr is {value}; expected at least {least}"
-            ))
-        })
-    };
-    let [start, skipped, group] = [at_least(2, 1)?, at_least(3, 1)?, at_least(5, 0)?];
-    let text = row.text(0);
-    let flags = row.text(4);
-    let regex = regex(row, flags)?;
-    let mut starts = text.char_indices().map(|(at, _)| at).chain([text.len()]);
-    let mut groups = starts
-        .nth(start)
-        .and_then(|from| regex.captures_at(text, from));
-    for _ in 0..skipped {
-        let Some(whole) = groups.as_ref().map(regex::Captures::get_match) else {
-            break;
-        };
-        let next = text[whole.end()..].chars().next().map(char::len_utf8);
-        let step = if whole.is_empty() { next } else { Some(0) };
-        groups = step.and_then(|step| regex.captures_at(text, whole.end() + step));
+fn overlay(row: &mut Row<'_>) -> Answer {
+    let (text, placed) = (row.text(0), row.text(1));
+    let start = row.integer(2).unwrap_or_default();
+    if start < 1 {
+        let reason = format!("overlay starts at {start}; expected at least 1");
+        return Err(SqlState::NegativeSubstring.error(reason));
     }
-    // A pattern without groups counts as its own first group.
-    let group = if regex.captures_len() == 1 && group == 1 {
-        0
-    } else {
-        group
-    };
-    let found = groups.and_then(|groups| groups.get(group));
-    Ok(found.map(|found| found.as_str().into()))
+    let count = row.integer(3);
+    let end = start + count.unwrap_or_else(|| placed.chars().count() as i64);
+    if i32::try_from(end).is_err() {
+        let reason = format!("overlay ends at {end}, which is out of range for integer");
+        return Err(SqlState::OutOfRange.error(reason));
+    }
+    let (before, _) = split_after(text, start - 1);
+    let (_, after) = split_after(text, end - 1);
+    Ok(Some([before, placed, after].concat().into()))
 }
 
-fn make_timestamp(row: &mut Row<'_>) -> Answer {
-    let [year, month, day, hour, minute] =
-        [0, 1, 2, 3, 4].map(|at| row.integer(at).unwrap_or_default());
-    let seconds = row.float(5).unwrap_or_default();
-    let micros = || {
-        let year = i32::try_from(year).ok().filter(|year| *year > 0)?;
-        let date = NaiveDate::from_ymd_opt(year, month.try_into().ok()?, day.try_into().ok()?)?;
-        let is_valid = (0..=24).contains(&hour)
-            && (0..60).contains(&minute)
-            && (0.0..=60.0).contains(&seconds);
-        let time =
-            is_valid.then(|| (hour * 60 + minute) * 60_000_000 + (seconds * 1e6).round() as i64);
-        let midnight = date.and_hms_opt(0, 0, 0)?.and_utc().timestamp_micros();
-        Some(midnight + time.filter(|time| *time <= 86_400_000_000)?)
+fn character(row: &mut Row<'_>) -> Answer {
+    let code = row.integer(0).unwrap_or_default();
+    let state = match u32::try_from(code).map(char::from_u32) {
+        Ok(Some(character @ '\u{1}'..)) => return Ok(Some(character.to_string().into())),
+        Ok(_) => SqlState::TooLarge,
+        Err(_) => SqlState::InvalidParameter,
     };
-    let micros = micros().ok_or_else(|| {
-        invalid(format!(
-            "{year}-{month}-{day} {hour}:{minute}:{seconds} is not a valid date and time"
-        ))
-    })?;
-    Ok(Some(ScalarValue::TimestampMicrosecond(Some(micros), None)))
+    Err(state.error(format!("chr got {code}; expected the code of a character")))
+}
+
+/// Splits a text after a number of characters, or at its nearest end.
+fn split_after(text: &str, count: i64) -> (&str, &str) {
+    let next = text.char_indices().nth(count.try_into().unwrap_or(0));
+    text.split_at(next.map_or(text.len(), |(at, _)| at))
 }

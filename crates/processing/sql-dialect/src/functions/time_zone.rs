@@ -1,36 +1,150 @@
-//! `timezone(zone, time)`, the function behind `AT TIME ZONE`: the local time of an instant, or the
-//! instant of a local time.
+//! Time zones, and `timezone(zone, time)`, the function behind `AT TIME ZONE`: the local time of an
+//! instant, or the instant of a local time.
 
-use super::comparison::with_seconds;
-use super::postgres_semantics::text;
-use crate::Error;
-use crate::semantics::local_time::lacks_zone;
-use arrow::array::timezone::Tz;
-use arrow::array::{AsArray, TimestampMicrosecondArray};
-use arrow::compute::kernels::cast_utils::string_to_datetime;
-use arrow::datatypes::{DataType, TimeUnit, TimestampMicrosecondType};
-use chrono::{DateTime, Offset, TimeDelta, TimeZone, Utc};
+use super::kernel::Arguments;
+use super::time_rows::{SECOND_MICROS, calendar, in_range};
+use crate::types::Type;
+use crate::value_text::DAY_MICROS;
+use crate::{Error, SqlState};
+use arrow::datatypes::DataType;
+use chrono::{Datelike, NaiveDateTime, Offset, TimeZone};
+use chrono_tz::{TZ_VARIANTS, Tz};
 use datafusion::common::Result;
 use datafusion::common::utils::take_function_args;
-use datafusion::functions::regex::regexp_replace;
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility, lit,
+    ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
-use millstream_schema::UTC;
-use regex::Regex;
-use std::sync::{Arc, LazyLock};
 
-/// Matches the end of a time of day, and the offset after it.
-const ZONE_PATTERN: &str = r"(:[0-9]{2}(?:\.[0-9]+)?) ?(?:[Zz]|[+-][0-9]{2}(?::?[0-9]{2})?)$";
-/// Matches a timestamp up to its minutes, if it has no seconds.
-const MINUTES_PATTERN: &str = r"^([0-9-]{10}[ T][0-9]{2}:[0-9]{2})($|[ Zz+-])";
+/// PostgreSQL's most common abbreviations, by their hours east of Greenwich. They have no daylight
+/// saving time, although some are also names of zones that have it.
+const ABBREVIATIONS: [(i32, &[&str]); 10] = [
+    (0, &["z", "utc", "gmt", "wet"]),
+    (1, &["cet", "met", "bst"]),
+    (2, &["cest", "eet"]),
+    (3, &["eest"]),
+    (9, &["jst"]),
+    (-4, &["edt"]),
+    (-5, &["est", "cdt"]),
+    (-6, &["cst", "mdt"]),
+    (-7, &["mst", "pdt"]),
+    (-8, &["pst"]),
+];
+/// Unix times of 2025-01-01 and 2025-07-01.
+const SEASONS: [i64; 2] = [1_735_689_600, 1_751_328_000];
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Zone {
+    /// Seconds east of Greenwich.
+    Fixed(i32),
+    Named(Tz),
+}
+
+impl Zone {
+    /// Reads the zone of `AT TIME ZONE`. As in POSIX, `+02` and `UTC+2` are west of Greenwich.
+    pub(crate) fn named(name: &str) -> Result<Self, Error> {
+        let is_name = |other: &str| other.eq_ignore_ascii_case(name);
+        let mut abbreviations = ABBREVIATIONS.iter();
+        if let Some((hours, _)) = abbreviations.find(|(_, all)| all.iter().any(|it| is_name(it))) {
+            return Ok(Self::Fixed(hours * 3600));
+        }
+        let offset = name.trim_start_matches(|one: char| one.is_ascii_alphabetic());
+        let has_hours = offset.contains(':') || offset.len() <= "+00".len();
+        if let Some(seconds) = offset_seconds(offset).filter(|_| has_hours) {
+            return Ok(Self::Fixed(-seconds));
+        }
+        let in_any_case = || {
+            TZ_VARIANTS
+                .iter()
+                .copied()
+                .find(|zone| is_name(zone.name()))
+        };
+        let zone = name.parse().ok().or_else(in_any_case);
+        zone.map(Self::Named).ok_or_else(|| {
+            SqlState::InvalidParameter.error(format!(
+                "the time zone {name:?} does not exist; write a name such as 'Europe/Oslo'"
+            ))
+        })
+    }
+
+    /// Returns the seconds by which the zone is ahead of UTC at an instant.
+    pub(super) fn offset(self, instant: i64) -> Result<i64, Error> {
+        Ok(i64::from(match self {
+            Self::Fixed(seconds) => seconds,
+            Self::Named(zone) => {
+                let offset = zone.offset_from_utc_datetime(&with_rules(calendar(instant)?));
+                offset.fix().local_minus_utc()
+            }
+        }))
+    }
+
+    /// Returns the offsets in January and July.
+    pub(crate) fn seasons(self) -> [i64; 2] {
+        SEASONS.map(|seconds| self.offset(seconds * SECOND_MICROS).unwrap_or(0))
+    }
+
+    pub(crate) fn local(self, instant: i64) -> Result<i64, Error> {
+        in_range(instant.checked_add(self.offset(instant)? * SECOND_MICROS))
+    }
+
+    /// At a change of daylight saving time, an ambiguous time is the later instant, and a skipped
+    /// time has the offset before the change.
+    pub(crate) fn instant(self, local: i64) -> Result<i64, Error> {
+        let known = match self {
+            Self::Fixed(_) => None,
+            Self::Named(zone) => zone
+                .offset_from_local_datetime(&with_rules(calendar(local)?))
+                .latest(),
+        };
+        let seconds = match known {
+            Some(offset) => offset.fix().local_minus_utc().into(),
+            None => self.offset(local.saturating_sub(DAY_MICROS))?,
+        };
+        in_range(local.checked_sub(seconds * SECOND_MICROS))
+    }
+}
+
+/// Returns the name under which `timezone` knows a session's zone, which is never an abbreviation.
+#[must_use]
+pub fn session_zone(name: &str) -> &str {
+    match name {
+        "CET" | "MET" => "Europe/Brussels",
+        "EET" => "Europe/Athens",
+        "WET" => "Europe/Lisbon",
+        other => other,
+    }
+}
+
+/// Returns a time with the same offsets. The tables of daylight saving time end in 2099, so a later
+/// time moves to an earlier year with the same calendar.
+pub(crate) fn with_rules(time: NaiveDateTime) -> NaiveDateTime {
+    if time.year() <= 2099 {
+        return time;
+    }
+    let mut earlier = (2072..=2099).rev().filter_map(|year| time.with_year(year));
+    (earlier.find(|other| other.weekday() == time.weekday())).unwrap_or(time)
+}
+
+/// Reads `+2`, `-0530` or `+05:30:00`.
+pub(super) fn offset_seconds(text: &str) -> Option<i32> {
+    let digits = text.strip_prefix(['+', '-']).unwrap_or(text).trim_start();
+    let mut parts = digits.split(':').map(|part| part.parse::<u16>().ok());
+    let (hours, minutes) = match (parts.next()??, parts.next()) {
+        (both, None) if digits.len() > 2 => (both / 100, both % 100),
+        (hours, minutes) => (hours, minutes.unwrap_or(Some(0))?),
+    };
+    let seconds = parts.next().unwrap_or(Some(0))?;
+    let sign = if text.starts_with('-') { -1 } else { 1 };
+    (hours < 168 && minutes < 60 && seconds < 60 && parts.next().is_none())
+        .then(|| sign * (i32::from(hours) * 3600 + i32::from(minutes * 60 + seconds)))
+}
+
+/// A function of the session, because views and streams add its calls to bound plans.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct AtTimeZone(Signature);
 
 impl AtTimeZone {
     pub(super) fn new() -> Self {
-        Self(Signature::user_defined(Volatility::Immutable))
+        Self(Signature::any(2, Volatility::Immutable))
     }
 }
 
@@ -43,129 +157,26 @@ impl ScalarUDFImpl for AtTimeZone {
         &self.0
     }
 
-    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
-        let [_, time] = take_function_args(self.name(), types)?;
-        Ok(vec![DataType::Utf8, timestamp(is_local(time))])
-    }
-
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
-        take_function_args(self.name(), types).map(|[_, time]| timestamp(!is_local(time)))
+        Ok(match take_function_args(self.name(), types)? {
+            [_, DataType::Timestamp(_, None)] => Type::TimestampTz.layout(),
+            _ => Type::Timestamp.layout(),
+        })
     }
 
-    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [zones, times] =
-            take_function_args(self.name(), ColumnarValue::values_to_arrays(&args.args)?)?;
-        let is_local = is_local(times.data_type());
-        let rows = zones
-            .as_string::<i32>()
-            .iter()
-            .zip(times.as_primitive::<TimestampMicrosecondType>());
-        let converted = rows.map(|(zone, time)| {
-            zone.zip(time)
-                .map(|(zone, time)| convert(zone, time, is_local))
-                .transpose()
-        });
-        let converted: TimestampMicrosecondArray = converted.collect::<Result<_, Error>>()?;
-        Ok(ColumnarValue::Array(Arc::new(
-            converted.with_data_type(timestamp(!is_local)),
-        )))
+    fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let args = Arguments {
+            values: &call.args,
+            rows: call.number_rows,
+            result: call.return_type(),
+        };
+        let convert = match args.result {
+            DataType::Timestamp(_, None) => Zone::local,
+            _ => Zone::instant,
+        };
+        let mut zones = args.zones(0)?;
+        let times = args.ticks(1)?;
+        let converted = args.strict_ticks(|row| convert(*zones.get(row)?, times.value(row)));
+        Ok(converted?.into())
     }
-}
-
-/// Reads a text like a literal of the type `timestamptz` in `zone`, and returns its microseconds.
-///
-/// # Errors
-/// The text is not a time.
-pub fn parse_instant(text: &str, zone: &str) -> Result<i64, Error> {
-    let complete = with_seconds(text);
-    let time = string_to_datetime(&Utc, complete.as_deref().unwrap_or(text)).map_err(|error| {
-        Error::Invalid {
-            reason: error.to_string(),
-        }
-    })?;
-    if lacks_zone(text) {
-        convert(zone, time.timestamp_micros(), true)
-    } else {
-        Ok(time.timestamp_micros())
-    }
-}
-
-/// Returns a text without its time zone, which the types `timestamp` and `date` ignore.
-#[must_use]
-pub fn wall_clock_text(text: &str) -> String {
-    static ZONE: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(ZONE_PATTERN).ok());
-    let local = ZONE
-        .as_ref()
-        .map_or(text.into(), |zone| zone.replace(text, "$1"));
-    with_seconds(&local).unwrap_or_else(|| local.into_owned())
-}
-
-/// Like [`wall_clock_text`], for the operand of a cast.
-pub(super) fn wall_clock(value: &Expr) -> Option<Expr> {
-    match text(value) {
-        Some(text) => Some(lit(wall_clock_text(text))),
-        None => {
-            Some(regexp_replace().call(vec![with_all_parts(value)?, lit(ZONE_PATTERN), lit("\\1")]))
-        }
-    }
-}
-
-/// Like [`with_seconds`], for the operand of a cast. Returns `None` if it needs no change.
-pub(super) fn with_all_parts(value: &Expr) -> Option<Expr> {
-    match (value, text(value)) {
-        (_, Some(text)) => with_seconds(text).map(lit),
-        (Expr::ScalarFunction(call), _)
-            if matches!(
-                call.args.get(1).and_then(text),
-                Some(ZONE_PATTERN | MINUTES_PATTERN)
-            ) =>
-        {
-            None
-        }
-        _ => {
-            Some(regexp_replace().call(vec![value.clone(), lit(MINUTES_PATTERN), lit("\\1:00\\2")]))
-        }
-    }
-}
-
-const fn is_local(time: &DataType) -> bool {
-    matches!(time, DataType::Timestamp(_, None))
-}
-
-fn timestamp(is_local: bool) -> DataType {
-    DataType::Timestamp(TimeUnit::Microsecond, (!is_local).then(|| UTC.into()))
-}
-
-fn convert(name: &str, micros: i64, is_local: bool) -> Result<i64, Error> {
-    let name = if name.eq_ignore_ascii_case("utc") {
-        UTC
-    } else {
-        name
-    };
-    let zone: Tz = name.parse().map_err(|_| Error::Invalid {
-        reason: format!(
-            "the time zone {name:?} does not exist; write a name such as 'Europe/Oslo'"
-        ),
-    })?;
-    let out_of_range = || Error::Invalid {
-        reason: format!("the timestamp of {micros} microseconds is out of range"),
-    };
-    let time = DateTime::from_timestamp_micros(micros)
-        .ok_or_else(out_of_range)?
-        .naive_utc();
-    let seconds = if is_local {
-        // At a daylight saving change, an ambiguous time resolves to the later instant, and a
-        // skipped time uses the offset before the change.
-        let before = time
-            .checked_sub_signed(TimeDelta::days(1))
-            .ok_or_else(out_of_range)?;
-        let offset = zone.offset_from_local_datetime(&time).latest();
-        -offset
-            .unwrap_or_else(|| zone.offset_from_utc_datetime(&before))
-            .fix()
-            .local_minus_utc()
-    } else {
-        zone.offset_from_utc_datetime(&time).fix().local_minus_utc()
-    };
-    Ok(micros + i64::from(seconds) * 1_000_000)
 }

@@ -1,46 +1,36 @@
 //! Flink's `timestampdiff(unit, from, to)`: the number of whole units between two times.
 
-use super::by_row::Type::{Text, Timestamp};
-use super::by_row::{Definition, Row, field, invalid};
-use crate::Error;
-use arrow::datatypes::DataType;
+use super::kernel::Kernel;
+use super::time_fields::Unit;
+use super::time_rows::{calendar, out_of_range};
+use crate::SqlState;
 use chrono::{Datelike, Months, NaiveDateTime};
-use datafusion::common::ScalarValue;
 
-pub(super) const TIMESTAMP_DIFF: Definition = Definition {
+/// Months count on the wall clock of the optional zone in the fourth argument.
+pub(crate) static TIMESTAMP_DIFF: Kernel = Kernel {
     name: "timestampdiff",
-    usage: "unit, from, to",
-    arguments: &[Text, Timestamp, Timestamp],
-    required: 3,
-    returns: || field(DataType::Int64),
-    body: difference,
+    body: |args| {
+        let mut units = args.parsed(0, Unit::named)?;
+        let [from, to] = [args.ticks(1)?, args.ticks(2)?];
+        let mut zones = args.zones(3)?;
+        args.strict_ticks(|row| {
+            let unit = *units.get(row)?;
+            if let Some(micros) = unit.micros() {
+                let elapsed = to.value(row).checked_sub(from.value(row));
+                return Ok(elapsed.ok_or_else(out_of_range)? / micros);
+            }
+            let step = unit.months().ok_or_else(|| {
+                SqlState::InvalidParameter.error(format!(
+                    "timestampdiff has no unit {:?}; expected one from MICROSECOND to YEAR, such as MINUTE",
+                    unit.name()
+                ))
+            })?;
+            let zone = *zones.get(row)?;
+            let local = |time: i64| calendar(zone.local(time)?);
+            Ok(months(local(from.value(row))?, local(to.value(row))?) / i64::from(step))
+        })
+    },
 };
-
-fn difference(row: &mut Row<'_>) -> Result<Option<ScalarValue>, Error> {
-    let out_of_range =
-        || invalid("a time in timestampdiff is out of range; filter it out".to_owned());
-    let from = row.timestamp(1).ok_or_else(out_of_range)?;
-    let to = row.timestamp(2).ok_or_else(out_of_range)?;
-    let elapsed = to - from;
-    let count = match row.text(0).to_ascii_lowercase().as_str() {
-        "microsecond" => elapsed.num_microseconds().ok_or_else(out_of_range)?,
-        "millisecond" => elapsed.num_milliseconds(),
-        "second" => elapsed.num_seconds(),
-        "minute" => elapsed.num_minutes(),
-        "hour" => elapsed.num_hours(),
-        "day" => elapsed.num_days(),
-        "week" => elapsed.num_weeks(),
-        "month" => months(from, to),
-        "quarter" => months(from, to) / 3,
-        "year" => months(from, to) / 12,
-        unit => {
-            return Err(invalid(format!(
-                "timestampdiff has no unit {unit:?}; expected one from MICROSECOND to YEAR, such as MINUTE"
-            )));
-        }
-    };
-    Ok(Some(count.into()))
-}
 
 /// As in Flink, a month after January 31 is the last day of February.
 fn months(from: NaiveDateTime, to: NaiveDateTime) -> i64 {

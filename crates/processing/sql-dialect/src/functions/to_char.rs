@@ -1,161 +1,81 @@
-//! `to_char` for dates and times with PostgreSQL's templates. A template with a percent sign is in
-//! chrono's format, which DataFusion's `to_char` supports.
+//! `to_char`, `to_date` and `to_timestamp` with PostgreSQL's templates.
 
+use super::kernel::{Arguments, Kernel};
 use super::template::Template;
-use crate::Error;
-use arrow::array::timezone::Tz;
-use arrow::array::{Array, ArrayRef, AsArray, StringArray, StringBuilder};
-use arrow::compute::cast;
-use arrow::datatypes::{DataType, TimeUnit, TimestampMicrosecondType};
-use chrono::{DateTime, FixedOffset};
-use datafusion::common::{Result, ScalarValue};
-use datafusion::functions::datetime::to_char::ToCharFunc;
-use datafusion::logical_expr::{
-    ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
-};
+use super::time_rows::{calendar, out_of_range};
+use super::time_zone::{Zone, with_rules};
+use crate::statement::unsupported;
+use crate::value_text::DAY_MICROS;
+use crate::{Error, SqlState};
+use arrow::array::{ArrayRef, AsArray, StringArray};
+use arrow::datatypes::DataType;
+use chrono::{FixedOffset, TimeZone};
+use datafusion::common::Result;
+use std::fmt::Write;
 use std::sync::Arc;
 
-#[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) struct ToChar {
-    signature: Signature,
-}
+pub(super) const KERNELS: &[&Kernel] = &[&TO_CHAR, &READ_TIME];
 
-impl ToChar {
-    pub(super) fn new() -> Self {
-        Self {
-            signature: Signature::user_defined(Volatility::Immutable),
-        }
-    }
-}
+/// `to_char(time, template, zone)`. A template with a percent sign is in chrono's format.
+pub(crate) static TO_CHAR: Kernel = Kernel {
+    name: "to_char",
+    body: write,
+};
 
-impl ScalarUDFImpl for ToChar {
-    fn name(&self) -> &'static str {
-        "to_char"
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
-        let unsupported = |reason: &str| {
-            Err(Error::Invalid {
-                reason: format!("to_char {reason}"),
+/// `read_time(text, template, zone)` returns a date or an instant. The zone is optional.
+pub(crate) static READ_TIME: Kernel = Kernel {
+    name: "read_time",
+    body: |args| {
+        let texts = args.column(0)?;
+        let texts = texts.as_string::<i32>();
+        let mut templates = args.parsed(1, Template::readable)?;
+        let mut zones = args.zones(2)?;
+        args.strict_ticks(|row| {
+            let local = templates.get(row)?.read(texts.value(row))?;
+            match args.result {
+                DataType::Date32 => Ok(local.div_euclid(DAY_MICROS)),
+                _ => zones.get(row)?.instant(local),
             }
-            .into())
-        };
-        match types {
-            [value, _] if value.is_temporal() || value.is_null() => {
-                Ok(vec![value.clone(), DataType::Utf8])
-            }
-            [value, _] if value.is_numeric() => unsupported(
-                "writes dates and times; write a number by round(x, 2)::text or lpad(x::text, 5, '0')",
-            ),
-            [_, _] => unsupported(
-                "takes a date or a time; cast the first argument, for example to_char(x::timestamp, 'YYYY-MM-DD')",
-            ),
-            _ => unsupported(
-                "takes a date or a time and a template, for example to_char(_timestamp, 'YYYY-MM-DD')",
-            ),
-        }
-    }
-
-    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
-        Ok(DataType::Utf8)
-    }
-
-    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let is_scalar = args
-            .args
-            .iter()
-            .all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
-        let arrays = ColumnarValue::values_to_arrays(&args.args)?;
-        let [values, formats] = arrays.as_slice() else {
-            return Err(Error::Internal {
-                reason: "to_char has two arguments".to_owned(),
-            }
-            .into());
-        };
-        let formats = formats.as_string::<i32>();
-        if formats.iter().flatten().any(|format| format.contains('%')) {
-            return ToCharFunc::new().invoke_with_args(args);
-        }
-        let texts = write(values, formats)?;
-        Ok(if is_scalar {
-            ColumnarValue::Scalar(ScalarValue::try_from_array(&texts, 0)?)
-        } else {
-            ColumnarValue::Array(Arc::new(texts))
         })
-    }
-}
+    },
+};
 
-fn write(values: &ArrayRef, formats: &StringArray) -> Result<StringArray> {
-    let zone = match values.data_type() {
-        DataType::Timestamp(_, Some(zone)) => zone.clone(),
-        DataType::Interval(_) | DataType::Duration(_) => {
-            let reason =
-                "to_char writes dates and times; take an interval apart by extract(epoch FROM x)"
-                    .to_owned();
-            return Err(Error::Unsupported {
-                what: "to_char of an interval".to_owned(),
-                instead: reason,
+fn write(args: &Arguments<'_>) -> Result<ArrayRef> {
+    let layout = args.values[0].data_type();
+    let times = args.ticks(0)?;
+    let mut formats = args.parsed(1, |text| Ok((text.to_owned(), Template::parse(text))))?;
+    let mut zones = args.zones(2)?;
+    let texts: Vec<Option<Option<String>>> = args.strict(|row| {
+        let (format, template) = formats.get(row)?;
+        let zone = *zones.get(row)?;
+        let time = calendar(times.value(row))?;
+        let offset = FixedOffset::east_opt(zone.offset(times.value(row))? as i32);
+        let moment = offset.ok_or_else(out_of_range)?.from_utc_datetime(&time);
+        let mut text = String::new();
+        if format.contains('%') {
+            write!(text, "{}", moment.format(format)).map_err(|_| invalid(format))?;
+            return Ok(Some(text));
+        }
+        let name = match (&layout, zone) {
+            (DataType::Time64(_), _) if template.has_date() || times.value(row) == DAY_MICROS => {
+                let what = format!("the template {format:?} for this time of day");
+                return Err(unsupported(&what, "add the time to a date"));
             }
-            .into());
-        }
-        _ => "+00:00".into(),
-    };
-    let timezone: Tz = zone.parse()?;
-    let name = if zone.as_ref() == "+00:00" {
-        "UTC"
-    } else {
-        zone.as_ref()
-    };
-    let named_zone = name.parse::<chrono_tz::Tz>().ok();
-    let times = cast(
-        &to_timestamps(values)?,
-        &DataType::Timestamp(TimeUnit::Microsecond, Some(zone.clone())),
-    )?;
-    let times = times.as_primitive::<TimestampMicrosecondType>();
-    let mut out = StringBuilder::new();
-    let mut text = String::new();
-    let mut last: Option<(&str, Template)> = None;
-    for row in 0..times.len() {
-        let moment = times
-            .is_valid(row)
-            .then(|| DateTime::from_timestamp_micros(times.value(row)))
-            .flatten();
-        let Some(moment) = moment.filter(|_| formats.is_valid(row)) else {
-            out.append_null();
-            continue;
+            (_, Zone::Named(zone)) if template.has("TZ") => {
+                zone.offset_from_utc_datetime(&with_rules(time)).to_string()
+            }
+            (DataType::Timestamp(_, Some(_)), _) => "UTC".to_owned(),
+            _ => String::new(),
         };
-        let format = formats.value(row);
-        let template = match last.take() {
-            Some((same, template)) if same == format => template,
-            _ => Template::parse(format),
-        };
-        let moment: DateTime<FixedOffset> = moment.with_timezone(&timezone).fixed_offset();
-        text.clear();
-        let abbreviation = named_zone
-            .filter(|_| format.contains("TZ") || format.contains("tz"))
-            .map(|zone| moment.with_timezone(&zone).offset().to_string());
-        template.write(&moment, abbreviation.as_deref().unwrap_or(name), &mut text);
-        out.append_value(&text);
-        last = Some((format, template));
-    }
-    Ok(out.finish())
+        template.write(&moment, &name, &mut text);
+        Ok((!format.is_empty()).then_some(text))
+    })?;
+    let texts = texts.into_iter().map(Option::flatten);
+    Ok(Arc::new(StringArray::from_iter(texts)))
 }
 
-/// Converts times of day to timestamps on the first day of the epoch, because Arrow has no such
-/// cast.
-fn to_timestamps(values: &ArrayRef) -> Result<ArrayRef> {
-    Ok(match values.data_type() {
-        DataType::Time32(_) | DataType::Time64(_) => {
-            let micros = cast(values, &DataType::Time64(TimeUnit::Microsecond))?;
-            cast(
-                &cast(&micros, &DataType::Int64)?,
-                &DataType::Timestamp(TimeUnit::Microsecond, None),
-            )?
-        }
-        _ => values.clone(),
-    })
+fn invalid(format: &str) -> Error {
+    SqlState::InvalidDatetime.error(format!(
+        "the template {format:?} is not valid; write one such as 'YYYY-MM-DD'"
+    ))
 }

@@ -1,12 +1,7 @@
-//! Accumulators of `sum` that cannot wrap around. A sum of decimals fails beyond 38 digits. The sum
-//! of integers below BIGINT is BIGINT, so its argument is read as BIGINT.
-//!
-//! A type coercion can't do this, because DataFusion coerces the arguments in a subquery twice, and
-//! the second time would take them for BIGINT, whose sum is NUMERIC.
+//! Accumulators of `sum` that cannot wrap around. A sum of decimals fails beyond 38 digits.
 
 use super::arithmetic::{check_digits, has_too_many_digits, too_many_digits};
 use arrow::array::{ArrayRef, AsArray, BooleanArray};
-use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, i256};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
@@ -14,25 +9,6 @@ use datafusion_functions_aggregate_common::aggregate::groups_accumulator::prim_o
 
 /// The sum of a group after an overflow, whatever is added later.
 const OVERFLOWED: i128 = i128::MIN;
-
-/// Returns whether this type is narrower than BIGINT, so that its sum is BIGINT.
-pub(super) fn is_narrow(data_type: &DataType) -> bool {
-    data_type.is_null()
-        || (data_type.is_integer() && !matches!(data_type, DataType::Int64 | DataType::UInt64))
-}
-
-fn widened(values: &[ArrayRef]) -> Result<Vec<ArrayRef>> {
-    values
-        .iter()
-        .map(|values| {
-            if is_narrow(values.data_type()) {
-                Ok(cast(values, &DataType::Int64)?)
-            } else {
-                Ok(values.clone())
-            }
-        })
-        .collect()
-}
 
 /// Returns the sum of decimals, and zero for other values.
 fn exact_sum(values: &ArrayRef) -> i256 {
@@ -75,12 +51,12 @@ impl Widened {
 impl Accumulator for Widened {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.exact = self.exact.wrapping_add(exact_sum(&values[0]));
-        self.inner.update_batch(&widened(values)?)
+        self.inner.update_batch(values)
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.exact = self.exact.wrapping_sub(exact_sum(&values[0]));
-        self.inner.retract_batch(&widened(values)?)
+        self.inner.retract_batch(values)
     }
 
     fn supports_retract_batch(&self) -> bool {
@@ -115,10 +91,10 @@ impl Accumulator for Widened {
     }
 }
 
-pub(super) struct WidenedGroups(pub(super) Box<dyn GroupsAccumulator>);
+pub(super) struct WidenedGroups(Box<dyn GroupsAccumulator>);
 
 impl WidenedGroups {
-    pub(super) fn of_decimals(result: &DataType) -> Self {
+    pub(super) fn new(result: &DataType) -> Self {
         let add = |sum: &mut i128, value: i128| {
             *sum = match sum.checked_add(value) {
                 Some(new) if *sum != OVERFLOWED && value != OVERFLOWED => new,
@@ -139,12 +115,8 @@ impl GroupsAccumulator for WidenedGroups {
         opt_filter: Option<&BooleanArray>,
         total_num_groups: usize,
     ) -> Result<()> {
-        self.0.update_batch(
-            &widened(values)?,
-            group_indices,
-            opt_filter,
-            total_num_groups,
-        )
+        self.0
+            .update_batch(values, group_indices, opt_filter, total_num_groups)
     }
 
     fn evaluate(&mut self, emit_to: EmitTo) -> Result<ArrayRef> {
@@ -171,7 +143,7 @@ impl GroupsAccumulator for WidenedGroups {
         values: &[ArrayRef],
         opt_filter: Option<&BooleanArray>,
     ) -> Result<Vec<ArrayRef>> {
-        self.0.convert_to_state(&widened(values)?, opt_filter)
+        self.0.convert_to_state(values, opt_filter)
     }
 
     fn size(&self) -> usize {

@@ -1,30 +1,30 @@
-//! A *label* adds what DataFusion leaves out of the name of an expression: the type of a cast, the
-//! table of a JSON operator, or the text of a subquery. Without labels, `max(id)` and
+//! A *label* adds what DataFusion leaves out of the name of an expression: the type of a cast,
+//! or the text of a subquery. Without labels, `max(id)` and
 //! `max(id::text)` have one name, and the planner refuses them.
 //!
-//! A label hides its expression from the passes over the plan. So a statement gets labels only if
+//! The binder removes labels. They change the names of a plan, so a statement gets them only if
 //! two keys, aggregates or window functions of one SELECT differ by nothing else.
 
 use super::output::expr_name;
-use crate::functions::LABEL;
 use crate::set_returning::call_with;
+use crate::signatures::is_aggregate;
+use crate::stubs::LABEL;
 use crate::syntax::{column_names, normalized, plain_arguments, standard_sql};
 use crate::walk::{walk, walk_expressions, walk_mut};
-use datafusion::execution::SessionState;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Distinct, DuplicateTreatment, Expr, Function, FunctionArguments, GroupByExpr,
-    Ident, NamedWindowExpr, Query, Select, SelectItem, UnaryOperator, Value, Visitor, VisitorMut,
+    Distinct, DuplicateTreatment, Expr, Function, FunctionArguments, GroupByExpr, Ident,
+    NamedWindowExpr, Query, Select, SelectItem, UnaryOperator, Value, Visitor, VisitorMut,
     WindowType,
 };
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
-pub(crate) fn rewrite(statement: &mut Statement, state: &SessionState) {
+pub(crate) fn rewrite(statement: &mut Statement) {
     let scopes = Vec::new();
     if let Some(sql) = standard_sql(statement)
-        && walk(&*sql, &mut Clashes { state, scopes }).is_break()
+        && walk(&*sql, &mut Clashes { scopes }).is_break()
     {
         let ControlFlow::Continue(()) = walk_mut(sql, &mut Labeler);
     }
@@ -34,13 +34,12 @@ pub(crate) fn rewrite(statement: &mut Statement, state: &SessionState) {
 type Labels = Vec<(usize, String)>;
 
 /// Stops at an expression that has the name of an earlier one, but other labels.
-struct Clashes<'a> {
-    state: &'a SessionState,
+struct Clashes {
     /// The names in each enclosing query.
     scopes: Vec<HashMap<Vec<String>, Labels>>,
 }
 
-impl Clashes<'_> {
+impl Clashes {
     fn add(&mut self, expr: &Expr) -> ControlFlow<()> {
         let (name, labels) = name_and_labels(expr);
         let scope = self.scopes.last_mut();
@@ -51,7 +50,7 @@ impl Clashes<'_> {
     }
 }
 
-impl Visitor for Clashes<'_> {
+impl Visitor for Clashes {
     type Break = ();
 
     fn pre_visit_query(&mut self, _query: &Query) -> ControlFlow<()> {
@@ -95,7 +94,7 @@ impl Visitor for Clashes<'_> {
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
         if let Expr::Function(call) = expr
             && let Some(name) = expr_name(expr)
-            && (call.over.is_some() || self.state.aggregate_functions().contains_key(&name))
+            && (call.over.is_some() || is_aggregate(&name))
         {
             return self.add(expr);
         }
@@ -227,30 +226,8 @@ fn label(expr: &Expr) -> Option<String> {
     match expr {
         Expr::Cast {
             expr, data_type, ..
-        } if !matches!(**expr, Expr::Value(_)) => Some(format!(
-            "{} {data_type}",
-            json_table(expr, false).unwrap_or_default()
-        )),
-        Expr::BinaryOp {
-            left,
-            op: BinaryOperator::LongArrow,
-            ..
-        } => json_table(left, true),
+        } if !matches!(**expr, Expr::Value(_)) => Some(data_type.to_string()),
         Expr::Exists { .. } | Expr::InSubquery { .. } | Expr::Subquery(_) => Some(expr.to_string()),
-        _ => None,
-    }
-}
-
-/// Returns the table of the column at the start of a chain of JSON operators.
-fn json_table(expr: &Expr, is_in_chain: bool) -> Option<String> {
-    match expr {
-        Expr::Nested(inner) => json_table(inner, is_in_chain),
-        Expr::BinaryOp {
-            left,
-            op: BinaryOperator::Arrow,
-            ..
-        } => json_table(left, true),
-        Expr::CompoundIdentifier(path) if is_in_chain => path.iter().nth_back(1).map(normalized),
         _ => None,
     }
 }

@@ -196,14 +196,7 @@ impl Domain<'_> {
                 Expr::OuterReferenceColumn(field, column) => {
                     if let Some(index) = self.columns.iter().position(|one| one == column) {
                         let key = input.keys[index + 1].clone();
-                        let found = key.get_type(input.plan.schema())?;
-                        let planned = field.data_type();
-                        if !(found.equals_datatype(planned)
-                            || found.is_string() && planned.is_string())
-                        {
-                            return refuse(&format!("{column}, which mixes types,"));
-                        }
-                        part = key.cast_to(planned, input.plan.schema())?;
+                        part = key.cast_to(field.data_type(), input.plan.schema())?;
                     }
                 }
                 Expr::AggregateFunction(call) if !call.params.distinct => {

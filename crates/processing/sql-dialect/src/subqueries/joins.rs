@@ -7,7 +7,6 @@ use super::domain::{Domain, columns, lateral_columns, project, references};
 use super::functions::{packed, single_value};
 use super::shared::repeatable;
 use super::{has_expression, has_part, is_array, is_test, keeping_names, subquery_of};
-use crate::semantics::json::is_json_list;
 use crate::statement::unsupported;
 use datafusion::common::alias::AliasGenerator;
 use datafusion::common::config::ConfigOptions;
@@ -127,25 +126,11 @@ fn rewrite(node: LogicalPlan, names: &AliasGenerator) -> Result<Transformed<Logi
 fn needs_join(expr: &Expr, node: &LogicalPlan) -> bool {
     has_part(expr, |part| match node {
         LogicalPlan::Join(_) => is_correlated(part),
-        _ if returns_json_list(part) => true,
         LogicalPlan::Filter(_) | LogicalPlan::Projection(_) => {
             is_correlated(part) && !is_direct(part, node.inputs()[0].schema())
         }
         _ => is_correlated(part) || is_test(part),
     })
-}
-
-/// DataFusion's own scalar subqueries lose the mark of JSON on the elements of a list.
-fn returns_json_list(expr: &Expr) -> bool {
-    let has_list = |node: &LogicalPlan| {
-        Ok(node
-            .schema()
-            .fields()
-            .iter()
-            .any(|one| is_json_list(one.data_type())))
-    };
-    matches!(expr, Expr::ScalarSubquery(one)
-        if one.subquery.schema().field(0).data_type().is_nested() && matches!(one.subquery.exists(has_list), Ok(true)))
 }
 
 fn is_correlated(expr: &Expr) -> bool {
@@ -253,8 +238,7 @@ struct Input<'a> {
 impl Input<'_> {
     /// Replaces a subquery by an expression over aggregates of its rows.
     fn replace(&mut self, expr: Expr) -> Result<Expr> {
-        let Some(subquery) = subquery_of(&expr)
-            .filter(|_| is_test(&expr) || is_correlated(&expr) || returns_json_list(&expr))
+        let Some(subquery) = subquery_of(&expr).filter(|_| is_test(&expr) || is_correlated(&expr))
         else {
             return Ok(expr);
         };

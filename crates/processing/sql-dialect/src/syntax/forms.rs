@@ -1,17 +1,15 @@
-//! PostgreSQL's forms of expressions that DataFusion lacks: fields of any value, patterns, and
-//! texts with a length.
+//! PostgreSQL's forms of expressions that DataFusion lacks: fields of any value, and lists of
+//! patterns.
 
-use super::calls::cast;
-use super::{normalized, string, string_of};
+use super::{normalized, string};
 use crate::Error;
 use crate::set_returning::call_with;
 use crate::statement::unsupported;
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, BinaryOperator, CharacterLength, DataType, Expr, Function, Ident, SelectItem,
-    UnaryOperator, Value,
+    AccessExpr, BinaryOperator, Expr, Function, Ident, SelectItem, UnaryOperator, Value,
 };
 
-/// Gives a result column the name of its field or column, which [`rewrite`] would hide.
+/// Gives a result column the name of its field, which [`rewrite`] would hide.
 pub(super) fn keep_names(items: &mut [SelectItem]) {
     let names = Vec::from_iter(items.iter().map(|item| match item {
         SelectItem::UnnamedExpr(expr) => Some(name(expr).map(normalized)),
@@ -24,10 +22,7 @@ pub(super) fn keep_names(items: &mut [SelectItem]) {
     };
     for (item, name) in items.iter_mut().zip(&names) {
         if let (SelectItem::UnnamedExpr(expr), Some(own)) = (&*item, name)
-            && match expr {
-                Expr::Cast { data_type, .. } => length(data_type).is_some(),
-                other => matches!(other, Expr::CompoundFieldAccess { .. }),
-            }
+            && matches!(expr, Expr::CompoundFieldAccess { .. })
             && names.iter().filter(|other| *other == name).count() == 1
         {
             *item = SelectItem::ExprWithAlias {
@@ -104,35 +99,16 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<(), Error> {
 
 fn replacement(expr: &Expr) -> Result<Option<Expr>, Error> {
     Ok(Some(match expr {
+        // DataFusion plans it as `substring`, for which a quoted start is a pattern.
         Expr::Substring {
             expr,
-            substring_from: Some(pattern),
-            substring_for,
-            shorthand: false,
+            substring_from: Some(start),
+            substring_for: count,
+            shorthand: true,
             ..
-        } if is_text(pattern) => {
-            if substring_for.is_some() {
-                let what = "substring with a pattern and an escape character";
-                return Err(unsupported(
-                    what,
-                    "write substring(text FROM 'regular expression')",
-                ));
-            }
-            call_with("regexp_substring", [*expr.clone(), *pattern.clone()])
-        }
-        Expr::Cast { data_type, .. } => {
-            let Some((count, is_padded)) = length(data_type) else {
-                return Ok(None);
-            };
-            let count = Expr::value(Value::Number(count.to_string(), false));
-            let cut = call_with("left", [expr.clone(), count]);
-            // The spaces at the end of a `char(n)` have no meaning.
-            let cut = if is_padded {
-                call_with("rtrim", [cut])
-            } else {
-                cut
-            };
-            cast(cut, DataType::Text)
+        } => {
+            let args = [expr, start].into_iter().chain(count);
+            call_with("substr", args.map(|arg| Expr::clone(arg)))
         }
         Expr::Value(literal) => match &literal.value {
             Value::UnicodeStringLiteral(text) => string(text),
@@ -140,33 +116,6 @@ fn replacement(expr: &Expr) -> Result<Option<Expr>, Error> {
         },
         _ => return each_pattern(expr),
     }))
-}
-
-fn is_text(expr: &Expr) -> bool {
-    match expr {
-        Expr::Nested(inner) => is_text(inner),
-        Expr::BinaryOp { op, .. } => {
-            matches!(op, BinaryOperator::StringConcat | BinaryOperator::LongArrow)
-        }
-        Expr::Cast { data_type, .. } => matches!(data_type, DataType::Text | DataType::Varchar(_)),
-        Expr::Value(literal) if matches!(literal.value, Value::DollarQuotedString(_)) => true,
-        _ => string_of(expr).is_some(),
-    }
-}
-
-/// Returns the length to which a cast cuts a text, and true for `char`.
-pub(crate) fn length(data_type: &DataType) -> Option<(u64, bool)> {
-    let (length, is_padded) = match data_type {
-        DataType::Varchar(length)
-        | DataType::CharacterVarying(length)
-        | DataType::CharVarying(length) => (length, false),
-        DataType::Char(length) | DataType::Character(length) => (length, true),
-        _ => return None,
-    };
-    match length {
-        Some(CharacterLength::IntegerLength { length, .. }) => Some((*length, is_padded)),
-        _ => is_padded.then_some((1, true)),
-    }
 }
 
 /// Converts `x LIKE ANY (ARRAY[a, b])` to `x LIKE a OR x LIKE b`, and `ALL` to `AND`.

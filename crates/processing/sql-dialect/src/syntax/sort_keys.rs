@@ -31,6 +31,9 @@ pub(super) fn rewrite(query: &mut Query) -> Result<(), Error> {
     let mut needs_subquery = false;
     for key in keys.iter_mut().map(|key| &mut key.expr) {
         use_alias(key, select, &hidden);
+        if select.distinct == Some(Distinct::Distinct) {
+            use_position(key, select);
+        }
         if matches!(key, Expr::Identifier(_)) {
             continue;
         }
@@ -144,6 +147,48 @@ fn use_alias(key: &mut Expr, select: &Select, hidden: &HashSet<String>) {
     });
     if let Some(alias) = alias {
         *key = Expr::Identifier(alias);
+    }
+}
+
+/// Replaces a key by the position of an equal item, which DataFusion would not find after DISTINCT.
+fn use_position(key: &mut Expr, select: &Select) {
+    let mut items = select.projection.iter().map_while(item_expr);
+    if !matches!(key, Expr::Identifier(_) | Expr::Value(_))
+        && let Some(at) = items.position(|item| item == key)
+    {
+        *key = Expr::value(Value::Number((at + 1).to_string(), false));
+    }
+}
+
+/// Replaces the positions in `ROLLUP` and the like by their items. DataFusion takes them for constants.
+pub(super) fn resolve_grouped_positions(select: &mut Select) {
+    let GroupByExpr::Expressions(keys, _) = &mut select.group_by else {
+        return;
+    };
+    *keys = Vec::from_iter(std::mem::take(keys).into_iter().flat_map(|key| match key {
+        Expr::Tuple(parts) if !parts.is_empty() => parts,
+        other => vec![other],
+    }));
+    let items = Vec::from_iter(select.projection.iter().map_while(item_expr));
+    for key in keys {
+        let (Expr::Rollup(sets) | Expr::Cube(sets) | Expr::GroupingSets(sets)) = key else {
+            continue;
+        };
+        for part in sets.iter_mut().flatten() {
+            if let Expr::Value(literal) = part
+                && let Ok(position @ 1..) = literal.to_string().parse::<usize>()
+                && let Some(item) = items.get(position - 1)
+            {
+                *part = Expr::clone(item);
+            }
+        }
+    }
+}
+
+const fn item_expr(item: &SelectItem) -> Option<&Expr> {
+    match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+        _ => None,
     }
 }
 

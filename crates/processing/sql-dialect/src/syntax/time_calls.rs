@@ -1,52 +1,26 @@
-//! Functions and literals of times and intervals that other expressions replace.
+//! Calls on times and intervals that other expressions replace.
 
-use super::calls::cast;
-use super::{normalized, plain_arguments, string, string_of};
+use super::{normalized, plain_arguments, string};
+use crate::functions::interval_text::interval_literal;
+use crate::functions::time_fields::Unit;
 use crate::set_returning::call_with;
-use arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
-    TimezoneInfo,
+    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Value,
 };
 
-/// Names of the arguments of `make_interval`, with their units.
-const PARTS: [(&str, &str); 7] = [
-    ("years", "1 year"),
-    ("months", "1 month"),
-    ("weeks", "7 days"),
-    ("days", "1 day"),
-    ("hours", "1 hour"),
-    ("mins", "1 minute"),
-    ("secs", "1 second"),
-];
+/// Names of the arguments of `make_interval`.
+const PARTS: [&str; 7] = ["years", "months", "weeks", "days", "hours", "mins", "secs"];
 
 pub(super) fn replacement(call: &Function) -> Option<Expr> {
-    let timestamp = |zone| DataType::Timestamp(Some(6), zone);
     match call.name.to_string().to_ascii_lowercase().as_str() {
-        "localtimestamp" if call.args == FunctionArguments::None => {
-            Some(cast(call_with("now", []), timestamp(TimezoneInfo::None)))
-        }
-        "make_timestamptz" => {
-            let args = plain_arguments(call)?;
-            let (parts, zone) = args.split_at_checked(6)?;
-            let local = call_with("make_timestamp", parts.iter().copied().cloned());
-            match zone {
-                [] => Some(cast(local, timestamp(TimezoneInfo::WithTimeZone))),
-                [zone] => Some(call_with("timezone", [Expr::clone(zone), local])),
-                _ => None,
-            }
-        }
         "make_interval" => make_interval(call),
-        // Flink, Spark and MySQL give the wall time of the session's zone, and DataFusion that of UTC.
-        "from_unixtime" => {
-            let instant = call_with("to_timestamp", plain_arguments(call)?.into_iter().cloned());
-            Some(cast(instant, timestamp(TimezoneInfo::None)))
-        }
         "timestampdiff" => match plain_arguments(call)?[..] {
-            [Expr::Identifier(unit), from, to] => Some(call_with(
-                "timestampdiff",
-                [string(&unit.value), from.clone(), to.clone()],
-            )),
+            [Expr::Identifier(unit), from, to] if Unit::named(&unit.value).is_ok() => {
+                Some(call_with(
+                    "timestampdiff",
+                    [string(&unit.value), from.clone(), to.clone()],
+                ))
+            }
             _ => None,
         },
         "tumble" | "tumble_start" => window_start(call),
@@ -69,74 +43,43 @@ fn window_end(call: &Function, before_ms: i64) -> Option<Expr> {
     let [_, Expr::Interval(size)] = plain_arguments(call)?[..] else {
         return None;
     };
-    let mut size = size.clone();
-    let unit = size.leading_field.take().map(|unit| unit.to_string());
-    let text = format!("{} {}", string_of(&size.value)?, unit.unwrap_or_default());
-    let parts = parse_interval_month_day_nano(text.trim()).ok();
+    let parts = interval_literal(size).ok();
     let parts = parts.filter(|parts| parts.months == 0 && parts.nanoseconds % 1_000_000 == 0)?;
     let length_ms = i64::from(parts.days) * 86_400_000 + parts.nanoseconds / 1_000_000;
+    let mut size = size.clone();
     *size.value = string(&format!("{} milliseconds", length_ms - before_ms));
-    let end = binary(
-        window_start(call)?,
-        BinaryOperator::Plus,
-        Expr::Interval(size),
-    );
-    Some(Expr::Nested(Box::new(end)))
+    size.leading_field = None;
+    size.last_field = None;
+    Some(Expr::Nested(Box::new(Expr::BinaryOp {
+        left: Box::new(window_start(call)?),
+        op: BinaryOperator::Plus,
+        right: Box::new(Expr::Interval(size)),
+    })))
 }
 
-fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
-    Expr::BinaryOp {
-        left: Box::new(left),
-        op,
-        right: Box::new(right),
-    }
-}
-
+/// Passes all arguments by their positions.
 fn make_interval(call: &Function) -> Option<Expr> {
     let FunctionArguments::List(list) = &call.args else {
         return None;
     };
-    let interval = |text: &str| {
-        let data_type = DataType::Interval {
-            fields: None,
-            precision: None,
-        };
-        cast(string(text), data_type)
-    };
-    let mut sum = interval("0 seconds");
+    let mut counts = [const { None }; PARTS.len()];
     for (at, argument) in list.args.iter().enumerate() {
-        let ((_, unit), count) = match argument {
-            FunctionArg::Unnamed(FunctionArgExpr::Expr(count)) => (PARTS.get(at)?, count),
-            FunctionArg::Named {
-                name,
-                arg: FunctionArgExpr::Expr(count),
+        let (at, count) = match argument {
+            FunctionArg::Unnamed(count) => (at, count),
+            FunctionArg::Named { name, arg, .. }
+            | FunctionArg::ExprNamed {
+                name: Expr::Identifier(name),
+                arg,
                 ..
-            } => (
-                PARTS.iter().find(|(part, _)| *part == normalized(name))?,
-                count,
-            ),
-            _ => return None,
+            } => (PARTS.iter().position(|it| *it == normalized(name))?, arg),
+            FunctionArg::ExprNamed { .. } => return None,
         };
-        let count = Expr::Nested(Box::new(count.clone()));
-        let part = binary(interval(unit), BinaryOperator::Multiply, count);
-        sum = binary(sum, BinaryOperator::Plus, part);
+        let (FunctionArgExpr::Expr(count), slot @ None) = (count, counts.get_mut(at)?) else {
+            return None;
+        };
+        *slot = Some(count.clone());
     }
-    Some(Expr::Nested(Box::new(sum)))
-}
-
-/// Converts the time of day at the end of an interval, as in `1 day 02:30:00`, to words.
-pub(crate) fn clock_in_words(text: &str) -> Option<String> {
-    let text = text.trim();
-    let (before, clock) = text.rsplit_once(' ').unwrap_or(("", text));
-    let sign = if clock.starts_with('-') { "-" } else { "" };
-    let numbers = Vec::from_iter(clock.trim_start_matches(['-', '+']).split(':'));
-    let is_whole = |number: &&str| number.parse::<u32>().is_ok();
-    // Arrow would take a bare number before the time for months.
-    let has_unit = before.is_empty() || before.ends_with(char::is_alphabetic);
-    if !matches!(numbers.len(), 2 | 3) || !numbers[..2].iter().all(is_whole) || !has_unit {
-        return None;
-    }
-    let parts = numbers.iter().zip(["hours", "minutes", "seconds"]);
-    let words = String::from_iter(parts.map(|(number, unit)| format!(" {sign}{number} {unit}")));
-    Some(format!("{before}{words}").trim_start().to_owned())
+    let zero = || Expr::value(Value::Number("0".to_owned(), false));
+    let counts = counts.map(|count| count.unwrap_or_else(zero));
+    Some(call_with("make_interval", counts))
 }

@@ -54,19 +54,14 @@ impl VisitorMut for Rewriter {
     }
 }
 
-/// Returns the arguments of a series whose step is an interval, or that uses a column.
+/// Returns the arguments of a series whose step can be an interval, or that uses a column.
 fn list_arguments(args: &[FunctionArg]) -> Option<Vec<Expr>> {
-    let step = args
-        .get(2)
-        .map(ToString::to_string)
-        .unwrap_or_default()
-        .to_ascii_lowercase();
+    let step = args.get(2).map(ToString::to_string).unwrap_or_default();
     let has_column = args.iter().any(|arg| !super::column_names(arg).is_empty());
     let plain = |arg: &FunctionArg| match arg {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(arg)) => Some(arg.clone()),
         _ => None,
     };
-    let is_quoted = step.starts_with('\'') && step.contains(char::is_alphabetic);
-    (step.contains("interval") || is_quoted || has_column)
-        .then(|| args.iter().map(plain).collect())?
+    let is_number = !step.contains(|one: char| one.is_alphabetic() || one == '\'');
+    (!is_number || has_column).then(|| args.iter().map(plain).collect())?
 }

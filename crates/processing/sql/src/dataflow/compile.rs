@@ -29,7 +29,7 @@ use super::operator::{Grouping, Operator};
 use super::store::RESERVED_TABLES;
 use super::{Emit, Key, Options, Program, Source};
 use crate::user_function::calls_guest;
-use arrow::datatypes::{Schema, SchemaRef};
+use arrow::datatypes::{DataType, Schema, SchemaRef};
 use datafusion::common::{DFSchema, DataFusionError, Result};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
@@ -67,7 +67,7 @@ pub(crate) fn compile(
             tables: RESERVED_TABLES,
         };
         let root = compiler.node(&optimized)?;
-        compiler.finish(root)
+        compiler.finish(root, plan.schema())
     };
     let build = |options: Options, trusts_table_keys: bool| {
         let lazy = attempt(options.clone(), trusts_table_keys, false);
@@ -323,8 +323,21 @@ fn unaliased(expr: &Expr) -> &Expr {
 /// Returns the index of the column that an expression merely names.
 fn column_index(expr: &Expr, schema: &DFSchema) -> Option<usize> {
     match unaliased(expr) {
-        Expr::Cast(cast) if cast.field.data_type().is_string() => column_index(&cast.expr, schema)
-            .filter(|index| schema.field(*index).data_type().is_string()),
+        Expr::Cast(cast) => column_index(&cast.expr, schema)
+            .filter(|at| keeps_values(schema.field(*at).data_type(), cast.field.data_type())),
+        Expr::ScalarFunction(call) if call.name() == "marked" => {
+            column_index(&call.args[0], schema)
+        }
         other => schema.maybe_index_of_column(other.try_as_col()?),
+    }
+}
+
+/// Returns whether a cast changes only the layout of each value on which it does not fail.
+fn keeps_values(from: &DataType, to: &DataType) -> bool {
+    match (from, to) {
+        (DataType::Timestamp(from, zone), DataType::Timestamp(to, other_zone)) => {
+            from <= to && zone.is_some() == other_zone.is_some()
+        }
+        _ => (from.is_string() && to.is_string()) || (from.is_integer() && to.is_integer()),
     }
 }

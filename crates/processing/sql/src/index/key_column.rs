@@ -85,11 +85,12 @@ impl KeyColumn {
             Some(_) => return None,
             None => None,
         };
+        let is_converted = key.is_none() && via != value.data_type();
         let value = key.map_or_else(
             || value.clone(),
             |key| Arc::new(StringArray::from(vec![key])),
         );
-        if via != value.data_type() {
+        if is_converted {
             let back = cast(&cast(&value, via).ok()?, value.data_type()).ok()?;
             if family(via)?.0 != family(value.data_type())?.0 || *back != *value {
                 return None;

@@ -4,23 +4,25 @@
 use super::plan::{LookupPlan, Operand};
 use crate::Parameter;
 use arrow::array::ArrayRef;
-use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Date32Type, Schema};
+use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Date32Type, Field, Schema};
 use chrono::{DateTime, NaiveDate};
 use datafusion::common::ScalarValue;
 use millstream_schema::UTC;
+use millstream_sql_dialect::Type;
 use serde_json::Value;
 
 /// Returns the value of each key column, and the type to which the statement converts it.
 pub(super) fn key<'a>(
     plan: &LookupPlan,
+    table: &Schema,
     parameters: &[Parameter],
     types: &'a Schema,
 ) -> Option<Vec<(ArrayRef, &'a DataType)>> {
     let read = |operand: Operand| match operand {
-        Operand::Parameter(index) => Some((
-            value(parameters.get(index)?)?,
-            types.fields().get(index)?.data_type(),
-        )),
+        Operand::Parameter(index) => {
+            let field = types.fields().get(index)?;
+            Some((value(parameters.get(index)?, field)?, field.data_type()))
+        }
         Operand::Constant => None,
     };
     for limit in &plan.limits {
@@ -34,21 +36,34 @@ pub(super) fn key<'a>(
             return None;
         }
     }
-    let key = plan.key.iter().map(|(_, operand)| {
+    let key = plan.key.iter().map(|(column, operand)| {
+        // A cast of a `uuid` or `numeric` to text leaves no trace in the plan but this type.
+        if let Some(Operand::Parameter(index)) = operand
+            && Type::of(types.fields().get(*index)?) == Type::Text
+            && matches!(
+                Type::of(table.field(*column)),
+                Type::Uuid | Type::Numeric | Type::Captured(_)
+            )
+        {
+            return None;
+        }
         let (value, data_type) = read((*operand)?)?;
         Some((value.to_array().ok()?, data_type))
     });
     key.collect()
 }
 
-fn value(parameter: &Parameter) -> Option<ScalarValue> {
+/// `field` has the type that the statement gives to a parameter without one.
+fn value(parameter: &Parameter, field: &Field) -> Option<ScalarValue> {
     let (text, sql_type) = match (&parameter.value, parameter.sql_type.as_deref()) {
         (Value::Number(number), None) => return number.as_i64().map(ScalarValue::from),
-        (Value::String(text), sql_type) => (text.as_str(), sql_type.unwrap_or("text")),
+        (Value::String(text), None) => (text.as_str(), inferred_type(text, field)),
+        (Value::String(text), Some(sql_type)) => (text.as_str(), sql_type.to_owned()),
         _ => return None,
     };
+    let sql_type = sql_type.as_str();
     Some(match sql_type {
-        "text" => text.into(),
+        "text" | "uuid" if Type::of(field).to_string() == sql_type => text.into(),
         "smallint" => i64::from(text.parse::<i16>().ok()?).into(),
         "integer" => i64::from(text.parse::<i32>().ok()?).into(),
         "bigint" => text.parse::<i64>().ok()?.into(),
@@ -68,6 +83,19 @@ fn value(parameter: &Parameter) -> Option<ScalarValue> {
         }
         _ => decimal(text, sql_type)?,
     })
+}
+
+/// Returns the type of a parameter without one, as a driver would declare it.
+fn inferred_type(text: &str, field: &Field) -> String {
+    match Type::of(field) {
+        Type::Timestamp => "timestamp".to_owned(),
+        Type::TimestampTz => "timestamptz".to_owned(),
+        Type::Numeric => {
+            let places = text.split_once('.').unwrap_or_default().1.len();
+            format!("numeric({DECIMAL128_MAX_PRECISION},{places})")
+        }
+        other => other.to_string(),
+    }
 }
 
 fn micros(text: &str) -> Option<i64> {

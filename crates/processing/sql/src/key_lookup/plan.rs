@@ -90,7 +90,7 @@ impl LookupPlan {
                         return None;
                     };
                     let sides = |column, value| {
-                        position(unkeyed(column)).zip(lookup.operand(unkeyed(value)))
+                        position(uncast(unkeyed(column))).zip(lookup.operand(unkeyed(value)))
                     };
                     let (column, value) = sides(left, right).or_else(|| sides(right, left))?;
                     lookup.key.iter_mut().find(|one| **one == (column, None))?.1 = Some(value);
@@ -138,11 +138,13 @@ pub(super) fn indexed(provider: &dyn TableProvider) -> Option<IndexedTable> {
     }
 }
 
-/// Removes the call by which the dialect compares a `uuid` or `numeric`, as the index does too.
+/// Removes the calls by which the dialect compares a `numeric` in text, as the index does too.
 fn unkeyed(value: &Expr) -> &Expr {
     match value {
-        Expr::ScalarFunction(call) if ["uuid_key", "numeric_key"].contains(&call.name()) => {
-            call.args.first().map_or(value, uncast)
+        Expr::ScalarFunction(call)
+            if ["numeric_key", "free_numeric_text"].contains(&call.name()) =>
+        {
+            call.args.first().map_or(value, |arg| unkeyed(uncast(arg)))
         }
         _ => value,
     }

@@ -20,8 +20,6 @@ pub struct AddColumns {
     pub query: String,
     /// Set for each column with `IF NOT EXISTS`.
     may_exist: Vec<bool>,
-    /// Columns that are declared as `uuid`.
-    uuids: Vec<String>,
 }
 
 impl AddColumns {
@@ -55,7 +53,6 @@ impl AddColumns {
             if_exists,
             query: columns.query(),
             may_exist,
-            uuids: columns.uuids(),
         })
     }
 
@@ -75,7 +72,7 @@ impl AddColumns {
         for (field, may_exist) in columns.fields().iter().zip(&self.may_exist) {
             let name = field.name();
             if name != VALUE && layout.schema.index_of(name).is_err() {
-                fields.push(marked(field, &self.uuids));
+                fields.push(marked(field));
             } else if !may_exist {
                 let reason = format!(
                     "the column {name:?} of {:?} already exists; choose another name, or write IF NOT EXISTS",

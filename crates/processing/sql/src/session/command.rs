@@ -105,8 +105,8 @@ pub struct CreateTable {
     /// Empty if the table has none.
     pub primary_key: Vec<String>,
     pub not_null: Vec<String>,
-    /// Columns that are declared as `uuid`.
-    pub uuids: Vec<String>,
+    /// Set if the statement has a list of columns.
+    pub(super) has_columns: bool,
     /// Options of the topic by Kafka's names.
     pub configs: BTreeMap<String, String>,
     /// Source of the columns and rows. A list of columns becomes a query without rows.
@@ -125,7 +125,7 @@ pub struct DropTable {
 }
 
 /// `INSERT INTO topic [(column, ...)] query`.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Insert {
     pub topic: String,
     /// Empty if the statement names no columns.
@@ -276,7 +276,7 @@ fn select_into(words: &mut Words<'_>, sql: &str) -> Result<Option<CreateTable>, 
         partitions: 1,
         primary_key: Vec::new(),
         not_null: Vec::new(),
-        uuids: Vec::new(),
+        has_columns: false,
         configs: with_table_defaults(BTreeMap::new(), false),
         query: format!("{before} {}", &sql[words.offset()..]),
     }))
@@ -335,19 +335,18 @@ fn create_table(words: &mut Words<'_>, sql: &str) -> Result<Command, Error> {
         Some(columns) => words.end().map(|()| columns.query())?,
         None => words.require("AS").and_then(|()| words.query())?,
     };
-    let columns = columns.unwrap_or_default();
-    let uuids = columns.uuids();
+    let has_columns = columns.is_some();
     let TableColumns {
         primary_key,
         not_null,
         ..
-    } = columns;
+    } = columns.unwrap_or_default();
     let configs = with_table_defaults(configs, !primary_key.is_empty());
     Ok(Command::CreateTable(CreateTable {
         name,
         primary_key,
         not_null,
-        uuids,
+        has_columns,
         if_not_exists,
         partitions,
         configs,

@@ -1,14 +1,12 @@
 //! `UPDATE` and `DELETE`. Both become an `INSERT` of a query over their table: of the changed rows,
 //! or of tombstones. A `DELETE` from the history of a topic is an erasure, which selects positions.
 
-use super::typed_values::is_default;
 use super::words::{quoted, topic_of};
 use super::{Insert, Words, records};
 use crate::Error;
 use crate::files::lake_table::HISTORY_SUFFIX;
 use crate::topic::layout::{KEY, QUARANTINE_SUFFIX};
 use crate::topic::primary_key::primary_key;
-use arrow::datatypes::DataType;
 use millstream_schema::SchemaLookup;
 use millstream_sql_dialect::unsupported;
 
@@ -84,7 +82,9 @@ impl Modify {
             let column = words.name()?;
             words.require("=")?;
             let value = words.text_until(&[",", "WHERE"])?;
-            let is_default = is_default(&Words::new(value)?.item());
+            // Tables have no defaults.
+            let mut first = Words::new(value)?;
+            let is_default = first.skip_over("DEFAULT") && first.end().is_ok();
             let value = if is_default { "NULL" } else { value };
             self.assignments.push((column, value.to_owned()));
         }
@@ -154,10 +154,8 @@ impl Modify {
                 .position(|(name, _)| name == field.name() && !key.contains(name));
             let name = quoted(field.name());
             values.push(match assigned {
-                Some(index) => format!(
-                    "{} AS {name}",
-                    typed(&unused.remove(index).1, field.data_type())
-                ),
+                // The line break ends a comment.
+                Some(index) => format!("({}\n) AS {name}", unused.remove(index).1),
                 None => format!("{}.{name}", self.qualifier),
             });
             insert.columns.push(field.name().clone());
@@ -179,31 +177,4 @@ impl Modify {
         );
         Ok(insert)
     }
-}
-
-/// Gives a value the type of its column, from which a parameter takes its type too. The line break
-/// ends a comment.
-fn typed(value: &str, column: &DataType) -> String {
-    match sql_type(column, value) {
-        Some(sql_type) => format!("CAST({value}\n AS {sql_type})"),
-        None => format!("({value}\n)"),
-    }
-}
-
-fn sql_type(column: &DataType, value: &str) -> Option<String> {
-    Some(match column {
-        DataType::List(item) if value.starts_with('$') => sql_type(item.data_type(), value)? + "[]",
-        DataType::Utf8 if value.starts_with('$') => "text".to_owned(),
-        DataType::Boolean => "boolean".to_owned(),
-        DataType::Binary => "bytea".to_owned(),
-        DataType::Int32 => "integer".to_owned(),
-        DataType::Int64 => "bigint".to_owned(),
-        DataType::Float64 => "float8".to_owned(),
-        DataType::Decimal128(precision, scale) => format!("numeric({precision},{scale})"),
-        // A cast would also accept a number, which the writer refuses as a time.
-        DataType::Date32 if value.starts_with('$') => "date".to_owned(),
-        DataType::Timestamp(_, None) if value.starts_with(['$', '\'']) => "timestamp".to_owned(),
-        DataType::Timestamp(..) if value.starts_with(['$', '\'']) => "timestamptz".to_owned(),
-        _ => return None,
-    })
 }

@@ -5,16 +5,13 @@
 use super::Words;
 use crate::Error;
 use arrow::datatypes::{DataType, Field, Schema};
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
-use datafusion::error::DataFusionError;
-use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{Expr as Planned, ExprSchemable, LogicalPlan};
 use datafusion::sql::sqlparser::ast::{Array, Expr, Statement, Value};
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use millstream_sql_dialect::walk::walk_expressions_mut;
 use millstream_sql_dialect::{Postgres, cast};
 use serde_json::Value as Json;
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 /// Size limit of all uses of the parameters in one statement.
@@ -87,70 +84,15 @@ pub(super) fn bind(
     visited.break_value().map_or(Ok(()), Err)
 }
 
-/// Returns a field with the inferred type of each of `count` parameters.
-pub(super) fn inferred_types(
-    plan: Option<&LogicalPlan>,
-    count: usize,
-) -> Result<Schema, DataFusionError> {
-    let mut types = vec![DataType::Null; count];
-    let mut infer = |expr: &Planned, data_type: Option<&DataType>| {
-        if let Planned::Placeholder(placeholder) = expr
-            && let Some(data_type) =
-                data_type.or(placeholder.field.as_ref().map(|field| field.data_type()))
-            && let Some(unknown @ DataType::Null) =
-                index(&placeholder.id).and_then(|index| types.get_mut(index))
-        {
-            unknown.clone_from(data_type);
-        }
-        Ok(TreeNodeRecursion::Continue)
-    };
-    let of_node = |node: &LogicalPlan| {
-        let of_limit = matches!(node, LogicalPlan::Limit(_)).then_some(&DataType::Int64);
-        let schema = merge_schema(&node.inputs());
-        node.apply_expressions(|expr| {
-            expr.apply(|expr| match expr {
-                Planned::Cast(cast) => infer(&cast.expr, Some(cast.field.data_type())),
-                // The plan of `value = ANY($1)`.
-                Planned::ScalarFunction(call)
-                    if call.name() == "array_has" && call.args.len() == 2 =>
-                {
-                    let element = call.args[1].get_type(&schema).ok();
-                    infer(
-                        &call.args[0],
-                        element
-                            .map(|element| DataType::new_list(element, true))
-                            .as_ref(),
-                    )
-                }
-                other => infer(other, of_limit),
-            })
-        })
-    };
-    plan.map(|plan| plan.apply_with_subqueries(of_node))
-        .transpose()?;
-    Ok(Schema::new(
-        types
-            .into_iter()
-            .map(|data_type| Field::new("", data_type, true))
-            .collect::<Vec<_>>(),
-    ))
+/// Returns a field for each of `count` parameters. `inferred` has fields by names such as `$1`.
+pub(super) fn types(inferred: &BTreeMap<String, Field>, count: usize) -> Schema {
+    let field = |number: usize| inferred.get(&format!("${number}")).cloned();
+    let fields = (1..=count).map(|number| field(number).unwrap_or_else(untyped));
+    Schema::new(Vec::from_iter(fields))
 }
 
-/// Returns the indexes of parameter and column for each parameter that is a whole value in a row of
-/// `VALUES`.
-pub(super) fn in_values(query: &str) -> Result<Vec<(usize, usize)>, Error> {
-    let mut words = Words::new(query)?;
-    let mut found = Vec::new();
-    let mut has_row = words.skip_over("VALUES");
-    while has_row {
-        for (column, tokens) in words.list(|words| Ok(words.item()))?.iter().enumerate() {
-            if let [Token::Placeholder(name)] = tokens.as_slice() {
-                found.extend(index(name).map(|parameter| (parameter, column)));
-            }
-        }
-        has_row = words.skip_over(",");
-    }
-    Ok(found)
+pub(super) fn untyped() -> Field {
+    Field::new("", DataType::Null, true)
 }
 
 /// PostgreSQL's protocol counts parameters in 16 bits.
@@ -173,12 +115,7 @@ fn expression(parameter: &Parameter) -> Result<Expr, Error> {
         return Ok(Expr::value(Value::HexStringLiteral(digits.clone())));
     }
     let value = literal(&parameter.value);
-    // A string literal is text already, and some functions accept only literals.
-    let sql_type = parameter
-        .sql_type
-        .as_deref()
-        .filter(|name| *name != "text" || !parameter.value.is_string());
-    let Some(sql_type) = sql_type else {
+    let Some(sql_type) = &parameter.sql_type else {
         return Ok(value);
     };
     let parsed = Parser::new(&Postgres)

@@ -17,7 +17,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::EmptyRecordBatchStream;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
-use millstream_sql_dialect::{check_distinct, name_columns, parse_query};
+use millstream_sql_dialect::{Planned, check_distinct, name_columns, parse_query};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -117,12 +117,11 @@ impl Planner {
         let purpose = request.purpose;
         let plan = match &goal {
             Goal::ParameterTypes => {
-                // Many functions cannot be planned with an argument of unknown type.
-                let plan = self.plan(&mut state, &request, &goal).await.ok();
-                return Ok(empty(Arc::new(parameters::inferred_types(
-                    plan.as_ref(),
-                    request.parameters.len(),
-                )?)));
+                // The statement reports its errors when it runs.
+                let planned = self.plan(&mut state, &request, &goal).await;
+                let inferred = planned.map(|it| it.parameters).unwrap_or_default();
+                let types = parameters::types(&inferred, request.parameters.len());
+                return Ok(empty(Arc::new(types)));
             }
             Goal::View(name) => {
                 let plan = self.view(name, &request.sql).await?;
@@ -130,7 +129,7 @@ impl Planner {
                 plan
             }
             Goal::Rows | Goal::RowsAndLookup | Goal::Columns => {
-                self.plan(&mut state, &request, &goal).await?
+                self.plan(&mut state, &request, &goal).await?.plan
             }
         };
         if goal == Goal::RowsAndLookup && LookupPlan::of(&plan).is_some() {
@@ -159,16 +158,16 @@ impl Planner {
             return None;
         }
         request.parameters.fill(Parameter::default());
-        let logical = self
+        let planned = self
             .plan(state, &request, &Goal::ParameterTypes)
             .await
             .ok()?;
-        let plan = LookupPlan::of(&logical).filter(LookupPlan::has_only_parameters)?;
-        let types = parameters::inferred_types(Some(&logical), request.parameters.len());
+        let plan = LookupPlan::of(&planned.plan).filter(LookupPlan::has_only_parameters)?;
+        let types = parameters::types(&planned.parameters, request.parameters.len());
         Some(PlannedLookup {
             definition: Definition::of(&plan.topic, &self.context)?,
             plan,
-            parameter_types: Arc::new(types.ok()?),
+            parameter_types: Arc::new(types),
         })
     }
 
@@ -177,14 +176,18 @@ impl Planner {
         state: &mut SessionState,
         request: &Request,
         goal: &Goal,
-    ) -> Result<LogicalPlan, DataFusionError> {
+    ) -> Result<Planned, DataFusionError> {
         let show_query = show::query(&request.sql, &self.context).await?;
         let mut statement = parse_query(show_query.as_ref().unwrap_or(&request.sql))?;
         if matches!(request.purpose, Purpose::NewTable) {
             name_columns(state, &mut statement).await?;
         }
         let mut right = Right::Read;
+        let mut targets = None;
         if let Some(sql) = standard_sql(&mut statement) {
+            if let Some(target) = &request.target {
+                targets = Some(target.prepare(sql, self.context.schemas.as_ref())?);
+            }
             parameters::bind(sql, &request.parameters, *goal == Goal::ParameterTypes)?;
             if let Some(frontend) = &request.frontend {
                 // The frontend gets a separate context, because it only describes topics and must
@@ -208,12 +211,15 @@ impl Planner {
                 .sql_parser
                 .enable_subquery_sort_elimination = false;
         }
-        let plan = self.context.plan(state, statement, request.purpose).await?;
+        let planned = self
+            .context
+            .plan_statement(state, statement, request.purpose, targets.as_ref())
+            .await?;
         self.context.log.require_on_referenced(right)?;
         if request.is_stored {
-            refuse_encoded(&plan)?;
+            refuse_encoded(&planned.plan)?;
         }
-        Ok(plan)
+        Ok(planned)
     }
 
     fn state(&self) -> Result<SessionState, Error> {

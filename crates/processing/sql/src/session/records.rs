@@ -8,7 +8,7 @@ use crate::topic::layout::{KEY, Layout, METADATA, OFFSET, PARTITION, Part, TYPED
 use crate::topic::primary_key::{key_partitions, primary_key, with_primary_key};
 use arrow::array::{
     Array, ArrayRef, AsArray, BinaryArray, ListArray, ListBuilder, RecordBatch, StringArray,
-    StringBuilder, TimestampMicrosecondArray,
+    StringBuilder, TimestampMicrosecondArray, new_null_array,
 };
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, FieldRef, Schema, TimeUnit, TimestampMillisecondType};
@@ -17,12 +17,12 @@ use base64::engine::general_purpose::STANDARD;
 use millstream_record::Columns;
 use millstream_schema::rows::record_bytes;
 use millstream_schema::{
-    Comparison, Encoder, FieldShape, IdHeader, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, UTC,
-    closed_json_schema, value_subject, wire,
+    Comparison, Encoder, FREE_NUMERIC, FieldShape, IdHeader, JSON_TEXT, JsonForm, SchemaLookup,
+    SchemaType, UTC, closed_json_schema, value_subject, wire,
 };
 use millstream_sql_dialect::{
     SqlState, check_distinct, interval_text, jsonb_text, parse_bytea, parse_instant, plain_digits,
-    postgres_texts, text_array, time_text, unsupported, uuid_key, wall_clock_text, zoned_type,
+    text_array, time_text, unsupported, uuid_key, wall_clock_text,
 };
 use millstream_types::TimestampMs;
 use serde_json::Value;
@@ -40,7 +40,14 @@ pub fn table_schema(table: &CreateTable, columns: &Schema) -> Result<Option<Stri
         .fields()
         .iter()
         .filter(|field| !METADATA.contains(&field.name().as_str()));
-    let fields: Vec<FieldRef> = fields.map(|field| marked(field, &table.uuids)).collect();
+    let column = |field: &FieldRef| match field.data_type() {
+        // This is the layout of `NULL::numeric`, in which hardly any later value would fit.
+        DataType::Decimal128(1, 0) if !table.has_columns => {
+            Arc::new(field.as_ref().clone().with_data_type(FREE_NUMERIC))
+        }
+        _ => marked(field),
+    };
+    let fields: Vec<FieldRef> = fields.map(column).collect();
     let is_interval = |field: &FieldRef| matches!(field.data_type(), DataType::Interval(_));
     if (fields.iter()).any(|field| is_interval(field) && table.primary_key.contains(field.name())) {
         let instead = "'1 day' and '24 hours' would be two keys; store a number of seconds";
@@ -111,7 +118,7 @@ impl RecordWriter {
                 "a row has {given} values for {wanted} columns of {:?}; give one value per column",
                 insert.topic
             );
-            return Err(Error::Invalid { reason });
+            return Err(SqlState::Syntax.error(reason));
         }
         check_distinct(
             targets
@@ -269,34 +276,23 @@ impl RecordWriter {
         Ok(parts)
     }
 
-    /// Applies the time zone to values that go to a column of instants, and to instants that go to
-    /// a column of dates or local times.
+    /// Reads the texts of `COPY` for a column of dates or times, in the session's time zone.
     fn zoned(&self, column: &ArrayRef, to: &DataType) -> Result<ArrayRef, String> {
-        let from = column.data_type();
-        let zone = self.time_zone.as_deref().unwrap_or(UTC);
+        if !column.data_type().is_string() {
+            return Ok(column.clone());
+        }
         if matches!(to, DataType::Date32 | DataType::Timestamp(_, None)) {
-            let texts = match from {
-                DataType::Timestamp(unit, Some(_)) => {
-                    cast(column, &DataType::Timestamp(*unit, Some(zone.into())))?
-                }
-                _ if from.is_string() => column.clone(),
-                _ => return Ok(column.clone()),
-            };
-            let texts = cast(&texts, &DataType::Utf8)?;
+            let texts = cast(column, &DataType::Utf8)?;
             let texts = texts.as_string::<i32>().iter();
             let local: StringArray = texts.map(|text| text.map(wall_clock_text)).collect();
             return Ok(Arc::new(local));
         }
-        let is_local = matches!(from, DataType::Date32 | DataType::Timestamp(_, None));
         // The plain cast, which assumes UTC, keeps nanoseconds.
         let has_nanos = matches!(to, DataType::Timestamp(TimeUnit::Nanosecond, _));
-        let needs_zone = match self.time_zone {
-            Some(_) => from.is_string() || is_local,
-            None => from.is_string() && !has_nanos,
-        };
-        if !needs_zone || !matches!(to, DataType::Timestamp(_, Some(_))) {
+        if (has_nanos && self.time_zone.is_none()) || !matches!(to, DataType::Timestamp(..)) {
             return Ok(column.clone());
         }
+        let zone = self.time_zone.as_deref().unwrap_or(UTC);
         let times = cast(column, &DataType::Utf8)?
             .as_string::<i32>()
             .iter()
@@ -336,28 +332,12 @@ impl RecordWriter {
             }
             return checked_json(texts);
         }
-        let is_plain_text =
-            target.data_type().is_string() && !takes_json && Comparison::of(target).is_none();
-        if is_plain_text && let Some(texts) = self.cast_to_text(column)? {
-            return json(target, &texts);
-        }
         if takes_json || column.data_type().is_nested() {
             // Avro would take the text of bytes for other bytes.
             if self.binary_id.is_some() && has_bytes(source) {
                 return Err("bytes inside of a list or struct can't be written; give the value as JSON text".to_owned());
             }
             return json(source, column);
-        }
-        if column.data_type().is_binary() && target.data_type().is_string() {
-            return bytea_texts(column);
-        }
-        let from = column.data_type();
-        let to = target.data_type();
-        // A cast would take the number for a count of the type's internal unit.
-        if (from.is_numeric() && to.is_temporal()) || (from.is_temporal() && to.is_numeric()) {
-            return Err(
-                "a number is not a time; convert it with to_timestamp(seconds) or extract(epoch FROM time)".to_owned()
-            );
         }
         self.scalar_texts(&cast(column, target.data_type())?, target)
     }
@@ -368,17 +348,6 @@ impl RecordWriter {
         let texts = self.json_texts(item, &elements, item)?;
         let texts = Vec::from_iter(texts.iter().map(|text| text.unwrap_or("null")));
         Ok(format!("[{}]", texts.join(",")))
-    }
-
-    /// Returns the result of `::text`, or `None` if Arrow's cast gives the same.
-    fn cast_to_text(&self, column: &ArrayRef) -> Result<Option<ArrayRef>, String> {
-        let zone = self.time_zone.as_deref();
-        let column = match zone.and_then(|zone| zoned_type(column.data_type(), zone)) {
-            Some(zoned) => cast(column, &zoned)?,
-            None => column.clone(),
-        };
-        let texts = postgres_texts(&column).map_err(|error| error.to_string())?;
-        Ok(texts.map(|texts| -> ArrayRef { Arc::new(texts) }))
     }
 
     /// Returns the JSON form of values that have the type of `target`.
@@ -560,7 +529,7 @@ fn value_columns(layout: &Layout) -> Vec<usize> {
 
 /// Assigns metadata columns by name, and the others to the fields in order. `_typed_key` only
 /// repeats `_key`, unless `CREATE TABLE ... AS` has made a field for it.
-fn match_by_position(layout: &Layout, rows: &Schema) -> Vec<Option<usize>> {
+pub(super) fn match_by_position(layout: &Layout, rows: &Schema) -> Vec<Option<usize>> {
     let mut declared = layout.values.iter().flat_map(|table| table.fields());
     let skips_typed_key =
         rows.index_of(KEY).is_ok() && declared.all(|field| field.name != TYPED_KEY);
@@ -573,7 +542,7 @@ fn match_by_position(layout: &Layout, rows: &Schema) -> Vec<Option<usize>> {
     rows.fields().iter().filter_map(target).collect()
 }
 
-fn match_by_name(layout: &Layout, columns: &[String]) -> Result<Vec<usize>, Error> {
+pub(super) fn match_by_name(layout: &Layout, columns: &[String]) -> Result<Vec<usize>, Error> {
     let target = |column: &String| {
         if [PARTITION, OFFSET].contains(&column.as_str()) {
             return Err(Error::Invalid {
@@ -592,23 +561,17 @@ fn match_by_name(layout: &Layout, columns: &[String]) -> Result<Vec<usize>, Erro
     columns.iter().map(target).collect()
 }
 
-/// Casts a column, and fails where a cast would give null or drop a fraction.
+/// Casts a column, and fails where a cast would give null.
 fn cast(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, String> {
+    // An untyped NULL arrives as text, which has no cast to headers.
+    if column.logical_null_count() == column.len() {
+        return Ok(new_null_array(to, column.len()));
+    }
     let options = CastOptions {
         safe: false,
         ..CastOptions::default()
     };
-    let strict = |column: &ArrayRef, to: &DataType| {
-        cast_with_options(column, to, &options).map_err(|error| error.to_string())
-    };
-    let result = strict(column, to)?;
-    if to.is_integer()
-        && column.data_type().is_numeric()
-        && strict(&result, column.data_type())?.as_ref() != column.as_ref()
-    {
-        return Err("expected a whole number; use round()".to_owned());
-    }
-    Ok(result)
+    cast_with_options(column, to, &options).map_err(|error| error.to_string())
 }
 
 /// Converts keys or whole values: bytes stay as they are, nested values become JSON, and all others
@@ -638,14 +601,6 @@ fn checked_json(texts: StringArray) -> Result<StringArray, String> {
 fn json(field: &FieldRef, column: &ArrayRef) -> Result<StringArray, String> {
     let texts = Encoder::for_records().texts(field, column.as_ref());
     texts.map_err(|error| error.to_string())
-}
-
-/// Returns PostgreSQL's text form of each `bytea`, as JSON.
-fn bytea_texts(column: &ArrayRef) -> Result<StringArray, String> {
-    let column = cast(column, &DataType::Binary)?;
-    let text = |bytes: &[u8]| format!(r#""\\x{}""#, hex::encode(bytes));
-    let values = column.as_binary::<i32>().iter();
-    Ok(values.map(|bytes| bytes.map(text)).collect())
 }
 
 fn bytes(column: Option<&ArrayRef>, row: usize) -> Option<&[u8]> {

@@ -54,6 +54,19 @@ pub(super) async fn query(sql: &str, context: &Context) -> Result<Option<String>
             .end()
             .map(|()| Some(format!("SELECT {list} ORDER BY 1")));
     }
+    if words.skip_over("FUNCTIONS") {
+        let has_pattern = words.skip_over("LIKE");
+        let pattern = if has_pattern {
+            words.value()?
+        } else {
+            "%".to_owned()
+        };
+        words.end()?;
+        return Ok(Some(format!(
+            "SELECT * FROM system.signatures WHERE name LIKE '{}'",
+            pattern.replace('\'', "''")
+        )));
+    }
     if !words.skip_over("CREATE") {
         return Ok(None);
     }

@@ -4,9 +4,9 @@ use super::Words;
 use super::words::quoted;
 use crate::Error;
 use crate::topic::layout::{METADATA, VALUE};
-use arrow::datatypes::{DataType, FieldRef, Schema};
-use millstream_schema::{ColumnType, INT32};
-use millstream_sql_dialect::{oltp_feature, typed_column, unsupported};
+use arrow::datatypes::{DataType, Field, FieldRef, Schema};
+use millstream_schema::{FREE_NUMERIC, INT32};
+use millstream_sql_dialect::{Type, oltp_feature, typed_column, unsupported, written_field};
 use std::sync::Arc;
 
 /// Phrases that end the type of a column.
@@ -56,15 +56,6 @@ impl TableColumns {
             "SELECT {} WHERE false",
             nulls.collect::<Vec<_>>().join(", ")
         )
-    }
-
-    /// Returns the names of the columns of the type `uuid`, which is text in [`Self::query`].
-    pub(super) fn uuids(&self) -> Vec<String> {
-        self.columns
-            .iter()
-            .filter(|(_, sql_type)| sql_type.trim().eq_ignore_ascii_case("uuid"))
-            .map(|(name, _)| name.clone())
-            .collect()
     }
 
     pub(super) fn item(&mut self, words: &mut Words<'_>) -> Result<(), Error> {
@@ -117,32 +108,36 @@ pub(super) fn has_bytes(field: &FieldRef) -> bool {
     (nested.flattened_fields().iter()).any(|field| field.data_type().is_binary())
 }
 
-/// Makes a field a UUID if `uuids` has its name, and makes small integers keep their range.
-pub(super) fn marked(field: &FieldRef, uuids: &[String]) -> FieldRef {
-    let mut field = if uuids.contains(field.name()) {
-        ColumnType::Uuid.field(field.name())
-    } else {
-        typed_column(field)
-    };
-    match field.data_type().clone() {
-        DataType::Int16 | DataType::Int32 => {
-            field.metadata_mut().insert(INT32.to_owned(), String::new());
-        }
-        DataType::List(item) if item.data_type().is_integer() => {
-            field = field.with_data_type(DataType::List(marked(&item, &[])));
-        }
-        _ => {}
-    }
-    Arc::new(field)
+/// Returns the column of a table for a column of a result.
+pub(super) fn marked(field: &FieldRef) -> FieldRef {
+    with_range(typed_column(field), &Type::of(field))
 }
 
-fn null_of(sql_type: &str) -> String {
-    match sql_type.trim().to_ascii_lowercase().as_str() {
-        // A cast to JSON gives plain text.
-        "json" | "jsonb" => "to_jsonb(CAST(NULL AS text))".to_owned(),
-        "uuid" => "CAST(NULL AS text)".to_owned(),
-        _ => format!("CAST(NULL AS {sql_type})"),
+/// Makes small integers keep their range, also those that a captured table has in 64 bits.
+fn with_range(mut field: Field, kind: &Type) -> FieldRef {
+    let layout = match (kind, field.data_type()) {
+        (Type::SmallInt, _) => DataType::Int16,
+        (Type::Integer, _) => DataType::Int32,
+        (Type::Array(element), DataType::List(item)) => {
+            DataType::List(with_range(item.as_ref().clone(), element))
+        }
+        _ => return Arc::new(field),
+    };
+    if layout.is_integer() {
+        field.metadata_mut().insert(INT32.to_owned(), String::new());
     }
+    Arc::new(field.with_data_type(layout))
+}
+
+/// A null that is cast to `numeric` has no digits, but a column of that type has all.
+fn null_of(sql_type: &str) -> String {
+    let field = written_field("", sql_type).ok();
+    let sql_type = match field.as_ref().map(Field::data_type) {
+        Some(layout) if *layout == FREE_NUMERIC => "numeric(38,18)",
+        Some(DataType::List(item)) if *item.data_type() == FREE_NUMERIC => "numeric(38,18)[]",
+        _ => sql_type,
+    };
+    format!("CAST(NULL AS {sql_type})")
 }
 
 fn unsupported_constraint() -> Error {

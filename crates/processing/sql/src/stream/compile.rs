@@ -18,6 +18,7 @@ use crate::view::options::StateOptions;
 use crate::view::table::ViewTable;
 use crate::{Error, view};
 use arrow::datatypes::{Field, Schema, SchemaRef};
+use datafusion::common::DFSchema;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::datasource::source_as_provider;
 use datafusion::error::DataFusionError;
@@ -28,8 +29,8 @@ use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
 use millstream_schema::{Encoder, keyword};
 use millstream_sql_dialect::{
-    LATEST_SUFFIX, encoded_column, guard_condition, guard_expression, name_columns,
-    parse_continuous_query, resolve_names, typed_columns, unsupported,
+    LATEST_SUFFIX, guard_condition, guard_expression, is_encoded, name_columns,
+    parse_continuous_query, resolve_names, typed_column, unsupported,
 };
 use std::any::Any;
 use std::sync::Arc;
@@ -76,7 +77,8 @@ impl Target {
 
 /// Checks the result of a query that is written to a topic.
 pub(crate) fn refuse_encoded(plan: &LogicalPlan) -> Result<(), Error> {
-    if let Some(name) = encoded_column(plan) {
+    if let Some(field) = plan.schema().fields().iter().find(|it| is_encoded(it)) {
+        let name = field.name();
         return Err(unsupported(
             &format!("copying values in Debezium's encoding to the column {name:?}"),
             "sinks would store decimals as base64 and times as integers. Capture the table with format = \"row\", \
@@ -84,6 +86,21 @@ pub(crate) fn refuse_encoded(plan: &LogicalPlan) -> Result<(), Error> {
         ));
     }
     Ok(())
+}
+
+/// Returns the columns of a result with the types that the schema of its topic declares.
+pub(crate) fn typed_columns(result: &Schema) -> SchemaRef {
+    let fields = result.fields().iter().map(|field| typed_column(field));
+    Arc::new(Schema::new(Vec::from_iter(fields)))
+}
+
+/// Gives the columns that a compiled plan computes the marks of the types in its result.
+pub(crate) fn with_marks(columns: &Schema, result: &DFSchema) -> SchemaRef {
+    let mut fields = Vec::from_iter(columns.fields().iter().map(|it| it.as_ref().clone()));
+    for (field, marked) in fields.iter_mut().zip(result.fields()) {
+        field.set_metadata(marked.metadata().clone());
+    }
+    Arc::new(Schema::new(fields))
 }
 
 /// Parses and plans a `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement.
@@ -120,10 +137,7 @@ pub(crate) async fn spec(
                 &header.query,
                 &program.schema,
             ),
-            ..header.spec(
-                &program.input,
-                &Arc::new(typed_columns(&plan, &program.schema)),
-            )?
+            ..header.spec(&program.input, &typed_columns(&program.schema))?
         };
         spec.add_read_columns(&program.input, &program.layout, &program.projection);
         spec
@@ -258,13 +272,13 @@ pub(crate) async fn logical(
 fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<Program, Error> {
     check(plan)?;
     let used_fields = used_fields(plan).map_err(|error| context.explain(error))?;
+    let result = plan.schema();
     let plan = state
         .optimize(plan)
         .map_err(|error| context.explain(error))?;
     let mut chain = Chain {
         state,
         steps: Vec::new(),
-        schema: None,
     };
     let (table, projection) = chain.walk(&plan).map_err(|error| context.explain(error))?;
     let provider = source_as_provider(&table.source).map_err(|error| context.explain(error))?;
@@ -283,14 +297,20 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
             "a stream reads a topic",
         ));
     };
-    let schema = chain.schema.unwrap_or_else(|| {
-        Arc::new(Schema::new(
-            projection
-                .iter()
-                .map(|index| topic.layout.schema.fields()[*index].clone())
-                .collect::<Vec<_>>(),
-        ))
+    let computed = chain.steps.iter_mut().rev().find_map(|step| match step {
+        Step::Project(_, schema) | Step::Unnest(_, schema) => Some(schema),
+        Step::Filter(_) => None,
     });
+    let schema = match computed {
+        Some(schema) => {
+            *schema = with_marks(schema, result);
+            schema.clone()
+        }
+        None => {
+            let field = |index: &usize| topic.layout.schema.fields()[*index].clone();
+            Arc::new(Schema::new(Vec::from_iter(projection.iter().map(field))))
+        }
+    };
     let mut layout = Layout::clone(&topic.layout);
     if layout.values.iter().any(|it| it.of_files().is_some()) {
         // A later file can change the type of a column that the query does not read.
@@ -398,7 +418,6 @@ fn unsupported_expressions(node: &LogicalPlan) -> Option<(&'static str, &'static
 struct Chain<'a> {
     state: &'a SessionState,
     steps: Vec<Step>,
-    schema: Option<SchemaRef>,
 }
 
 impl Chain<'_> {
@@ -438,7 +457,6 @@ impl Chain<'_> {
                     expressions.push(physical);
                 }
                 let schema = Arc::new(Schema::new(fields));
-                self.schema = Some(schema.clone());
                 self.steps.push(Step::Project(expressions, schema));
                 Ok(below)
             }
@@ -450,7 +468,6 @@ impl Chain<'_> {
                 let fields = unnest.schema.fields().iter();
                 let fields = fields.map(|field| field.as_ref().clone().with_nullable(true));
                 let schema = Arc::new(Schema::new(Vec::from_iter(fields)));
-                self.schema = Some(schema.clone());
                 self.steps.push(Step::Unnest(step, schema));
                 Ok(below)
             }

@@ -85,9 +85,10 @@ pub(super) fn plan(
                 given.clone(),
                 DataType::Timestamp(TimeUnit::Microsecond, None),
             );
-            state
-                .udf("timezone")?
-                .call(vec![lit(zone.unwrap_or("UTC")), local])
+            state.udf("timezone")?.call(vec![
+                lit(zone.map_or("UTC", millstream_sql_dialect::session_zone)),
+                local,
+            ])
         }
         other => {
             let reason = format!(

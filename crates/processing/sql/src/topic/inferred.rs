@@ -1,5 +1,5 @@
-//! Queries over an inferred schema. Its structs have only the members that the sample had, and its
-//! fields of several types are JSON, so some operators would give wrong answers on them.
+//! Queries over an inferred schema. Its structs have only the members that the sample had, so the
+//! operators of JSON would give wrong answers on them.
 
 use super::layout::{Layout, METADATA, Part, TYPED_KEY};
 use crate::query::Context;
@@ -8,13 +8,8 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
-use millstream_schema::JSON_TEXT;
 use millstream_sql_dialect::unsupported;
 use std::collections::HashSet;
-
-/// Functions that would take the quotes of a JSON string for a part of its text, besides `regexp_*`.
-const TAKING_TEXT: &str = "lower upper initcap starts_with ends_with left right substr strpos \
-                           split_part character_length btrim ltrim rtrim replace";
 
 /// Types of the inferred structs that a statement reads, and of the arrays of them.
 #[derive(Default)]
@@ -47,7 +42,7 @@ impl SampledTypes {
         fields.iter().any(|it| self.0.contains(it.data_type()))
     }
 
-    /// Refuses JSON's operators where they would miss members, and those of text on a JSON column.
+    /// Refuses JSON's operators where they would miss members.
     pub(crate) fn check(&self, plan: &LogicalPlan) -> Result<()> {
         let checked = plan.apply_with_subqueries(|node| {
             let schema = merge_schema(&node.inputs());
@@ -71,23 +66,16 @@ impl SampledTypes {
     }
 
     fn check_part(&self, expr: &Expr, schema: &DFSchema) -> Result<TreeNodeRecursion> {
-        let is_pattern = !matches!(expr, Expr::ScalarFunction(_));
-        if let Some(value) = text_operand(expr).filter(|it| !matches!(it, Expr::Cast(_)))
-            && let Some(path) = path_of(value).or_else(|| is_pattern.then(|| "(...)".to_owned()))
-            && let Ok((_, field)) = value.to_field(schema)
-            && field.metadata().contains_key(JSON_TEXT)
-        {
-            let what = format!("reading the JSON value {path} as text");
-            let instead = format!(
-                "its strings have quotes; ({path} #>> '{{}}') and ->> on _value remove them, and {path}::text keeps them"
-            );
-            return Err(unsupported(&what, &instead).into());
-        }
         let Expr::ScalarFunction(call) = expr else {
             return Ok(TreeNodeRecursion::Continue);
         };
         let name = call.name();
         let reads_members = !name.ends_with("_typeof") && !name.ends_with("_array_length");
+        if !reads_members
+            && matches!(&call.args[..], [Expr::ScalarFunction(it)] if it.name() == "to_jsonb")
+        {
+            return Ok(TreeNodeRecursion::Jump);
+        }
         if self.0.is_empty() || !name.contains("json") || !reads_members {
             return Ok(TreeNodeRecursion::Continue);
         }
@@ -154,22 +142,7 @@ fn member_type(expr: &Expr, schema: &DFSchema) -> Option<DataType> {
     };
     match call.name() {
         "to_jsonb" => value.get_type(schema).ok().filter(DataType::is_nested),
-        name if name.starts_with("json_get")
-            || matches!(name, "json_as_text" | "jsonb_indexed") =>
-        {
-            steps.iter().try_fold(member_type(value, schema)?, step)
-        }
-        _ => None,
-    }
-}
-
-fn text_operand(expr: &Expr) -> Option<&Expr> {
-    let takes_text =
-        |name: &str| name.starts_with("regexp_") || TAKING_TEXT.split(' ').any(|one| one == name);
-    match expr {
-        Expr::Like(like) | Expr::SimilarTo(like) => Some(like.expr.as_ref()),
-        Expr::BinaryExpr(both) if both.op.to_string().contains('~') => Some(both.left.as_ref()),
-        Expr::ScalarFunction(call) if takes_text(call.name()) => call.args.first(),
+        "json_get" | "json_as_text" => steps.iter().try_fold(member_type(value, schema)?, step),
         _ => None,
     }
 }

@@ -14,6 +14,7 @@ use datafusion::physical_optimizer::output_requirements::OutputRequirements;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -50,7 +51,7 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
             skips: has_large_limit,
         }),
         "ProjectionPushdown" => Arc::new(ConditionalRule {
-            rule,
+            rule: Arc::new(KeepFiltersFirst(rule)),
             skips: is_projecting_filter,
         }),
         _ => rule,
@@ -120,6 +121,42 @@ impl PhysicalOptimizerRule for ConditionalRule {
     fn schema_check(&self) -> bool {
         self.rule.schema_check()
     }
+}
+
+/// Drops the result of a rule that has moved an expression below a filter. There it would fail on
+/// rows that the query leaves out, as in `SELECT id, a / b FROM t WHERE id = 1`.
+#[derive(Debug)]
+struct KeepFiltersFirst(Rule);
+
+impl PhysicalOptimizerRule for KeepFiltersFirst {
+    fn optimize(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        config: &ConfigOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+        let optimized = self.0.optimize(plan.clone(), config)?;
+        let has_moved = computed_before_filters(&optimized, 0) > computed_before_filters(&plan, 0);
+        Ok(if has_moved { plan } else { optimized })
+    }
+
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn schema_check(&self) -> bool {
+        self.0.schema_check()
+    }
+}
+
+/// Counts each computed column once for each filter above it. `filters` are above the plan.
+fn computed_before_filters(plan: &Arc<dyn ExecutionPlan>, filters: usize) -> usize {
+    let projection = plan.downcast_ref::<ProjectionExec>();
+    let columns = projection.into_iter().flat_map(ProjectionExec::expr);
+    let computed = columns.filter(|column| !column.expr.is::<Column>()).count();
+    let above_inputs = filters + usize::from(plan.is::<FilterExec>());
+    let inputs = plan.children().into_iter();
+    let below = inputs.map(|input| computed_before_filters(input, above_inputs));
+    computed * filters + below.sum::<usize>()
 }
 
 /// An aggregate that keeps only its first groups allocates ten times the limit in advance, outside

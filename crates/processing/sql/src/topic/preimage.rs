@@ -31,7 +31,7 @@ pub(super) fn timestamps(expr: &Expr, values: (i64, i64)) -> Option<(i64, i64)> 
 /// `extract(epoch FROM …)`, which has a fraction.
 fn of_epoch(expr: &Expr, seconds: Span) -> Option<Span> {
     match call(expr)? {
-        ("date_part", part, time) if part.try_as_str()??.eq_ignore_ascii_case("epoch") => {
+        ("extract", part, time) if part.try_as_str()??.eq_ignore_ascii_case("epoch") => {
             of_time(time, widen((seconds.0 * 1000, seconds.1 * 1000), 1000))
         }
         _ => None,

@@ -1,12 +1,12 @@
 //! An SQL function as a scalar function of DataFusion. It runs on the thread of its query.
 
 use super::SqlFunction;
-use super::values::{Types, is_json};
+use super::values::Types;
 use crate::Error;
 use arrow::array::{Array, ArrayRef};
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::tree_node::TreeNode;
-use datafusion::common::{DataFusionError, Result, plan_err};
+use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
@@ -58,7 +58,7 @@ impl GuestCall {
         let signature = if types.arguments.is_empty() {
             Signature::nullary(Volatility::Volatile)
         } else {
-            Signature::user_defined(Volatility::Volatile)
+            Signature::any(types.arguments.len(), Volatility::Volatile)
         };
         Self {
             function,
@@ -219,26 +219,6 @@ impl ScalarUDFImpl for GuestCall {
 
     fn signature(&self) -> &Signature {
         &self.signature
-    }
-
-    fn coerce_types(&self, given: &[DataType]) -> Result<Vec<DataType>> {
-        let declared = &self.types.arguments;
-        if given.len() != declared.len() {
-            return plan_err!(
-                "{}({}) can't take {} arguments",
-                self.function.name,
-                self.function.arguments(),
-                given.len()
-            );
-        }
-        let coerced = |(field, given): (&FieldRef, &DataType)| {
-            if is_json(field) && given.is_nested() {
-                given.clone()
-            } else {
-                field.data_type().clone()
-            }
-        };
-        Ok(declared.iter().zip(given).map(coerced).collect())
     }
 
     fn return_type(&self, _: &[DataType]) -> Result<DataType> {

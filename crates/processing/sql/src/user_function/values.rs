@@ -9,12 +9,10 @@ use arrow::array::{
 use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema};
 use arrow::json::ReaderBuilder;
-use datafusion::common::DFSchema;
-use datafusion::execution::SessionState;
-use datafusion::logical_expr::Expr;
 use millstream_connect::changes::fixed_point;
 use millstream_record::BinaryColumn;
 use millstream_schema::{Encoder, JSON_TEXT};
+use millstream_sql_dialect::{Type, unsupported, uuid_key, written_field};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -39,15 +37,13 @@ pub(super) struct Types {
 }
 
 impl Types {
-    pub(super) fn of(state: &SessionState, function: &SqlFunction) -> Result<Self, Error> {
+    pub(super) fn of(function: &SqlFunction) -> Result<Self, Error> {
         let fields = |columns: &[(String, String)]| {
-            let fields = columns
-                .iter()
-                .map(|(name, sql_type)| field(state, name, sql_type));
+            let fields = columns.iter().map(|(name, sql_type)| field(name, sql_type));
             fields.collect::<Result<Fields, Error>>()
         };
         let (result, columns) = match &function.returns {
-            Returns::Value(sql_type) => (field(state, &function.name, sql_type)?, None),
+            Returns::Value(sql_type) => (field(&function.name, sql_type)?, None),
             Returns::Table(columns) => {
                 let columns = fields(columns)?;
                 let rows = DataType::new_list(DataType::Struct(columns.clone()), true);
@@ -68,13 +64,6 @@ impl Types {
         arrays: Vec<ArrayRef>,
         rows: usize,
     ) -> Result<BinaryColumn, Mismatch> {
-        let typed = |(field, array): (&FieldRef, &ArrayRef)| {
-            field
-                .as_ref()
-                .clone()
-                .with_data_type(array.data_type().clone())
-        };
-        let fields: Fields = self.arguments.iter().zip(&arrays).map(typed).collect();
         if let [only] = arrays.as_slice()
             && !self.is_always_json
         {
@@ -84,15 +73,10 @@ impl Types {
             if let Some(values) = only.as_binary_opt::<i32>() {
                 return Ok(values.iter().collect());
             }
-            if is_json(&fields[0]) {
-                return Ok(bytes_of(
-                    &Encoder::for_results().texts(&fields[0], only.as_ref())?,
-                ));
-            }
         }
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        let batch =
-            RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), arrays, &options)?;
+        let schema = Arc::new(Schema::new(self.arguments.clone()));
+        let batch = RecordBatch::try_new_with_options(schema, arrays, &options)?;
         let mut values = BinaryColumn::new();
         Encoder::for_results().encode(&batch, &mut values)?;
         Ok(values)
@@ -119,7 +103,7 @@ impl Types {
         match self.result.data_type() {
             _ if self.is_always_json => from_json(&self.result, by_row),
             DataType::Binary => Ok(Arc::new(BinaryArray::from(by_row))),
-            DataType::Utf8 if !is_json(&self.result) => texts(by_row),
+            DataType::Utf8 if !is_json(&self.result) => normalized(&self.result, texts(by_row)?),
             _ => from_json(&self.result, by_row),
         }
     }
@@ -130,30 +114,36 @@ pub(crate) fn is_json(field: &Field) -> bool {
     field.metadata().contains_key(JSON_TEXT)
 }
 
-fn field(state: &SessionState, name: &str, sql_type: &str) -> Result<Field, Error> {
+fn field(name: &str, sql_type: &str) -> Result<Field, Error> {
     let unknown = || Error::Invalid {
         reason: format!(
             "{name} has the type {sql_type}, expected text, bytea, json, boolean, a number, a date, a time, or an array of these"
         ),
     };
-    let cast = state.create_logical_expr(&format!("CAST(NULL AS {sql_type})"), &DFSchema::empty());
-    let Ok(Expr::Cast(cast)) = cast else {
-        return Err(unknown());
-    };
-    let field = Field::new(name, plain_type(cast.field.data_type()), true);
-    if matches!(sql_type, "json" | "jsonb") {
-        return Ok(field.with_metadata(HashMap::from([(JSON_TEXT.to_owned(), "true".to_owned())])));
+    let field = written_field(name, sql_type).map_err(|_| unknown())?;
+    if let Type::Array(element) = Type::of(&field)
+        && matches!(*element, Type::Json | Type::Jsonb | Type::Uuid)
+    {
+        let instead = "declare it as json or text[]";
+        return Err(unsupported(
+            &format!("the type {sql_type} of {name}"),
+            instead,
+        ));
     }
     from_json(&field, Vec::new()).map_err(|_| unknown())?;
     Ok(field)
 }
 
-fn plain_type(data_type: &DataType) -> DataType {
-    match data_type {
-        DataType::Utf8View => DataType::Utf8,
-        DataType::List(item) => DataType::new_list(plain_type(item.data_type()), true),
-        other => other.clone(),
+/// Gives each `uuid` the one spelling on which comparisons rely.
+fn normalized(field: &Field, values: ArrayRef) -> Result<ArrayRef, Mismatch> {
+    if Type::of(field) != Type::Uuid {
+        return Ok(values);
     }
+    let uuid =
+        |text| uuid_key(text).ok_or_else(|| format!("{text:.NUMBER_CHARS_MAX$} is not a uuid"));
+    let texts = values.as_string::<i32>().iter();
+    let uuids = texts.map(|text| text.map(uuid).transpose());
+    Ok(Arc::new(uuids.collect::<Result<StringArray, _>>()?))
 }
 
 fn bytes_of(texts: &StringArray) -> BinaryColumn {
@@ -207,10 +197,10 @@ fn from_json(field: &Field, values: Vec<Option<&[u8]>>) -> Result<ArrayRef, Mism
         decoder.decode(b"\n")?;
     }
     let batch = decoder.flush()?;
-    Ok(batch.map_or_else(
-        || new_empty_array(field.data_type()),
-        |batch| batch.column(0).clone(),
-    ))
+    match batch {
+        Some(batch) => normalized(field, batch.column(0).clone()),
+        None => Ok(new_empty_array(field.data_type())),
+    }
 }
 
 /// Prepares a value for Arrow's decoder, which would cut 0.7 * 3 off at 2.09, read a number as a time
@@ -219,7 +209,7 @@ fn checked<'a>(json: &'a str, data_type: &DataType) -> Result<Cow<'a, str>, Mism
     let out_of_range = || format!("{json:.NUMBER_CHARS_MAX$} is not a number in its range");
     let scale = match data_type {
         _ if json == "null" => return Ok(json.into()),
-        DataType::List(item) | DataType::FixedSizeList(item, _) => {
+        DataType::List(item) => {
             let items: Vec<&RawValue> = serde_json::from_str(json)?;
             let items = items.iter().map(|it| checked(it.get(), item.data_type()));
             let items = items.collect::<Result<Vec<_>, _>>()?;

@@ -8,6 +8,7 @@ use super::spec::{PinnedSchemas, StateSpec, ViewSpec};
 use super::table::ViewTable;
 use crate::dataflow::{self, Changes, ColumnTimes, Emit, Key, Options, Program};
 use crate::query::Context;
+use crate::stream::compile::typed_columns;
 use crate::stream::compile::{Target, logical};
 use crate::stream::header::Header;
 use crate::topic::latest::LatestTable;
@@ -18,7 +19,7 @@ use datafusion::datasource::source_as_provider;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use millstream_schema::{key_subject, keyword, value_subject};
-use millstream_sql_dialect::{as_of_versions, check_distinct, typed_columns, unsupported};
+use millstream_sql_dialect::{as_of_versions, check_distinct, unsupported};
 use millstream_task::{StatefulInput, StatefulMode, StatefulOutput, StatefulPlan};
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -125,7 +126,7 @@ pub(crate) fn spec(
             "name a topic after FROM",
         )
     })?;
-    let columns = Arc::new(typed_columns(plan, &program.schema));
+    let columns = typed_columns(&program.schema);
     let mut spec = header.spec(&first.topic, &columns)?;
     let records = program.sources.iter().filter(|source| !source.is_latest);
     let tables = program.sources.iter().filter(|source| source.is_latest);

@@ -11,6 +11,7 @@ use datafusion::logical_expr::{
     ColumnarValue, LogicalPlan, LogicalPlanBuilder, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
     Signature, Volatility, col, lit,
 };
+use millstream_sql_dialect::unbound_operator;
 use std::sync::Arc;
 
 /// Maximum number of windows that contain one row: a day that slides by the minute.
@@ -38,7 +39,8 @@ pub(super) fn plan(call: Call) -> Result<LogicalPlan> {
     };
     let columns = call.columns();
     let starts = ScalarUDF::new_from_impl(function).call(vec![call.time]);
-    let end = col(START) + lit(ScalarValue::new_interval_mdn(0, 0, size_ms * 1_000_000));
+    let size = lit(ScalarValue::new_interval_mdn(0, 0, size_ms * 1_000_000));
+    let end = unbound_operator(col(START), "+", size);
     LogicalPlanBuilder::from(call.table)
         .project(columns.iter().cloned().chain([starts.alias(START)]))?
         .unnest_column_with_options(START, UnnestOptions::new().with_preserve_nulls(false))?

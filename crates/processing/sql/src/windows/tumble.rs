@@ -3,7 +3,7 @@
 use super::{Call, END, START, usage_error};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder, col, lit};
-use millstream_sql_dialect::date_bin;
+use millstream_sql_dialect::{unbound_call, unbound_operator};
 
 pub(super) fn plan(call: Call) -> Result<LogicalPlan> {
     let size_ms = call.length_ms(0, "size")?;
@@ -18,14 +18,11 @@ pub(super) fn plan(call: Call) -> Result<LogicalPlan> {
         one.try_as_col()
             .is_none_or(|one| one.name != START && one.name != END)
     });
-    let start = date_bin().call(vec![size.clone(), call.time.clone()]);
+    let start = unbound_call("date_bin", vec![size.clone(), call.time.clone()]);
+    let end = unbound_operator(col(START), "+", size);
     LogicalPlanBuilder::from(call.table)
         .filter(call.time.is_not_null())?
         .project(columns.iter().cloned().chain([start.alias(START)]))?
-        .project(
-            columns
-                .into_iter()
-                .chain([col(START), (col(START) + size).alias(END)]),
-        )?
+        .project(columns.into_iter().chain([col(START), end.alias(END)]))?
         .build()
 }

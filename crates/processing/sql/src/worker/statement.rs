@@ -7,9 +7,9 @@ use super::{Channel, Message, Proxy, Worker, Workers, batch, decode_columns};
 use crate::key_lookup::{Definition, KeyLookup, LookupPlan, PlannedLookup, StatementKey};
 use crate::query::Context;
 use crate::session::Goal;
-use crate::{Engine, Error, Insert, LeftOut, Request, Session, SqlFunction, Stats, StreamKind};
+use crate::{Engine, Error, LeftOut, Request, Session, SqlFunction, Stats, StreamKind};
 use arrow::array::RecordBatch;
-use arrow::datatypes::{Field, Schema, SchemaRef};
+use arrow::datatypes::{Schema, SchemaRef};
 use bytes::Bytes;
 use datafusion::error::DataFusionError;
 use datafusion::execution::SendableRecordBatchStream;
@@ -30,7 +30,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) enum Call {
     StreamSpec(Request),
     ValidateStream(Box<Deployment>),
-    InsertQuery(Insert),
     CheckFunction(SqlFunction),
     QueryNames(String),
     /// Compiles a condition, and applies it to the records in the message if it has some.
@@ -209,7 +208,6 @@ pub(super) async fn serve_call(
                 .await?;
             Message::default()
         }
-        Call::InsertQuery(insert) => Message::new(&session.insert_query(&insert).await?),
         Call::CheckFunction(function) => {
             session.engine.check_function(function).await?;
             Message::default()
@@ -287,8 +285,7 @@ impl ServedQuery<'_> {
         let session = self.session;
         if self.goal == Goal::ParameterTypes {
             let types = session.parameter_types(self.request.clone()).await?;
-            let fields = Vec::from_iter(types.into_iter().map(|one| Field::new("", one, true)));
-            return self.announce(Arc::new(Schema::new(fields)), None).await;
+            return self.announce(Arc::new(Schema::new(types)), None).await;
         }
         let mut query = session
             .start(self.request.clone(), self.goal.clone())

@@ -133,7 +133,7 @@ async fn numbers_keep_their_digits() {
             "19999999.9900000000",
         ),
         ("1e-300::numeric(3, 1)::text v", "0.0"),
-        ("count(*) v FROM raw WHERE _value->>'n' > 2", "2"),
+        ("count(*) v FROM raw WHERE _value->'n' > 2", "2"),
     ])
     .await;
 }
@@ -284,8 +284,15 @@ async fn scalar_functions_answer_as_in_postgresql() {
             "extract(minute FROM timestamp '2026-01-01 10:30') / 60 v",
             "0.5",
         ),
-        ("round(count(*) / sum(id), 8)::text v FROM t", "0.23076923"),
+        (
+            "round(count(*) / sum(id::bigint), 8)::text v FROM t",
+            "0.23076923",
+        ),
         ("10.05::numeric(4, 2) > '10.049' v", "true"),
+        (
+            "lag(n, 1, 0.5) OVER (ORDER BY id) v FROM t ORDER BY id LIMIT 1",
+            "0.5",
+        ),
         ("floor(log(1000))::int v", "3"),
         (
             "round(percentile_cont(0.95) WITHIN GROUP (ORDER BY id * 100000), 6) v FROM t",
@@ -349,10 +356,9 @@ async fn queries_with_wrong_results_are_refused() {
             "DISTINCT -a.id AS id FROM t a, raw ORDER BY abs(id)",
             "both the input and the result",
         ),
-        ("lag(n, 1, 0.5) OVER (ORDER BY id) FROM t", "has a fraction"),
         (
-            "to_timestamp('2026-01-01 10', 'YYYY-MM-DD HH24')",
-            "incomplete time",
+            "to_timestamp('2026-01-01 10:30', 'YYYY-MM-DD HH:mm')",
+            "repeats the field MM",
         ),
     ] {
         let error = harness.fails(&format!("{T} SELECT {sql}")).await;

@@ -94,7 +94,7 @@ async fn an_invalid_condition_is_refused_with_a_reason() {
     harness.topic("orders", 1, Some(ORDERS)).await;
     for (condition, words) in [
         ("amuont > 100", "amuont"),
-        ("amount", "not a condition"),
+        ("amount", "expected a boolean"),
         ("amount >", "parsed"),
         ("amount > 1; true", "parsed"),
         (
@@ -120,5 +120,5 @@ async fn an_invalid_condition_is_refused_with_a_reason() {
         .err()
         .expect("no such column")
         .to_string();
-    assert!(error.contains("(_value->>'amount')::double"), "{error}");
+    assert!(error.contains("(_value->>'amount')::numeric"), "{error}");
 }

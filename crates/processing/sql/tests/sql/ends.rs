@@ -168,7 +168,7 @@ async fn two_ended_scan_equals_full_scan() {
         let random = SeededRandom::new(seed);
         let harness = random_topic(&random).await;
         let all = harness
-            .rows("SELECT _partition AS p, _offset AS o, _timestamp::bigint AS t, n FROM t")
+            .rows("SELECT _partition AS p, _offset AS o, (extract(epoch FROM _timestamp) * 1000)::bigint AS t, n FROM t")
             .await;
         let conditions = [
             "true",
@@ -195,7 +195,7 @@ async fn two_ended_scan_equals_full_scan() {
             let rows: Vec<&Value> = all.iter().filter(is_in).collect();
             let of = |field: &'static str| rows.iter().map(move |row| row[field].as_i64());
             let sql = format!(
-                "SELECT min(_offset) AS a, max(_offset) AS b, min(_timestamp)::bigint AS c, max(_timestamp)::bigint AS d FROM t WHERE {condition}"
+                "SELECT min(_offset) AS a, max(_offset) AS b, (extract(epoch FROM min(_timestamp)) * 1000)::bigint AS c, (extract(epoch FROM max(_timestamp)) * 1000)::bigint AS d FROM t WHERE {condition}"
             );
             let expected = json!({"a": of("o").min(), "b": of("o").max(), "c": of("t").min(), "d": of("t").max()});
             assert_eq!(harness.rows(&sql).await, [expected], "seed {seed}: {sql}");
@@ -224,7 +224,7 @@ async fn two_ended_scan_equals_full_scan() {
                 });
                 sorted.truncate(limit);
                 let sql = format!(
-                    "SELECT _partition AS p, _offset AS o, _timestamp::bigint AS t, n FROM t WHERE {condition} ORDER BY {order} LIMIT {limit}"
+                    "SELECT _partition AS p, _offset AS o, (extract(epoch FROM _timestamp) * 1000)::bigint AS t, n FROM t WHERE {condition} ORDER BY {order} LIMIT {limit}"
                 );
                 let found = harness.rows(&sql).await;
                 assert_eq!(

@@ -28,7 +28,7 @@ async fn number_and_time_expressions_answer_as_in_postgresql() {
         ("sum(id) / count(*) = 2 FROM t", json!(true)),
         ("(sum(id) + 1) / 2 = 3.5 FROM t", json!(true)),
         ("sum(id * 2 + 1)::int FROM t", json!(15)),
-        ("2147483647 + 1", json!(2_147_483_648_i64)),
+        ("2147483647::bigint + 1", json!(2_147_483_648_i64)),
         ("2.7::int", json!(3)),
         ("2.5::int", json!(3)),
         ("(-2.5)::int", json!(-3)),
@@ -80,6 +80,7 @@ async fn text_and_json_expressions_answer_as_in_postgresql() {
     let table = [
         ("'abc' SIMILAR TO '(a|b)%'", json!(true)),
         ("'abc' SIMILAR TO 'b'", json!(false)),
+        ("'1' SIMILAR TO id::text FROM t WHERE id = 1", json!(true)),
         ("'abc' ~ 'b'", json!(true)),
         ("'ABC' ILIKE 'a%'", json!(true)),
         (r#"'{"a":{"b":7}}' #>> '{a,b}'"#, json!("7")),
@@ -107,7 +108,7 @@ async fn text_and_json_expressions_answer_as_in_postgresql() {
             json!(1),
         ),
         ("coalesce(NULL, 'a') || 'b'", json!("ab")),
-        ("sign(-2.0)", json!(-1.0)),
+        ("sign(-2.0)", json!(-1)),
         ("gen_random_uuid() IS NOT NULL", json!(true)),
         (
             "CASE WHEN 2 BETWEEN 1 AND 3 THEN 'in' ELSE 'out' END",
@@ -288,8 +289,8 @@ async fn expressions_invalid_in_postgresql_fail() {
         ("id / 0 FROM t", "division by zero"),
         ("ln(0)", "ln(0.0) is undefined"),
         (
-            "date_bin(interval '1 month', timestamp '9999-12-31')",
-            "1678 to 2261",
+            "date_bin(interval '1 month', timestamp '9999-12-31', '2000-01-01')",
+            "use date_trunc",
         ),
         ("ln(amount) FROM t", "ln(-2.7) is undefined"),
         ("log(id - 1) FROM t", "is undefined"),
@@ -302,9 +303,9 @@ async fn expressions_invalid_in_postgresql_fail() {
         ("json_array_elements('{}')", "takes a JSON array"),
         (
             "percentile_disc(2) WITHIN GROUP (ORDER BY id) FROM t",
-            "a constant from 0 to 1",
+            "from 0 to 1, not 2",
         ),
-        ("age(1)", "age takes one or two times"),
+        ("age(1)", "there is no age(integer)"),
     ] {
         let error = harness.fails(&format!("SELECT {expression}")).await;
         assert!(error.to_string().contains(words), "{expression}: {error}");
@@ -419,7 +420,7 @@ async fn overflow_is_an_error() {
         ("big * 2", "is out of range"),
         ("-big - big", "is out of range"),
         ("9223372036854775807 + 1", "is out of range"),
-        ("2147483647::int + 1::int", "is out of range"),
+        ("2147483647 + 1", "is out of range"),
     ] {
         let error = harness
             .fails(&format!("SELECT {expression} AS v FROM t WHERE id = 1"))
@@ -439,10 +440,10 @@ async fn errors_suggest_an_alternative() {
     for (sql, words) in [
         (
             "SELECT to_char(amount, '999') FROM t",
-            "to_char writes dates and times; write a number by",
+            "write round(x, 2)::text for a number",
         ),
-        ("SELECT to_char('2024', 'YYYY')", "cast the first argument"),
-        ("SELECT sum(at) FROM t", "sum takes numbers"),
+        ("SELECT to_char('2024', 'YYYY')", "cast its literals"),
+        ("SELECT sum(at) FROM t", "there is sum("),
         (
             "SELECT arrow_cast(1, 'Int8')",
             "function \"arrow_cast\" does not exist",
@@ -451,12 +452,8 @@ async fn errors_suggest_an_alternative() {
             "SELECT nope(1)",
             "function \"nope\" does not exist; SHOW FUNCTIONS",
         ),
-        (
-            "SELECT 'a' SIMILAR TO id::text FROM t",
-            "use ~ with a regular expression",
-        ),
         ("SELECT to_date('3', 'Q')", "can't read the field Q"),
-        (r#"SELECT '{}' #> 'a.b'"#, "write it as '{items,0,name}'"),
+        (r#"SELECT '{}' #> 'a.b'"#, "write '{a,b}'"),
     ] {
         let text = harness.fails(sql).await.to_string();
         assert!(

@@ -411,7 +411,6 @@ async fn raw_values_have_the_bytes_and_no_cast_changes_them() {
             format!("SELECT _value::bytea FROM {table}"),
             format!("SELECT encode(_value, 'hex') FROM {table}"),
             format!("SELECT v::bytea FROM (SELECT max(_value) AS v FROM {table}) s"),
-            format!(r"SELECT 1 FROM {table} WHERE _value = '\xff'::bytea"),
         ] {
             let error = harness.fails(&query).await.to_string();
             assert!(
@@ -419,5 +418,8 @@ async fn raw_values_have_the_bytes_and_no_cast_changes_them() {
                 "{query}: {error}"
             );
         }
+        let compared = format!(r"SELECT 1 FROM {table} WHERE _value = '\xff'::bytea");
+        let error = harness.fails(&compared).await.to_string();
+        assert!(error.contains("there is no text = bytea"), "{error}");
     }
 }

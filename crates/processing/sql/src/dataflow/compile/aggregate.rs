@@ -67,7 +67,7 @@ impl Compiler<'_> {
         let params = &call.params;
         let (function, arguments) = match self.function(call, plan)? {
             Some(found) => found,
-            None => self.batch_function(call, input)?,
+            None => self.batch_function(call, plan, input)?,
         };
         let is_distinct =
             params.distinct && !matches!(function, Function::First(_) | Function::Recomputed(_));
@@ -144,6 +144,7 @@ impl Compiler<'_> {
     fn batch_function(
         &self,
         call: &AggregateFunction,
+        plan: &Aggregate,
         input: usize,
     ) -> Result<(Function, Vec<Expr>)> {
         let schema = self.schema(input);
@@ -165,16 +166,21 @@ impl Compiler<'_> {
             .args
             .iter()
             .map(|value| value.clone().sort(true, false));
+        let mut sort_keys = params.order_by.clone();
+        // `jsonb_object_agg` pairs the elements of two arrays.
+        if call.func.name() == "array_agg" && !params.distinct {
+            sort_keys.extend(tie_breakers(call, plan));
+        }
         let order: Vec<SortExpr> = if percentile.is_some() {
             let is_ascending = params.order_by.first().is_none_or(|sort| sort.asc);
             vec![params.args[0].clone().sort(is_ascending, false)]
         } else {
-            params.order_by.iter().cloned().chain(arguments).collect()
+            sort_keys.iter().cloned().chain(arguments).collect()
         };
         let function = Recomputed {
             aggregate: BatchAggregate::new(function, false)?,
             codec: ordered_codec(&order, schema)?,
-            sort_keys: params.order_by.len(),
+            sort_keys: sort_keys.len(),
             percentile,
         };
         Ok((
@@ -186,14 +192,11 @@ impl Compiler<'_> {
 
 fn sum(name: &str, argument: &DataType) -> Option<Function> {
     let is_average = name == "avg";
-    let scale = match argument {
-        DataType::Decimal128(_, scale) => *scale,
-        DataType::Duration(_) => 0,
-        integer if integer.is_integer() && !is_average => 0,
-        float if float.is_floating() => return Some(Function::FloatSum { is_average }),
-        _ => return None,
-    };
-    Some(Function::ExactSum { is_average, scale })
+    match argument {
+        DataType::Decimal128(..) | DataType::Int64 if !is_average => Some(Function::ExactSum),
+        DataType::Float64 => Some(Function::FloatSum { is_average }),
+        _ => None,
+    }
 }
 
 fn percentile(call: &AggregateFunction) -> Option<Percentile> {

@@ -1,15 +1,14 @@
 //! Rewrites plans that call `now()`, which the optimizer would replace by the time of planning.
 
-use crate::windows::{LENGTH_MS_MAX, interval_ms};
+use crate::windows::LENGTH_MS_MAX;
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, Result, ScalarValue, internal_err};
-use datafusion::execution::SessionState;
+use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::utils::{conjunction, merge_schema, split_conjunction_owned};
+use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
 use datafusion::logical_expr::{
-    BinaryExpr, ColumnarValue, Expr, ExprSchemable, Filter, LogicalPlan, Operator,
-    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, binary_expr, cast, lit,
+    BinaryExpr, ColumnarValue, Expr, Filter, LogicalPlan, Operator, ScalarFunctionArgs, ScalarUDF,
+    ScalarUDFImpl, Signature, Volatility, binary_expr, lit,
 };
 use millstream_schema::UTC;
 use std::sync::Arc;
@@ -70,15 +69,19 @@ pub(super) fn fixed_interval(length_ms: i64) -> Expr {
 /// Rewrites `now() - time < length` to `now() - length < time`, for which rows can be indexed. The
 /// plan must not be analyzed yet.
 pub(super) fn isolate(plan: LogicalPlan) -> Result<LogicalPlan> {
-    rewrite(plan, &|expr, schema| {
+    rewrite(plan, &|expr| {
         let outer = comparison(expr)?;
-        let length_ms = interval_ms(&outer.right).filter(|ms| ms.abs() <= LENGTH_MS_MAX)?;
+        let ScalarValue::DurationMicrosecond(Some(micros)) = outer.right.as_literal()? else {
+            return None;
+        };
+        let length_ms = micros / 1000;
         let Expr::BinaryExpr(age) = outer.left.as_ref() else {
             return None;
         };
         let is_age = age.op == Operator::Minus
             && matches!(age.left.as_ref(), Expr::ScalarFunction(call) if call.name() == "now")
-            && matches!(age.right.get_type(schema), Ok(DataType::Timestamp(..)));
+            && micros % 1000 == 0
+            && length_ms.abs() <= LENGTH_MS_MAX;
         is_age.then(|| {
             let threshold = age.left.as_ref().clone() - fixed_interval(length_ms);
             binary_expr(threshold, outer.op, age.right.as_ref().clone())
@@ -86,17 +89,12 @@ pub(super) fn isolate(plan: LogicalPlan) -> Result<LogicalPlan> {
     })
 }
 
-/// Expresses `now()` and `current_date` of an analyzed plan by the clock.
-pub(super) fn replace_calls(plan: LogicalPlan, state: &SessionState) -> Result<LogicalPlan> {
+/// Expresses `now()` of an analyzed plan by the clock.
+pub(super) fn replace_calls(plan: LogicalPlan) -> Result<LogicalPlan> {
     let clock = ScalarUDF::new_from_impl(Clock(Signature::nullary(Volatility::Volatile)));
     let clock = clock.call(Vec::new());
-    let zone = state.config_options().execution.time_zone.as_deref();
-    let local = DataType::Timestamp(TimeUnit::Microsecond, Some(zone.unwrap_or(UTC).into()));
-    rewrite(plan, &|expr, schema| match expr {
-        Expr::ScalarFunction(call) if matches!(call.name(), "now" | "current_date") => {
-            let time = cast(clock.clone(), local.clone());
-            Some(cast(time, expr.get_type(schema).ok()?))
-        }
+    rewrite(plan, &|expr| match expr {
+        Expr::ScalarFunction(call) if call.name() == "now" => Some(clock.clone()),
         Expr::Between(range) if reads_clock(expr) => {
             let [value, low, high] =
                 [&range.expr, &range.low, &range.high].map(|part| part.as_ref().clone());
@@ -127,17 +125,13 @@ pub(super) fn split_filters(plan: LogicalPlan) -> Result<LogicalPlan> {
 }
 
 /// Replaces expressions from the inside out, and keeps the names of columns.
-fn rewrite(
-    plan: LogicalPlan,
-    replacement: &dyn Fn(&Expr, &DFSchema) -> Option<Expr>,
-) -> Result<LogicalPlan> {
+fn rewrite(plan: LogicalPlan, replacement: &dyn Fn(&Expr) -> Option<Expr>) -> Result<LogicalPlan> {
     let rewritten = plan.transform_up_with_subqueries(|node| {
         let names = NamePreserver::new(&node);
-        let schema = merge_schema(&node.inputs());
         node.map_expressions(|expr| {
             let name = names.save(&expr);
             let replaced = expr.transform_up(|inner| {
-                Ok(match replacement(&inner, &schema) {
+                Ok(match replacement(&inner) {
                     Some(new) => Transformed::yes(new),
                     None => Transformed::no(inner),
                 })

@@ -25,7 +25,7 @@ pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<Logic
     let analyzed = state
         .analyzer()
         .execute_and_check(plan, state.config_options(), |_, _| {})?;
-    let analyzed = clock::replace_calls(analyzed, &state)?;
+    let analyzed = clock::replace_calls(analyzed)?;
     check(&analyzed, check_repeatable)?;
     check(&analyzed, check_single_row)?;
     let rules = state

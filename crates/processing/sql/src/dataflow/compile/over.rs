@@ -224,7 +224,7 @@ fn reach(units: WindowFrameUnits, bound: &WindowFrameBound) -> Reach {
     }
 }
 
-fn count(value: &ScalarValue) -> Option<usize> {
+pub(super) fn count(value: &ScalarValue) -> Option<usize> {
     match value.cast_to(&DataType::UInt64).ok()? {
         ScalarValue::UInt64(count) => usize::try_from(count?).ok(),
         _ => None,

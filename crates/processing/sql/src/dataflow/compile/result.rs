@@ -11,6 +11,7 @@ use crate::dataflow::operator::retention::Retention;
 use crate::dataflow::operator::unique::Unique;
 use crate::dataflow::program::Node;
 use crate::dataflow::{Emit, Key, Program};
+use crate::stream::compile::with_marks;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::common::{DFSchema, Result};
 use std::sync::Arc;
@@ -33,7 +34,7 @@ const NO_WINDOW: &str = "the option retention needs a window that closes among t
     or window_end of hop or session";
 
 impl Compiler<'_> {
-    pub(super) fn finish(mut self, root: usize) -> Result<Program> {
+    pub(super) fn finish(mut self, root: usize, result: &DFSchema) -> Result<Program> {
         if self.drafts[root].properties.mixes_records {
             return Err(self.refuse(
                 "grouping, a window function or DISTINCT over a topic",
@@ -50,7 +51,7 @@ impl Compiler<'_> {
         properties.keys.retain(|_| !self.options.appends);
         self.finish_sources()?;
         properties.is_append_only &= retention.is_none();
-        let schema = plain_schema(self.schema(root));
+        let schema = with_marks(&plain_schema(self.schema(root)), result);
         let plan = self.drafts[root].plan.clone();
         let lifetimes = (0..self.drafts.len()).map(|node| self.lifetime(node));
         let lifetimes = lifetimes.collect::<Result<Vec<_>>>()?;

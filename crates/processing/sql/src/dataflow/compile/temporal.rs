@@ -194,9 +194,11 @@ fn rises_within_ms(expr: &Expr) -> Option<i64> {
                 "date_trunc" | "date_bin",
                 [Expr::Literal(..), time] | [Expr::Literal(..), time, Expr::Literal(..)],
             )
-            | ("to_unixtime" | "floor" | "round" | "round_even", [time]) => (time, 0),
+            | ("to_unixtime" | "floor" | "round" | "round_even" | "as_number", [time])
+            | ("decimal_round", [time, _, Expr::Literal(..)]) => (time, 0),
             ("timezone", [Expr::Literal(..), time]) => (time, REPEATED_MS_MAX),
-            ("date_part", [Expr::Literal(part, _), time])
+            ("add_days" | "subtract_days" | "round_time", [time, Expr::Literal(..)]) => (time, 0),
+            ("extract", [Expr::Literal(part, _), time])
                 if part.to_string().eq_ignore_ascii_case("epoch") =>
             {
                 (time, 0)

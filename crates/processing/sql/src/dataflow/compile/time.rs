@@ -54,8 +54,6 @@ pub(super) enum TimeFunction<'a> {
     ToLocal(&'a str),
     /// Converts the wall time of a zone to an instant.
     FromLocal(&'a str),
-    /// Rounds an instant down on the wall clock of a zone.
-    LocalBin(&'a str, i64),
 }
 
 impl Time {
@@ -69,10 +67,6 @@ impl Time {
     pub(super) fn apply_function(self, time_function: TimeFunction<'_>) -> Option<Self> {
         match time_function {
             TimeFunction::Shift(0) => Some(self),
-            TimeFunction::LocalBin(zone, size_ms) => self
-                .converted(zone, true)?
-                .apply_function(TimeFunction::Bin(size_ms))?
-                .converted(zone, false),
             TimeFunction::Shift(shift_ms) => Some(self.delayed(-shift_ms)),
             TimeFunction::Bin(size_ms) => Some(Self {
                 is_window: true,
@@ -237,9 +231,6 @@ pub(super) fn time_function<'a>(
     expr: &'a Expr,
     schema: &DFSchema,
 ) -> Option<(TimeFunction<'a>, &'a Expr)> {
-    if let Some(found) = local_bin(expr, schema) {
-        return Some(found);
-    }
     let (time_function, inner): (TimeFunction<'a>, &Expr) = match expr {
         Expr::Cast(cast) if *cast.field.data_type() == DataType::Date32 => {
             (TimeFunction::Bin(DAY_MS), &cast.expr)
@@ -270,21 +261,6 @@ pub(super) fn time_function<'a>(
     };
     let is_exact = utc_unit(inner, schema)? != TimeUnit::Second || length_ms % 1000 == 0;
     (is_exact && length_ms.abs() <= LENGTH_MS_MAX).then_some((time_function, inner))
-}
-
-/// Recognizes `date_trunc(unit, time, zone)`, which is planned with a cast to the zone and back.
-fn local_bin<'a>(expr: &'a Expr, schema: &DFSchema) -> Option<(TimeFunction<'a>, &'a Expr)> {
-    if let Expr::Cast(outer) = expr
-        && let Expr::ScalarFunction(call) = outer.expr.as_ref()
-        && call.name() == "date_trunc"
-        && let Some((size_ms, Expr::Cast(inner))) = bin(call)
-        && let DataType::Timestamp(_, Some(zone)) = inner.field.data_type()
-        && utc_unit(&outer.expr, schema).is_none()
-        && utc_unit(expr, schema).is_some()
-    {
-        return Some((TimeFunction::LocalBin(zone, size_ms), inner.expr.as_ref()));
-    }
-    None
 }
 
 /// Strips the outer functions of a time until `base` recognizes the remaining expression.

@@ -1,7 +1,7 @@
 //! Chooses the operator for window functions, and compiles sessions and rankings below a limit.
 
 use super::aggregate::ordered_codec;
-use super::over::ranking;
+use super::over::{count, ranking};
 use super::time::Time;
 use super::{Compiled, Compiler, Properties, USE_A_QUERY, codec, column, column_index, unaliased};
 use crate::dataflow::Emit;
@@ -13,7 +13,7 @@ use crate::dataflow::operator::window_function::Ranking;
 use crate::dataflow::operator::{Grouping, Operator};
 use crate::windows::{Edge, SessionEdge, length_in};
 use arrow::datatypes::DataType;
-use datafusion::common::{DataFusionError, Result, ScalarValue};
+use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::expr::{WindowFunction, WindowFunctionParams};
 use datafusion::logical_expr::{
     Expr, ExprSchemable, LogicalPlan, Operator as Comparison, Sort, SortExpr, Window,
@@ -224,10 +224,8 @@ fn upper_bound(condition: &Expr) -> Option<(&Expr, usize)> {
     let Expr::BinaryExpr(comparison) = condition else {
         return None;
     };
-    let Expr::Literal(ScalarValue::UInt64(Some(limit)), _) = comparison.right.as_ref() else {
-        return None;
-    };
-    let limit = usize::try_from(*limit).ok()?;
+    let limit = comparison.right.as_literal()?;
+    let limit = count(limit).filter(|_| limit.data_type().is_integer())?;
     match comparison.op {
         Comparison::Eq | Comparison::LtEq => Some((&comparison.left, limit)),
         Comparison::Lt => Some((&comparison.left, limit.saturating_sub(1))),

@@ -16,8 +16,8 @@ use std::sync::Arc;
 pub(crate) enum Function {
     /// The cell is the count.
     Count,
-    /// `sum` or `avg` of integers, decimals or durations. The cell is the count and the sum.
-    ExactSum { is_average: bool, scale: i8 },
+    /// `sum` of integers or decimals. The cell is the count and the sum.
+    ExactSum,
     /// `sum` or `avg` of floats. The cell is a [`FloatSum`].
     FloatSum { is_average: bool },
     /// `min`, `max`, `first_value` and similar: the last argument of the row that is first in the
@@ -66,7 +66,7 @@ impl Accumulator {
         }
         match &self.function {
             Function::Count => add_counts(&contributions, cells),
-            Function::ExactSum { .. } => add_exact(&arguments[0], &contributions, cells)?,
+            Function::ExactSum => add_exact(&arguments[0], &contributions, cells)?,
             Function::FloatSum { .. } => add_floats(&arguments[0], &contributions, cells)?,
             Function::Resumed(aggregate) => resume(aggregate, &arguments, &contributions, cells)?,
             Function::Recomputed(function) => {
@@ -97,9 +97,7 @@ impl Accumulator {
             Function::Count => Ok(Arc::new(Int64Array::from_iter_values(
                 cells.iter().map(|cell| number(cell)),
             ))),
-            Function::ExactSum { is_average, scale } => {
-                finish_exact(cells, *is_average, *scale, result)
-            }
+            Function::ExactSum => finish_exact(cells, result),
             Function::Resumed(aggregate) => aggregate.results(cells),
             Function::Recomputed(function) => function.aggregate.results(cells),
             Function::FloatSum { is_average } => {
@@ -284,26 +282,14 @@ fn read_exact(cell: &[u8]) -> (i64, i128) {
     )
 }
 
-fn finish_exact(
-    cells: &[&[u8]],
-    is_average: bool,
-    scale: i8,
-    result: &DataType,
-) -> Result<ArrayRef> {
-    let (precision, result_scale) = match result {
+fn finish_exact(cells: &[&[u8]], result: &DataType) -> Result<ArrayRef> {
+    let (precision, scale) = match result {
         DataType::Decimal128(precision, scale) => (*precision, *scale),
         _ => (DECIMAL128_MAX_PRECISION, 0),
     };
-    let factor = 10_i128.pow(result_scale.abs_diff(scale).into());
-    let values = cells.iter().map(|cell| match read_exact(cell) {
-        (0, _) => Ok(None),
-        (count, sum) if is_average => Ok(Some(
-            sum.checked_mul(factor).ok_or_else(out_of_range)? / i128::from(count),
-        )),
-        (_, sum) => Ok(Some(sum)),
-    });
-    let values = Decimal128Array::from(values.collect::<Result<Vec<_>>>()?);
-    let values = Arc::new(values.with_precision_and_scale(precision, result_scale)?);
+    let sums = cells.iter().map(|cell| read_exact(cell));
+    let values = Decimal128Array::from_iter(sums.map(|(count, sum)| (count != 0).then_some(sum)));
+    let values = Arc::new(values.with_precision_and_scale(precision, scale)?);
     values.validate_decimal_precision(precision)?;
     if matches!(result, DataType::Decimal128(..)) {
         Ok(values)

@@ -1,0 +1,83 @@
+//! Functions that exist for one statement: those of users, and those of PostgreSQL's catalog.
+
+use super::{Kind, Parameter, Signature};
+use crate::Error;
+use crate::types::{Type, Written};
+use arrow::datatypes::Field;
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::ScalarUDF;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+#[derive(Clone, Default)]
+struct Declarations(HashMap<String, Arc<Declared>>);
+
+pub(crate) struct Declared {
+    pub(crate) signatures: Vec<Signature>,
+    pub(crate) function: Arc<ScalarUDF>,
+    /// The type of each argument, or `None` if the function takes any values.
+    pub(crate) arguments: Option<Vec<Written>>,
+}
+
+/// Lets the statements of a session call a function. Its return field tells the type of its result.
+///
+/// `arguments` has the SQL type of each argument. With `None`, the function takes any values: it
+/// gets arrays and integers as they are, and all others as text.
+///
+/// # Errors
+/// A type does not exist.
+pub fn declare_function(
+    state: &mut SessionState,
+    function: ScalarUDF,
+    arguments: Option<&[&str]>,
+) -> Result<(), Error> {
+    let parse = |types: &[&str]| types.iter().copied().map(Written::parse).collect();
+    let arguments: Option<Vec<Written>> = arguments.map(parse).transpose()?;
+    let signature = |parameters: Vec<Parameter>| Signature {
+        name: function.name().to_owned(),
+        kind: Kind::Function,
+        is_variadic: parameters == [Parameter::Any],
+        parameters,
+        result: Parameter::Any,
+        is_ours: false,
+        implementation: "",
+        function: String::new(),
+    };
+    let signatures = match &arguments {
+        Some(types) => {
+            let parameters = types.iter().map(|one| Parameter::Of(one.kind.clone()));
+            vec![signature(parameters.collect())]
+        }
+        None => vec![signature(Vec::new()), signature(vec![Parameter::Any])],
+    };
+    let earlier = state.config().get_extension::<Declarations>();
+    let mut all = Arc::unwrap_or_clone(earlier.unwrap_or_default());
+    let declared = Declared {
+        signatures,
+        function: Arc::new(function),
+        arguments,
+    };
+    (all.0).insert(declared.function.name().to_owned(), Arc::new(declared));
+    state.config_mut().set_extension(Arc::new(all));
+    Ok(())
+}
+
+/// Returns the field for the values of an SQL type, such as `numeric(10, 2)`.
+///
+/// # Errors
+/// The type does not exist.
+pub fn written_field(name: &str, sql_type: &str) -> Result<Field, Error> {
+    let written = Written::parse(sql_type)?;
+    Ok(Type::field(&written.kind, name, &written.layout()))
+}
+
+/// Returns whether [`declare_function`] has added a function of this name.
+#[must_use]
+pub fn is_declared(state: &SessionState, name: &str) -> bool {
+    declared(state, name).is_some()
+}
+
+pub(crate) fn declared(state: &SessionState, name: &str) -> Option<Arc<Declared>> {
+    let all = state.config().get_extension::<Declarations>()?;
+    all.0.get(name).cloned()
+}

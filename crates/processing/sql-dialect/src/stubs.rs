@@ -1,0 +1,310 @@
+//! Lets DataFusion's planner resolve the names of a statement, but none of its types.
+//!
+//! Each function and operator becomes a *stub*: a call that takes any arguments, has the type
+//! `Null`, and cannot run. A written cast becomes a cast to `Null` whose field names the type.
+//! [`crate::bind`] then replaces both. A stub has the name that DataFusion would give its call,
+//! because the nodes of a plan refer to each other's expressions by name.
+
+mod provider;
+mod syntax;
+
+pub(crate) use provider::{Deferred, Provider};
+pub(crate) use syntax::rewrite;
+
+use crate::functions::kernel::SIGNATURE;
+use crate::types::Written;
+use arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::common::{DFSchema, Result, ScalarValue, TableReference, internal_err};
+use datafusion::logical_expr::function::{
+    AccumulatorArgs, PartitionEvaluatorArgs, WindowUDFFieldArgs,
+};
+use datafusion::logical_expr::planner::{
+    ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr, TypePlanner,
+};
+use datafusion::logical_expr::{
+    Accumulator, AggregateUDFImpl, ColumnarValue, Expr, GetFieldAccess, PartitionEvaluator,
+    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, WindowUDFImpl, lit,
+};
+use datafusion::sql::sqlparser::ast::DataType as SqlType;
+use std::fmt::Write;
+use std::sync::Arc;
+
+/// Key in the metadata of a written cast's field, whose value is the type.
+pub(crate) const WRITTEN_TYPE: &str = "millstream.written";
+/// Function of the syntax tree that stands for an operator. Its first argument is the symbol.
+pub(crate) const OPERATOR: &str = "__operator";
+/// Like [`OPERATOR`], for a comparison with `ANY` or `ALL` of an array.
+pub(crate) const ANY: &str = "__any";
+pub(crate) const ALL: &str = "__all";
+/// Function that hides the type of its argument, where DataFusion would convert it.
+pub(crate) const UNTYPED: &str = "__untyped";
+/// Function around the argument of `unnest`, which DataFusion requires to be a list.
+pub(crate) const LIST: &str = "__list";
+/// `__label(value, label)` is `value` with another name. See `names::labels`.
+pub(crate) const LABEL: &str = "__label";
+pub(crate) const SUBSCRIPT: &str = "__subscript";
+const INTERNAL: [&str; 7] = [OPERATOR, ANY, ALL, UNTYPED, LIST, LABEL, WINDOW_TIME];
+/// `__window_time(time, usage)` is the time of `tumble`, `hop` or `session`.
+pub const WINDOW_TIME: &str = "__window_time";
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Stub {
+    name: String,
+    /// Set for an operator between two arguments, whose symbol is `name`.
+    pub(crate) is_infix: bool,
+}
+
+/// Returns a call for a plan that is not yet bound.
+#[must_use]
+pub fn unbound_call(name: &str, args: Vec<Expr>) -> Expr {
+    ScalarUDF::from(Stub::named(name)).call(args)
+}
+
+/// Like [`unbound_call`], for an operator.
+#[must_use]
+pub fn unbound_operator(left: Expr, symbol: &str, right: Expr) -> Expr {
+    let stub = Stub {
+        name: symbol.to_owned(),
+        is_infix: true,
+    };
+    ScalarUDF::from(stub).call(vec![left, right])
+}
+
+impl Stub {
+    fn named(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            is_infix: false,
+        }
+    }
+
+    /// Returns the stub that an expression calls, with its arguments.
+    pub(crate) fn of(expr: &Expr) -> Option<(&Self, &[Expr])> {
+        let Expr::ScalarFunction(call) = expr else {
+            return None;
+        };
+        Some((call.func.inner().downcast_ref()?, &call.args))
+    }
+
+    pub(crate) fn symbol(&self) -> &str {
+        &self.name
+    }
+
+    /// Writes a chain of operators without recursion into its left side, which can be very deep.
+    fn infix_name<'a>(&'a self, mut left: &'a Expr, right: &'a Expr) -> String {
+        let mut chain = vec![(self, right)];
+        while let Some((stub, [next, right])) = Self::of(left).filter(|(stub, _)| stub.is_infix) {
+            if stub.is_sum() && chain.last().is_some_and(|(outer, _)| outer.is_product()) {
+                break;
+            }
+            chain.push((stub, right));
+            left = next;
+        }
+        let mut name = operand_name(left, false);
+        for (stub, right) in chain.into_iter().rev() {
+            let is_path = stub.name.ends_with('>') && stub.name.starts_with(['-', '#']);
+            let _ = write!(name, " {} {}", stub.shown(), operand_name(right, is_path));
+        }
+        name
+    }
+
+    fn shown(&self) -> &str {
+        if self.name == "<>" { "!=" } else { &self.name }
+    }
+
+    fn is_sum(&self) -> bool {
+        matches!(self.symbol(), "+" | "-")
+    }
+
+    fn is_product(&self) -> bool {
+        matches!(self.symbol(), "*" | "/" | "%")
+    }
+}
+
+/// A sum has parentheses, so that `sum((a + b) * c)` and `sum(a + b * c)` have different names.
+fn operand_name(operand: &Expr, is_path: bool) -> String {
+    match (operand, Stub::of(operand)) {
+        (Expr::Literal(ScalarValue::Utf8(Some(text)), _), _) if is_path => format!("'{text}'"),
+        (Expr::Literal(value, _), _) if is_path => value.to_string(),
+        (_, Some((stub, _))) if stub.is_sum() => format!("({})", operand.schema_name()),
+        _ => operand.schema_name().to_string(),
+    }
+}
+
+impl ScalarUDFImpl for Stub {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn schema_name(&self, args: &[Expr]) -> Result<String> {
+        let names = || Vec::from_iter(args.iter().map(|arg| arg.schema_name().to_string()));
+        Ok(match (self.symbol(), args) {
+            (_, [left, right]) if self.is_infix => self.infix_name(left, right),
+            (UNTYPED | LIST, [value]) => value.schema_name().to_string(),
+            (OPERATOR, [Expr::Literal(symbol, _), value]) => match symbol.to_string().as_str() {
+                "+" => value.schema_name().to_string(),
+                "NOT" => format!("NOT {}", value.schema_name()),
+                symbol => format!("({symbol} {})", value.schema_name()),
+            },
+            (OPERATOR, [Expr::Literal(symbol, _), left, right]) => {
+                format!("{} {symbol} {}", left.schema_name(), right.schema_name())
+            }
+            (ANY | ALL, [Expr::Literal(symbol, _), left, right]) => {
+                let word = self.name.trim_start_matches('_').to_uppercase();
+                let left = left.schema_name();
+                format!("{left} {symbol} {word}({})", right.schema_name())
+            }
+            ("get_field", [value, Expr::Literal(name, _)]) => {
+                format!("{}[{name}]", value.schema_name())
+            }
+            (SUBSCRIPT, [value, index]) => {
+                format!("{}[{}]", value.schema_name(), index.schema_name())
+            }
+            (name, _) => format!("{name}({})", names().join(",")),
+        })
+    }
+
+    fn signature(&self) -> &Signature {
+        &SIGNATURE
+    }
+
+    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
+        Ok(if self.name == LIST {
+            DataType::new_list(DataType::Null, true)
+        } else {
+            DataType::Null
+        })
+    }
+
+    fn invoke_with_args(&self, _args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        internal_err!("{} was not bound", self.name)
+    }
+}
+
+impl AggregateUDFImpl for Stub {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn signature(&self) -> &Signature {
+        &SIGNATURE
+    }
+
+    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Null)
+    }
+
+    fn accumulator(&self, _args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        internal_err!("{} was not bound", self.name)
+    }
+
+    fn supports_null_handling_clause(&self) -> bool {
+        true
+    }
+
+    fn supports_within_group_clause(&self) -> bool {
+        crate::signatures::has(&self.name, &[crate::signatures::Kind::OrderedSet])
+    }
+}
+
+impl WindowUDFImpl for Stub {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn signature(&self) -> &Signature {
+        &SIGNATURE
+    }
+
+    fn partition_evaluator(
+        &self,
+        _args: PartitionEvaluatorArgs<'_>,
+    ) -> Result<Box<dyn PartitionEvaluator>> {
+        internal_err!("{} was not bound", self.name)
+    }
+
+    fn field(&self, args: WindowUDFFieldArgs<'_>) -> Result<FieldRef> {
+        Ok(Arc::new(Field::new(args.name(), DataType::Null, true)))
+    }
+}
+
+/// Makes stubs of the syntax that is no call.
+#[derive(Debug)]
+struct StubPlanner;
+
+fn planned<T>(name: &str, args: Vec<Expr>) -> Result<PlannerResult<T>> {
+    Ok(PlannerResult::Planned(unbound_call(name, args)))
+}
+
+impl ExprPlanner for StubPlanner {
+    fn plan_binary_op(
+        &self,
+        expr: RawBinaryExpr,
+        _schema: &DFSchema,
+    ) -> Result<PlannerResult<RawBinaryExpr>> {
+        let stub = unbound_operator(expr.left, &expr.op.to_string(), expr.right);
+        Ok(PlannerResult::Planned(stub))
+    }
+
+    fn plan_field_access(
+        &self,
+        access: RawFieldAccessExpr,
+        _schema: &DFSchema,
+    ) -> Result<PlannerResult<RawFieldAccessExpr>> {
+        let value = access.expr;
+        match access.field_access {
+            GetFieldAccess::NamedStructField { name } => {
+                planned("get_field", vec![value, lit(name)])
+            }
+            GetFieldAccess::ListIndex { key } => planned(SUBSCRIPT, vec![value, *key]),
+            GetFieldAccess::ListRange { start, stop, .. } => {
+                planned(SUBSCRIPT, vec![value, *start, *stop])
+            }
+        }
+    }
+
+    fn plan_compound_identifier(
+        &self,
+        field: &Field,
+        qualifier: Option<&TableReference>,
+        names: &[String],
+    ) -> Result<PlannerResult<Vec<Expr>>> {
+        let column = Expr::Column((qualifier, field).into());
+        let member = |value, name| unbound_call("get_field", vec![value, lit(name)]);
+        Ok(PlannerResult::Planned(names.iter().fold(column, member)))
+    }
+
+    fn plan_position(&self, args: Vec<Expr>) -> Result<PlannerResult<Vec<Expr>>> {
+        planned("position", args)
+    }
+
+    fn plan_extract(&self, args: Vec<Expr>) -> Result<PlannerResult<Vec<Expr>>> {
+        planned("extract", args)
+    }
+
+    fn plan_substring(&self, args: Vec<Expr>) -> Result<PlannerResult<Vec<Expr>>> {
+        planned("substring", args)
+    }
+
+    fn plan_overlay(&self, args: Vec<Expr>) -> Result<PlannerResult<Vec<Expr>>> {
+        planned("overlay", args)
+    }
+
+    fn plan_struct_literal(
+        &self,
+        args: Vec<Expr>,
+        has_names: bool,
+    ) -> Result<PlannerResult<Vec<Expr>>> {
+        planned(if has_names { "named_struct" } else { "row" }, args)
+    }
+}
+
+impl TypePlanner for StubPlanner {
+    fn plan_type_field(&self, sql_type: &SqlType) -> Result<Option<FieldRef>> {
+        let text = sql_type.to_string().to_lowercase();
+        Written::parse(&text)?;
+        let field = Field::new("", DataType::Null, true);
+        let field = field.with_metadata([(WRITTEN_TYPE.to_owned(), text)].into());
+        Ok(Some(Arc::new(field)))
+    }
+}
