@@ -457,6 +457,16 @@ fn all_signatures_equal_postgres() {
 }
 
 #[test]
+fn generated_patterns_and_number_templates_equal_postgres() {
+    script_with_postgres("patterns.py", &[]);
+}
+
+#[test]
+fn generated_time_texts_equal_postgres() {
+    script_with_postgres("time_texts.py", &[]);
+}
+
+#[test]
 fn odd_json_hides_no_other_member() {
     script(&Node::start(&[]), "odd_json.py");
 }

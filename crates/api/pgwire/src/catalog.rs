@@ -10,9 +10,9 @@ mod syntax;
 mod tables;
 mod wanted;
 
-pub(crate) use self::functions::quote_ident;
 pub(crate) use self::snapshot::PUBLIC;
 pub(crate) use self::tables::is_built_in;
+pub(crate) use millstream_sql_dialect::quote_ident;
 
 use self::rewrite::Rewriter;
 use self::snapshot::Snapshot;

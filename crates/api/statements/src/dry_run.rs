@@ -179,12 +179,16 @@ impl Statements {
     ) -> Result<(), Error> {
         identify(change, SQL_FUNCTION, &function.name);
         change.reads = Vec::from_iter(function.deployed().map(function_id));
+        if let Some(query) = function.query() {
+            change.reads = self.reads(query).await?;
+        }
         match self.functions.get(&function.name) {
             Some(old) if old == function => return Ok(()),
             Some(old) => compare(change, &old.statement(), &function.statement()),
             None => change.action = Action::Create,
         }
         check_new_function(client, &function)?;
+        self.require_called(client, &function).await?;
         let checked = self.engine.check_function(function).await;
         change.may_resolve = !change.reads.is_empty()
             && !matches!(checked, Err(millstream_sql::Error::AlreadyExists { .. }));

@@ -3,7 +3,7 @@
 use crate::Statements;
 use millstream_access::{Caller, Right};
 use millstream_operations::{Export, ExportedObject};
-use millstream_sql::{SavedViews, StreamOutline, StreamSpec, quoted};
+use millstream_sql::{SavedViews, SqlFunction, SqlFunctions, StreamOutline, StreamSpec, quoted};
 use millstream_task::object::{Flow, Graph, ObjectId};
 use millstream_task::{Deployment, DeploymentSpec, Error};
 use millstream_types::ErrorKind;
@@ -26,12 +26,21 @@ impl Statements {
             if !is_listed(&row.name) {
                 continue;
             }
+            let mut reads = Vec::from_iter(row.function.as_deref().map(function_id));
+            if let Some(query) = self
+                .functions
+                .get(&row.name)
+                .as_ref()
+                .and_then(SqlFunction::query)
+            {
+                reads = self.reads(query).await?;
+            }
             export.objects.push(ExportedObject {
                 owns: Vec::new(),
                 flow: Flow::default(),
                 kind: SQL_FUNCTION.to_owned(),
                 spec: row.sql.into(),
-                reads: Vec::from_iter(row.function.as_deref().map(function_id)),
+                reads,
                 writes: vec![format!("{SQL_FUNCTION}/{}", row.name)],
                 name: row.name,
             });

@@ -107,6 +107,7 @@ impl Statements {
                 ),
             });
         }
+        self.require_called(client, function).await?;
         self.engine.check_function(function.clone()).await?;
         let _guard = self.streams.ddl_lock.lock().await;
         let image = self.functions.0.image();
@@ -156,6 +157,20 @@ impl Statements {
             return Err(SqlFunction::not_found(name));
         }
         Ok(done(TAG, format!("function {name} dropped")))
+    }
+
+    /// Requires the right to call the functions that a body names, because its check binds them.
+    pub(crate) async fn require_called(
+        &self,
+        client: &Client,
+        function: &SqlFunction,
+    ) -> Result<(), Error> {
+        if let Some(query) = function.query() {
+            for name in self.engine.query_names(query.to_owned()).await?.functions {
+                client.caller.require(Right::Read(&name))?;
+            }
+        }
+        Ok(())
     }
 
     fn check_function_unused(&self, client: &Client, name: &str) -> Result<(), Error> {

@@ -14,6 +14,7 @@ mod comparisons;
 mod conditionals;
 mod expressions;
 mod groups;
+mod inlined;
 mod json;
 mod keys;
 mod nodes;
@@ -35,7 +36,7 @@ use arrow::datatypes::Field;
 use datafusion::common::{Column, DFSchema, Result, internal_datafusion_err, internal_err};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{Expr, LogicalPlan, Projection};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::iter::zip;
 use std::sync::Arc;
@@ -51,6 +52,10 @@ pub(crate) struct Binder<'a> {
     work_tables: HashMap<String, Bound>,
     /// The type that each parameter without one has got, by its name, such as `$1`.
     parameters: RefCell<BTreeMap<String, Option<Field>>>,
+    /// The functions whose bodies are being bound, outermost first.
+    inlining: Vec<String>,
+    /// The number of bodies that have been bound for the outermost call of such a function.
+    bodies: Cell<usize>,
 }
 
 type Scope = HashMap<Column, Value>;
@@ -71,6 +76,8 @@ impl<'a> Binder<'a> {
             scopes: Vec::new(),
             work_tables: HashMap::new(),
             parameters: RefCell::default(),
+            inlining: Vec::new(),
+            bodies: Cell::new(0),
         }
     }
 

@@ -189,12 +189,6 @@ fn not_implemented(reason: &str) -> Error {
             "move it into the query, as in INSERT INTO t WITH ... SELECT ...",
         );
     }
-    if reason.starts_with("Conflicting ordering requirements") {
-        return unsupported(
-            "a different ORDER BY in each of these aggregates",
-            "write string_agg as array_to_string(array_agg(x ORDER BY y), ',')",
-        );
-    }
     if reason.starts_with("FLOOR with datetime") {
         return unsupported("FLOOR of a time", "write date_trunc('hour', time)");
     }

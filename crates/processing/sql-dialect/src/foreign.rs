@@ -1,5 +1,5 @@
-//! Spellings of Flink SQL, ksqlDB, RisingWave, Spark and MySQL that are refused, each with our form.
-//! `foreign.txt` has the table.
+//! Spellings of Flink SQL, ksqlDB, RisingWave, Spark, MySQL and PostgreSQL that are refused, each with
+//! our form. `foreign.txt` has the table.
 
 use crate::Error;
 use crate::statement::unsupported;
@@ -55,7 +55,8 @@ pub(crate) fn check_call(call: &Function) -> Result<(), Error> {
     Err(unsupported(&format!("this call of {name}"), instead))
 }
 
-/// Returns our form of a `function` or `column` that does not exist, or of a `refused` signature.
+/// Returns our form of a `function`, `operator`, `type` or `column` that does not exist, or of a
+/// `refused` signature.
 pub(crate) fn our_form(kind: &'static str, name: &str) -> Option<&'static str> {
     entries(kind).find_map(|(spelling, instead)| (spelling == name).then_some(instead))
 }

@@ -23,7 +23,10 @@ pub(crate) mod marked;
 pub(crate) mod math;
 pub(crate) mod microseconds;
 pub(crate) mod number_casts;
+pub(crate) mod number_template;
+mod pattern;
 pub(crate) mod percentile;
+pub(crate) mod quoting;
 pub(crate) mod regular_expressions;
 pub(crate) mod sum;
 pub(crate) mod template;
@@ -37,6 +40,7 @@ pub(crate) mod time_zone;
 pub(crate) mod timestamp_diff;
 pub(crate) mod to_char;
 pub(crate) mod widened;
+pub(crate) mod width_bucket;
 
 pub(crate) use json_members::parse_json_once;
 

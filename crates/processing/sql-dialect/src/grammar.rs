@@ -1,7 +1,7 @@
 //! PostgreSQL's dialect, minus the one rule that doubles the parser's work with every level of
 //! nested calls.
 
-use datafusion::sql::sqlparser::ast::{Expr, UnaryOperator};
+use datafusion::sql::sqlparser::ast::{Expr, TrimWhereField, UnaryOperator};
 use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
@@ -13,6 +13,31 @@ use std::any::TypeId;
 pub struct Postgres;
 
 const INNER: PostgreSqlDialect = PostgreSqlDialect {};
+
+/// Operators and clauses of other dialects. PostgreSQL takes these words for aliases.
+const FOREIGN_WORDS: &[Keyword] = &[
+    Keyword::CLUSTER,
+    Keyword::CONNECT,
+    Keyword::DISTRIBUTE,
+    Keyword::DIV,
+    Keyword::FORMAT,
+    Keyword::GLOBAL,
+    Keyword::MATCH,
+    Keyword::MEMBER,
+    Keyword::MINUS,
+    Keyword::OPEN,
+    Keyword::OUTPUT,
+    Keyword::PIVOT,
+    Keyword::REGEXP,
+    Keyword::RLIKE,
+    Keyword::SAMPLE,
+    Keyword::SETTINGS,
+    Keyword::SORT,
+    Keyword::START,
+    Keyword::UNPIVOT,
+    Keyword::VIEW,
+    Keyword::XOR,
+];
 
 macro_rules! as_postgres {
     ($($name:ident),* $(,)?) => {
@@ -26,6 +51,32 @@ macro_rules! as_postgres {
 fn is_at_isnull(parser: &Parser<'_>) -> bool {
     matches!(&parser.peek_token_ref().token, Token::Word(word)
         if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull"))
+}
+
+/// Parses the arguments of `trim`. The parser lacks `trim(BOTH FROM x)`, and would drop the side of
+/// `trim(LEADING x, y)`.
+fn parse_trim(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
+    let sides = [
+        (Keyword::BOTH, TrimWhereField::Both),
+        (Keyword::LEADING, TrimWhereField::Leading),
+        (Keyword::TRAILING, TrimWhereField::Trailing),
+    ];
+    let side = (sides.into_iter()).find(|(word, _)| parser.parse_keyword(*word));
+    let is_text_first = parser.parse_keyword(Keyword::FROM);
+    let mut expr = Box::new(parser.parse_expr()?);
+    let mut trim_what = None;
+    if !is_text_first && parser.parse_keyword(Keyword::FROM) {
+        trim_what = Some(std::mem::replace(&mut expr, parser.parse_expr()?.into()));
+    } else if parser.consume_token(&Token::Comma) {
+        trim_what = Some(parser.parse_expr()?.into());
+    }
+    parser.expect_token(&Token::RParen)?;
+    Ok(Expr::Trim {
+        expr,
+        trim_where: side.map(|(_, side)| side),
+        trim_what,
+        trim_characters: None,
+    })
 }
 
 impl Dialect for Postgres {
@@ -42,6 +93,9 @@ impl Dialect for Postgres {
 
     /// The parser would read `-2 ^ 2` as `-(2 ^ 2)`.
     fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
+        if parser.parse_keyword_with_tokens(Keyword::TRIM, &[Token::LParen]) {
+            return Some(parse_trim(parser));
+        }
         parser.consume_token(&Token::Minus).then(|| {
             let expr = Box::new(parser.parse_subexpr(self.prec_value(Precedence::Caret))?);
             let op = UnaryOperator::Minus;
@@ -108,7 +162,20 @@ impl Dialect for Postgres {
         if is_at_isnull(parser) {
             return Some(Ok(self.prec_value(Precedence::Is)));
         }
-        INNER.get_next_precedence(parser)
+        match &parser.peek_token_ref().token {
+            Token::Word(word) if FOREIGN_WORDS.contains(&word.keyword) => {
+                Some(Ok(self.prec_unknown()))
+            }
+            _ => INNER.get_next_precedence(parser),
+        }
+    }
+
+    fn is_column_alias(&self, keyword: &Keyword, parser: &mut Parser<'_>) -> bool {
+        FOREIGN_WORDS.contains(keyword) || INNER.is_column_alias(keyword, parser)
+    }
+
+    fn is_table_alias(&self, keyword: &Keyword, parser: &mut Parser<'_>) -> bool {
+        FOREIGN_WORDS.contains(keyword) || INNER.is_table_alias(keyword, parser)
     }
 
     fn prec_value(&self, precedence: Precedence) -> u8 {

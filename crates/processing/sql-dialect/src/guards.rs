@@ -124,6 +124,11 @@ pub(crate) fn can_fail(expr: &Expr, schema: &DFSchema) -> bool {
     risk(expr, schema) != Risk::None
 }
 
+/// Returns whether an expression has a cast of a text, or a division.
+pub(crate) fn needs_guard(expr: &Expr, schema: &DFSchema) -> bool {
+    risk(expr, schema) >= Risk::Cast
+}
+
 fn chain(expr: Expr, op: Operator, schema: &DFSchema, is_condition: bool) -> Result<Expr> {
     let mut parts = Vec::new();
     for part in split_binary_owned(expr, op) {

@@ -59,6 +59,17 @@ fn part_of(expr: &Expr, schema: &DFSchema, inputs: &[Expr]) -> Option<Expr> {
     match expr {
         Expr::Alias(alias) => part_of(&alias.expr, schema, inputs),
         Expr::Column(column) => inputs.get(schema.maybe_index_of_column(column)?).cloned(),
+        // A column of `json_to_record` is null without an element, as a left join needs.
+        _ if expr.exists(|part| Ok(is_record_member(part))).ok()? => {
+            let replaced = expr.clone().transform_up(|part| match &part {
+                Expr::Column(column) => {
+                    let at = schema.index_of_column(column)?;
+                    Ok(Transformed::yes(inputs[at].clone()))
+                }
+                _ => Ok(Transformed::no(part)),
+            });
+            Some(replaced.ok()?.data)
+        }
         Expr::ScalarFunction(call) if call.name() == "get_field" => {
             let [row, name @ Expr::Literal(..)] = call.args.as_slice() else {
                 return None;
@@ -70,6 +81,11 @@ fn part_of(expr: &Expr, schema: &DFSchema, inputs: &[Expr]) -> Option<Expr> {
         }
         _ => None,
     }
+}
+
+fn is_record_member(expr: &Expr) -> bool {
+    let name = crate::functions::json_forms::RECORD_MEMBER.name;
+    matches!(expr, Expr::ScalarFunction(call) if call.name() == name)
 }
 
 fn unnest(join: &Join, list: Expr, columns: Vec<Expr>) -> Result<LogicalPlan> {

@@ -52,6 +52,7 @@ pub use foreign::refuse_foreign_definition;
 pub use functions::internal::{function_parameters, internal_function};
 pub use functions::interval_text::interval_text;
 pub use functions::keys::{key_function, uuid_key};
+pub use functions::quoting::quote_ident;
 pub use functions::time_text::time_text;
 pub use functions::time_zone::session_zone;
 pub use functions::{
@@ -63,14 +64,15 @@ pub use guards::{guard_condition, guard_expression};
 pub use jsonb::jsonb_text;
 pub use moving_frames::window_aggregate;
 pub use names::output::{expr_name, item_name, result_names};
+pub use names::primary_keys::PrimaryKeys;
 pub use names::stored::{check_distinct, name_columns};
 pub use names::{JoinedColumn, resolve_names};
 pub use plan::{Planned, bind_condition, build_session, logical_plan, optimize, plan_statement};
 pub use semantics::Semantics;
 pub use set_returning::call_with;
 pub use signatures::{
-    Listed, declare_function, is_aggregate, is_built_in, is_declared, list_signatures,
-    written_field,
+    Listed, SqlDefinition, declare_function, declare_sql_function, is_aggregate, is_built_in,
+    is_declared, list_signatures, written_field,
 };
 pub use sizes::{array_bytes, constant_bytes_max};
 pub use statement::{

@@ -1,8 +1,9 @@
-//! Wraps the aggregates over windows, so that those of floats stay precise over a moving frame.
+//! Wraps the aggregates over windows, so that those of floats stay precise over a moving frame, and
+//! those of booleans and bits can have one.
 
 mod accumulator;
 
-use accumulator::{MovingFrame, is_inexact};
+use accumulator::{MovingFrame, needs_queue};
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::ScalarValue;
 use datafusion::common::config::ConfigOptions;
@@ -75,7 +76,7 @@ impl AggregateUDFImpl for WindowAggregate {
         &self,
         args: AccumulatorArgs<'_>,
     ) -> Result<Box<dyn Accumulator>, DataFusionError> {
-        if is_inexact(self.name(), &args) {
+        if needs_queue(self.name(), &args) {
             return Ok(Box::new(MovingFrame::new(self.inner.clone(), &args)?));
         }
         self.inner.create_sliding_accumulator(args)
@@ -83,7 +84,8 @@ impl AggregateUDFImpl for WindowAggregate {
 
     fn reverse_expr(&self) -> ReversedUDAF {
         match self.inner.reverse_udf() {
-            ReversedUDAF::Reversed(other) => ReversedUDAF::Reversed(window_aggregate(other)),
+            // `array_agg` over a reversed window would have its elements in reverse order.
+            ReversedUDAF::Reversed(_) => ReversedUDAF::NotSupported,
             other => other,
         }
     }

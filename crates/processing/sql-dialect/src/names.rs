@@ -7,11 +7,14 @@
 
 pub(crate) mod labels;
 pub(crate) mod output;
+pub(crate) mod primary_keys;
 mod relations;
 pub(crate) mod repeated;
 pub(crate) mod stored;
+mod whole_rows;
 
 use self::output::{expr_name, item_name, result_names};
+use self::primary_keys::PrimaryKeys;
 use self::relations::{Origin, Relation, Relations, address, unnamed};
 use crate::Error;
 use crate::statement::unsupported;
@@ -21,10 +24,11 @@ use datafusion::common::Result;
 use datafusion::execution::SessionState;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, Distinct, Expr, GroupByExpr, Ident, JoinConstraint, ObjectName, OrderByKind, Query,
-    Select, SelectItem, SetExpr, TableFactor, TableWithJoins, Value, VisitorMut,
+    AccessExpr, Distinct, Expr, GroupByExpr, Ident, JoinConstraint, ObjectName, OrderByExpr,
+    OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor, TableWithJoins, Value,
+    VisitorMut,
 };
-use millstream_schema::layout::{METADATA, TYPED_KEY};
+use millstream_schema::layout::{METADATA, OFFSET, TYPED_KEY};
 use std::collections::{HashSet, VecDeque};
 use std::ops::ControlFlow;
 
@@ -44,8 +48,21 @@ pub async fn resolve_names(
     state: &SessionState,
     statement: &mut Statement,
 ) -> Result<HashSet<JoinedColumn>> {
+    resolve(state, statement, false).await
+}
+
+/// Like [`resolve_names`]. With `is_final`, it also makes the changes that depend on the columns of
+/// `*`, which the caller must have narrowed by then.
+pub(crate) async fn resolve(
+    state: &SessionState,
+    statement: &mut Statement,
+    is_final: bool,
+) -> Result<HashSet<JoinedColumn>> {
     // Most statements need no columns of tables, which can take a view's plan or a file's footer.
-    let mut resolver = Resolver::default();
+    let mut resolver = Resolver {
+        is_final,
+        ..Resolver::default()
+    };
     visit(statement, &mut resolver)?;
     if resolver.needs_tables {
         resolver.relations = open_tables(state, statement).await?;
@@ -58,11 +75,14 @@ pub async fn resolve_names(
 
 async fn open_tables(state: &SessionState, statement: &Statement) -> Result<Relations> {
     let mut relations = Relations::default();
+    let keys = state.config().get_extension::<PrimaryKeys>();
     for name in state.resolve_table_references(statement)? {
         if let Ok(schema) = state.schema_for_ref(name.clone())
             && let Some(table) = schema.table(name.table()).await?
         {
-            relations.tables.insert(name, relation(&table.schema()));
+            let mut found = relation(&table.schema());
+            found.key = Vec::from_iter(keys.iter().flat_map(|keys| keys.0(table.as_ref())));
+            relations.tables.insert(name, found);
         }
     }
     Ok(relations)
@@ -88,9 +108,8 @@ fn relation(table: &arrow::datatypes::Schema) -> Relation {
         }
     });
     Relation {
-        name: String::new(),
-        columns: columns.collect(),
-        is_complete: true,
+        witness: has_all.then(|| OFFSET.to_owned()),
+        ..Relation::of(columns.collect())
     }
 }
 
@@ -113,6 +132,9 @@ struct Resolver {
     scopes: Vec<Scope>,
     needs_tables: bool,
     has_tables: bool,
+    is_final: bool,
+    /// Names that are whole keys of the outermost ORDER BY.
+    sorted: Vec<String>,
     aliases: Aliases,
     joined: HashSet<JoinedColumn>,
 }
@@ -188,6 +210,28 @@ impl Resolver {
             {
                 *alias = Ident::with_quote('"', name);
             }
+        }
+    }
+
+    fn add_implied_keys(&mut self, select: &mut Select, order: &[OrderByExpr]) {
+        if self.is_final
+            && primary_keys::has_ungrouped(select, order)
+            && self.require_tables()
+            && let Some(scope) = self.scopes.last()
+        {
+            primary_keys::add_implied(select, order, &scope.inputs);
+        }
+    }
+
+    /// Only the result can repeat an alias. In a subquery, its name would mean the first column.
+    fn number_aliases(&mut self, items: &mut [SelectItem], inputs: &[Relation]) {
+        let has_alias = |item| matches!(item, &SelectItem::ExprWithAlias { .. });
+        if self.is_final
+            && self.scopes.len() == 1
+            && items.iter().any(has_alias)
+            && (items.iter().all(|item| item_name(item).is_some()) || self.require_tables())
+        {
+            repeated::number_aliases(items, inputs, &self.sorted);
         }
     }
 
@@ -269,6 +313,14 @@ impl VisitorMut for Resolver {
             outer_with: self.relations.with.len(),
             ..Scope::default()
         };
+        if self.scopes.is_empty()
+            && let Some(OrderByKind::Expressions(keys)) = query.order_by.as_ref().map(|it| &it.kind)
+        {
+            let names = keys
+                .iter()
+                .filter(|it| matches!(it.expr, Expr::Identifier(_)));
+            self.sorted = names.filter_map(|key| expr_name(&key.expr)).collect();
+        }
         self.relations.add_with(query);
         if query.with.as_ref().is_some_and(|with| !with.recursive) {
             scope.pending = self.relations.with.split_off(scope.outer_with).into();
@@ -279,6 +331,11 @@ impl VisitorMut for Resolver {
 
     /// The queries after `WITH` are the first subqueries that the visitor reaches.
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
+        if let SetExpr::Select(select) = query.body.as_mut()
+            && let Some(OrderByKind::Expressions(keys)) = query.order_by.as_ref().map(|it| &it.kind)
+        {
+            self.add_implied_keys(select, keys);
+        }
         let scope = self.scopes.pop().unwrap_or_default();
         resolve_order(query, &scope.inputs);
         self.mark_hiding_aliases(query, &scope.inputs);
@@ -296,6 +353,7 @@ impl VisitorMut for Resolver {
             self.resolve_joins(from)?;
         }
         let inputs = self.relations.of_select(select);
+        self.number_aliases(&mut select.projection, &inputs);
         let items = &select.projection;
         self.note_joined(items, &inputs);
         if let Some(Distinct::On(keys)) = &mut select.distinct {
@@ -325,6 +383,11 @@ impl VisitorMut for Resolver {
         ControlFlow::Continue(())
     }
 
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
+        self.add_implied_keys(select, &[]);
+        ControlFlow::Continue(())
+    }
+
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Error> {
         match table {
             TableFactor::NestedJoin {
@@ -349,6 +412,10 @@ impl VisitorMut for Resolver {
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
         match expr {
+            Expr::Function(call) if self.is_final => {
+                let expanded = self.expand_rows(call);
+                expanded.map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
+            }
             Expr::Identifier(name) => self.use_column(None, &normalized(name)),
             Expr::CompoundIdentifier(path) if path.len() > 1 => {
                 let names = Vec::from_iter(path.iter().map(normalized));

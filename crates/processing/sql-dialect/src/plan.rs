@@ -51,7 +51,7 @@ pub async fn plan_statement(
     targets: Option<&Targets>,
 ) -> Result<Planned> {
     syntax::scalar_tables::rewrite(&mut statement, state);
-    let joined = names::resolve_names(state, &mut statement).await?;
+    let joined = names::resolve(state, &mut statement, true).await?;
     syntax::standard_sql(&mut statement).map_or(Ok(()), syntax::rewrite)?;
     syntax::time_series::rewrite(&mut statement);
     names::repeated::rewrite(&mut statement, &joined);
@@ -73,17 +73,21 @@ pub async fn plan_statement(
 }
 
 /// Gives a condition on rows of `schema` the meaning that it has after WHERE.
-pub fn bind_condition(
-    mut condition: SqlExpr,
+pub fn bind_condition(condition: SqlExpr, schema: &DFSchema, state: &SessionState) -> Result<Expr> {
+    let unbound = unbound_expression(condition, schema, state)?;
+    Binder::new(state).row_condition(&unbound, schema)
+}
+
+/// Resolves the names of an expression on rows of `schema`.
+pub(crate) fn unbound_expression(
+    mut expr: SqlExpr,
     schema: &DFSchema,
     state: &SessionState,
 ) -> Result<Expr> {
-    syntax::rewrite(&mut condition)?;
-    stubs::rewrite(&mut condition)?;
+    syntax::rewrite(&mut expr)?;
+    stubs::rewrite(&mut expr)?;
     let provider = Provider::new(state);
-    let unbound =
-        (provider.planner()).sql_to_expr(condition, schema, &mut PlannerContext::new())?;
-    Binder::new(state).row_condition(&unbound, schema)
+    (provider.planner()).sql_to_expr(expr, schema, &mut PlannerContext::new())
 }
 
 /// Optimizes the plan of a batch query.

@@ -2,10 +2,13 @@
 
 mod declared;
 mod resolve;
+mod sql_body;
 
-pub(crate) use declared::{Declared, declared};
+pub(crate) use declared::{Code, Declared, declared};
 pub use declared::{declare_function, is_declared, written_field};
 pub(crate) use resolve::{Context, Resolved, can_cast, common_type, resolve};
+pub(crate) use sql_body::SqlBody;
+pub use sql_body::{SqlDefinition, declare_sql_function};
 
 use crate::types::{Category, Type};
 use std::collections::{BTreeMap, HashMap};

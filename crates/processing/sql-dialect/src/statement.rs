@@ -107,6 +107,12 @@ pub fn parse_query(sql: &str) -> Result<Statement, Error> {
     {
         return Err(no_sequences());
     }
+    if matches!(&first_words(&tokens)[..], [verb, ..] if verb == "do") {
+        return Err(unsupported(
+            "DO",
+            "Millstream has no PL/pgSQL; send the statements one by one",
+        ));
+    }
     check_set_operations(&tokens)?;
     let mut statement = parse(statement)?;
     check(&statement)?;

@@ -43,7 +43,23 @@ pub(crate) const LIST: &str = "__list";
 /// `__label(value, label)` is `value` with another name. See `names::labels`.
 pub(crate) const LABEL: &str = "__label";
 pub(crate) const SUBSCRIPT: &str = "__subscript";
-const INTERNAL: [&str; 7] = [OPERATOR, ANY, ALL, UNTYPED, LIST, LABEL, WINDOW_TIME];
+/// `__row(is_present, name, value, ...)` is a table's row as `json`.
+pub(crate) const ROW: &str = "__row";
+/// `__member(object, name, form)` is the text of a column of `json_to_record`.
+pub(crate) const MEMBER: &str = "__member";
+/// Constant key of `GROUP BY`. The keys after it are equal in all rows of a group.
+pub(crate) const IMPLIED: &str = "__implied";
+const INTERNAL: &[&str] = &[
+    ROW,
+    MEMBER,
+    OPERATOR,
+    ANY,
+    ALL,
+    UNTYPED,
+    LIST,
+    LABEL,
+    WINDOW_TIME,
+];
 /// `__window_time(time, usage)` is the time of `tumble`, `hop` or `session`.
 pub const WINDOW_TIME: &str = "__window_time";
 

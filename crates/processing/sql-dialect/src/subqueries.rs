@@ -6,6 +6,7 @@ mod derived;
 mod direct;
 mod domain;
 mod functions;
+mod guarded;
 mod joins;
 mod shared;
 
@@ -33,6 +34,7 @@ pub(crate) use joins::SubqueryJoins;
 pub use shared::SharedRows;
 
 pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let plan = guarded::rewrite(plan)?;
     let rewritten = direct::compute_keys(plan)?.transform_up_with_subqueries(|node| match node {
         LogicalPlan::Filter(_) | LogicalPlan::Join(_) => node.map_expressions(condition),
         LogicalPlan::Projection(_) => node.map_expressions(|expr| {

@@ -4,7 +4,9 @@
 mod array_query;
 pub(crate) mod calls;
 pub(crate) mod forms;
+pub(crate) mod frame_offsets;
 mod named_windows;
+mod records;
 mod row_values;
 pub(crate) mod scalar_tables;
 pub(crate) mod schemas;
@@ -22,8 +24,8 @@ use crate::walk::{walk_expressions, walk_mut};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, LimitClause,
-    OrderByKind, Query, Select, SetExpr, Statement as Sql, TableAliasColumnDef, TableFactor, Value,
-    Visit, VisitMut, VisitorMut,
+    OrderByKind, Query, Select, SetExpr, Statement as Sql, TableFactor, Value, Visit, VisitMut,
+    VisitorMut,
 };
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -107,14 +109,22 @@ impl VisitorMut for Rewriter {
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
+        for condition in [&mut select.selection, &mut select.having]
+            .into_iter()
+            .flatten()
+        {
+            row_values::rewrite_condition(condition);
+        }
         forms::keep_names(&mut select.projection);
+        time_series::name_results(&mut select.projection);
         sort_keys::resolve_grouped_positions(select);
         ControlFlow::Continue(())
     }
 
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
-        select.projection.iter_mut().for_each(calls::unnest_rows);
         sort_keys::name_inputs(select);
+        sort_keys::resolve_distinct_positions(select)
+            .map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
         named_windows::rewrite(select)
     }
 
@@ -131,22 +141,7 @@ impl VisitorMut for Rewriter {
                 "use a filter such as WHERE _offset % 10 = 0",
             ));
         }
-        // The alias of a series also names its column, which is `value` otherwise.
-        if let TableFactor::Table {
-            name,
-            args: Some(_),
-            alias: Some(alias),
-            ..
-        } = table
-            && name.to_string().eq_ignore_ascii_case("generate_series")
-            && alias.columns.is_empty()
-            && self.columns.contains(&normalized(&alias.name))
-        {
-            alias.columns.push(TableAliasColumnDef {
-                name: alias.name.clone(),
-                data_type: None,
-            });
-        }
+        time_series::name_column(table, &self.columns);
         ControlFlow::Continue(())
     }
 
@@ -176,7 +171,7 @@ impl VisitorMut for Rewriter {
             Expr::Function(call) if has_row_argument(call) => {
                 return ControlFlow::Break(unsupported(
                     "table.* as an argument",
-                    "name a column, as in count(table.id)",
+                    "name a column, or write to_jsonb(table)",
                 ));
             }
             Expr::Function(call) => {
@@ -185,6 +180,7 @@ impl VisitorMut for Rewriter {
                 if let Some(replacement) = calls::replacement(call)
                     .or_else(|| array_query::replacement(call))
                     .or_else(|| time_calls::replacement(call))
+                    .or_else(|| time_series::replacement(call))
                 {
                     *expr = replacement;
                 }

@@ -63,7 +63,7 @@ pub(crate) fn first_tokens(text: &str, count: usize) -> Result<Vec<PositionedTok
 }
 
 /// Returns the tokens for the parser. As in PostgreSQL, the sign in `x>-1` is no part of the
-/// operator, and the word in `orders.user` is a name.
+/// operator, and `top` and the word in `orders.user` are names.
 pub(crate) fn parser_tokens(text: &str) -> Result<Vec<TokenWithSpan>, Error> {
     let tokenize = |text: &str| {
         let found = Tokenizer::new(&Postgres, text).tokenize_with_location();
@@ -75,8 +75,9 @@ pub(crate) fn parser_tokens(text: &str) -> Result<Vec<TokenWithSpan>, Error> {
     for one in tokenize(text)? {
         match &one.token {
             Token::Word(word)
-                if CALLS_WITHOUT_PARENTHESES.contains(&word.keyword)
-                    && all.last().is_some_and(|last| last.token == Token::Period) =>
+                if word.keyword == Keyword::TOP
+                    || (CALLS_WITHOUT_PARENTHESES.contains(&word.keyword)
+                        && all.last().is_some_and(|last| last.token == Token::Period)) =>
             {
                 let name = Token::make_word(&word.value.to_lowercase(), Some('"'));
                 all.push(TokenWithSpan::new(name, one.span));
@@ -91,6 +92,7 @@ pub(crate) fn parser_tokens(text: &str) -> Result<Vec<TokenWithSpan>, Error> {
         }
     }
     crate::syntax::time_windows::blank_flink_words(&mut all);
+    crate::syntax::frame_offsets::respell(&mut all);
     Ok(all)
 }
 

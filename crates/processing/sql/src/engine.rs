@@ -245,8 +245,10 @@ impl Engine {
             let context = self.context();
             let state = self.session(&context)?;
             let compute = &self.config.runtime.compute;
-            let checked =
-                compute.run(async move { context.functions.check(&state, function).await });
+            let checked = compute.run(async move {
+                let checked = context.functions.check(&state, function).await;
+                checked.map_err(|error| context.explain(error))
+            });
             checked.await.map_err(|error| Error::Aborted {
                 reason: error.to_string(),
             })?
@@ -435,6 +437,8 @@ pub(crate) fn base_session() -> Result<SessionState, DataFusionError> {
     options.execution.enforce_batch_size_in_joins = true;
     // The rewrites of subqueries and guards change which columns can be null, but not their types.
     options.execution.skip_physical_aggregate_schema_check = true;
+    let keys = millstream_sql_dialect::PrimaryKeys(crate::topic::latest::LatestTable::primary_key);
+    session.set_extension(Arc::new(keys));
     let builder = SessionStateBuilder::new_with_default_features()
         .with_config(session)
         .with_relation_planners(vec![Arc::new(crate::windows::WindowPlanner)])

@@ -1,5 +1,5 @@
 //! Functions of `CREATE FUNCTION`: a signature in front of a deployed function, or of a body in
-//! JavaScript.
+//! JavaScript or SQL.
 //!
 //! Each statement opens only the functions that it names. A query runs them as they are deployed.
 //! A stream or materialized view stores their signatures, and components or bodies, in its spec.
@@ -20,7 +20,8 @@ use datafusion::logical_expr::ScalarUDF;
 use datafusion::sql::parser::Statement;
 use millstream_runtime::Compute;
 use millstream_sql_dialect::{
-    Planned, Targets, declare_function, is_declared, plan_statement, unsupported,
+    Planned, SqlDefinition, Targets, declare_function, declare_sql_function, is_declared,
+    parse_query, plan_statement, unsupported,
 };
 use millstream_task::{FunctionReference, FunctionRunner, FunctionUse, SqlLog};
 use millstream_types::ErrorKind;
@@ -69,6 +70,8 @@ pub(crate) enum Code {
     /// Name of a deployed function.
     Function(String),
     Javascript(Body),
+    /// The text is a query. The binder inlines it, so no guest runs.
+    Sql(Body),
 }
 
 /// Port to the signatures that `CREATE FUNCTION` has stored.
@@ -101,7 +104,16 @@ impl SqlFunction {
     pub fn deployed(&self) -> Option<&str> {
         match &self.code {
             Code::Function(name) => Some(name),
-            Code::Javascript(_) => None,
+            Code::Javascript(_) | Code::Sql(_) => None,
+        }
+    }
+
+    /// Returns the body of a function with `LANGUAGE sql`.
+    #[must_use]
+    pub fn query(&self) -> Option<&str> {
+        match &self.code {
+            Code::Sql(body) => Some(&body.text),
+            Code::Function(_) | Code::Javascript(_) => None,
         }
     }
 
@@ -126,7 +138,8 @@ impl SqlFunction {
         let name = &self.name;
         let code = match &self.code {
             Code::Function(function) => format!("AS '{function}'"),
-            Code::Javascript(body) => body.clauses(),
+            Code::Javascript(body) => body.clauses("javascript"),
+            Code::Sql(body) => body.clauses("sql"),
         };
         let arguments = self.arguments();
         let returns = self.returns();
@@ -151,7 +164,7 @@ impl SqlFunction {
 
     const fn body(&self) -> Option<&Body> {
         match &self.code {
-            Code::Function(_) => None,
+            Code::Function(_) | Code::Sql(_) => None,
             Code::Javascript(body) => Some(body),
         }
     }
@@ -166,7 +179,7 @@ impl SqlFunction {
 }
 
 impl FunctionScope {
-    /// Plans a statement with the functions that it names.
+    /// Plans a statement with the functions that it names, and those that their bodies name.
     pub(crate) async fn plan(
         &self,
         state: &SessionState,
@@ -174,16 +187,38 @@ impl FunctionScope {
         targets: Option<&Targets>,
     ) -> Result<Planned, DataFusionError> {
         let mut functions = Vec::new();
-        for name in syntax::called_names(&statement) {
-            functions.extend(self.bind(state, &name)?);
+        let mut seen = BTreeSet::new();
+        let mut open = syntax::called_names(&statement);
+        while let Some(name) = open.pop_first() {
+            if seen.insert(name.clone())
+                && let Some(function) = self.bind(state, &name)?
+            {
+                let query = function.query().map(parse_query).transpose()?;
+                open.extend(query.iter().flat_map(syntax::called_names));
+                functions.push((function, query));
+            }
         }
         let mut extended = None;
-        for function in functions {
-            syntax::rewrite_tables(&mut statement, &function)?;
-            let call = ScalarUDF::new_from_impl(self.open(function.clone()).await?);
-            let types = Vec::from_iter(function.arguments.iter().map(|(_, name)| name.as_str()));
+        for (function, query) in &functions {
+            syntax::rewrite_tables(&mut statement, function)?;
             let state = extended.get_or_insert_with(|| Box::new(state.clone()));
-            declare_function(state, call, Some(&types))?;
+            if let (Code::Sql(body), Some(mut query)) = (&function.code, query.clone()) {
+                for (called, _) in &functions {
+                    syntax::rewrite_tables(&mut query, called)?;
+                }
+                let definition = SqlDefinition {
+                    name: &function.name,
+                    arguments: &function.arguments,
+                    result: &function.returns(),
+                    query,
+                    is_strict: body.is_strict,
+                };
+                declare_sql_function(state, definition)?;
+            } else {
+                let call = ScalarUDF::new_from_impl(self.open(function.clone()).await?);
+                let types = function.arguments.iter().map(|(_, name)| name.as_str());
+                declare_function(state, call, Some(&Vec::from_iter(types)))?;
+            }
         }
         plan_statement(extended.as_deref().unwrap_or(state), statement, targets).await
     }
@@ -193,13 +228,20 @@ impl FunctionScope {
         &self,
         state: &SessionState,
         function: SqlFunction,
-    ) -> Result<(), Error> {
+    ) -> Result<(), DataFusionError> {
         let name = &function.name;
         if is_built_in(state, name) {
             let reason = format!("{name} is a built-in function; choose another name");
-            return Err(Error::AlreadyExists { reason });
+            return Err(Error::AlreadyExists { reason }.into());
         }
-        self.open(function).await.map(drop)
+        if function.query().is_none() {
+            return Ok(self.open(function).await.map(drop)?);
+        }
+        let null = |(_, sql_type): &(String, String)| format!("NULL::{sql_type}");
+        let nulls = Vec::from_iter(function.arguments.iter().map(null)).join(", ");
+        let call = parse_query(&format!("SELECT {}({nulls})", quoted(name)))?;
+        self.bound.lock().insert(name.clone(), function);
+        Box::pin(self.plan(state, call, None)).await.map(drop)
     }
 
     /// Returns the function with this name, at the version that the whole statement uses.
@@ -284,7 +326,9 @@ fn quoted(name: &str) -> String {
 
 fn columns_sql(columns: &[(String, String)]) -> String {
     let column = |(name, sql_type): &(String, String)| {
-        if is_plain_name(name) {
+        if name.is_empty() {
+            sql_type.clone()
+        } else if is_plain_name(name) {
             format!("{name} {sql_type}")
         } else {
             format!("{} {sql_type}", quoted(name))

@@ -31,6 +31,7 @@ pub(crate) use columns::{decode_columns, encode_columns};
 pub(crate) use link::{Channel, Link};
 pub(crate) use message::{Message, put, take};
 pub(crate) use pool::{Worker, Workers};
+pub(crate) use prefetch::Prefetch;
 pub use process::WORKER_COMMAND;
 pub(crate) use proxy::Proxy;
 pub(crate) use serve::check_no_panic;

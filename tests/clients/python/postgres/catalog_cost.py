@@ -1,5 +1,11 @@
-"""A query for the columns of one table loads no others. The plan shows how many rows pass its filters."""
+"""A query for the columns of one table loads no others. The plan shows how many rows pass its filters.
+
+The calls of a query of the catalog to its node do not grow with the topics.
+"""
+import os
 import re
+import subprocess
+import urllib.request
 
 from client import Client, same
 
@@ -23,3 +29,26 @@ for sql in [f"{COLUMNS} WHERE table_name = 'one_a' OR column_name = 'b'", f"{COL
             f"{JOIN}, pg_class d WHERE d.relname = 'wide' AND attname IN ('a', 'b')",
             "SELECT attname FROM (pg_class c JOIN pg_attribute a ON c.oid = a.attrelid) WHERE relname IN ('one_a', 'two')"]:
     db.lists(f"{sql} ORDER BY 1", ["a", "b"])
+
+
+def calls(read):
+    """Returns the number of calls from workers to the node during `read`."""
+    def total():
+        with urllib.request.urlopen(f"http://{os.environ['MILLSTREAM_HTTP']}/metrics") as answer:
+            return float(re.search(r"^millstream_query_node_calls_total\S* (\S+)", answer.read().decode(), re.M)[1])
+    before = total()
+    read()
+    return total() - before
+
+
+def calls_after_adding(numbers):
+    for n in numbers:
+        db.run(f"CREATE TABLE t{n} (id int PRIMARY KEY); ALTER TABLE t{n} ADD COLUMN a text; CREATE VIEW v{n} AS SELECT a FROM t{n}")
+    db.run(f"CREATE MATERIALIZED VIEW m{n} AS SELECT count(*) AS n FROM t{n}")
+    found = {name: calls(lambda: db.rows(f"SELECT * FROM information_schema.{name}")) for name in ["tables", "columns"]}
+    return found | {"psql": calls(lambda: subprocess.run(["psql", "-Xc", r"\dt"], check=True, stdout=subprocess.DEVNULL))}
+
+
+few = calls_after_adding(range(2))
+assert all(few.values()), few
+same(calls_after_adding(range(2, 12)), few, "calls to the node with more topics and views")

@@ -136,6 +136,17 @@ same(kept(VIEW, 1, client=ann), [(1, 20)])
 command("acl delete ann --operation read --topic v")
 same(checked(VIEW, 1, client=ann), "42501")
 
+# Inlined functions, and the rights on those that a body calls
+db.run("CREATE FUNCTION copy_of(int) RETURNS int RETURN $1; CREATE FUNCTION calls(int) RETURNS int RETURN copy_of($1)")
+for body, value in [("$1", 20), ("$1 + 1", 21)]:
+    other.run(f"CREATE OR REPLACE FUNCTION copy_of(int) RETURNS int RETURN {body}")
+    for _ in range(3):
+        same(checked("SELECT calls(n::int) FROM v WHERE a = %s", 1), [(value,)])
+for name in ["calls", "copy_of"]:
+    same(checked("SELECT calls(%s)", 1, client=ann), "42883")
+    command(f"acl create ann --operation read --topic {name}")
+same(checked("SELECT calls(%s)", 1, client=ann), [(2,)])
+
 # Search path and plain views
 db.run("CREATE TABLE app.v (a int PRIMARY KEY); INSERT INTO app.v VALUES (1); SET search_path = app, public")
 same(kept(VIEW, 1), [(1,)])

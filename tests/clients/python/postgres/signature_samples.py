@@ -50,7 +50,7 @@ TIME_FORMATS = [
     "YYYY-MM-DD HH24:MI:SS.US", "Dy, DD Mon YY HH12:MI AM", "FMDay FMMonth FMDDth", 'IYYY-IW-ID "Q"Q DDD', "HH24:MI:SS.MS",
     "TZ OF", "",
 ]
-NUMBER_FORMATS = ["999D99", "FM9,990.00", "S0000", "9.99EEEE", "999PR", ""]
+NUMBER_FORMATS = ["999D99", "FM9,990.00", "S0000", "L99MI", "999PR", ""]
 DATE_TEXTS = ["2024-02-29 13:45:30", "1969-12-31", "2023-02-30", "x"]
 SERIES = {
     "timestamp without time zone": ["2024-03-30 02:30:00", "2024-04-02 00:00:00", "2024-01-31 00:00:00"],

@@ -14,11 +14,8 @@ use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature,
     Volatility,
 };
-use datafusion::sql::sqlparser::keywords::{
-    ALL_KEYWORDS, ALL_KEYWORDS_INDEX, RESERVED_FOR_COLUMN_ALIAS,
-};
 use datafusion_pg_catalog::pg_catalog::{array_bounds_udf, quote_ident_udf};
-use millstream_sql_dialect::declare_function;
+use millstream_sql_dialect::{declare_function, quote_ident};
 use pgwire::api::Type;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -150,8 +147,6 @@ fn session_function(name: &str) -> Option<(DataType, Body)> {
                     .to_string(),
             )
         }),
-        "quote_ident" => text(|_, args| args.get(0).map(quote_ident)),
-        "format" => text(|_, args| format(args)),
         "pg_size_pretty" => text(|_, args| size_pretty(args.get(0)?.parse().ok()?)),
         // Topics have no comments, defaults, constraints or locks, and `system.topics` has their
         // sizes.
@@ -178,44 +173,6 @@ fn integer(body: Body) -> Option<(DataType, Body)> {
 
 fn boolean(body: Body) -> Option<(DataType, Body)> {
     Some((DataType::Boolean, body))
-}
-
-pub(crate) fn quote_ident(name: &str) -> String {
-    let keyword = ALL_KEYWORDS
-        .binary_search(&name.to_ascii_uppercase().as_str())
-        .map(|index| ALL_KEYWORDS_INDEX[index]);
-    let is_plain = name.starts_with(|first: char| !first.is_ascii_digit())
-        && name
-            .chars()
-            .all(|character| matches!(character, 'a'..='z' | '0'..='9' | '_'))
-        && !keyword.is_ok_and(|keyword| RESERVED_FOR_COLUMN_ALIAS.contains(&keyword));
-    if is_plain {
-        name.to_owned()
-    } else {
-        format!("\"{}\"", name.replace('"', "\"\""))
-    }
-}
-
-/// Supports `%s`, `%I`, `%L` and `%%`.
-fn format(args: &Arguments<'_>) -> Option<String> {
-    let mut template = args.get(0)?.chars();
-    let mut values = args.0.iter().copied().skip(1);
-    let mut result = String::new();
-    while let Some(character) = template.next() {
-        match (character == '%').then(|| template.next()) {
-            None | Some(Some('%')) => result.push(character),
-            Some(Some('s')) => result += values.next()?.unwrap_or_default(),
-            Some(Some('I')) => result += &quote_ident(values.next()??),
-            Some(Some('L')) => {
-                result += &values.next()?.map_or_else(
-                    || "NULL".to_owned(),
-                    |text| format!("'{}'", text.replace('\'', "''")),
-                )
-            }
-            Some(_) => return None,
-        }
-    }
-    Some(result)
 }
 
 fn size_pretty(bytes: i64) -> Option<String> {
@@ -290,9 +247,6 @@ impl ScalarUDFImpl for TextFunction {
                 );
             }
             let result = (self.body)(&self.snapshot, &arguments);
-            if result.is_none() && self.name == "format" && arguments.get(0).is_some() {
-                return exec_err!("format supports %s, %I, %L and %%, and needs a value for each");
-            }
             bytes += result.as_ref().map_or(0, String::len);
             results.push(result);
         }

@@ -76,6 +76,9 @@ impl Snapshot {
 
     /// Adds the columns of some tables, each of which needs its schema or its plan.
     pub(super) async fn load_columns(&mut self, relations: &Relations, oids: &BTreeSet<i32>) {
+        let wanted = self.tables.values().filter(|one| oids.contains(&one.oid));
+        let wanted = Vec::from_iter(wanted.map(|table| &table.relation));
+        relations.expect_columns(&wanted).await;
         for table in self.tables.values_mut() {
             if oids.contains(&table.oid)
                 && let Some(schema) = relations.columns(&table.relation).await

@@ -12,6 +12,7 @@ use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, FieldRef};
 use millstream_schema::UTC;
 use millstream_sql::parse_instant;
+use millstream_sql_dialect::wall_clock_text;
 use pgwire::api::Type;
 use serde_json::Value;
 use std::sync::Arc;
@@ -82,13 +83,14 @@ fn column(
         return cast(Arc::new(lists.finish()), field.data_type());
     }
     if types::element(data_type).is_some() {
+        let spelled = |item: &Value| match *data_type {
+            Type::DATE_ARRAY | Type::TIMESTAMP_ARRAY => item.as_str().map(wall_clock_text),
+            _ => item.as_str().map(str::to_owned),
+        };
         let mut lists = ListBuilder::new(StringBuilder::new());
         for value in values {
-            lists.append_option(
-                value
-                    .as_array()
-                    .map(|items| items.iter().map(Value::as_str)),
-            );
+            let items = value.as_array();
+            lists.append_option(items.map(|items| items.iter().map(spelled)));
         }
         return cast(Arc::new(lists.finish()), field.data_type());
     }

@@ -103,16 +103,7 @@ fn normalize_text(data_type: &Type, text: &str) -> Option<String> {
             Some(digits) => hex::decode(digits).ok().map(hex::encode),
             None => (!text.contains('\\')).then(|| hex::encode(text)),
         },
-        // JDBC adds its time zone to dates and times.
-        Type::DATE => text.split_whitespace().next().map(str::to_owned),
         Type::TIME => time_text(text).or_else(|| Some(text.to_owned())),
-        Type::TIMESTAMP => {
-            let zone = text
-                .rfind(['+', '-'])
-                .filter(|sign| text[..*sign].contains(':'));
-            Some(text[..zone.unwrap_or(text.len())].trim().to_owned())
-        }
-        Type::TIMESTAMPTZ if !text.contains(':') => Some(text.replacen(' ', " 00:00:00", 1)),
         Type::NUMERIC => without_exponent(text).or_else(|| Some(text.to_owned())),
         _ => Some(text.to_owned()),
     }

@@ -2,7 +2,10 @@
 //! DataFusion's calls, which [`super::groups`] moves into a node.
 
 use super::{Binder, Call, Need, Value, arrays, json, keys};
-use crate::functions::aggregate_parts::{FLOAT_RANK, INTERVAL_OF_PARTS, INTERVAL_PART, PART};
+use crate::functions::aggregate_parts::{
+    FLOAT_RANK, INTERVAL_OF_PARTS, INTERVAL_PART, JOINED, PART,
+};
+use crate::functions::keys::SORTABLE;
 use crate::signatures::{self, Kind};
 use crate::stubs::Stub;
 use crate::types::{INTERVAL, Type};
@@ -29,8 +32,10 @@ const IMPLEMENTATIONS: &[(&str, Implementation)] = &[
     ("average", average),
     ("float", in_floats),
     ("extreme", extreme),
-    ("collect", |aggregator, mut call| {
-        array_of(&aggregator, call.args.swap_remove(0))
+    ("mode", mode),
+    ("join", join),
+    ("collect", |mut aggregator, mut call| {
+        array_of(&mut aggregator, call.args.swap_remove(0))
     }),
     ("collect_json", collect_json),
     ("collect_object", collect_object),
@@ -96,7 +101,7 @@ impl<'a> Aggregator<'a> {
         let missing = || internal_datafusion_err!("{name} has no implementation");
         // A value in Debezium's encoding stays one if a call only picks or collects it.
         let source = match signature.implementation {
-            "extreme" | "pick" | "shift" | "collect" => call.args[0].source.clone(),
+            "extreme" | "mode" | "pick" | "shift" | "collect" => call.args[0].source.clone(),
             _ => None,
         };
         let source = source.filter(|source| crate::is_encoded(source));
@@ -298,22 +303,76 @@ fn in_floats(aggregator: Aggregator<'_>, mut call: Call<'_>) -> Result<Value> {
     binder.convert(result, &call.result)
 }
 
-/// Picks a value by its position in the order. The other arguments stay as they are.
+/// Picks a value by its position in the order, or an array of values for an array of fractions. The
+/// other arguments stay as they are.
 fn extreme(mut aggregator: Aggregator<'_>, mut call: Call<'_>) -> Result<Value> {
     aggregator.clauses.is_distinct &= call.args.len() > 1;
     let value = call.args[0].clone();
-    if value.layout.is_floating() {
-        call.args[0] = float_rank(value.clone());
-        let rank = aggregator.apply(call.function, call.args, Type::BigInt)?;
-        let float = FLOAT_RANK.call(vec![rank.expr], &DataType::Float64);
-        return Ok(Value::of(float, Type::Double).arrow_cast(value.kind, &value.layout));
+    let has_fractions = call.args.get(1).is_some_and(|it| it.layout.is_nested());
+    if has_fractions && value.kind.element().is_some() {
+        let reason = "several percentiles of arrays have no type; pass one fraction in each call";
+        return Err(SqlState::UndefinedObject.error(reason).into());
     }
-    if keys::is_own_key(&value, Need::Order) {
+    let is_float = value.layout.is_floating();
+    if !is_float && keys::is_own_key(&value, Need::Order) {
         return aggregator.apply(call.function, call.args, call.result);
     }
-    call.args[0] = keys::ranked(value.clone())?;
-    let ranked = aggregator.apply(call.function, call.args, call.result)?;
+    call.args[0] = if is_float {
+        float_rank(value.clone())
+    } else {
+        keys::ranked(value.clone())?
+    };
+    let restore = |rank: Value| {
+        if !is_float {
+            return keys::unranked(rank.expr, &value);
+        }
+        let float = FLOAT_RANK.call(vec![rank.expr], &DataType::Float64);
+        Ok(Value::of(float, Type::Double).arrow_cast(value.kind.clone(), &value.layout))
+    };
+    let mut kind = call.args[0].kind.clone();
+    if has_fractions {
+        kind = kind.array();
+    }
+    let ranks = aggregator.apply(call.function, call.args, kind)?;
+    arrays::map_elements(ranks, &restore)
+}
+
+/// Values that are not their own keys, such as `1 day` and `24 hours`, are counted by their keys.
+fn mode(aggregator: Aggregator<'_>, call: Call<'_>) -> Result<Value> {
+    let binder = aggregator.binder;
+    let value = call.args[0].clone();
+    if keys::is_own_key(&value, Need::Order) {
+        return extreme(aggregator, call);
+    }
+    let key = keys::key(value.clone(), Need::Order)?.expr;
+    let key = Value::of(SORTABLE.call(vec![key], &DataType::Binary), Type::Bytea);
+    let pair = binder.call("struct", vec![key, keys::ranked(value.clone())?])?;
+    let kind = pair.kind.clone();
+    let found = aggregator.apply(call.function, vec![pair], kind)?;
+    let ranked = arrays::subscript(binder, found, Value::literal("c1", Type::Text))?;
     keys::unranked(ranked.expr, &value)
+}
+
+/// `string_agg`. DataFusion's has no moving frame, and must share its order with the other
+/// aggregates of its node. Its `array_agg` has neither limit.
+fn join(mut aggregator: Aggregator<'_>, call: Call<'_>) -> Result<Value> {
+    if call.args[1].expr.any_column_refs() {
+        let what = "string_agg with a delimiter that depends on the row";
+        return Err(unsupported(what, "write string_agg(delimiter || x, '')").into());
+    }
+    let clauses = &aggregator.clauses;
+    let only_appends = match &clauses.window {
+        Some((_, frame)) => frame.start_bound.is_unbounded(),
+        None => clauses.order_by.is_empty(),
+    };
+    if only_appends && !clauses.is_distinct {
+        return session_function(aggregator, call);
+    }
+    let mut args = call.canonical_args()?;
+    args[0] = array_of(&mut aggregator, args[0].clone())?.canonical()?;
+    let args = args.into_iter().map(|arg| arg.expr).collect();
+    let text = JOINED.call(args, &DataType::LargeUtf8);
+    Value::new(text, Type::Text, DataType::LargeUtf8).canonical()
 }
 
 fn float_rank(value: Value) -> Value {
@@ -323,25 +382,41 @@ fn float_rank(value: Value) -> Value {
 }
 
 /// A captured `numeric` stays text, which has room for all of its values.
-fn array_of(aggregator: &Aggregator<'_>, value: Value) -> Result<Value> {
+///
+/// With DISTINCT, the finished array is sorted, by default in ascending order as in PostgreSQL.
+fn array_of(aggregator: &mut Aggregator<'_>, value: Value) -> Result<Value> {
     let mut value = aggregator.binder.known(value)?;
     if value.kind != Type::Numeric {
         value = value.canonical()?;
     }
     let value = aggregator.deduplicable(value)?;
     let kind = value.kind.clone().array();
-    let is_sorted = aggregator.sorts_argument && !aggregator.clauses.order_by.is_empty();
-    if !is_sorted || keys::is_own_key(&value, Need::Order) {
+    if !aggregator.sorts_argument || keys::key(value.clone(), Need::Order).is_err() {
         return aggregator.apply("array_agg", vec![value], kind);
     }
-    let ranked = keys::ranked(value.clone())?;
-    let kind = ranked.kind.clone().array();
-    let all = aggregator.apply("array_agg", vec![ranked], kind)?;
+    let order = std::mem::take(&mut aggregator.clauses.order_by);
+    let is_descending = order.first().is_some_and(|key| !key.asc);
+    let nulls_first = order.first().is_some_and(|key| key.nulls_first);
+    let direction = if is_descending { "DESC" } else { "ASC" };
+    let nulls = if nulls_first { "FIRST" } else { "LAST" };
+    let sorted = |element: Value| {
+        let kind = element.kind.clone().array();
+        let args = vec![
+            aggregator.apply("array_agg", vec![element], kind.clone())?,
+            Value::literal(direction, Type::Text),
+            Value::literal(format!("NULLS {nulls}").as_str(), Type::Text),
+        ];
+        aggregator.binder.session_call("array_sort", args, kind)
+    };
+    if keys::is_own_key(&value, Need::Order) {
+        return sorted(value);
+    }
+    let all = sorted(keys::ranked(value.clone())?)?;
     arrays::map_rows(all, &|ranked| keys::unranked(ranked.expr, &value))
 }
 
-fn collect_json(aggregator: Aggregator<'_>, mut call: Call<'_>) -> Result<Value> {
-    let all = array_of(&aggregator, call.args.swap_remove(0))?;
+fn collect_json(mut aggregator: Aggregator<'_>, mut call: Call<'_>) -> Result<Value> {
+    let all = array_of(&mut aggregator, call.args.swap_remove(0))?;
     json::array_of(aggregator.binder, all, &call.result)
 }
 
@@ -352,8 +427,8 @@ fn collect_object(mut aggregator: Aggregator<'_>, mut call: Call<'_>) -> Result<
     // An object has each name once, and the two arrays must stay in step.
     aggregator.clauses.is_distinct = false;
     aggregator.sorts_argument = false;
-    let values = array_of(&aggregator, call.args.swap_remove(1))?;
-    let names = array_of(&aggregator, call.args.swap_remove(0))?;
+    let values = array_of(&mut aggregator, call.args.swap_remove(1))?;
+    let names = array_of(&mut aggregator, call.args.swap_remove(0))?;
     json::object_of(aggregator.binder, names, values, &call.result)
 }
 

@@ -3,7 +3,7 @@
 use super::{Binder, Value, arrays, comparisons, conditionals, json, numbers, texts, times};
 use crate::functions::internal;
 use crate::functions::kernel::Kernel;
-use crate::signatures::{self, Declared, Kind, Resolved, Signature};
+use crate::signatures::{self, Code, Declared, Kind, Resolved, Signature};
 use crate::types::Type;
 use arrow::datatypes::{Field, FieldRef};
 use datafusion::common::{Result, internal_datafusion_err};
@@ -104,14 +104,18 @@ impl Binder<'_> {
     pub(super) fn declared_call(&self, declared: &Declared, args: Vec<Value>) -> Result<Value> {
         let types = Vec::from_iter(args.iter().map(|arg| arg.kind.clone()));
         let overloads = Vec::from_iter(&declared.signatures);
-        signatures::resolve(declared.function.name(), &overloads, &types)?;
-        let args = zip(0.., args).map(|(at, arg): (usize, Value)| match &declared.arguments {
+        signatures::resolve(&overloads[0].name, &overloads, &types)?;
+        let (function, arguments) = match &declared.code {
+            Code::Function(function, arguments) => (function, arguments),
+            Code::Sql(body) => return self.inline(body, args),
+        };
+        let args = zip(0.., args).map(|(at, arg): (usize, Value)| match arguments {
             Some(types) => self.cast(arg, &types[at])?.in_layout(&types[at].layout()),
             None if arg.kind.is_integer() || arg.kind.element().is_some() => arg.canonical(),
             None => texts::output(self, arg)?.canonical(),
         });
         let args = args.collect::<Result<_>>()?;
-        udf_call(&declared.function, args, Type::Unknown)
+        udf_call(function, args, Type::Unknown)
     }
 
     /// Calls a function of the session. See [`udf_call`].

@@ -2,12 +2,13 @@
 
 use super::calls::udf_call;
 use super::comparisons::{logic, sides, symbol};
-use super::{Binder, Bound, Need, Value, arrays, keys, numbers, texts};
+use super::{Binder, Bound, Need, Value, arrays, json, keys, numbers, texts};
 use crate::functions::time_arithmetic::zero_step;
 use crate::signatures::{Context, Kind, can_cast, has};
 use crate::statement::unsupported;
 use crate::stubs::{
-    ALL, ANY, LABEL, LIST, OPERATOR, SUBSCRIPT, Stub, UNTYPED, WINDOW_TIME, WRITTEN_TYPE,
+    ALL, ANY, LABEL, LIST, MEMBER, OPERATOR, ROW, SUBSCRIPT, Stub, UNTYPED, WINDOW_TIME,
+    WRITTEN_TYPE,
 };
 use crate::types::{Type, Written};
 use crate::{Error, SqlState, as_of, subqueries};
@@ -277,6 +278,8 @@ impl Binder<'_> {
         };
         match name {
             UNTYPED => Ok(next()?),
+            ROW => json::row(self, next()?, &Vec::from_iter(args)),
+            MEMBER => json::record_member(self, [next()?, next()?, next()?]),
             LABEL => match (next()?, next()?.text()) {
                 (test, Some(as_of::IS_VERSION)) => Ok(test.map(as_of::marked)),
                 (value, _) => Ok(value),

@@ -8,6 +8,7 @@ mod frames;
 use super::aggregates::{Aggregator, Clauses};
 use super::{Binder, Bound, Need, Value, keys, named};
 use crate::SqlState;
+use crate::stubs::IMPLIED;
 use crate::types::Type;
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -166,6 +167,10 @@ impl GroupKey {
 /// Returns whether other keys determine this one. The planner adds all columns of a table to its
 /// primary key, also those of types without an equality.
 fn is_implied(key: &Expr, keys: &[&Expr], input: &DFSchema) -> bool {
+    let mut marked = keys.iter().skip_while(|other| ***other != lit(IMPLIED));
+    if key.try_as_col().is_some() && marked.any(|other| *other == key) {
+        return true;
+    }
     let index = |key: &Expr| input.maybe_index_of_column(key.try_as_col()?);
     let Some(own) = index(key) else {
         return false;

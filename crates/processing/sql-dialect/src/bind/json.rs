@@ -15,7 +15,7 @@ use crate::{Error, SqlState};
 use arrow::array::AsArray;
 use arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue, internal_datafusion_err};
-use datafusion::logical_expr::{Expr, ScalarUDF, lit};
+use datafusion::logical_expr::{Expr, ScalarUDF, lit, when};
 
 /// Maximum number of steps in a path.
 const STEPS_MAX: usize = 200;
@@ -108,6 +108,27 @@ pub(super) fn object_of(
     let names = arrays::map_rows(names, &|one| name(binder, one))?;
     let values = arrays::map_rows(values, &|one| to_json(binder, one, to))?;
     Ok(object(names, values, " ", to))
+}
+
+/// Returns a table's row, from pairs of a name and a value, or null unless `is_present` is true.
+pub(super) fn row(binder: &Binder<'_>, is_present: Value, pairs: &[Value]) -> Result<Value> {
+    let mut args = Vec::new();
+    for first in 0..2 {
+        let values = pairs.iter().skip(first).step_by(2).cloned();
+        let values = values.map(|one| to_json(binder, one, &Type::Json));
+        args.push(arrays::list(values.collect::<Result<_>>()?, &Type::Json, &DataType::Utf8)?.expr);
+    }
+    args.extend([lit(""), lit(":"), lit(",")]);
+    let object = kernel(&forms::OBJECT, args, Type::Json);
+    let is_present = binder.required(is_present, &Type::Boolean, "a row")?.expr;
+    Ok(Value::of(when(is_present, object.expr).end()?, Type::Json))
+}
+
+/// Binds [`crate::stubs::MEMBER`].
+pub(super) fn record_member(binder: &Binder<'_>, args: [Value; 3]) -> Result<Value> {
+    let texts = args.map(|arg| Ok(binder.convert(arg, &Type::Text)?.canonical()?.expr));
+    let texts = texts.into_iter().collect::<Result<_>>()?;
+    Ok(kernel(&forms::RECORD_MEMBER, texts, Type::Text))
 }
 
 /// Follows a name, an index, or a path in an array. The result is JSON or text.

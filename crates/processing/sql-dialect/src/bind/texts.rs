@@ -1,8 +1,10 @@
 //! Texts and bytes: the text of each type, the types that are read from a text, and patterns.
 
 use super::calls::computed;
-use super::{Binder, Call, Implementation, Value, json};
+use super::{Binder, Call, Implementation, Value, json, numbers};
 use crate::functions::bytes::{BYTEA_INPUT, KEY_BYTES};
+use crate::functions::number_template::{READ_NUMBER, WRITE_NUMBER};
+use crate::functions::quoting::FORMAT;
 use crate::functions::regular_expressions::{REGEX, SIMILAR_PATTERN};
 use crate::functions::text_form::{BOOLEAN_INPUT, JSONB_FORM, TEXT_FORM, UUID_INPUT};
 use crate::functions::text_functions::{CHECKED_COUNT, LIKE_PATTERN, LIMITED, UNPADDED};
@@ -21,6 +23,22 @@ pub(super) const IMPLEMENTATIONS: &[(&str, Implementation)] = &[
     ("join", join),
     ("printing", printing),
     ("counting", counting),
+    ("format", |binder, call| {
+        computed(&FORMAT, outputs(binder, call.args)?, Type::Text)
+    }),
+    ("quote", |binder, mut call| {
+        let text = binder.convert(call.args.swap_remove(0), &Type::Text)?;
+        binder.call(call.function, vec![text])
+    }),
+    ("write_number", write_number),
+    ("read_number", |_, call| {
+        let digits = computed(&READ_NUMBER, call.args, Type::Text)?;
+        numbers::parse(digits, &Type::Numeric)
+    }),
+    ("similar_part", |binder, mut call| {
+        let pattern = computed(&SIMILAR_PATTERN, call.args.split_off(1), Type::Text)?;
+        binder.call("substring", vec![call.args.remove(0), pattern])
+    }),
     ("like", |_, call| like_test(call, None)),
     ("match", |_, call| regex_test(call)),
 ];
@@ -134,9 +152,20 @@ fn join(binder: &Binder<'_>, call: Call<'_>) -> Result<Value> {
 }
 
 fn printing(binder: &Binder<'_>, call: Call<'_>) -> Result<Value> {
+    binder.session_call(call.function, outputs(binder, call.args)?, call.result)
+}
+
+fn outputs(binder: &Binder<'_>, values: Vec<Value>) -> Result<Vec<Value>> {
     let text = |value: Value| output(binder, value)?.canonical();
-    let texts = call.args.into_iter().map(text).collect::<Result<_>>()?;
-    binder.session_call(call.function, texts, call.result)
+    values.into_iter().map(text).collect()
+}
+
+fn write_number(binder: &Binder<'_>, call: Call<'_>) -> Result<Value> {
+    let [mut number, template] = take_function_args(call.name, call.args)?;
+    if !matches!(number.kind, Type::Real | Type::Double) {
+        number = output(binder, number)?;
+    }
+    computed(&WRITE_NUMBER, [number, template], Type::Text)
 }
 
 /// Calls a function of the session whose last integer is a length or a position. DataFusion's
@@ -167,14 +196,14 @@ fn like_test(call: Call<'_>, escape: Option<char>) -> Result<Value> {
 /// Binds `~` and its relatives, and `regexp_like`, which can have flags.
 fn regex_test(mut call: Call<'_>) -> Result<Value> {
     let flags = call.args.split_off(2).pop();
-    let flags = flags.unwrap_or_else(|| Value::literal("", Type::Text));
     let [value, pattern] = take_function_args(call.name, call.args)?;
     let ignores_case = call.name.ends_with('*') || value.kind == CASELESS;
-    let operator = match (call.name.starts_with('!'), ignores_case) {
-        (false, false) => Operator::RegexMatch,
-        (false, true) => Operator::RegexIMatch,
-        (true, false) => Operator::RegexNotMatch,
-        (true, true) => Operator::RegexNotIMatch,
+    let case = if ignores_case { "i" } else { "" };
+    let flags = flags.unwrap_or_else(|| Value::literal(case, Type::Text));
+    let operator = if call.name.starts_with('!') {
+        Operator::RegexNotMatch
+    } else {
+        Operator::RegexMatch
     };
     let [value, pattern] = operands(value, computed(&REGEX, [pattern, flags], Type::Text)?)?;
     let test = binary_expr(value, operator, pattern);

@@ -17,7 +17,7 @@ use crate::functions::time_arithmetic::{
 use crate::functions::time_text::{MAKE_TIMESTAMP, PARSE_TIME, STORED_TIME, TO_TIMESTAMP};
 use crate::functions::time_zone::{Zone, session_zone};
 use crate::functions::timestamp_diff::TIMESTAMP_DIFF;
-use crate::functions::to_char::{READ_TIME, TO_CHAR};
+use crate::functions::to_char::{INTERVAL_TO_CHAR, READ_TIME, TO_CHAR};
 use crate::statement::unsupported;
 use crate::types::{DURATION, INTERVAL, Type};
 use arrow::datatypes::{DataType, TimeUnit};
@@ -42,7 +42,8 @@ pub(super) const IMPLEMENTATIONS: &[(&str, Implementation)] = &[
     ("timezone", |binder, call| {
         at_zone(binder, call.args[0].clone(), call.args[1].clone())
     }),
-    ("to_char", |binder, call| zoned_call(binder, &TO_CHAR, call)),
+    ("to_char", to_char),
+    ("overlaps", operators::overlaps),
     ("timestampdiff", timestamp_diff),
     ("read_time", read_time),
     ("series", series),
@@ -231,6 +232,16 @@ fn age(binder: &Binder<'_>, mut call: Call<'_>) -> Result<Value> {
     computed(&AGE, times.collect::<Result<Vec<_>>>()?, call.result)
 }
 
+/// A time of day is written as an interval, except in chrono's format.
+fn to_char(binder: &Binder<'_>, mut call: Call<'_>) -> Result<Value> {
+    let is_chrono = call.args[1].text().is_some_and(|text| text.contains('%'));
+    if call.args[0].kind == Type::Interval || (call.args[0].kind == Type::Time && !is_chrono) {
+        call.args[0] = convert(binder, call.args[0].clone(), &Type::Interval)?;
+        return computed(&INTERVAL_TO_CHAR, call.args, call.result);
+    }
+    zoned_call(binder, &TO_CHAR, call)
+}
+
 fn read_time(binder: &Binder<'_>, mut call: Call<'_>) -> Result<Value> {
     let Some(template) = call.args.get(1) else {
         return parse(binder, call.args.remove(0).canonical()?, &call.result);
@@ -242,6 +253,14 @@ fn read_time(binder: &Binder<'_>, mut call: Call<'_>) -> Result<Value> {
 fn series(binder: &Binder<'_>, mut call: Call<'_>) -> Result<Value> {
     if call.args.len() == 2 {
         call.args.push(Value::literal(1, Type::Integer));
+    }
+    if call.args[0].kind == Type::Numeric {
+        let args = call.args.into_iter();
+        let args = args.map(|arg| binder.convert(arg, &Type::Numeric)?.canonical());
+        let args = binder.common_layout(args.collect::<Result<_>>()?)?;
+        let layout = DataType::new_list(args[0].layout.clone(), true);
+        let series = SERIES.call(args.into_iter().map(|arg| arg.expr).collect(), &layout);
+        return Ok(Value::new(series, call.result, layout));
     }
     zoned_call(binder, &SERIES, call)
 }

@@ -1,8 +1,8 @@
-//! Kernels that turn the argument of an aggregate into numbers, and the result back.
+//! Kernels that turn the argument of an aggregate into numbers, and that finish its result.
 
 use super::kernel::{Arguments, Kernel};
 use crate::{Error, SqlState};
-use arrow::array::{Array, ArrayRef, AsArray, IntervalMonthDayNanoArray};
+use arrow::array::{Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, LargeStringArray};
 use arrow::datatypes::{
     DataType, Decimal128Type, Float64Type, Int64Type, IntervalMonthDayNano,
     IntervalMonthDayNanoType,
@@ -10,7 +10,7 @@ use arrow::datatypes::{
 use datafusion::common::{Result, ScalarValue};
 use std::sync::Arc;
 
-pub(super) const KERNELS: &[&Kernel] = &[&FLOAT_RANK, &INTERVAL_PART, &INTERVAL_OF_PARTS];
+pub(super) const KERNELS: &[&Kernel] = &[&FLOAT_RANK, &INTERVAL_PART, &INTERVAL_OF_PARTS, &JOINED];
 
 /// Layout of the months, the days or the nanoseconds of an interval, whose sum cannot wrap around.
 pub(crate) const PART: DataType = DataType::Decimal128(19, 0);
@@ -33,6 +33,22 @@ pub(crate) static INTERVAL_PART: Kernel = Kernel {
 pub(crate) static INTERVAL_OF_PARTS: Kernel = Kernel {
     name: "interval_of_parts",
     body: interval_of_parts,
+};
+
+/// `joined(texts, delimiter)` skips nulls, and is null if no text remains, as `string_agg` is.
+pub(crate) static JOINED: Kernel = Kernel {
+    name: "joined",
+    body: |args| {
+        let arrays = args.column(0)?;
+        let delimiters = args.column(1)?;
+        let arrays = arrays.as_list::<i32>().iter();
+        let rows = arrays.zip(delimiters.as_string::<i32>());
+        let joined = rows.map(|(texts, delimiter)| {
+            let texts = Vec::from_iter(texts.as_ref()?.as_string::<i32>().iter().flatten());
+            (!texts.is_empty()).then(|| texts.join(delimiter.unwrap_or_default()))
+        });
+        Ok(Arc::new(joined.collect::<LargeStringArray>()))
+    },
 };
 
 fn float_rank(args: &Arguments<'_>) -> Result<ArrayRef> {

@@ -1,6 +1,7 @@
 //! Functions that compute one row at a time, each defined by a table entry. A null argument gives
 //! null.
 
+use super::pattern::Pattern;
 use crate::{Error, jsonb};
 use arrow::array::{Array, ArrayRef, AsArray, ListArray, StringArray, new_empty_array};
 use arrow::buffer::OffsetBuffer;
@@ -10,7 +11,6 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
-use regex::Regex;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ pub(super) struct Row<'a> {
     at: usize,
     pub(super) name: &'static str,
     /// The last regular expression, with its flags and pattern.
-    pub(super) regex: Option<(String, Regex)>,
+    pub(super) regex: Option<(String, Pattern)>,
 }
 
 impl ByRow {

@@ -21,6 +21,8 @@ const KERNELS: &[&[&Kernel]] = &[
     super::decimals::KERNELS,
     super::math::KERNELS,
     super::number_casts::KERNELS,
+    super::number_template::KERNELS,
+    super::quoting::KERNELS,
     super::bytes::KERNELS,
     super::regular_expressions::KERNELS,
     super::text_form::KERNELS,
@@ -29,6 +31,7 @@ const KERNELS: &[&[&Kernel]] = &[
     super::time_fields::KERNELS,
     super::time_text::KERNELS,
     super::to_char::KERNELS,
+    &[&super::width_bucket::WIDTH_BUCKET],
     &[&super::age::AGE, &super::timestamp_diff::TIMESTAMP_DIFF],
 ];
 

@@ -2,7 +2,7 @@
 
 use super::json_values::type_of;
 use super::kernel::{Arguments, Kernel};
-use crate::json_text::{as_text, is_json_text};
+use crate::json_text::{Parts, as_text, is_json_text};
 use crate::jsonb::{Jsonb, jsonb_text};
 use crate::{Error, SqlState};
 use arrow::array::{
@@ -31,6 +31,7 @@ pub(super) const KERNELS: &[&Kernel] = &[
     &FROM_TIME,
     &ARRAY,
     &OBJECT,
+    &RECORD_MEMBER,
 ];
 
 /// A text as JSON, in its own spelling.
@@ -170,25 +171,62 @@ pub(crate) static ARRAY: Kernel = Kernel {
 };
 
 /// Takes two arrays of JSON values, with names and with values. The third argument is null for
-/// `jsonb`, and else the text inside of the braces.
+/// `jsonb`, and else the text inside of the braces. Two more can replace the colon and the comma.
 pub(crate) static OBJECT: Kernel = Kernel {
     name: "json_object_of",
     body: |args| {
         let names = args.column(0)?;
         let values = args.column(1)?;
         let padding = args.constant(2).and_then(|it| it.try_as_str()?);
+        let marks = match (args.values.len(), padding) {
+            (5, _) => [args.text(3), args.text(4)],
+            (_, Some(_)) => [" : ", ", "],
+            (_, None) => [": ", ", "],
+        };
         let rows = zip(
             names.as_list::<i32>().iter(),
             values.as_list::<i32>().iter(),
         );
         let objects = rows.map(|(names, values)| {
             let both = names.zip(values);
-            both.map(|(names, values)| object(&names, &values, padding))
+            both.map(|(names, values)| object(&names, &values, padding, marks))
                 .transpose()
         });
         Ok(Arc::new(objects.collect::<Result<StringArray, _>>()?))
     },
 };
+
+/// Takes an object, a name and a type. Returns the text from which a cast reads that member.
+pub(crate) static RECORD_MEMBER: Kernel = Kernel {
+    name: "json_record_member",
+    body: |args| {
+        let name = args.text(1);
+        let kind = args.text(2);
+        map_texts(args, |text| {
+            let object = Parts::of(text).filter(|it| it.is_object).ok_or_else(|| {
+                let reason = format!("the JSON {text:.40} is no record; expected an object");
+                SqlState::InvalidParameter.error(reason)
+            })?;
+            Ok(object.member(name).and_then(|it| input_text(it, kind)))
+        })
+    },
+};
+
+fn input_text<'a>(json: &'a str, kind: &str) -> Option<Cow<'a, str>> {
+    let is_array = kind.ends_with(']');
+    match Parts::of(json).filter(|parts| is_array && !parts.is_object) {
+        Some(parts) => {
+            let plain = kind.trim_end_matches(['[', ']']);
+            let elements = parts.map(|(_, element)| match input_text(element, plain) {
+                Some(text) => format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")),
+                None => "NULL".to_owned(),
+            });
+            Some(format!("{{{}}}", Vec::from_iter(elements).join(",")).into())
+        }
+        None if kind.starts_with("json") && !is_array && json != "null" => Some(json.into()),
+        None => as_text(json),
+    }
+}
 
 /// Converts each text of the first argument that is not null.
 pub(super) fn map_texts(
@@ -230,7 +268,12 @@ fn joined(values: &ArrayRef, separator: &str) -> StringArray {
 }
 
 /// In `jsonb`, shorter names come first, and the last of two equal names counts.
-fn object(names: &ArrayRef, values: &ArrayRef, padding: Option<&str>) -> Result<String, Error> {
+fn object(
+    names: &ArrayRef,
+    values: &ArrayRef,
+    padding: Option<&str>,
+    [colon, comma]: [&str; 2],
+) -> Result<String, Error> {
     let mut members = Vec::new();
     for (name, value) in zip(names.as_string::<i32>(), values.as_string::<i32>()) {
         let name = name.and_then(as_text).ok_or_else(|| {
@@ -243,13 +286,12 @@ fn object(names: &ArrayRef, values: &ArrayRef, padding: Option<&str>) -> Result<
         members.sort_by(|(one, _), (other, _)| (one.len(), one).cmp(&(other.len(), other)));
         members.dedup_by(|one, other| one.0 == other.0);
     }
-    let colon = if padding.is_some() { " : " } else { ": " };
     let members = members
         .iter()
         .map(|(name, value)| quoted(name) + colon + value);
     let padding = padding.unwrap_or_default();
     Ok(format!(
         "{{{padding}{}{padding}}}",
-        Vec::from_iter(members).join(", ")
+        Vec::from_iter(members).join(comma)
     ))
 }

@@ -1,16 +1,15 @@
-//! PostgreSQL's regular expressions, on the crate `regex`. A *source* is a pattern with its flags
-//! in the syntax of that crate.
+//! The functions that take a regular expression. [`super::pattern`] translates it.
 
 use super::by_row::Type::{Integer, Text};
 use super::by_row::{Answer, Definition, Row, field, list, text_field, text_list, texts_field};
-use super::kernel::{Arguments, Kernel, map_texts};
+use super::kernel::{Arguments, Kernel};
+use super::pattern::{Pattern, Spans, Tree, compile};
 use crate::{Error, SqlState};
 use arrow::array::{ArrayRef, AsArray, ListBuilder, StringArray, StringBuilder};
 use arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue};
-use regex::{Captures, Match, Regex};
-use std::collections::HashSet;
-use std::iter::{successors, zip};
+use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Flink's function, whose patterns are those of Java.
@@ -30,8 +29,11 @@ pub(crate) static REGEX: Kernel = Kernel {
 pub(crate) static SIMILAR_PATTERN: Kernel = Kernel {
     name: "similar_pattern",
     body: |args| {
-        let escape = args.text(1);
-        map_texts::<StringArray, _>(&args.column(0)?, |it| Ok(similar_pattern(it, escape)))
+        let patterns = args.column(0)?;
+        let escapes = args.column(1)?;
+        let [patterns, escapes] = [&patterns, &escapes].map(|it| it.as_string::<i32>());
+        let converted = args.strict(|row| similar_pattern(patterns.value(row), escapes.value(row)));
+        Ok(Arc::<StringArray>::new(converted?))
     },
 };
 
@@ -82,7 +84,7 @@ pub(super) const ALL: [Definition; 10] = [
     Definition {
         name: "regexp_substr",
         arguments: &[Text, Text, Integer, Integer, Text, Integer],
-        body: |row| Ok(nth_match(row, 4)?.map(|found| found.as_str().into())),
+        body: |row| Ok(nth_match(row, 4)?.map(|span| row.text(0)[span].into())),
         ..SUBSTRING
     },
     Definition {
@@ -105,10 +107,11 @@ fn split(row: &mut Row<'_>) -> Answer {
     let flags = row.text(2);
     let mut parts = Vec::new();
     let mut start = 0;
-    for found in regex(row, flags)?.find_iter(text) {
-        if !found.is_empty() || (found.start() > start && found.start() < text.len()) {
-            parts.push(Some(&text[start..found.start()]));
-            start = found.end();
+    for found in regex(row, flags)?.matches(text, 0) {
+        let found = whole(&found?);
+        if found.end > start && found.start < text.len() {
+            parts.push(Some(&text[start..found.start]));
+            start = found.end;
         }
     }
     parts.push(Some(&text[start..]));
@@ -118,16 +121,16 @@ fn split(row: &mut Row<'_>) -> Answer {
 fn first_match(row: &mut Row<'_>) -> Answer {
     let text = row.text(0);
     let flags = row.text(2);
-    let found = regex(row, flags)?.captures(text);
-    Ok(found.map(|found| text_list(groups(&found))))
+    let found = regex(row, flags)?.matches(text, 0).next().transpose()?;
+    Ok(found.map(|found| text_list(groups(text, found))))
 }
 
 fn all_matches(row: &mut Row<'_>) -> Answer {
     let text = row.text(0);
     let flags = row.text(2);
     let mut all = ListBuilder::new(StringBuilder::new());
-    for found in matches(regex(row, flags)?, text, 0).take(matches_max(flags)) {
-        all.append_value(groups(&found));
+    for found in regex(row, flags)?.matches(text, 0).take(matches_max(flags)) {
+        all.append_value(groups(text, found?));
     }
     Ok(Some(list(Arc::new(all.finish()))))
 }
@@ -135,52 +138,55 @@ fn all_matches(row: &mut Row<'_>) -> Answer {
 /// `substring(text FROM pattern)`
 fn substring(row: &mut Row<'_>) -> Answer {
     let text = row.text(0);
-    let found = regex(row, "")?.captures(text);
-    Ok(found.and_then(|found| groups(&found).next()?.map(Into::into)))
+    let found = regex(row, "")?.matches(text, 0).next().transpose()?;
+    Ok(found.and_then(|found| groups(text, found).next()?.map(Into::into)))
 }
 
 fn extract(row: &mut Row<'_>) -> Answer {
     let text = row.text(0);
     let group = usize::try_from(row.integer(2).unwrap_or(0)).ok();
-    let groups = regex(row, "")?.captures(text);
-    let found = groups.and_then(|groups| groups.get(group?));
-    Ok(found.map(|found| found.as_str().into()))
+    let spans = regex(row, "")?.matches(text, 0).next().transpose()?;
+    let found = spans.and_then(|spans| spans.get(group?)?.clone());
+    Ok(found.map(|span| text[span].into()))
 }
 
 fn count(row: &mut Row<'_>) -> Answer {
     let text = row.text(0);
     let flags = row.text(3);
     let skipped = above(row, 2, 1)?;
-    let count = matches(regex(row, flags)?, text, skipped).count();
-    Ok(Some(ScalarValue::Int32(count.try_into().ok())))
+    let mut matches = regex(row, flags)?.matches(text, skipped);
+    let count = matches.try_fold(0, |count: i32, found| found.map(|_| count + 1))?;
+    Ok(Some(count.into()))
 }
 
 fn position(row: &mut Row<'_>) -> Answer {
-    let end = match row.integer(4).unwrap_or(0) {
-        0 => Match::start,
-        1 => Match::end,
+    let end: fn(Range<usize>) -> usize = match row.integer(4).unwrap_or(0) {
+        0 => |span| span.start,
+        1 => |span| span.end,
         other => {
             let reason = format!("argument 5 of regexp_instr is {other}; expected 0 or 1");
             return Err(SqlState::InvalidParameter.error(reason));
         }
     };
     let found = nth_match(row, 5)?;
-    let position = found.map_or(0, |it| row.text(0)[..end(&it)].chars().count() + 1);
+    let position = found.map_or(0, |it| row.text(0)[..end(it)].chars().count() + 1);
     Ok(Some(ScalarValue::Int32(position.try_into().ok())))
 }
 
 /// The arguments 2 and 3 are the start and the number of the match. The group follows the flags.
-fn nth_match<'a>(row: &mut Row<'a>, flags_index: usize) -> Result<Option<Match<'a>>, Error> {
+fn nth_match(row: &mut Row<'_>, flags_index: usize) -> Result<Option<Range<usize>>, Error> {
     let text = row.text(0);
     let flags = row.text(flags_index);
     let skipped = above(row, 2, 1)?;
     let earlier = above(row, 3, 1)?;
     let group = above(row, flags_index + 1, 0)?;
-    let found = matches(regex(row, flags)?, text, skipped).nth(earlier);
+    let mut matches = regex(row, flags)?.matches(text, skipped).enumerate();
+    let found = matches.find(|(index, found)| *index == earlier || found.is_err());
+    let found = found.map(|(_, found)| found).transpose()?;
     // A pattern without groups counts as its own first group.
     Ok(found.and_then(|found| match (found.len(), group) {
-        (1, 1) => found.get(0),
-        _ => found.get(group),
+        (1, 1) => found[0].clone(),
+        _ => found.get(group)?.clone(),
     }))
 }
 
@@ -189,10 +195,12 @@ fn replace(row: &mut Row<'_>) -> Answer {
     let [text, replacement, flags] = [0, 2, 3].map(|index| row.text(index));
     let mut replaced = String::new();
     let mut start = 0;
-    for found in matches(regex(row, flags)?, text, 0).take(matches_max(flags)) {
-        replaced.push_str(&text[start..found.get_match().start()]);
-        start = found.get_match().end();
-        let group = |index: u8| found.get(index.into()).map_or("", |it| it.as_str());
+    for found in regex(row, flags)?.matches(text, 0).take(matches_max(flags)) {
+        let found = found?;
+        replaced.push_str(&text[start..whole(&found).start]);
+        start = whole(&found).end;
+        let span = |index: u8| found.get(usize::from(index))?.clone();
+        let group = |index: u8| span(index).map_or("", |span| &text[span]);
         let mut rest = replacement;
         while let Some((plain, escaped)) = rest.split_once('\\') {
             let (inserted, length) = match escaped.bytes().next() {
@@ -219,20 +227,8 @@ fn above(row: &Row<'_>, index: usize, least: i64) -> Result<usize, Error> {
     })
 }
 
-/// Returns the matches after `skipped` characters. Unlike `captures_iter`, PostgreSQL also finds an
-/// empty match right after another match.
-fn matches<'a>(regex: &Regex, text: &'a str, skipped: usize) -> impl Iterator<Item = Captures<'a>> {
-    let mut starts = text.char_indices().map(|(at, _)| at).chain([text.len()]);
-    let first = starts.nth(skipped);
-    let first = first.and_then(|start| regex.captures_at(text, start));
-    successors(first, move |earlier| {
-        let whole = earlier.get_match();
-        let mut start = whole.end();
-        if whole.is_empty() {
-            start += text[start..].chars().next()?.len_utf8();
-        }
-        regex.captures_at(text, start)
-    })
+fn whole(found: &Spans) -> Range<usize> {
+    found[0].clone().unwrap_or_default()
 }
 
 fn matches_max(flags: &str) -> usize {
@@ -240,21 +236,21 @@ fn matches_max(flags: &str) -> usize {
 }
 
 /// Returns the groups of a match, or the whole match if the pattern has none.
-fn groups<'a>(found: &Captures<'a>) -> impl Iterator<Item = Option<&'a str>> {
-    let wanted = found.iter().skip(usize::from(found.len() > 1));
-    wanted.map(|group| group.map(|group| group.as_str()))
+fn groups(text: &str, found: Spans) -> impl Iterator<Item = Option<&str>> {
+    let skipped = usize::from(found.len() > 1);
+    (found.into_iter().skip(skipped)).map(|span| Some(&text[span?]))
 }
 
 /// Returns the pattern, which is the second argument. The row keeps it for the next one.
-fn regex<'a>(row: &'a mut Row<'_>, flags: &str) -> Result<&'a Regex, Error> {
+fn regex<'a>(row: &'a mut Row<'_>, flags: &str) -> Result<&'a Pattern, Error> {
     let pattern = row.text(1);
     let is_same = |key: &str| key.split_once('\0') == Some((flags, pattern));
     let entry = match row.regex.take().filter(|(key, _)| is_same(key)) {
         Some(entry) => entry,
         None => {
             let regex = match row.name {
-                EXTRACT => compile(pattern, pattern)?,
-                name => compile(pattern, &source(pattern, flags, name)?)?,
+                EXTRACT => Pattern::untranslated(pattern)?,
+                name => Pattern::new(pattern, checked_flags(flags, name)?)?,
             };
             (format!("{flags}\0{pattern}"), regex)
         }
@@ -263,119 +259,80 @@ fn regex<'a>(row: &'a mut Row<'_>, flags: &str) -> Result<&'a Regex, Error> {
 }
 
 fn checked_sources(args: &Arguments<'_>) -> Result<ArrayRef> {
-    let (patterns, flags) = (args.column(0)?, args.column(1)?);
-    let mut checked = HashSet::new();
-    let mut sources = StringBuilder::new();
-    for row in zip(patterns.as_string::<i32>(), flags.as_string::<i32>()) {
-        let (Some(pattern), Some(flags)) = row else {
-            sources.append_null();
-            continue;
-        };
-        let mut source = source(pattern, flags, "regexp_like")?;
-        if checked.insert(row) {
-            compile(pattern, &source)?;
+    let patterns = args.column(0)?;
+    let flags = args.column(1)?;
+    let [patterns, flags] = [&patterns, &flags].map(|it| it.as_string::<i32>());
+    let mut known: HashMap<_, String> = HashMap::new();
+    let sources: StringArray = args.strict(|row| {
+        let key @ (pattern, flags) = (patterns.value(row), flags.value(row));
+        if let Some(source) = known.get(&key) {
+            return Ok(source.clone());
         }
+        let mut source = Tree::parse(pattern, checked_flags(flags, "regexp_like")?)?.source();
+        compile(pattern, &source)?;
         // The optimizer turns a test for plain text into LIKE without escaping its backslashes. An
         // empty group prevents that.
-        if source.contains(r"\\") {
+        if source.contains(r"\\") || source.contains(r"\x{5c}") {
             source.push_str("()");
         }
-        sources.append_value(source);
+        known.insert(key, source.clone());
+        Ok(source)
+    })?;
+    Ok(Arc::new(sources))
+}
+
+fn checked_flags<'a>(flags: &'a str, function: &str) -> Result<&'a str, Error> {
+    if flags.contains('g') && !matches!(function, MATCHES | REPLACE) {
+        let reason = format!("{function} has no flag 'g'; leave it out");
+        return Err(SqlState::InvalidParameter.error(reason));
     }
-    Ok(Arc::new(sources.finish()))
+    Ok(flags)
 }
 
-fn compile(pattern: &str, source: &str) -> Result<Regex, Error> {
-    Regex::new(source).map_err(|error| {
-        let error = error.to_string();
-        let cause = error.rsplit("error: ").next().unwrap_or_default();
-        let reason = format!("the regular expression {pattern:?} is invalid: {cause}");
-        SqlState::InvalidRegex.error(reason)
-    })
-}
-
-fn source(pattern: &str, flags: &str, function: &str) -> Result<String, Error> {
-    let mut case = "";
-    let mut lines = "s";
-    for flag in flags.chars() {
-        match flag {
-            'i' => case = "i",
-            'c' => case = "",
-            'm' | 'n' => lines = "m",
-            's' => lines = "s",
-            'g' if matches!(function, MATCHES | REPLACE) => {}
-            _ => {
-                let reason = format!("{function} has no flag {flag:?}; leave it out");
-                return Err(SqlState::InvalidParameter.error(reason));
-            }
-        }
+/// `SIMILAR TO` matches the whole text, and has the wildcards `%` and `_`. Two escaped double quotes
+/// enclose the part that `substring` returns.
+fn similar_pattern(pattern: &str, escape: &str) -> Result<String, Error> {
+    if escape.chars().count() > 1 {
+        let reason = format!("the escape of a pattern is {escape:?}; expected one character");
+        return Err(SqlState::InvalidEscape.error(reason));
     }
-    let mut source = format!("(?{case}{lines})");
-    let mut rest = pattern;
-    let mut in_class = false;
-    while let Some(first) = rest.chars().next() {
-        let after = &rest[first.len_utf8()..];
-        let (length, replacement) = match (first, after.chars().next()) {
-            ('\\', Some(next)) => (1 + next.len_utf8(), other_escape(next)),
-            ('[', Some(':')) if in_class => (rest.find(":]").map_or(1, |end| end + 2), None),
-            ('[', _) if in_class => (1, Some(r"\[")),
-            ('&', _) if in_class => (1, Some(r"\&")),
-            ('~', _) if in_class => (1, Some(r"\~")),
-            ('{', next) if !next.is_some_and(|it| it.is_ascii_digit()) => (1, Some(r"\{")),
-            // A bracket at the start of a class does not end it.
-            ('[', _) => {
-                in_class = true;
-                let starts = ["[^]", "[]"].into_iter();
-                let start = starts.filter(|start| rest.starts_with(start));
-                (start.map(str::len).max().unwrap_or(1), None)
-            }
-            _ => {
-                in_class &= first != ']';
-                (first.len_utf8(), None)
-            }
-        };
-        source.push_str(replacement.unwrap_or(&rest[..length]));
-        rest = &rest[length..];
-    }
-    Ok(source)
-}
-
-/// Returns the source of an escape that has another meaning in the crate `regex`.
-const fn other_escape(letter: char) -> Option<&'static str> {
-    Some(match letter {
-        'm' => r"\b{start}",
-        'M' => r"\b{end}",
-        'y' => r"\b",
-        'Y' => r"\B",
-        'Z' => r"\z",
-        'b' => r"\x08",
-        'B' => r"\\",
-        '<' => "<",
-        '>' => ">",
-        _ => return None,
-    })
-}
-
-/// `SIMILAR TO` matches the whole text, and has the wildcards `%` and `_`.
-fn similar_pattern(pattern: &str, escape: &str) -> String {
     let mut regex = "^(?:".to_owned();
-    let mut in_class = false;
+    let mut separators = ["){1,1}?(", "){1,1}(?:"].into_iter();
+    let mut brackets = 0;
+    let mut members_start = 0;
     let mut characters = pattern.chars();
     while let Some(character) = characters.next() {
         match character {
-            _ if escape.starts_with(character) => {
-                regex.extend(characters.next().iter().flat_map(|next| ['\\', *next]));
-            }
-            '[' | ']' => {
-                in_class = character == '[';
-                regex.push(character);
-            }
-            '%' if !in_class => regex.push_str(".*"),
-            '_' if !in_class => regex.push('.'),
-            '.' | '^' | '$' if !in_class => regex.extend(['\\', character]),
+            _ if escape.starts_with(character) => match characters.next() {
+                Some('"') if brackets == 0 => {
+                    regex.push_str(separators.next().ok_or_else(|| {
+                        let reason =
+                            format!("the pattern {pattern:?} has more than two escaped quotes");
+                        SqlState::InvalidEscapeUse.error(reason)
+                    })?)
+                }
+                next => regex.extend(next.iter().flat_map(|next| ['\\', *next])),
+            },
             '\\' => regex.push_str(r"\\"),
+            '[' => {
+                regex.push('[');
+                if brackets == 0 {
+                    members_start = regex.len();
+                }
+                brackets += 1;
+            }
+            // A bracket at the start of a class does not end it.
+            ']' if brackets > 0 && !matches!(&regex[members_start..], "" | "^") => {
+                regex.push(']');
+                brackets -= 1;
+            }
+            _ if brackets > 0 => regex.push(character),
+            '%' => regex.push_str(".*"),
+            '_' => regex.push('.'),
+            '(' => regex.push_str("(?:"),
+            '.' | '^' | '$' => regex.extend(['\\', character]),
             _ => regex.push(character),
         }
     }
-    regex + ")$"
+    Ok(regex + ")$")
 }

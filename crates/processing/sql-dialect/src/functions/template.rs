@@ -1,5 +1,6 @@
 //! PostgreSQL's templates for dates and times, such as `YYYY-MM-DD HH24:MI:SS`.
 
+mod interval;
 mod read;
 
 use chrono::{DateTime, Datelike, FixedOffset, Timelike};
@@ -12,7 +13,7 @@ const FIELDS: [&str; 53] = [
     "SSSSS", "SSSS", "SS", "A.M.", "P.M.", "AM", "PM", "A.D.", "B.C.", "AD", "BC", "DAY", "DDD",
     "DD", "DY", "D", "WW", "W", "CC", "J", "Q", "RM", "TZH", "TZM", "TZ", "OF",
 ];
-const MONTHS: [&str; 12] = [
+pub(super) const MONTHS: [&str; 12] = [
     "January",
     "February",
     "March",
@@ -26,7 +27,7 @@ const MONTHS: [&str; 12] = [
     "November",
     "December",
 ];
-const DAYS: [&str; 7] = [
+pub(super) const DAYS: [&str; 7] = [
     "Sunday",
     "Monday",
     "Tuesday",
@@ -110,10 +111,13 @@ impl Template {
                 (is_unpadded, rest) = (true, after);
                 continue;
             }
-            if let Some(after) = ["FX", "fx", "TM"]
+            if let Some(after) = ["FX", "fx", "TM", "tm"]
                 .into_iter()
                 .find_map(|prefix| rest.strip_prefix(prefix))
             {
+                // `TM` asks for the locale's name of a month or day, which has no padding.
+                is_unpadded |= rest.starts_with(['T', 't'])
+                    && field(after).is_some_and(|(it, _)| matches!(it.name, "MONTH" | "DAY"));
                 rest = after;
                 continue;
             }
@@ -154,18 +158,12 @@ impl Template {
         self.names().any(|name| name == field)
     }
 
-    /// Returns whether a field is none of a time of day.
-    pub(super) fn has_date(&self) -> bool {
-        let of_clock = ["HH", "MI", "SS", "MS", "US", "FF", "AM", "PM", "A.M", "P.M"];
-        !(self.names()).all(|name| of_clock.iter().any(|start| name.starts_with(start)))
-    }
-
     /// Formats a time. `zone` is the name of its time zone.
     pub(super) fn write(&self, moment: &DateTime<FixedOffset>, zone: &str, out: &mut String) {
         for piece in &self.0 {
             match piece {
                 Part::Text(text) => out.push_str(text),
-                Part::Field(field) => field.write(moment, zone, out),
+                Part::Field(field) => field.write(field.value(moment), zone, out),
             }
         }
     }
@@ -201,8 +199,8 @@ fn quoted(text: &str) -> (String, &str) {
 }
 
 impl Field {
-    fn write(&self, moment: &DateTime<FixedOffset>, zone: &str, out: &mut String) {
-        let (text, width) = match self.value(moment) {
+    fn write(&self, value: Value, zone: &str, out: &mut String) {
+        let (text, width) = match value {
             Value::Number(number, digits) => {
                 let text = if self.is_unpadded {
                     number.to_string()
@@ -303,7 +301,7 @@ enum Value {
 }
 
 const fn ordinal(number: i64, case: Case) -> &'static str {
-    let (upper, lower) = match (number % 100, number % 10) {
+    let (upper, lower) = match (number.abs() % 100, number.abs() % 10) {
         (11..=13, _) => ("TH", "th"),
         (_, 1) => ("ST", "st"),
         (_, 2) => ("ND", "nd"),

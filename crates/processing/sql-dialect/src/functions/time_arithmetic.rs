@@ -6,12 +6,13 @@ use super::time_rows::{
 };
 use super::time_text::Y2K_SECONDS;
 use super::time_zone::Zone;
+use crate::statement::unsupported;
 use crate::value_text::DAY_MICROS;
 use crate::{Error, SqlState};
-use arrow::array::{ArrayRef, Int64Array, ListArray};
+use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, ListArray};
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, Float64Type, IntervalMonthDayNano};
+use arrow::datatypes::{DataType, Decimal128Type, Float64Type, IntervalMonthDayNano};
 use chrono::Months;
 use datafusion::common::{Result, internal_err};
 use std::sync::Arc;
@@ -28,6 +29,11 @@ pub(super) const KERNELS: &[&Kernel] = &[
     &TIME_OF_DAY,
     &ROUND_TIME,
     &SERIES,
+    &JUSTIFY_DAYS,
+    &JUSTIFY_HOURS,
+    &JUSTIFY_INTERVAL,
+    &IS_FINITE,
+    &OVERLAPS,
 ];
 
 /// Most elements of the series of one batch, which take 800 MB.
@@ -153,12 +159,12 @@ pub(crate) static ROUND_TIME: Kernel = Kernel {
     },
 };
 
-/// `series(first, last, step, zone)` returns an array of integers or timestamps.
+/// `series(first, last, step, zone)` returns an array of numbers or timestamps.
 pub(crate) static SERIES: Kernel = Kernel {
     name: "series",
     body: |args| {
-        if args.values[2].data_type().is_integer() {
-            let steps = args.ticks(2)?;
+        if args.values[2].data_type().is_numeric() {
+            let steps = unscaled(args, 2)?;
             let next = |row, value: i64| Ok(value.checked_add(steps.value(row)));
             return series(args, |row| steps.value(row).into(), next);
         }
@@ -166,6 +172,74 @@ pub(crate) static SERIES: Kernel = Kernel {
         let mut zones = args.zones(3)?;
         let next = |row, time| shifted(time, steps.value(row), *zones.get(row)?).map(Some);
         series(args, |row| interval_micros(steps.value(row)), next)
+    },
+};
+
+static JUSTIFY_DAYS: Kernel = Kernel {
+    name: "justify_days",
+    body: |args| {
+        let values = args.intervals(0)?;
+        args.strict_intervals(|row| {
+            let [months, days, micros] = parts(values.value(row));
+            let days = months * 30 + days;
+            interval(days / 30, days % 30, micros)
+        })
+    },
+};
+
+static JUSTIFY_HOURS: Kernel = Kernel {
+    name: "justify_hours",
+    body: |args| {
+        let values = args.intervals(0)?;
+        let day = i128::from(DAY_MICROS);
+        args.strict_intervals(|row| {
+            let [months, days, micros] = parts(values.value(row));
+            let micros = days * day + micros;
+            interval(months, micros / day, micros % day)
+        })
+    },
+};
+
+static JUSTIFY_INTERVAL: Kernel = Kernel {
+    name: "justify_interval",
+    body: |args| {
+        let values = args.intervals(0)?;
+        let day = i128::from(DAY_MICROS);
+        args.strict_intervals(|row| {
+            let micros = interval_micros(values.value(row));
+            interval(micros / day / 30, micros / day % 30, micros % day)
+        })
+    },
+};
+
+/// No time is infinite here.
+static IS_FINITE: Kernel = Kernel {
+    name: "isfinite",
+    body: |args| Ok(Arc::new(args.strict::<_, BooleanArray>(|_| Ok(true))?)),
+};
+
+/// `overlaps(start, end, start, end)`. A period lacks its end, and a null is an unknown end.
+pub(crate) static OVERLAPS: Kernel = Kernel {
+    name: "overlaps",
+    body: |args| {
+        let periods = |first: usize| -> Result<Vec<_>> {
+            let [starts, ends] = [args.ticks(first)?, args.ticks(first + 1)?];
+            let periods = starts.iter().zip(&ends).map(|period| match period {
+                (Some(one), Some(other)) => Some((one.min(other), Some(one.max(other)))),
+                (one, other) => Some((one.or(other)?, None)),
+            });
+            Ok(periods.collect())
+        };
+        let pairs = periods(0)?.into_iter().zip(periods(2)?);
+        let answers = pairs.map(|(one, other)| {
+            let (start, end) = one?.min(other?);
+            let (later_start, later_end) = one?.max(other?);
+            if start < later_start && later_start < end? {
+                return Some(true);
+            }
+            end.and(later_end).map(|_| start == later_start)
+        });
+        Ok(Arc::new(BooleanArray::from_iter(answers)))
     },
 };
 
@@ -203,7 +277,7 @@ fn shifted(mut time: i64, step: IntervalMonthDayNano, zone: Zone) -> Result<i64,
 }
 
 /// Follows PostgreSQL's `interval_mul`: a fraction of a month has 30 days, and one of a day 24 hours.
-fn scaled(
+pub(super) fn scaled(
     value: IntervalMonthDayNano,
     scale: impl Fn(f64) -> f64,
 ) -> Result<IntervalMonthDayNano, Error> {
@@ -219,6 +293,21 @@ fn scaled(
     interval(months as i128, days as i128, micros as i128)
 }
 
+/// Returns the ticks of an argument, or the digits of a decimal without its point.
+fn unscaled(args: &Arguments<'_>, index: usize) -> Result<Int64Array> {
+    let column = args.column(index)?;
+    if !column.data_type().is_decimal() {
+        return args.ticks(index);
+    }
+    let too_long = || {
+        let instead = "cast its numbers to a type such as numeric(18, 2)";
+        unsupported("a series of numbers with more than 18 digits", instead)
+    };
+    let decimals = column.as_primitive_opt::<Decimal128Type>();
+    let digits = |value: i128| i64::try_from(value).map_err(|_| too_long());
+    Ok(decimals.ok_or_else(too_long)?.try_unary(digits)?)
+}
+
 fn series(
     args: &Arguments<'_>,
     length: impl Fn(usize) -> i128,
@@ -227,7 +316,7 @@ fn series(
     let DataType::List(item) = args.result else {
         return internal_err!("a series is no {}", args.result);
     };
-    let [firsts, lasts] = [args.ticks(0)?, args.ticks(1)?];
+    let [firsts, lasts] = [unscaled(args, 0)?, unscaled(args, 1)?];
     let mut elements = Vec::new();
     let counts: Vec<Option<usize>> = args.strict(|row| {
         let direction = length(row).cmp(&0);
@@ -247,10 +336,18 @@ fn series(
         }
         Ok(elements.len() - before)
     })?;
+    let elements = Int64Array::from(elements);
+    let elements: ArrayRef = match item.data_type() {
+        DataType::Decimal128(..) => {
+            let digits = elements.unary::<_, Decimal128Type>(i128::from);
+            Arc::new(digits.with_data_type(item.data_type().clone()))
+        }
+        layout => cast(&elements, layout)?,
+    };
     Ok(Arc::new(ListArray::try_new(
         item.clone(),
         OffsetBuffer::from_lengths(counts.iter().map(|count| count.unwrap_or(0))),
-        cast(&Int64Array::from(elements), item.data_type())?,
+        elements,
         Some(NullBuffer::from_iter(counts.iter().map(Option::is_some))),
     )?))
 }

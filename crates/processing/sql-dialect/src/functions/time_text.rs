@@ -1,11 +1,13 @@
-//! Reads dates, times and timestamps in PostgreSQL's ISO forms, and builds them from their fields.
+//! Reads dates, times and timestamps from texts, and builds them from their fields.
+
+mod fields;
 
 use super::interval_text::{parse_interval, stored_text};
 use super::kernel::{Arguments, Kernel};
 use super::time_rows::{
     HOUR_MICROS, MINUTE_MICROS, SECOND_MICROS, in_range, interval, midnight, out_of_range,
 };
-use super::time_zone::{Zone, offset_seconds, session_zone};
+use super::time_zone::{Zone, session_zone};
 use crate::statement::unsupported;
 use crate::value_text::{self, DAY_MICROS};
 use crate::{Error, SqlState};
@@ -13,6 +15,7 @@ use arrow::array::{ArrayRef, AsArray, StringArray};
 use arrow::datatypes::{DataType, Float64Type};
 use chrono::NaiveDate;
 use datafusion::common::Result;
+use fields::{Fields, malformed, written_zone};
 use std::sync::Arc;
 
 pub(super) const KERNELS: &[&Kernel] = &[
@@ -123,15 +126,15 @@ pub fn parse_instant(text: &str, zone: &str) -> Result<i64, Error> {
     instant(text, Zone::named(session_zone(zone))?)
 }
 
-/// Returns a text without its time zone, which the types `timestamp` and `date` ignore.
+/// Returns a text in ISO order and without its time zone, which the types `timestamp` and `date` ignore.
 #[must_use]
 pub fn wall_clock_text(text: &str) -> String {
     let local = match Fields::parse(text, "timestamp") {
         Ok(Fields {
             date: Some(date),
-            clock: Some(clock),
+            clock,
             ..
-        }) => value_text::timestamp(date + clock),
+        }) => value_text::timestamp(date + clock.unwrap_or(0)),
         _ => None,
     };
     local.unwrap_or_else(|| text.to_owned())
@@ -167,66 +170,9 @@ pub(super) fn clock_micros(hour: i64, minute: i64, seconds: f64) -> Result<i64, 
     Err(SqlState::DatetimeOverflow.error(reason))
 }
 
-/// The parts of a text, in microseconds.
-#[derive(Default)]
-struct Fields {
-    date: Option<i64>,
-    clock: Option<i64>,
-    zone: Option<Zone>,
-}
-
-impl Fields {
-    fn parse(text: &str, kind: &str) -> Result<Self, Error> {
-        let mut fields = Self::default();
-        let mut rest = text.trim();
-        if rest.eq_ignore_ascii_case("epoch") {
-            fields.date = Some(0);
-            fields.zone = Some(Zone::Fixed(0));
-            return Ok(fields);
-        }
-        if let Some(([year, month, day], after)) = split_date(rest) {
-            fields.date = Some(date_micros(year, month, day)?);
-            rest = after.trim_start();
-        }
-        if let Some((mut hour, minute, seconds, after)) = split_clock(rest) {
-            rest = after.trim_start();
-            if let Some((half, after)) = rest.split_at_checked(2)
-                && !after.starts_with(char::is_alphabetic)
-                && let Some(at) = (["am", "pm"].iter()).position(|it| half.eq_ignore_ascii_case(it))
-            {
-                hour = if hour > 12 {
-                    25
-                } else {
-                    hour % 12 + 12 * at as i64
-                };
-                rest = after.trim_start();
-            }
-            fields.clock = Some(clock_micros(hour, minute, seconds)?);
-        }
-        if rest.is_empty() {
-            return Ok(fields);
-        }
-        let word = rest.rsplit([' ', '-']).next().unwrap_or_default();
-        let special = ["bc", "infinity", "now", "today", "tomorrow", "yesterday"];
-        if special.iter().any(|one| word.eq_ignore_ascii_case(one)) {
-            let instead = "write a date from the year 1, or use now() or current_date";
-            return Err(unsupported(&format!("the {kind} {text:?}"), instead));
-        }
-        let is_name = rest.starts_with(char::is_alphabetic) && rest.contains('/');
-        fields.zone = match written_zone(rest) {
-            Ok(zone) => Some(zone),
-            Err(error) if is_name => return Err(error),
-            Err(_) => return Err(malformed(text, kind)),
-        };
-        Ok(fields)
-    }
-
-    /// Returns the date and time, and the zone if the text has one.
-    fn timestamp(text: &str) -> Result<(i64, Option<Zone>), Error> {
-        let fields = Self::parse(text, "timestamp")?;
-        let date = fields.date.ok_or_else(|| malformed(text, "timestamp"))?;
-        Ok((date + fields.clock.unwrap_or(0), fields.zone))
-    }
+/// Splits off the digits at the start of a text.
+pub(super) fn split_digits(text: &str) -> (&str, &str) {
+    text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
 }
 
 fn parse_column(args: &Arguments<'_>) -> Result<ArrayRef> {
@@ -258,68 +204,6 @@ fn parse_time(text: &str) -> Result<i64, Error> {
 fn instant(text: &str, default: Zone) -> Result<i64, Error> {
     let (local, zone) = Fields::timestamp(text)?;
     zone.unwrap_or(default).instant(local)
-}
-
-fn malformed(text: &str, kind: &str) -> Error {
-    let example = match kind {
-        "date" => "2026-01-31",
-        "time" => "10:30",
-        _ => "2026-01-31 10:30:00",
-    };
-    SqlState::InvalidDatetime.error(format!("{text:?} is not a {kind} such as '{example}'"))
-}
-
-/// Reads the zone after a time, in which `+02` is east of Greenwich.
-fn written_zone(text: &str) -> Result<Zone, Error> {
-    let offset = offset_seconds(text).filter(|_| text.starts_with(['+', '-']));
-    match offset {
-        Some(seconds) if seconds.abs() < 16 * 3600 => Ok(Zone::Fixed(seconds)),
-        None if text.starts_with(char::is_alphabetic) => Zone::named(text),
-        _ => Err(SqlState::InvalidParameter.error(format!(
-            "the time zone {text:?} is not valid; expected a name, or an offset from -15:59 to +15:59"
-        ))),
-    }
-}
-
-/// Splits off the digits at the start of a text.
-pub(super) fn split_digits(text: &str) -> (&str, &str) {
-    text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
-}
-
-/// Splits off `2026-01-31`, `2026/01/31` or `20260131`.
-fn split_date(text: &str) -> Option<([i64; 3], &str)> {
-    let (year, rest) = split_digits(text);
-    let number: i64 = year.parse().ok()?;
-    if year.len() == 8 && !rest.starts_with(['-', '/']) {
-        return Some(([number / 10_000, number / 100 % 100, number % 100], rest));
-    }
-    let separator = rest.chars().next().filter(|one| matches!(one, '-' | '/'))?;
-    let (month, rest) = split_digits(&rest[1..]);
-    let (day, rest) = split_digits(rest.strip_prefix(separator)?);
-    let date = [number, month.parse().ok()?, day.parse().ok()?];
-    (year.len() > 2 && month.len() <= 2).then_some((date, rest))
-}
-
-/// Splits off `10:30`, `10:30:15.5` or `103015`, which can follow a `T`.
-fn split_clock(text: &str) -> Option<(i64, i64, f64, &str)> {
-    let text = text.strip_prefix(['T', 't']).unwrap_or(text);
-    let (hour, rest) = split_digits(text);
-    let (hour, minute, rest) = match rest.strip_prefix(':').map(split_digits) {
-        Some((minute, rest)) => match rest.strip_prefix(':') {
-            Some(seconds) => (hour, minute, seconds),
-            None => return Some((hour.parse().ok()?, minute.parse().ok()?, 0.0, rest)),
-        },
-        None if hour.len() == 6 => (&hour[..2], &hour[2..4], &text[4..]),
-        None => return None,
-    };
-    let is_part = |byte: &u8| byte.is_ascii_digit() || *byte == b'.';
-    let (seconds, rest) = rest.split_at(rest.bytes().take_while(is_part).count());
-    Some((
-        hour.parse().ok()?,
-        minute.parse().ok()?,
-        seconds.parse().ok()?,
-        rest,
-    ))
 }
 
 fn whole_micros(seconds: f64) -> Result<i64, Error> {

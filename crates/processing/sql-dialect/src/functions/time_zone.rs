@@ -15,19 +15,45 @@ use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
 
-/// PostgreSQL's most common abbreviations, by their hours east of Greenwich. They have no daylight
-/// saving time, although some are also names of zones that have it.
-const ABBREVIATIONS: [(i32, &[&str]); 10] = [
-    (0, &["z", "utc", "gmt", "wet"]),
-    (1, &["cet", "met", "bst"]),
-    (2, &["cest", "eet"]),
-    (3, &["eest"]),
-    (9, &["jst"]),
-    (-4, &["edt"]),
-    (-5, &["est", "cdt"]),
-    (-6, &["cst", "mdt"]),
-    (-7, &["mst", "pdt"]),
-    (-8, &["pst"]),
+/// PostgreSQL's abbreviations of fixed offsets, by their minutes east of Greenwich. They have no
+/// daylight saving time, although some are also names of zones that have it.
+const ABBREVIATIONS: &[(i32, &str)] = &[
+    (0, "utc z egst azost gmt uct ut zulu wet"),
+    (-600, "hst taht"),
+    (-570, "mart"),
+    (-540, "akst gamt"),
+    (-480, "akdt pst"),
+    (-420, "mst pdt"),
+    (-360, "cst mdt galt"),
+    (-300, "act cot cdt est pet"),
+    (-240, "bot edt amt ast"),
+    (-210, "nft nst"),
+    (-180, "bra brt clst gft pmst pyst uyt wgt adt"),
+    (-150, "ndt"),
+    (-120, "brst fnt pmdt uyst wgst"),
+    (-60, "egt fnst azot"),
+    (60, "wat bst cet met mez wetdst"),
+    (120, "sast ist bdst cest cetdst eet mest mesz metdst"),
+    (180, "eat idt eest eetdst fet"),
+    (210, "irt"),
+    (240, "msd mut ret sct"),
+    (270, "aft"),
+    (300, "pkt tjt uzt must mvt tft"),
+    (345, "npt"),
+    (360, "almt bdt btt kgst pkst uzst xjt yekst"),
+    (390, "mmt"),
+    (420, "almst ict wast cxt"),
+    (480, "bnt bort cct hkt myt pht awst wadt"),
+    (525, "acwst"),
+    (540, "jayt jst kst ulast awsst wdt pwt"),
+    (570, "acst cast"),
+    (600, "ddut kdt aest ligt chut mpt pgt trut yapt"),
+    (630, "acsst acdt cadt lhst sadt"),
+    (660, "aesst aedt pont vut"),
+    (720, "nzt fjt gilt mht nzst tvt wakt wft"),
+    (765, "chast"),
+    (780, "fjst nzdt tot"),
+    (825, "chadt"),
 ];
 /// Unix times of 2025-01-01 and 2025-07-01.
 const SEASONS: [i64; 2] = [1_735_689_600, 1_751_328_000];
@@ -44,8 +70,8 @@ impl Zone {
     pub(crate) fn named(name: &str) -> Result<Self, Error> {
         let is_name = |other: &str| other.eq_ignore_ascii_case(name);
         let mut abbreviations = ABBREVIATIONS.iter();
-        if let Some((hours, _)) = abbreviations.find(|(_, all)| all.iter().any(|it| is_name(it))) {
-            return Ok(Self::Fixed(hours * 3600));
+        if let Some((minutes, _)) = abbreviations.find(|(_, all)| all.split(' ').any(is_name)) {
+            return Ok(Self::Fixed(minutes * 60));
         }
         let offset = name.trim_start_matches(|one: char| one.is_ascii_alphabetic());
         let has_hours = offset.contains(':') || offset.len() <= "+00".len();

@@ -4,7 +4,6 @@ use super::kernel::{Arguments, Kernel};
 use super::template::Template;
 use super::time_rows::{calendar, out_of_range};
 use super::time_zone::{Zone, with_rules};
-use crate::statement::unsupported;
 use crate::value_text::DAY_MICROS;
 use crate::{Error, SqlState};
 use arrow::array::{ArrayRef, AsArray, StringArray};
@@ -14,12 +13,26 @@ use datafusion::common::Result;
 use std::fmt::Write;
 use std::sync::Arc;
 
-pub(super) const KERNELS: &[&Kernel] = &[&TO_CHAR, &READ_TIME];
+pub(super) const KERNELS: &[&Kernel] = &[&TO_CHAR, &INTERVAL_TO_CHAR, &READ_TIME];
 
 /// `to_char(time, template, zone)`. A template with a percent sign is in chrono's format.
 pub(crate) static TO_CHAR: Kernel = Kernel {
     name: "to_char",
     body: write,
+};
+
+pub(crate) static INTERVAL_TO_CHAR: Kernel = Kernel {
+    name: "interval_to_char",
+    body: |args| {
+        let intervals = args.intervals(0)?;
+        let mut templates = args.parsed(1, |text| Ok((text.is_empty(), Template::parse(text))))?;
+        let texts: Vec<Option<Option<String>>> = args.strict(|row| {
+            let (is_empty, template) = templates.get(row)?;
+            Ok((!*is_empty).then_some(template.write_interval(intervals.value(row))?))
+        })?;
+        let texts = texts.into_iter().map(Option::flatten);
+        Ok(Arc::new(StringArray::from_iter(texts)))
+    },
 };
 
 /// `read_time(text, template, zone)` returns a date or an instant. The zone is optional.
@@ -31,10 +44,10 @@ pub(crate) static READ_TIME: Kernel = Kernel {
         let mut templates = args.parsed(1, Template::readable)?;
         let mut zones = args.zones(2)?;
         args.strict_ticks(|row| {
-            let local = templates.get(row)?.read(texts.value(row))?;
+            let (local, written) = templates.get(row)?.read(texts.value(row))?;
             match args.result {
                 DataType::Date32 => Ok(local.div_euclid(DAY_MICROS)),
-                _ => zones.get(row)?.instant(local),
+                _ => written.unwrap_or(*zones.get(row)?).instant(local),
             }
         })
     },
@@ -57,10 +70,6 @@ fn write(args: &Arguments<'_>) -> Result<ArrayRef> {
             return Ok(Some(text));
         }
         let name = match (&layout, zone) {
-            (DataType::Time64(_), _) if template.has_date() || times.value(row) == DAY_MICROS => {
-                let what = format!("the template {format:?} for this time of day");
-                return Err(unsupported(&what, "add the time to a date"));
-            }
             (_, Zone::Named(zone)) if template.has("TZ") => {
                 zone.offset_from_utc_datetime(&with_rules(time)).to_string()
             }

@@ -38,14 +38,15 @@ const INEXACT: [&str; 18] = [
     "regr_sxy",
 ];
 
-/// Returns whether an aggregate would lose precision over a moving frame.
-pub(super) fn is_inexact(name: &str, args: &AccumulatorArgs<'_>) -> bool {
-    INEXACT.contains(&name)
-        && !args.is_distinct
-        && args
-            .expr_fields
-            .iter()
-            .any(|field| field.data_type().is_floating())
+/// Aggregates from which DataFusion cannot remove a row. Like the others, they must not depend on
+/// the order of the rows, because the front aggregates those backwards.
+const IRREVERSIBLE: [&str; 5] = ["bool_and", "bool_or", "bit_and", "bit_or", "bit_xor"];
+
+/// Returns whether an aggregate needs a [`MovingFrame`].
+pub(super) fn needs_queue(name: &str, args: &AccumulatorArgs<'_>) -> bool {
+    let mut fields = args.expr_fields.iter();
+    let has_floats = fields.any(|field| field.data_type().is_floating());
+    !args.is_distinct && (IRREVERSIBLE.contains(&name) || (INEXACT.contains(&name) && has_floats))
 }
 
 /// Accumulator over a moving frame.

@@ -1,6 +1,7 @@
 //! PostgreSQL's names for the columns of a result.
 
 use super::relations::last_name;
+use super::stored::column_name;
 use crate::syntax::normalized;
 use datafusion::sql::sqlparser::ast::{AccessExpr, Expr, SelectItem, SetExpr, TrimWhereField};
 
@@ -16,6 +17,9 @@ pub fn result_names(body: &SetExpr) -> Vec<Option<String>> {
 
 pub fn item_name(item: &SelectItem) -> Option<String> {
     match item {
+        SelectItem::UnnamedExpr(
+            expr @ (Expr::TypedString(_) | Expr::Interval(_) | Expr::Case { .. }),
+        ) => column_name(expr),
         SelectItem::UnnamedExpr(expr) => {
             Some(expr_name(expr).unwrap_or_else(|| "?column?".to_owned()))
         }
@@ -55,6 +59,7 @@ pub fn expr_name(expr: &Expr) -> Option<String> {
         Expr::Substring { .. } => Some("substring".to_owned()),
         Expr::Position { .. } => Some("position".to_owned()),
         Expr::Overlay { .. } => Some("overlay".to_owned()),
+        Expr::BinaryOp { op, .. } if op.to_string() == "OVERLAPS" => Some("overlaps".to_owned()),
         Expr::AtTimeZone { .. } => Some("timezone".to_owned()),
         Expr::Trim { trim_where, .. } => Some(String::from(match trim_where {
             Some(TrimWhereField::Leading) => "ltrim",

@@ -1,11 +1,12 @@
 //! Finds the names of the columns of everything after `FROM`, without planning it.
 
 use super::output::item_name;
+use super::whole_rows::note_padding;
 use crate::syntax::{normalized, using};
 use datafusion::common::TableReference;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast::{
-    ExcludeSelectItem, Expr, Join, JoinConstraint, ObjectName, Query, Select, SelectItem,
+    ExcludeSelectItem, Expr, Ident, Join, JoinConstraint, ObjectName, Query, Select, SelectItem,
     SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableFactor, TableWithJoins,
 };
 use std::collections::HashMap;
@@ -30,18 +31,43 @@ pub(super) struct Relation {
     pub(super) columns: Vec<Column>,
     /// Unset if it can have more columns, as a table function does.
     pub(super) is_complete: bool,
+    /// Set for a function of one column, whose alias means that column and not a row.
+    pub(super) is_scalar: bool,
+    /// Columns of the primary key, if it has one.
+    pub(super) key: Vec<String>,
+    /// See [`super::whole_rows`] for these two.
+    pub(super) is_padded: bool,
+    pub(super) witness: Option<String>,
 }
 
 impl Relation {
+    /// Returns a complete relation without a name.
+    pub(super) fn of(columns: Vec<Column>) -> Self {
+        Self {
+            columns,
+            is_complete: true,
+            ..Self::default()
+        }
+    }
+
+    /// Returns `table.column`, or only the column of a subquery without a name.
+    pub(super) fn path(&self, column: &str) -> Expr {
+        let column = Ident::with_quote('"', column);
+        if self.name.is_empty() {
+            return Expr::Identifier(column);
+        }
+        Expr::CompoundIdentifier(vec![Ident::with_quote('"', &self.name), column])
+    }
+
     pub(super) fn has(&self, column: &str) -> bool {
         self.columns.iter().any(|(name, _)| name == column)
     }
 
     pub(super) fn joined(parts: &[Self]) -> Self {
         Self {
-            name: String::new(),
             columns: parts.iter().flat_map(|part| part.columns.clone()).collect(),
             is_complete: parts.iter().all(|part| part.is_complete),
+            ..Self::default()
         }
     }
 
@@ -98,6 +124,8 @@ impl Relation {
             let names = alias.columns.iter().map(|column| normalized(&column.name));
             self.columns = names.map(|name| (name, Origin::Declared)).collect();
             self.is_complete = true;
+            self.key.clear();
+            self.witness = None;
         }
         self
     }
@@ -147,16 +175,30 @@ impl Relations {
             | TableFactor::UNNEST { alias, .. } => (vec![Relation::default()], alias),
             _ => return vec![Relation::default()],
         };
+        let is_scalar = match table {
+            TableFactor::UNNEST { array_exprs, .. } => array_exprs.len() == 1,
+            TableFactor::Table { name, args, .. } if args.is_some() => is_series(name),
+            TableFactor::Function { name, .. } => is_series(name),
+            _ => false,
+        };
         match alias {
+            Some(alias) if parts.len() == 1 => vec![Relation {
+                is_scalar,
+                ..parts[0].clone().renamed(alias)
+            }],
             Some(alias) => vec![Relation::joined(&parts).renamed(alias)],
             None => parts,
         }
     }
 
     fn of_joins(&mut self, from: &TableWithJoins) -> Vec<Relation> {
-        let joined = from.joins.iter().map(|join| &join.relation);
-        let tables = std::iter::once(&from.relation).chain(joined);
-        tables.flat_map(|table| self.of_table(table)).collect()
+        let mut tables = self.of_table(&from.relation);
+        for join in &from.joins {
+            let mut added = self.of_table(&join.relation);
+            note_padding(&mut tables, &mut added, join);
+            tables.extend(added);
+        }
+        tables
     }
 
     fn named(&self, path: &ObjectName) -> Relation {
@@ -189,7 +231,7 @@ impl Relations {
         let select = match body {
             SetExpr::Select(select) => select,
             SetExpr::Query(query) => return self.of_query(query),
-            SetExpr::SetOperation { left, .. } => return self.of_body(left),
+            SetExpr::SetOperation { left, .. } => return Relation::joined(&[self.of_body(left)]),
             _ => return Relation::default(),
         };
         let inputs = self.of_select(select);
@@ -212,13 +254,17 @@ impl Relations {
                 Some(_) => Origin::Unnamed(address(item)),
                 None => Origin::Declared,
             };
-            parts.push(Relation {
-                name: String::new(),
-                columns: vec![(name, origin)],
-                is_complete: true,
-            });
+            parts.push(Relation::of(vec![(name, origin)]));
         }
-        Relation::joined(&parts)
+        let mut result = Relation::joined(&parts);
+        // A table's rows keep their key under `*`.
+        if let ([input], [SelectItem::Wildcard(options)]) = (&inputs[..], &select.projection[..])
+            && options.opt_replace.is_none()
+            && input.key.iter().all(|name| result.has(name))
+        {
+            result.key.clone_from(&input.key);
+        }
+        result
     }
 }
 
@@ -266,6 +312,10 @@ pub(super) fn starred(item: &SelectItem, input: &Relation) -> Option<Relation> {
 /// Identifies an item while its SELECT list stays in place.
 pub(super) fn address(item: &SelectItem) -> usize {
     std::ptr::from_ref(item).addr()
+}
+
+fn is_series(function: &ObjectName) -> bool {
+    last_name(function).is_some_and(|name| name == "generate_series")
 }
 
 pub(super) fn last_name(name: &ObjectName) -> Option<String> {

@@ -4,7 +4,7 @@
 use super::JoinedColumn;
 use super::output::item_name;
 use super::relations::{Origin, Relation, Relations, starred};
-use crate::syntax::{column_names, normalized, standard_sql, string};
+use crate::syntax::{column_names, normalized, standard_sql, string, string_of};
 use crate::walk::walk_expressions_mut;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
@@ -18,6 +18,39 @@ use std::ops::ControlFlow;
 pub(crate) fn rewrite(statement: &mut Statement, joined: &HashSet<JoinedColumn>) {
     if let Some(Sql::Query(query)) = standard_sql(statement) {
         rewrite_query(query, &mut Relations::default(), joined);
+    }
+}
+
+/// Like [`rewrite`], for a subquery in an expression.
+pub(crate) fn rewrite_subquery(query: &mut Query) {
+    rewrite_query(query, &mut Relations::default(), &HashSet::new());
+}
+
+/// Numbers each alias that an earlier alias or a wildcard has too. The names in `sorted` stay, so
+/// that the planner refuses an ambiguous ORDER BY.
+pub(super) fn number_aliases(items: &mut [SelectItem], inputs: &[Relation], sorted: &[String]) {
+    let parts = |item| inputs.iter().filter_map(move |input| starred(item, input));
+    let selected = items.iter().flat_map(parts).flat_map(|part| part.columns);
+    let mut taken: HashSet<String> = selected.map(|(name, _)| name).collect();
+    let mut written: HashSet<String> = items.iter().filter_map(item_name).collect();
+    written.extend(sorted.iter().cloned());
+    written.extend(
+        inputs
+            .iter()
+            .flat_map(|it| &it.columns)
+            .map(|it| it.0.clone()),
+    );
+    for item in items {
+        if let SelectItem::ExprWithAlias { alias, .. } = item
+            && let stem = normalized(alias)
+            && !taken.insert(stem.clone())
+            && !sorted.contains(&stem)
+            && let Some(name) = (2..usize::MAX)
+                .map(|number| format!("{stem}_{number}"))
+                .find(|name| !written.contains(name) && taken.insert(name.clone()))
+        {
+            *alias = Ident::with_quote('"', name);
+        }
     }
 }
 
@@ -172,13 +205,21 @@ fn simplify(part: &mut Expr) {
         } => {
             *part = std::mem::replace(inner.as_mut(), Expr::value(Value::Null));
         }
+        Expr::UnaryOp {
+            op: UnaryOperator::Minus,
+            expr: inner,
+        } => {
+            if let Some(Ok(number)) = string_of(inner).map(str::parse::<f64>) {
+                *part = string(&(0.0 - number).to_string());
+            }
+        }
         Expr::CompoundIdentifier(path) => *path = Vec::from_iter(path.pop()),
         Expr::Function(call) => call.over = None,
         Expr::Exists { .. } | Expr::InSubquery { .. } | Expr::Subquery(_) => {
             *part = Expr::value(Value::Null);
         }
         Expr::Value(literal) => {
-            let number = literal.to_string().parse::<f64>().ok();
+            let number = literal.to_string().trim_matches('\'').parse::<f64>().ok();
             let number = number.map(|number| number.to_string());
             if let Some(text) = number.or_else(|| literal.value.clone().into_string()) {
                 *part = string(&text);
@@ -255,8 +296,7 @@ impl Path {
         let is_selected = |owner: &Relation| {
             let column = Relation {
                 name: owner.name.clone(),
-                columns: vec![(self.name.clone(), Origin::Declared)],
-                is_complete: true,
+                ..Relation::of(vec![(self.name.clone(), Origin::Declared)])
             };
             starred(wildcard, &column).is_some_and(|part| part.has(&self.name))
         };

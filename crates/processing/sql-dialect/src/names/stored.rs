@@ -9,7 +9,7 @@ use crate::{Error, SqlState};
 use datafusion::common::Result;
 use datafusion::execution::SessionState;
 use datafusion::sql::parser::Statement;
-use datafusion::sql::sqlparser::ast::{DataType, Expr, SelectItem, Statement as Sql};
+use datafusion::sql::sqlparser::ast::{DataType, Expr, Statement as Sql};
 use millstream_schema::layout::{RAW_VALUE, VALUE};
 use std::collections::HashSet;
 
@@ -63,7 +63,7 @@ pub fn check_distinct<'a>(mut names: impl Iterator<Item = &'a String>) -> Result
 }
 
 /// Like [`expr_name`], but also names a column after its type or its `ELSE`. Other queries keep the
-/// simpler rule, because a cast in them can stand for a parameter.
+/// simpler rule for a cast, because it can stand for a parameter.
 pub(super) fn column_name(expr: &Expr) -> Option<String> {
     own_name(expr).or_else(|| match expr {
         Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => column_name(inner),
@@ -104,13 +104,11 @@ fn type_name(data_type: &DataType) -> String {
     })
 }
 
-/// Returns whether the SELECT list has both a wildcard and an item without `AS`.
+/// Returns whether the SELECT list has both a wildcard and another item.
 fn needs_tables(statement: &mut Statement) -> bool {
     let Some(Sql::Query(query)) = standard_sql(statement) else {
         return false;
     };
-    let select = query.body.as_select();
-    let mut items = select.into_iter().flat_map(|select| &select.projection);
-    items.any(|item| matches!(item, SelectItem::UnnamedExpr(_)))
-        && result_names(&query.body).contains(&None)
+    let names = result_names(&query.body);
+    names.contains(&None) && names.iter().any(Option::is_some)
 }

@@ -1,6 +1,6 @@
 //! Functions that exist for one statement: those of users, and those of PostgreSQL's catalog.
 
-use super::{Kind, Parameter, Signature};
+use super::{Kind, Parameter, Signature, SqlBody};
 use crate::Error;
 use crate::types::{Type, Written};
 use arrow::datatypes::Field;
@@ -14,9 +14,13 @@ struct Declarations(HashMap<String, Arc<Declared>>);
 
 pub(crate) struct Declared {
     pub(crate) signatures: Vec<Signature>,
-    pub(crate) function: Arc<ScalarUDF>,
-    /// The type of each argument, or `None` if the function takes any values.
-    pub(crate) arguments: Option<Vec<Written>>,
+    pub(crate) code: Code,
+}
+
+pub(crate) enum Code {
+    /// A function with the type of each argument, or with `None` if it takes any values.
+    Function(Arc<ScalarUDF>, Option<Vec<Written>>),
+    Sql(Box<SqlBody>),
 }
 
 /// Lets the statements of a session call a function. Its return field tells the type of its result.
@@ -33,8 +37,27 @@ pub fn declare_function(
 ) -> Result<(), Error> {
     let parse = |types: &[&str]| types.iter().copied().map(Written::parse).collect();
     let arguments: Option<Vec<Written>> = arguments.map(parse).transpose()?;
+    let overloads = match &arguments {
+        Some(types) => {
+            let parameters = types.iter().map(|one| Parameter::Of(one.kind.clone()));
+            vec![parameters.collect()]
+        }
+        None => vec![Vec::new(), vec![Parameter::Any]],
+    };
+    let name = function.name().to_owned();
+    let code = Code::Function(Arc::new(function), arguments);
+    declare(state, &name, overloads, code);
+    Ok(())
+}
+
+pub(super) fn declare(
+    state: &mut SessionState,
+    name: &str,
+    overloads: Vec<Vec<Parameter>>,
+    code: Code,
+) {
     let signature = |parameters: Vec<Parameter>| Signature {
-        name: function.name().to_owned(),
+        name: name.to_owned(),
         kind: Kind::Function,
         is_variadic: parameters == [Parameter::Any],
         parameters,
@@ -43,23 +66,11 @@ pub fn declare_function(
         implementation: "",
         function: String::new(),
     };
-    let signatures = match &arguments {
-        Some(types) => {
-            let parameters = types.iter().map(|one| Parameter::Of(one.kind.clone()));
-            vec![signature(parameters.collect())]
-        }
-        None => vec![signature(Vec::new()), signature(vec![Parameter::Any])],
-    };
+    let signatures = overloads.into_iter().map(signature).collect();
     let earlier = state.config().get_extension::<Declarations>();
     let mut all = Arc::unwrap_or_clone(earlier.unwrap_or_default());
-    let declared = Declared {
-        signatures,
-        function: Arc::new(function),
-        arguments,
-    };
-    (all.0).insert(declared.function.name().to_owned(), Arc::new(declared));
+    (all.0).insert(name.to_owned(), Arc::new(Declared { signatures, code }));
     state.config_mut().set_extension(Arc::new(all));
-    Ok(())
 }
 
 /// Returns the field for the values of an SQL type, such as `numeric(10, 2)`.

@@ -122,7 +122,7 @@ pub(crate) fn resolve<'a>(
                     call()
                 )));
             }
-            let missing = || undefined(&call(), overloads, arguments);
+            let missing = || undefined(name, &call(), overloads, arguments);
             found.pop().ok_or_else(missing)?
         }
     };
@@ -376,10 +376,11 @@ fn describe(name: &str, is_operator: bool, types: impl Iterator<Item = String>) 
 }
 
 /// Returns the error for a call without a signature, which names the nearest ones.
-fn undefined(call: &str, overloads: &[&Signature], arguments: &[Type]) -> Error {
+fn undefined(name: &str, call: &str, overloads: &[&Signature], arguments: &[Type]) -> Error {
     if overloads.is_empty() {
-        let reason = format!("there is no {call}; SHOW FUNCTIONS lists the operators");
-        return SqlState::UndefinedFunction.error(reason);
+        let instead = crate::foreign::our_form("operator", name);
+        let instead = instead.unwrap_or("SHOW FUNCTIONS lists the operators");
+        return SqlState::UndefinedFunction.error(format!("there is no {call}; {instead}"));
     }
     if overloads
         .iter()

@@ -9,8 +9,9 @@ use crate::syntax::calls::cast;
 use crate::syntax::string;
 use crate::walk::walk_mut;
 use datafusion::sql::sqlparser::ast::{
-    DataType, ExactNumberInfo, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Interval,
-    Query, SelectItem, SetExpr, TableFactor, UnaryOperator, Value, VisitMut, VisitorMut,
+    AccessExpr, DataType, ExactNumberInfo, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
+    Interval, Query, SelectItem, SetExpr, Subscript, TableFactor, UnaryOperator, Value, VisitMut,
+    VisitorMut,
 };
 use std::ops::ControlFlow;
 
@@ -20,6 +21,20 @@ const DIGITS_MAX: usize = 38;
 pub(crate) fn rewrite(tree: &mut impl VisitMut) -> Result<(), Error> {
     let error = walk_mut(tree, &mut Rewriter).break_value();
     error.map_or(Ok(()), Err)
+}
+
+/// The planner needs both bounds of a slice such as `a[2:]`.
+fn close_slice(access: &mut AccessExpr) {
+    if let AccessExpr::Subscript(Subscript::Slice {
+        lower_bound,
+        upper_bound,
+        ..
+    }) = access
+    {
+        let bound = |index: i32| Expr::value(Value::Number(index.to_string(), false));
+        lower_bound.get_or_insert_with(|| bound(1));
+        upper_bound.get_or_insert_with(|| bound(i32::MAX));
+    }
 }
 
 struct Rewriter;
@@ -64,6 +79,8 @@ impl VisitorMut for Rewriter {
                 Ok(spelled) => spelled,
                 Err(error) => return ControlFlow::Break(error),
             };
+        } else if let Expr::CompoundFieldAccess { access_chain, .. } = expr {
+            access_chain.iter_mut().for_each(close_slice);
         } else if let Some(digits) = number(expr)
             && (digits.contains(['e', 'E']) || digits.len() > DIGITS_MAX)
         {

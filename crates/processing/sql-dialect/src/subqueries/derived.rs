@@ -70,6 +70,12 @@ fn check_order(calls: &[Expr], input: &LogicalPlan) -> Result<()> {
 fn without_order(call: &Expr) -> Option<&str> {
     match call {
         Expr::Alias(alias) => without_order(&alias.expr),
+        // The binder sorts the result of such a call.
+        Expr::AggregateFunction(call)
+            if call.params.distinct && call.func.name() == "array_agg" =>
+        {
+            None
+        }
         Expr::AggregateFunction(call) if call.params.order_by.is_empty() => Some(call.func.name()),
         Expr::WindowFunction(call) if call.params.order_by.is_empty() => Some(call.fun.name()),
         _ => None,

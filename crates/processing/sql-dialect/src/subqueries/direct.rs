@@ -4,7 +4,8 @@
 
 use super::domain::{has_order, references};
 use super::subquery_of;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use crate::guards::needs_guard;
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, JoinType, Result};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{
@@ -166,7 +167,7 @@ fn is_key(condition: &Expr) -> bool {
     *op == Operator::Eq && (is_pair(left, right) || is_pair(right, left))
 }
 
-fn has_subquery(expr: &Expr) -> bool {
+pub(super) fn has_subquery(expr: &Expr) -> bool {
     super::has_part(expr, |part| subquery_of(part).is_some())
 }
 
@@ -177,6 +178,12 @@ fn with_keys_below(filter: &Filter, key_count: &mut usize) -> Result<Option<Logi
     }
     let mut keys = Vec::new();
     let predicate = filter.predicate.clone().transform_down(|mut expr| {
+        // A key is computed for all rows, also for those that the left side of OR decides.
+        if matches!(&expr, Expr::BinaryExpr(it) if it.op == Operator::Or)
+            && needs_guard(&expr, filter.input.schema())
+        {
+            return Ok(Transformed::new(expr, false, TreeNodeRecursion::Jump));
+        }
         let known = keys.len();
         if let Expr::BinaryExpr(BinaryExpr {
             left,

@@ -317,7 +317,7 @@ impl Input<'_> {
 }
 
 /// Turns the columns of `outer` into references, for an expression that moves into a subquery.
-fn as_outer(expr: Expr, outer: &DFSchema) -> Result<Expr> {
+pub(super) fn as_outer(expr: Expr, outer: &DFSchema) -> Result<Expr> {
     let moved = expr.transform_up(|part| match part {
         Expr::Column(column) if outer.has_column(&column) => {
             let field = outer.fields()[outer.index_of_column(&column)?].clone();
@@ -328,7 +328,7 @@ fn as_outer(expr: Expr, outer: &DFSchema) -> Result<Expr> {
     Ok(moved?.data)
 }
 
-fn filtered(input: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalPlan> {
+pub(super) fn filtered(input: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalPlan> {
     match conjunction(conditions) {
         Some(all) => Filter::try_new(all, Arc::new(input)).map(LogicalPlan::Filter),
         None => Ok(input),

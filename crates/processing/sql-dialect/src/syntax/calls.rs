@@ -1,29 +1,7 @@
 //! Calls that are other expressions in DataFusion.
 
 use super::plain_arguments;
-use crate::set_returning::call_with;
-use datafusion::sql::sqlparser::ast::{CastKind, DataType, Expr, Function, Ident, SelectItem};
-
-/// Functions that return rows in PostgreSQL, and a list in DataFusion.
-const RETURN_ROWS: [&str; 1] = ["generate_series"];
-
-/// Unnests a result column that is the call of such a function.
-pub(super) fn unnest_rows(item: &mut SelectItem) {
-    let (expr, alias) = match &*item {
-        SelectItem::UnnamedExpr(expr) => (expr, None),
-        SelectItem::ExprWithAlias { expr, alias } => (expr, Some(alias.clone())),
-        _ => return,
-    };
-    let Expr::Function(call) = expr else { return };
-    let name = call.name.to_string().to_ascii_lowercase();
-    if RETURN_ROWS.contains(&name.as_str()) {
-        let alias = alias.unwrap_or_else(|| Ident::new(name));
-        *item = SelectItem::ExprWithAlias {
-            expr: call_with("unnest", [expr.clone()]),
-            alias,
-        };
-    }
-}
+use datafusion::sql::sqlparser::ast::{CastKind, DataType, Expr, Function};
 
 /// `date(x)` is a cast.
 pub(super) fn replacement(call: &Function) -> Option<Expr> {

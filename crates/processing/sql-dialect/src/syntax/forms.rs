@@ -74,18 +74,21 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<(), Error> {
             ));
         }
         Expr::BinaryOp {
+            left,
             op: BinaryOperator::Overlaps,
-            ..
+            right,
         } => {
-            return Err(unsupported(
-                "OVERLAPS",
-                "write start1 < end2 AND start2 < end1",
-            ));
+            let period = |row| super::row_values::fields(row).filter(|ends| ends.len() == 2);
+            let Some((one, other)) = period(left).zip(period(right)) else {
+                let reason = "OVERLAPS takes two periods, each as (start, end)".to_owned();
+                return Err(Error::Syntax { reason });
+            };
+            *expr = call_with("overlaps", one.into_iter().chain(other).cloned());
         }
         Expr::Collate { .. } | Expr::IsNormalized { .. } | Expr::Convert { .. } => {
             return Err(unsupported(
                 &expr.to_string(),
-                "texts are UTF-8, and compare by their bytes",
+                "Millstream has no collations; texts are UTF-8, and compare by their bytes",
             ));
         }
         _ => {

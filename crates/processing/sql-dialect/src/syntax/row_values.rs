@@ -3,8 +3,13 @@
 
 use super::plain_arguments;
 use crate::Error;
+use crate::grammar::Postgres;
+use crate::names::repeated;
 use crate::statement::unsupported;
-use datafusion::sql::sqlparser::ast::{BinaryOperator as Op, Expr, UnaryOperator};
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator as Op, Expr, Ident, Query, SetExpr, TableFactor, UnaryOperator, Value,
+};
+use datafusion::sql::sqlparser::parser::Parser;
 
 /// Limits for a row whose fields are repeated in the result.
 const REPEATED_BYTES_MAX: usize = 500;
@@ -46,14 +51,82 @@ pub(super) fn rewrite(expr: &Expr) -> Result<Option<Expr>, Error> {
             let found = tests.and_then(|tests| combine(tests, &Op::Or));
             if *negated { found.map(not) } else { found }
         }
-        Expr::InSubquery { expr: row, .. } if fields(row).is_some_and(|all| all.len() > 1) => {
-            return Err(unsupported(
-                "(a, b) IN (SELECT ...)",
-                "write EXISTS or NOT EXISTS (SELECT 1 FROM t WHERE t.x = a AND t.y = b)",
-            ));
-        }
+        Expr::InSubquery { negated, .. } => membership(expr).map(|[found, is_unknown]| {
+            let null = binary(is_unknown, &Op::And, Expr::value(Value::Null));
+            let found = binary(found, &Op::Or, null);
+            if *negated { not(found) } else { found }
+        }),
         _ => None,
     })
+}
+
+/// Rewrites `(a, b) IN (SELECT ...)` in a condition, for which null and false have the same effect.
+pub(super) fn rewrite_condition(condition: &mut Expr) {
+    let mut parts = vec![condition];
+    while let Some(part) = parts.pop() {
+        if let Some([found, is_unknown]) = membership(part) {
+            *part = nested(match part {
+                Expr::InSubquery { negated: false, .. } => found,
+                _ => binary(not(found), &Op::And, not(is_unknown)),
+            });
+            continue;
+        }
+        match part {
+            Expr::Nested(inner) => parts.push(inner),
+            Expr::BinaryOp {
+                left,
+                op: Op::And | Op::Or,
+                right,
+            } => parts.extend([left.as_mut(), right.as_mut()]),
+            _ => {}
+        }
+    }
+}
+
+/// For `(a, b) IN (SELECT ...)`, returns whether a row is equal, and whether a comparison is null.
+/// Only the first test is a join by keys, so the second one compares only the rows with a null.
+fn membership(test: &Expr) -> Option<[Expr; 2]> {
+    let Expr::InSubquery { expr, subquery, .. } = test else {
+        return None;
+    };
+    let own = fields(expr).filter(|all| all.len() > 1)?;
+    let names = Vec::from_iter((1..=own.len()).map(|at| format!("__field_{at}")));
+    let columns = Vec::from_iter(names.iter().map(|it| Expr::Identifier(Ident::new(it))));
+    let other = Expr::Tuple(columns);
+    let mut rows = subquery.clone();
+    repeated::rewrite_subquery(&mut rows);
+    let select = |item: &str, condition: Expr| -> Option<Box<Query>> {
+        let text = format!(
+            "SELECT {item} FROM (SELECT 1) AS __rows({})",
+            names.join(", ")
+        );
+        let mut parser = Parser::new(&Postgres).try_with_sql(&text).ok()?;
+        let mut query = parser.parse_query().ok()?;
+        if let SetExpr::Select(select) = query.body.as_mut()
+            && let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
+        {
+            subquery.clone_from(&rows);
+            select.selection = Some(condition);
+        }
+        Some(query)
+    };
+    let exists = |subquery| Expr::Exists {
+        subquery,
+        negated: false,
+    };
+    let is_equal = equal(&other, expr)?;
+    let is_unknown = Expr::IsNull(Box::new(nested(is_equal.clone())));
+    let with_null = |row: &Expr| {
+        let has_null = not(test_fields(row, Expr::IsNotNull)?);
+        Some(binary(has_null, &Op::And, is_unknown.clone()))
+    };
+    // Unlike EXISTS, a count leaves out the outer rows without a null before it compares.
+    let in_own = Expr::Subquery(select("count(*) > 0", with_null(expr)?)?);
+    let in_other = exists(select("1", with_null(&other)?)?);
+    Some([
+        exists(select("1", is_equal)?),
+        binary(in_other, &Op::Or, in_own),
+    ])
 }
 
 pub(super) fn fields(row: &Expr) -> Option<Vec<&Expr>> {

@@ -4,8 +4,10 @@
 
 use super::{column_names, normalized, using};
 use crate::Error;
-use crate::names::output::item_name;
+use crate::names::output::{expr_name, item_name};
 use crate::set_returning::alias_of;
+use crate::signatures::is_aggregate;
+use crate::statement::unsupported;
 use crate::walk::{walk_expressions, walk_expressions_mut};
 use datafusion::sql::sqlparser::ast::{
     Distinct, Expr, GroupByExpr, Ident, ObjectNamePart, OrderByExpr, OrderByKind, Query, Select,
@@ -25,6 +27,11 @@ pub(super) fn rewrite(query: &mut Query) -> Result<(), Error> {
     else {
         return Ok(());
     };
+    if matches!(select.distinct, Some(Distinct::On(_))) {
+        for key in keys.iter_mut() {
+            use_item(&mut key.expr, &select.projection);
+        }
+    }
     let hidden = hidden_columns(select, &column_names(&*keys));
     // Another item would change the groups.
     let is_fixed = select.distinct.is_some() || matches!(select.group_by, GroupByExpr::All(_));
@@ -46,11 +53,64 @@ pub(super) fn rewrite(query: &mut Query) -> Result<(), Error> {
             needs_subquery |= !column_names(&*key).is_disjoint(&hidden);
         }
     }
+    name_sorted_items(select, keys);
     if needs_subquery {
         let added = select_keys(keys, &mut select.projection);
         leave_out(&mut query.body, &added)?;
     }
     Ok(())
+}
+
+/// Gives an alias to each formula of a grouped query that ORDER BY means by its position, as in
+/// `SELECT g, round(avg(x)) … ORDER BY 2`. DataFusion would take it for a column outside GROUP BY.
+fn name_sorted_items(select: &mut Select, keys: &[OrderByExpr]) {
+    let positions: Vec<usize> = keys.iter().filter_map(|it| position(&it.expr)).collect();
+    let groups = match &select.group_by {
+        GroupByExpr::Expressions(groups, _) => &groups[..],
+        GroupByExpr::All(_) => &[],
+    };
+    let found = || {
+        walk_expressions(&select.projection, |expr| {
+            if is_aggregate_call(expr) {
+                return ControlFlow::Break(());
+            }
+            ControlFlow::Continue(())
+        })
+    };
+    if positions.is_empty() || (groups.is_empty() && found().is_continue()) {
+        return;
+    }
+    // The positions after a wildcard are unknown.
+    let known = select.projection.iter().map_while(item_expr).count();
+    let mut taken: HashSet<String> = select.projection.iter().filter_map(item_name).collect();
+    for (at, item) in (1..).zip(&mut select.projection) {
+        if let SelectItem::UnnamedExpr(expr) = item
+            && (at > known || positions.contains(&at))
+            && !matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
+            && !is_aggregate_call(expr)
+            && !(groups.iter()).any(|key| *key == *expr || position(key) == Some(at))
+        {
+            let mut name = expr.to_string();
+            if !taken.insert(name.clone()) {
+                name = format!("{name}_{at}");
+            }
+            let alias = Ident::with_quote('"', name);
+            let expr = expr.clone();
+            *item = SelectItem::ExprWithAlias { expr, alias };
+        }
+    }
+}
+
+fn position(key: &Expr) -> Option<usize> {
+    let Expr::Value(literal) = key else {
+        return None;
+    };
+    literal.to_string().parse().ok()
+}
+
+fn is_aggregate_call(expr: &Expr) -> bool {
+    matches!(expr, Expr::Function(call) if call.over.is_none())
+        && expr_name(expr).is_some_and(|name| is_aggregate(&name))
 }
 
 /// Names the subqueries after FROM if an alias would hide their column from HAVING or QUALIFY.
@@ -160,6 +220,39 @@ fn use_position(key: &mut Expr, select: &Select) {
     }
 }
 
+/// Replaces the positions in `DISTINCT ON` by their items. DataFusion takes them for constants.
+pub(super) fn resolve_distinct_positions(select: &mut Select) -> Result<(), Error> {
+    let Some(Distinct::On(keys)) = &mut select.distinct else {
+        return Ok(());
+    };
+    for key in keys {
+        use_item(key, &select.projection);
+        if let Some(at) = position(key) {
+            let what = format!("the position {at} in this DISTINCT ON");
+            return Err(unsupported(&what, "write the name of a column"));
+        }
+    }
+    Ok(())
+}
+
+/// Replaces a position by the alias or the expression of its item, unless that is a number too,
+/// or another item has its name.
+fn use_item(key: &mut Expr, items: &[SelectItem]) {
+    let known = items.iter().map_while(item_expr).count();
+    let is_ambiguous = |item: &SelectItem| {
+        let name = item_name(item);
+        let alike = Vec::from_iter(items.iter().filter(|other| item_name(other) == name));
+        let has_alias = |it: &&SelectItem| matches!(it, SelectItem::ExprWithAlias { .. });
+        alike.len() > 1 && alike.iter().any(has_alias)
+    };
+    match position(key).and_then(|at| items[..known].get(at.checked_sub(1)?)) {
+        Some(item) if is_ambiguous(item) => {}
+        Some(SelectItem::ExprWithAlias { alias, .. }) => *key = Expr::Identifier(alias.clone()),
+        Some(SelectItem::UnnamedExpr(expr)) if position(expr).is_none() => *key = expr.clone(),
+        _ => {}
+    }
+}
+
 /// Replaces the positions in `ROLLUP` and the like by their items. DataFusion takes them for constants.
 pub(super) fn resolve_grouped_positions(select: &mut Select) {
     let GroupByExpr::Expressions(keys, _) = &mut select.group_by else {
@@ -175,9 +268,8 @@ pub(super) fn resolve_grouped_positions(select: &mut Select) {
             continue;
         };
         for part in sets.iter_mut().flatten() {
-            if let Expr::Value(literal) = part
-                && let Ok(position @ 1..) = literal.to_string().parse::<usize>()
-                && let Some(item) = items.get(position - 1)
+            if let Some(at @ 1..) = position(part)
+                && let Some(item) = items.get(at - 1)
             {
                 *part = Expr::clone(item);
             }

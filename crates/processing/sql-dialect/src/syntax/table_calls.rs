@@ -42,6 +42,7 @@ impl VisitorMut for Rewriter {
 
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Error> {
         super::using::select_from_named(table);
+        super::records::rewrite(table).map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
         if let TableFactor::Table {
             name,
             args: args @ None,

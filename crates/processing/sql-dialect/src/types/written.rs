@@ -1,6 +1,7 @@
 //! Types as a statement writes them, such as `numeric(10, 2)[]`.
 
 use super::Type;
+use crate::foreign::our_form;
 use crate::statement::{no_sequences, unsupported};
 use crate::{Error, SqlState};
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, DataType};
@@ -44,7 +45,10 @@ impl Written {
         let after = rest.split_once(')').unwrap_or_default().1;
         let name = format!("{}{after}", before.trim_start_matches("pg_catalog."));
         let (size, scale) = type_arguments(&lower);
-        let missing = || unsupported(&format!("the type {text}"), "cast to another type");
+        let missing = || {
+            let instead = our_form("type", &name).unwrap_or("cast to another type");
+            unsupported(&format!("the type {text}"), instead)
+        };
         let (kind, modifier) = match (name.as_str(), Type::written(&name), size) {
             ("char" | "character", ..) => {
                 (Type::Text, Some(Modifier::PaddedLength(size.unwrap_or(1))))

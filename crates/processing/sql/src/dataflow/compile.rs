@@ -5,6 +5,7 @@ mod aggregate;
 mod bounds;
 mod carriers;
 mod clock;
+mod grouping_sets;
 mod guests;
 mod join;
 mod local_time;
@@ -52,7 +53,7 @@ pub(crate) fn compile(
     options: Options,
 ) -> Result<Program> {
     let optimized = guests::extract_calls(optimize::optimize(state, plan)?)?;
-    let optimized = clock::split_filters(optimized)?;
+    let optimized = grouping_sets::expand(clock::split_filters(optimized)?)?;
     let attempt = |options: Options, trusts_table_keys: bool, is_eager: bool| {
         let mut compiler = Compiler {
             state,
@@ -143,7 +144,10 @@ impl<'a> Compiler<'a> {
         let mut inputs = plan
             .inputs()
             .into_iter()
-            .map(|input| self.node(input))
+            .map(|input| {
+                let shared = self.grouped_input(plan);
+                shared.map_or_else(|| self.node(input), Ok)
+            })
             .collect::<Result<Vec<_>>>()?;
         // A subquery that occurs twice runs once, except for joins and windows, which their parent
         // nodes can still modify.
@@ -171,6 +175,16 @@ impl<'a> Compiler<'a> {
             properties,
         });
         Ok(self.drafts.len() - 1)
+    }
+
+    /// Returns the input of an aggregate if an earlier grouping set has compiled it, so that its joins
+    /// run once. With a lateness, each set needs its own, because its windows modify them.
+    fn grouped_input(&self, plan: &LogicalPlan) -> Option<usize> {
+        let (LogicalPlan::Aggregate(node), None) = (plan, self.options.lateness_ms) else {
+            return None;
+        };
+        let mut drafts = self.drafts.iter();
+        drafts.position(|draft| std::ptr::eq(draft.plan, node.input.as_ref()))
     }
 
     fn operator(&mut self, plan: &LogicalPlan, inputs: &[usize]) -> Result<Compiled> {

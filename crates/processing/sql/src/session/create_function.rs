@@ -4,6 +4,7 @@ use super::{Command, OnExisting, Words};
 use crate::user_function::{Body, Code, Returns, is_plain_name};
 use crate::{Error, SqlFunction};
 use datafusion::sql::sqlparser::tokenizer::{Token, Word};
+use millstream_sql_dialect::{unsupported, written_field};
 use std::collections::BTreeSet;
 
 /// Maximum number of tokens of a type, which limits its depth.
@@ -13,8 +14,9 @@ const COLUMNS_MAX: usize = 100;
 /// Names of JavaScript after `LANGUAGE`.
 const JAVASCRIPT: [&str; 3] = ["javascript", "js", "plv8"];
 /// Phrases that start a clause after the type of the result.
-const CLAUSES: [(&str, Clause); 13] = [
+const CLAUSES: [(&str, Clause); 14] = [
     ("AS", Clause::As),
+    ("RETURN", Clause::Return),
     ("LANGUAGE", Clause::Language),
     ("STRICT", Clause::Strict(true)),
     ("RETURNS NULL ON NULL INPUT", Clause::Strict(true)),
@@ -32,9 +34,11 @@ const CLAUSES: [(&str, Clause); 13] = [
 #[derive(Clone, Copy)]
 enum Clause {
     As,
+    Return,
     Language,
     Strict(bool),
-    /// Has no effect, because a guest reads no table and is never assumed to be pure.
+    /// Has no effect, because no function reads a table. A guest is never assumed to be pure, and
+    /// a body in SQL is as volatile as the functions that it calls.
     Hint,
     HintWithValue,
 }
@@ -55,7 +59,7 @@ pub(super) fn create(words: &mut Words<'_>, on_existing: OnExisting) -> Result<C
     };
     words.require("RETURNS")?;
     let returns = if words.skip_over("TABLE") {
-        Returns::Table(named(columns(words)?, false)?)
+        Returns::Table(named(columns(words)?, None)?)
     } else if words.follows("SETOF") {
         return Err(words.expected("TABLE(column type, ...) for a set of rows"));
     } else {
@@ -66,9 +70,15 @@ pub(super) fn create(words: &mut Words<'_>, on_existing: OnExisting) -> Result<C
         Returns::Value(sql_type(&tokens).ok_or_else(|| words.expected("a type after RETURNS"))?)
     };
     let code = code(words)?;
+    if matches!((&code, &returns), (Code::Sql(_), Returns::Table(_))) {
+        return Err(unsupported(
+            "RETURNS TABLE with LANGUAGE sql",
+            "create a view",
+        ));
+    }
     let function = SqlFunction {
         name,
-        arguments: named(arguments, matches!(code, Code::Javascript(_)))?,
+        arguments: named(arguments, Some(&code))?,
         returns,
         code,
         component: None,
@@ -90,13 +100,19 @@ pub(super) fn drop(words: &mut Words<'_>) -> Result<Command, Error> {
 
 /// Reads the clauses in any order, up to the end of the statement.
 fn code(words: &mut Words<'_>) -> Result<Code, Error> {
-    const EXPECTED: &str = "LANGUAGE javascript AS $$ body $$, or AS 'name of a deployed function'";
+    const EXPECTED: &str = "LANGUAGE javascript AS $$ body $$, LANGUAGE sql AS $$ SELECT expression $$, RETURN expression, or AS 'name of a deployed function'";
     let mut text = None;
     let mut language = None;
     let mut strict = None;
+    let mut has_return = false;
     while let Some((phrase, clause)) = CLAUSES.iter().find(|(phrase, _)| words.skip_over(phrase)) {
         let is_repeated = match clause {
             Clause::As => text.replace(words.value()?).is_some(),
+            Clause::Return => {
+                has_return = true;
+                let query = format!("SELECT {}", words.text_until(&[])?.trim_end());
+                text.replace(query).is_some()
+            }
             Clause::Language => language.replace(words.value()?.to_lowercase()).is_some(),
             Clause::Strict(is_strict) => strict.replace(*is_strict).is_some(),
             Clause::Hint => false,
@@ -109,29 +125,50 @@ fn code(words: &mut Words<'_>) -> Result<Code, Error> {
     }
     let text = text.ok_or_else(|| words.expected(EXPECTED))?;
     words.end()?;
-    match language {
-        Some(language) if JAVASCRIPT.contains(&language.as_str()) => {
-            let is_strict = strict.unwrap_or(false);
+    let is_strict = strict.unwrap_or(false);
+    match language.as_deref().or_else(|| has_return.then_some("sql")) {
+        Some("sql") => Ok(Code::Sql(Body { text, is_strict })),
+        _ if has_return => Err(words.expected("LANGUAGE sql for a body with RETURN")),
+        Some("plpgsql") => Err(unsupported(
+            "PL/pgSQL",
+            "write the body as one expression with LANGUAGE sql, or with LANGUAGE javascript",
+        )),
+        Some(language) if JAVASCRIPT.contains(&language) => {
             Ok(Code::Javascript(Body { text, is_strict }))
         }
         None if strict.is_none() && !text.contains(char::is_whitespace) => Ok(Code::Function(text)),
         other => {
-            let found = other.as_deref().unwrap_or("missing");
+            let found = other.unwrap_or("missing");
             let reason = format!("the function's LANGUAGE is {found}; expected {EXPECTED}");
             Err(Error::Invalid { reason })
         }
     }
 }
 
-fn columns(words: &mut Words<'_>) -> Result<Vec<(Word, String)>, Error> {
-    const EXPECTED: &str = "a name and a type, such as (email text)";
+/// Reads names with their types. An item that is a type as a whole has no name.
+fn columns(words: &mut Words<'_>) -> Result<Vec<(Option<Word>, String)>, Error> {
     let columns = words.list(|words| {
-        let error = words.expected(EXPECTED);
-        let Some(Token::Word(name)) = words.next() else {
+        words.skip_over("IN");
+        let error = words.expected("a name and a type, such as (email text)");
+        let item = words.item();
+        let is_refused = |token: &&Token| {
+            let word = token.to_string().to_ascii_lowercase();
+            ["default", "=", "out", "inout", "variadic"].contains(&word.as_str())
+        };
+        // In `(out text)`, the word is a name.
+        if item.len() > 2
+            && let Some(word) = item.iter().find(is_refused)
+        {
+            let what = format!("{word} in the signature of a function");
+            return Err(unsupported(&what, "write only names and types"));
+        }
+        if let Some(whole) = sql_type(&item).filter(|text| written_field("", text).is_ok()) {
+            return Ok((None, whole));
+        }
+        let [Token::Word(name), rest @ ..] = &item[..] else {
             return Err(error);
         };
-        let error = words.expected(EXPECTED);
-        Ok((name, sql_type(&words.item()).ok_or(error)?))
+        Ok((Some(name.clone()), sql_type(rest).ok_or(error)?))
     })?;
     if columns.len() > COLUMNS_MAX {
         return Err(Error::TooComplex {
@@ -143,13 +180,23 @@ fn columns(words: &mut Words<'_>) -> Result<Vec<(Word, String)>, Error> {
     Ok(columns)
 }
 
-/// Checks the names of columns. Variables of JavaScript keep their case, as the body spells them.
+/// Checks the names of columns, or of the arguments of `code`. Variables of JavaScript keep their
+/// case, as the body spells them.
 fn named(
-    columns: Vec<(Word, String)>,
-    are_variables: bool,
+    columns: Vec<(Option<Word>, String)>,
+    code: Option<&Code>,
 ) -> Result<Vec<(String, String)>, Error> {
     let mut names = BTreeSet::new();
-    let checked = |(word, sql_type): (Word, String)| {
+    let are_variables = matches!(code, Some(Code::Javascript(_)));
+    let checked = |(word, sql_type): (Option<Word>, String)| {
+        let Some(word) = word else {
+            if matches!(code, Some(Code::Sql(_))) {
+                return Ok((String::new(), sql_type));
+            }
+            let reason =
+                format!("expected a name and a type, such as (email text), found {sql_type}");
+            return Err(Error::Syntax { reason });
+        };
         let name = if are_variables || word.quote_style.is_some() {
             word.value
         } else {

@@ -5,6 +5,7 @@ use super::Right;
 use super::planner::Planner;
 use super::saved_views::WithViews;
 use crate::catalog::PUBLIC;
+use crate::worker::Prefetch;
 use crate::{Error, SystemTable, is_sql_table};
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
@@ -68,12 +69,13 @@ pub struct Relation {
 pub struct Relations(pub(super) Planner);
 
 impl Relations {
-    /// Lists the tables of all schemas. The caller's rights are optional, because a worker asks its
-    /// node for each.
+    /// Lists the tables of all schemas. The caller's rights are optional, because the node checks
+    /// two for each topic.
     ///
     /// # Errors
     /// The materialized views cannot be listed.
     pub async fn list(&self, has_rights: bool) -> Result<Vec<Relation>, Error> {
+        self.prefetch(Prefetch::Tables { has_rights }).await;
         let materialized = self
             .0
             .context
@@ -127,6 +129,15 @@ impl Relations {
         Ok(relations)
     }
 
+    /// Prepares [`Self::columns`] for these tables, so that a worker need not ask its node for each.
+    pub async fn expect_columns(&self, relations: &[&Relation]) {
+        let name = |one: &&Relation| topic_name(&[one.schema.clone(), one.name.clone()]);
+        if !relations.is_empty() {
+            let names = relations.iter().filter_map(name).collect();
+            self.prefetch(Prefetch::Columns(names)).await;
+        }
+    }
+
     /// Returns the columns of a table, or `None` if it is gone or its schema or query cannot be
     /// used.
     pub async fn columns(&self, relation: &Relation) -> Option<SchemaRef> {
@@ -137,5 +148,11 @@ impl Relations {
         };
         let tables = WithViews(self.0.clone()).schema(schema)?;
         Some(tables.table(name).await.ok()??.schema())
+    }
+
+    async fn prefetch(&self, step: Prefetch) {
+        if let Some(proxy) = self.0.session.engine.proxy() {
+            proxy.prefetch(&step).await;
+        }
     }
 }

@@ -32,7 +32,12 @@ pub struct Parameter {
 /// # Errors
 /// The text is too large, or a string in it is not terminated.
 pub fn parameter_count(sql: &str) -> Result<usize, Error> {
-    let indexes = Words::new(sql)?.filter_map(|token| {
+    let words = Words::new(sql)?;
+    // In the body of a function, `$1` is an argument.
+    if words.follows("CREATE FUNCTION") || words.follows("CREATE OR REPLACE FUNCTION") {
+        return Ok(0);
+    }
+    let indexes = words.filter_map(|token| {
         if let Token::Placeholder(name) = token {
             index(&name)
         } else {

@@ -153,8 +153,11 @@ impl Planner {
         state: &mut SessionState,
         mut request: Request,
     ) -> Option<PlannedLookup> {
-        // The definition of a lookup covers only one table.
-        if self.has_views.load(Ordering::Relaxed) || self.context.log.readable.lock().len() != 1 {
+        // The definition of a lookup covers only one table, and no view or inlined function.
+        if self.has_views.load(Ordering::Relaxed)
+            || !self.context.functions.bound.lock().is_empty()
+            || self.context.log.readable.lock().len() != 1
+        {
             return None;
         }
         request.parameters.fill(Parameter::default());

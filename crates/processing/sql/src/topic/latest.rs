@@ -43,6 +43,17 @@ const LEADING_COLUMNS: [Part; 3] = [Part::Key, Part::Timestamp, Part::Tombstone]
 /// A topic is large if its offsets times this size exceed the memory of a query.
 const LARGE_ROW_BYTES: usize = 1 << 10;
 
+impl TopicTable {
+    /// Returns the columns of the primary key of a source's table or of `CREATE TABLE`, or none.
+    pub(crate) fn declared_key(&self) -> Vec<String> {
+        let keys = self.layout.keys.as_ref();
+        match keys.filter(|keys| keys.source_text().is_some()) {
+            Some(keys) => keys.fields().iter().map(|it| it.name.clone()).collect(),
+            None => primary_key(&self.topic.name, self.context.schemas.as_ref()),
+        }
+    }
+}
+
 /// The newest records of a topic as a table with the topic's columns.
 #[derive(Debug)]
 pub(crate) struct LatestTable {
@@ -50,6 +61,13 @@ pub(crate) struct LatestTable {
 }
 
 impl LatestTable {
+    /// Returns the primary key of a source's table or of `CREATE TABLE`. Other tables have none.
+    pub(crate) fn primary_key(provider: &dyn TableProvider) -> Vec<String> {
+        let provider: &dyn std::any::Any = provider;
+        let latest = provider.downcast_ref::<Self>();
+        latest.map_or_else(Vec::new, |latest| latest.table.declared_key())
+    }
+
     /// Returns `None` unless the topic is compacted. That of a view has the view's index.
     pub(crate) fn indexed(&self) -> Option<IndexedTable> {
         let TopicTable {

@@ -7,13 +7,14 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::error::DataFusionError;
 use datafusion::physical_expr::PhysicalExpr;
-use datafusion::physical_expr::expressions::Column;
+use datafusion::physical_expr::expressions::{CaseExpr, Column};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_optimizer::output_requirements::OutputRequirements;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::joins::NestedLoopJoinExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use std::collections::HashSet;
@@ -48,11 +49,11 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
         }),
         "LimitAggregation" => Arc::new(ConditionalRule {
             rule,
-            skips: has_large_limit,
+            skips: |node| has_large_limit(node) || hides_group_column(node),
         }),
         "ProjectionPushdown" => Arc::new(ConditionalRule {
             rule: Arc::new(KeepFiltersFirst(rule)),
-            skips: is_projecting_filter,
+            skips: |node| is_projecting_filter(node) || has_guarded_pairs(node),
         }),
         _ => rule,
     };
@@ -62,6 +63,30 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
     all.extend(rules.map(except));
     all.push(Arc::new(IndexRule::Joins));
     all
+}
+
+/// Returns whether a formula has the name of a column of an aggregate below it, as in `-n AS n`.
+/// DataFusion would keep the first groups in the order of that column.
+fn hides_group_column(node: &dyn ExecutionPlan) -> bool {
+    let Some(projection) = node.downcast_ref::<ProjectionExec>() else {
+        return false;
+    };
+    let is_hidden = |below: &Arc<dyn ExecutionPlan>| {
+        let schema = below.schema();
+        let mut formulas =
+            (projection.expr().iter()).filter(|item| item.expr.downcast_ref::<Column>().is_none());
+        Ok(below.downcast_ref::<AggregateExec>().is_some()
+            && formulas.any(|item| schema.column_with_name(&item.alias).is_some()))
+    };
+    projection.input().exists(is_hidden).unwrap_or(true)
+}
+
+/// Returns whether a join without keys has `CASE` in its condition. DataFusion would compute the
+/// parts of its branches below the join, for all rows.
+fn has_guarded_pairs(node: &dyn ExecutionPlan) -> bool {
+    let is_case = |part: &Arc<dyn PhysicalExpr>| Ok(part.downcast_ref::<CaseExpr>().is_some());
+    let filter = (node.downcast_ref::<NestedLoopJoinExec>()).and_then(NestedLoopJoinExec::filter);
+    filter.is_some_and(|filter| filter.expression().exists(is_case).unwrap_or(true))
 }
 
 /// Marks each sort as required. Later rules would remove one below `UNION ALL` or `unnest`.

@@ -20,7 +20,7 @@ pub(crate) struct Body {
 
 impl Body {
     /// Returns the part of the statement that follows the type of the result.
-    pub(super) fn clauses(&self) -> String {
+    pub(super) fn clauses(&self, language: &str) -> String {
         let text = &self.text;
         let strict = if self.is_strict { " STRICT" } else { "" };
         // The end of the text and the closing quote can together contain a quote too.
@@ -29,7 +29,7 @@ impl Body {
         while closed.contains(&quote) {
             quote.insert_str(1, "js");
         }
-        format!("LANGUAGE javascript{strict} AS {quote}{text}{quote}")
+        format!("LANGUAGE {language}{strict} AS {quote}{text}{quote}")
     }
 
     /// Returns the module to run. The body starts in its first line, so errors have the body's lines.

@@ -1,32 +1,109 @@
 //! Lookups that the planner will need for the tables of a query. The node sends their answers with
-//! the query, which saves a call for each.
+//! the query, which saves a call for each. A query of the catalog asks for those of many tables in
+//! one call, a [`Prefetch`].
 
+use super::Message;
 use super::services::Lookup;
 use crate::{Right, Session};
+use bytes::Bytes;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use millstream_schema::{key_subject, value_subject};
 use millstream_sql_dialect::{identifier, tokens};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The planning of a longer statement takes more time than its calls.
 const TEXT_BYTES_MAX: usize = 4 << 10;
 /// Maximum number of tables and plain views of one query.
 const TABLES_MAX: usize = 8;
+/// Maximum size of the answers in one message. The worker asks for the others when it needs them.
+const ANSWERS_BYTES_MAX: usize = 32 << 20;
+
+/// A step of a query of the catalog.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Prefetch {
+    /// Lists all tables, perhaps with the caller's rights.
+    Tables { has_rights: bool },
+    /// Finds the columns of these topics and views.
+    Columns(BTreeSet<String>),
+}
+
+impl Prefetch {
+    pub(super) fn lookups(self, session: &Session) -> Vec<Lookup> {
+        match self {
+            Self::Tables { has_rights } => of_listing(session, has_rights),
+            Self::Columns(names) => {
+                let tables = tables(session, names, usize::MAX).into_iter();
+                tables.flat_map(|name| of_columns(session, name)).collect()
+            }
+        }
+    }
+}
+
+/// Returns each lookup and then its answer.
+pub(super) fn answers(session: &Session, lookups: Vec<Lookup>) -> impl Iterator<Item = Bytes> {
+    let answered = lookups.into_iter().filter_map(|lookup| {
+        let question = Message::new(&lookup).json;
+        let answer = lookup.answer(&session.engine, Some(session)).ok()?;
+        Some([question, answer.json])
+    });
+    let mut bytes = 0;
+    let fitting = answered.take_while(move |[question, answer]| {
+        bytes += question.len() + answer.len();
+        bytes <= ANSWERS_BYTES_MAX
+    });
+    fitting.flatten()
+}
 
 /// Takes every word that names a topic or a plain view for a table.
 pub(super) fn expected_lookups(session: &Session, sql: &str) -> Vec<Lookup> {
-    let topics = session.engine.topics();
     let mut lookups = Vec::new();
+    for name in tables(session, names(sql), TABLES_MAX) {
+        // A refusal is audited, and the word may be no table.
+        let is_readable = session.access.may(Right::Read, &name);
+        lookups.extend(is_readable.then(|| Lookup::Require(Right::Read, name.clone())));
+        lookups.extend(of_table(session, name, is_readable));
+    }
+    lookups
+}
+
+/// Returns the topics and plain views among some names, and those that the views name.
+fn tables(session: &Session, mut open: BTreeSet<String>, count_max: usize) -> BTreeSet<String> {
+    let topics = session.engine.topics();
     let mut seen = BTreeSet::new();
-    let mut open = names(sql);
-    while seen.len() < TABLES_MAX
+    while seen.len() < count_max
         && let Some(name) = open.pop_first()
     {
         let query = session.views.query(&name);
-        if (query.is_some() || topics.topic(&name).is_some()) && seen.insert(name.clone()) {
+        if (query.is_some() || topics.topic(&name).is_some()) && seen.insert(name) {
             open.extend(query.iter().flat_map(|query| names(query)));
-            lookups.extend(of_table(session, name));
         }
+    }
+    seen
+}
+
+fn of_listing(session: &Session, has_rights: bool) -> Vec<Lookup> {
+    let mut lookups = Vec::new();
+    for name in session.views.names() {
+        lookups.extend(of_table(session, name, false));
+    }
+    if has_rights {
+        for topic in session.engine.topics().topics() {
+            let may = |right| Lookup::May(right, topic.name.clone());
+            lookups.extend([Right::Read, Right::Write].map(may));
+        }
+    }
+    lookups
+}
+
+/// The columns of a topic include those that only earlier versions of its schemas have.
+fn of_columns(session: &Session, name: String) -> Vec<Lookup> {
+    let subjects = [key_subject(&name), value_subject(&name)];
+    let mut lookups = of_table(session, name, true);
+    for subject in subjects {
+        let versions = session.engine.schemas().version_ids(&subject).into_iter();
+        lookups.extend(versions.map(|(at, _)| Lookup::SchemaByVersion(subject.clone(), at)));
+        lookups.push(Lookup::SchemaVersions(subject));
     }
     lookups
 }
@@ -41,20 +118,18 @@ fn names(sql: &str) -> BTreeSet<String> {
     words.collect()
 }
 
-fn of_table(session: &Session, name: String) -> Vec<Lookup> {
+fn of_table(session: &Session, name: String, has_schemas: bool) -> Vec<Lookup> {
     let mut lookups = vec![
         Lookup::Topic(name.clone()),
         Lookup::SavedView(name.clone()),
         Lookup::ViewSpec(name.clone()),
         Lookup::May(Right::Describe, name.clone()),
     ];
-    // A refusal is audited, and the word may be no table.
-    if session.access.may(Right::Read, &name) {
+    if has_schemas {
         let spec = session.engine.view_spec(&name).and_then(|spec| spec.view);
         let ids = spec.into_iter().flat_map(|view| view.schema_ids);
         lookups.extend(ids.map(|(_, id)| Lookup::SchemaById(id)));
         lookups.extend([key_subject(&name), value_subject(&name)].map(Lookup::LatestSchema));
-        lookups.push(Lookup::Require(Right::Read, name));
     }
     lookups
 }

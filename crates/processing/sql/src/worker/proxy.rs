@@ -1,7 +1,7 @@
 //! The ports of a worker's engine, as calls to the node. A worker cannot write to the log.
 
 use super::services::{Lookup, Read};
-use super::{Link, Message, decode_columns};
+use super::{Link, Message, Prefetch, decode_columns};
 use crate::index::{Page, Pages, Request};
 use crate::view::health::{Health, OnPartial};
 use crate::{
@@ -68,8 +68,15 @@ impl Proxy {
         if let Some(cache) = self.cache.lock().as_mut() {
             for [lookup, json] in parts.as_chunks::<2>().0.iter().cloned() {
                 let parts = Vec::new();
-                cache.insert(lookup, Message { json, parts });
+                cache.entry(lookup).or_insert(Message { json, parts });
             }
+        }
+    }
+
+    /// Gets the answers to many lookups in one call. After a failure, each lookup makes its own.
+    pub(crate) async fn prefetch(&self, step: &Prefetch) {
+        if let Ok(answers) = self.link.call("prefetch", Message::new(step)).await {
+            self.preload(answers.parts);
         }
     }
 

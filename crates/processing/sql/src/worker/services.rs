@@ -2,7 +2,8 @@
 
 use super::files::QueryFiles;
 use super::message::malformed;
-use super::{Channel, Message, encode_columns, guest};
+use super::prefetch::answers;
+use super::{Channel, Message, Prefetch, encode_columns, guest};
 use crate::query::Context;
 use crate::{Engine, Error, Right, Session, SystemTable};
 use futures::TryStreamExt;
@@ -82,6 +83,12 @@ impl Services {
                 channel
                     .send(lookup.answer(&self.engine, self.session.as_ref())?)
                     .await
+            }
+            "prefetch" => {
+                let session = self.session.as_ref().ok_or_else(|| malformed(name))?;
+                let lookups = request.head::<Prefetch>()?.lookups(session);
+                let answer = Message::default().with(answers(session, lookups));
+                channel.send(answer).await
             }
             "read" => channel.send(self.read(request.head()?).await).await,
             "files" => self.files.serve(request, channel).await,

@@ -1,8 +1,7 @@
 //! Statements that a node hands to a worker of its pool, with both ends of each call.
 
 use super::message::malformed;
-use super::prefetch::expected_lookups;
-use super::services::Lookup;
+use super::prefetch::{answers, expected_lookups};
 use super::{Channel, Message, Proxy, Worker, Workers, batch, decode_columns};
 use crate::key_lookup::{Definition, KeyLookup, LookupPlan, PlannedLookup, StatementKey};
 use crate::query::Context;
@@ -126,17 +125,10 @@ impl Workers {
     ) -> Result<SendableRecordBatchStream, Error> {
         let worker = self.lease(&session.engine, Some(session.clone()))?;
         let frontend = request.frontend.as_ref().map(|frontend| frontend.save());
-        let answered = |lookup: Lookup| {
-            let question = Message::new(&lookup).json;
-            Some([
-                question,
-                lookup.answer(&session.engine, Some(&session)).ok()?.json,
-            ])
-        };
-        let lookups = expected_lookups(&session, &request.sql).into_iter();
+        let lookups = expected_lookups(&session, &request.sql);
         let now_ms = session.engine.runtime().clock.now().0;
         let message = Message::new(&(&request, goal, frontend, now_ms));
-        let message = message.with(lookups.filter_map(answered).flatten());
+        let message = message.with(answers(&session, lookups));
         let channel = worker.link().open("query", message);
         let answer = channel.next().await?;
         let planned: Planned = answer.head()?;

@@ -349,7 +349,7 @@ async fn queries_with_wrong_results_are_refused() {
             "random results",
         ),
         (
-            "count(u.*) FROM t LEFT JOIN t u ON u.n = t.id",
+            "count(u.*) FROM t FULL JOIN (SELECT n FROM t) u ON u.n = t.id",
             "name a column",
         ),
         (

@@ -438,10 +438,7 @@ async fn overflow_is_an_error() {
 async fn errors_suggest_an_alternative() {
     let harness = orders().await;
     for (sql, words) in [
-        (
-            "SELECT to_char(amount, '999') FROM t",
-            "write round(x, 2)::text for a number",
-        ),
+        ("SELECT to_char(amount, 'RN') FROM t", "RN in the template"),
         ("SELECT to_char('2024', 'YYYY')", "cast its literals"),
         ("SELECT sum(at) FROM t", "there is sum("),
         (
@@ -452,7 +449,7 @@ async fn errors_suggest_an_alternative() {
             "SELECT nope(1)",
             "function \"nope\" does not exist; SHOW FUNCTIONS",
         ),
-        ("SELECT to_date('3', 'Q')", "can't read the field Q"),
+        ("SELECT to_date('3', 'CC')", "can't read the field CC"),
         (r#"SELECT '{}' #> 'a.b'"#, "write '{a,b}'"),
     ] {
         let text = harness.fails(sql).await.to_string();

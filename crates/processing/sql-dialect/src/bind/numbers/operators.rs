@@ -7,6 +7,7 @@ use crate::functions::decimals::{
     DECIMAL_FORMULA, DECIMAL_LOG, DECIMAL_POWER, DECIMAL_ROUND, Size,
 };
 use crate::functions::math::{FLOAT_FUNCTION, INTEGER_FUNCTION, ROUND_EVEN};
+use crate::functions::width_bucket::WIDTH_BUCKET;
 use crate::types::Type;
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
 use datafusion::common::{Result, ScalarValue, internal_datafusion_err};
@@ -18,6 +19,7 @@ const PLACES_MAX: i32 = 56;
 
 pub(in crate::bind) const IMPLEMENTATIONS: &[(&str, Implementation)] = &[
     ("arithmetic", arithmetic),
+    ("bucket", bucket),
     ("negate", negate),
     ("float", float),
     ("integer", integer),
@@ -100,6 +102,14 @@ fn integer(_: &Binder<'_>, call: Call<'_>) -> Result<Value> {
     let args = [lit(call.function)].into_iter().chain(args).collect();
     let expr = INTEGER_FUNCTION.call(args, &layout);
     Ok(Value::new(expr, call.result, layout))
+}
+
+fn bucket(binder: &Binder<'_>, call: Call<'_>) -> Result<Value> {
+    let mut numbers = call.canonical_args()?;
+    let count = numbers.pop();
+    let args = binder.common_layout(numbers)?.into_iter().chain(count);
+    let expr = WIDTH_BUCKET.call(args.map(|arg| arg.expr).collect(), &DataType::Int32);
+    Ok(Value::of(expr, call.result))
 }
 
 fn numeric_power(_: &Binder<'_>, call: Call<'_>) -> Result<Value> {

@@ -3,7 +3,8 @@
 
 use super::{Binder, Call, Value, at_zone, computed, convert, in_own_unit, zone};
 use crate::functions::time_arithmetic::{
-    ADD_DAYS, ADD_INTERVAL, DIVIDE_INTERVAL, MULTIPLY_INTERVAL, NEGATE_INTERVAL, SUBTRACT_DAYS,
+    ADD_DAYS, ADD_INTERVAL, DIVIDE_INTERVAL, MULTIPLY_INTERVAL, NEGATE_INTERVAL, OVERLAPS,
+    SUBTRACT_DAYS,
 };
 use crate::types::{DURATION, Type};
 use arrow::datatypes::IntervalMonthDayNano;
@@ -92,6 +93,16 @@ pub(super) fn scale_interval(_: &Binder<'_>, mut call: Call<'_>) -> Result<Value
         &MULTIPLY_INTERVAL
     };
     computed(kernel, call.args, call.result)
+}
+
+/// A period can have its length in the place of its end.
+pub(super) fn overlaps(binder: &Binder<'_>, mut call: Call<'_>) -> Result<Value> {
+    for end in [1, 3] {
+        if call.args[end].kind == Type::Interval {
+            call.args[end] = binder.call("+", call.args[end - 1..=end].to_vec())?;
+        }
+    }
+    computed(&OVERLAPS, call.args, call.result)
 }
 
 /// Moves a timestamp by a constant, with days of 24 hours.

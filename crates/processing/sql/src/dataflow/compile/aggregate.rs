@@ -16,16 +16,6 @@ use datafusion::physical_expr::aggregate::LoweredAggregateBuilder;
 
 impl Compiler<'_> {
     pub(super) fn aggregate(&mut self, plan: &Aggregate, input: usize) -> Result<Compiled> {
-        if plan
-            .group_expr
-            .iter()
-            .any(|key| matches!(key, Expr::GroupingSet(_)))
-        {
-            return Err(self.refuse(
-                "ROLLUP, CUBE or GROUPING SETS",
-                "combine one SELECT per grouping with UNION ALL",
-            ));
-        }
         let mut keys: Vec<Expr> = Vec::new();
         for key in &plan.group_expr {
             // The schema has a repeated key only once.
@@ -161,7 +151,7 @@ impl Compiler<'_> {
             let aggregate = Box::new(BatchAggregate::new(function, true)?);
             return Ok((Function::Resumed(aggregate), params.args.clone()));
         }
-        let percentile = percentile(call);
+        let percentile = percentile(call, schema);
         let arguments = params
             .args
             .iter()
@@ -199,7 +189,8 @@ fn sum(name: &str, argument: &DataType) -> Option<Function> {
     }
 }
 
-fn percentile(call: &AggregateFunction) -> Option<Percentile> {
+fn percentile(call: &AggregateFunction, schema: &DFSchema) -> Option<Percentile> {
+    let is_float = call.params.args.first()?.get_type(schema).ok()? == DataType::Float64;
     let fraction = match call.params.args.get(1).and_then(Expr::as_literal) {
         Some(ScalarValue::Float64(fraction)) => *fraction,
         _ => None,
@@ -208,7 +199,7 @@ fn percentile(call: &AggregateFunction) -> Option<Percentile> {
         _ if call.params.distinct => None,
         "median" => Some(Percentile::Median),
         "percentile_disc" => fraction.map(Percentile::Discrete),
-        "percentile_cont" => fraction.map(Percentile::Continuous),
+        "percentile_cont" if is_float => fraction.map(Percentile::Continuous),
         _ => None,
     }
 }

@@ -4,11 +4,13 @@
 use super::clock;
 use crate::user_function::is_guest_call;
 use datafusion::common::Result;
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::execution::SessionState;
-use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::{Expr, LogicalPlan, Projection, Volatility};
 use datafusion::optimizer::Optimizer;
 use millstream_sql_dialect::unsupported;
+use std::sync::Arc;
 
 /// Rule that turns an aggregate with DISTINCT into two aggregates, which need more state than one.
 const SKIPPED_RULE: &str = "single_distinct_aggregation_to_group_by";
@@ -28,6 +30,7 @@ pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<Logic
     let analyzed = clock::replace_calls(analyzed)?;
     check(&analyzed, check_repeatable)?;
     check(&analyzed, check_single_row)?;
+    let analyzed = analyzed.transform_up_with_subqueries(rename_scalars)?.data;
     let rules = state
         .optimizers()
         .iter()
@@ -41,6 +44,37 @@ pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<Logic
     let optimized = optimizer.optimize(analyzed, &state, |_, _| {})?;
     check(&optimized, check_no_subquery)?;
     Ok(optimized)
+}
+
+/// Renames the column of a scalar subquery if the input of its node has an unqualified column of that
+/// name, such as `sum(o.p)`. The join of the two would be ambiguous.
+fn rename_scalars(node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let inputs = node.inputs().into_iter();
+    let mut taken = Vec::from_iter(inputs.flat_map(|input| input.schema().columns()));
+    taken.retain(|column| column.relation.is_none());
+    let rename = |expr: Expr| {
+        let Expr::ScalarSubquery(scalar) = &expr else {
+            return Ok(Transformed::no(expr));
+        };
+        let rows = scalar.subquery.clone();
+        let name = rows.schema().field(0).name();
+        if !scalar.outer_ref_columns.is_empty() || taken.iter().all(|it| it.name != *name) {
+            return Ok(Transformed::no(expr));
+        }
+        let value = super::column(rows.schema(), 0).alias("__scalar");
+        let rows = LogicalPlan::Projection(Projection::try_new(vec![value], rows)?);
+        let renamed = scalar.with_plan(Arc::new(rows));
+        Ok(Transformed::yes(Expr::ScalarSubquery(renamed)))
+    };
+    let names = NamePreserver::new(&node);
+    node.map_expressions(|expr| {
+        let name = names.save(&expr);
+        let renamed = expr.transform_up(rename)?;
+        if !renamed.transformed {
+            return Ok(renamed);
+        }
+        Ok(renamed.update_data(|expr| name.restore(expr)))
+    })
 }
 
 fn check(plan: &LogicalPlan, check: fn(&Expr) -> Result<TreeNodeRecursion>) -> Result<()> {

@@ -1,6 +1,6 @@
 //! Compiles table scans, and collects the sources of a program.
 
-use super::{Compiled, Compiler, Properties};
+use super::{Compiled, Compiler, Properties, USE_A_QUERY};
 use crate::dataflow::Source;
 use crate::dataflow::codec::Codec;
 use crate::dataflow::expiry::Expiry;
@@ -9,10 +9,10 @@ use crate::dataflow::operator::latest::Latest;
 use crate::dataflow::operator::scan::Scan;
 use crate::topic::latest::LatestTable;
 use crate::topic::layout::{Layout, Part, Rows};
-use crate::topic::primary_key::primary_key;
 use crate::topic::table::TopicTable;
 use crate::view::table::ViewTable;
 use datafusion::common::Result;
+use datafusion::datasource::cte_worktable::CteWorkTable;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::TableScan;
 use millstream_sql_dialect::SharedRows;
@@ -21,10 +21,11 @@ use std::any::Any;
 impl Compiler<'_> {
     pub(super) fn scan(&mut self, scan: &TableScan) -> Result<Compiled> {
         let provider = source_as_provider(&scan.source).ok();
-        if provider
-            .as_deref()
-            .is_some_and(|table| (table as &dyn Any).is::<SharedRows>())
-        {
+        let kind = provider.as_deref().map(|table| table as &dyn Any);
+        if kind.is_some_and(<dyn Any>::is::<CteWorkTable>) {
+            return Err(self.refuse("WITH RECURSIVE", USE_A_QUERY));
+        }
+        if kind.is_some_and(<dyn Any>::is::<SharedRows>) {
             return Err(self.refuse(
                 "this correlated subquery over a limit, a window function or an aggregate of floats",
                 "make its outer query a materialized view of its own",
@@ -141,15 +142,7 @@ fn view_key(provider: &dyn Any, scan: &TableScan) -> Option<Vec<usize>> {
 /// Returns the positions of the primary key of a source's table or of `CREATE TABLE`, if the scan
 /// reads it.
 fn table_key(table: &TopicTable, scan: &TableScan) -> Option<Vec<usize>> {
-    let keys = table.layout.keys.as_ref();
-    let names: Vec<String> = match keys.filter(|keys| keys.source_text().is_some()) {
-        Some(keys) => keys
-            .fields()
-            .iter()
-            .map(|field| field.name.clone())
-            .collect(),
-        None => primary_key(&table.topic.name, table.context.schemas.as_ref()),
-    };
+    let names = table.declared_key();
     let position = |name: &String| scan.projected_schema.as_arrow().index_of(name).ok();
     let positions: Vec<usize> = names.iter().map(position).collect::<Option<_>>()?;
     (!positions.is_empty()).then_some(positions)
