@@ -338,8 +338,13 @@ fn extreme(mut aggregator: Aggregator<'_>, mut call: Call<'_>) -> Result<Value> 
 }
 
 /// Values that are not their own keys, such as `1 day` and `24 hours`, are counted by their keys.
-fn mode(aggregator: Aggregator<'_>, call: Call<'_>) -> Result<Value> {
+fn mode(aggregator: Aggregator<'_>, mut call: Call<'_>) -> Result<Value> {
     let binder = aggregator.binder;
+    if let Some(float) = call.args.pop_if(|value| value.layout.is_floating()) {
+        // The sum makes the two zeros one.
+        let zero = Value::literal(ScalarValue::new_zero(&float.layout)?, float.kind.clone());
+        call.args.push(binder.call("+", vec![float, zero])?);
+    }
     let value = call.args[0].clone();
     if keys::is_own_key(&value, Need::Order) {
         return extreme(aggregator, call);

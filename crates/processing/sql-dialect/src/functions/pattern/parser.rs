@@ -258,6 +258,10 @@ impl Parser<'_> {
             members.push_str(&first.source());
             if self.is_at_range() && self.eat("-") {
                 match (first, self.member()?) {
+                    (Item::Code(from), _) if char::from_u32(from).is_none() => {
+                        let what = "a range whose start is no character";
+                        return Err(self.refused(what, "start it at a character"));
+                    }
                     (Item::Code(from), Item::Code(to)) if from <= to => {
                         members.push_str(&format!(r"-\x{{{:x}}}", to.min(char::MAX.into())));
                     }
