@@ -15,6 +15,7 @@ mod column_names;
 mod cursors;
 mod function;
 mod horizon;
+mod merge;
 mod merged;
 mod misses;
 mod on_disk;
@@ -336,7 +337,10 @@ pub struct StatefulOutput {
 pub enum StatefulMode {
     /// The outputs are derived from all input. A task without state reads its inputs from the
     /// start, and replaces them.
-    View,
+    View {
+        /// Set if the view leaves out late rows, and so cannot correct all of its results.
+        has_lateness: bool,
+    },
     /// The outputs are only appended to. A task without state continues at the committed offsets,
     /// or at this position. Each record is processed after the changes of tables up to its
     /// timestamp, and before later ones.
@@ -401,6 +405,10 @@ fn no_operator() -> Factory {
 }
 
 impl StatefulPlan {
+    pub(crate) const fn is_view(&self) -> bool {
+        matches!(self.mode, StatefulMode::View { .. })
+    }
+
     pub(crate) const fn is_function(&self) -> bool {
         matches!(self.mode, StatefulMode::Function { .. })
     }
@@ -431,15 +439,6 @@ impl StatefulPlan {
     fn timed_topics(&self) -> Vec<String> {
         let timed = self.inputs.iter().filter(|it| it.time != InputTime::None);
         timed.map(|input| input.topic.clone()).collect()
-    }
-
-    /// Returns whether changes of tables and other records are ordered by their timestamps.
-    const fn orders_tables(&self) -> bool {
-        match self.mode {
-            StatefulMode::View => false,
-            StatefulMode::Stream(_) => true,
-            StatefulMode::Function { current_tables, .. } => !current_tables,
-        }
     }
 
     /// Returns the input topics that are not tables. `topics` has one entry for each input.

@@ -343,7 +343,9 @@ impl Engine {
             inputs: program.sources.iter().map(input).collect(),
             outputs: std::iter::once(spec.output_topic()).chain(late).collect(),
             mode: if is_view {
-                StatefulMode::View
+                StatefulMode::View {
+                    has_lateness: spec.late_topic.is_some(),
+                }
             } else {
                 StatefulMode::Stream(spec.start_at)
             },

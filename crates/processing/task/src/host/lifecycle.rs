@@ -12,7 +12,7 @@ use crate::notes::Note;
 use crate::stateful::plan_skip;
 use crate::{
     Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, OwnerRequest,
-    ResetTo, Span, State, StatefulMode, TopicView, Work,
+    ResetTo, Span, State, TopicView, Work,
 };
 use millstream_secret as secret;
 use millstream_types::ErrorKind;
@@ -353,7 +353,7 @@ impl Host {
                     Subscription::of(&plan, self.kind(key.kind)?.as_ref()).topics(topics)?;
                 Some(start::reset(&context, &inputs, to).await?)
             }
-            Work::Stateful(plan) if plan.mode == StatefulMode::View && to != ResetTo::Earliest => {
+            Work::Stateful(plan) if plan.is_view() && to != ResetTo::Earliest => {
                 let message = format!(
                     "{:?} is a view: it can only be reset to earliest, which computes it again",
                     key.name
@@ -363,8 +363,8 @@ impl Host {
             Work::Stateful(mut plan)
                 if to == ResetTo::Earliest || plan.inputs.iter().any(|input| !input.is_table) =>
             {
-                plan.inputs
-                    .retain(|input| plan.mode == StatefulMode::View || !input.is_table);
+                let is_view = plan.is_view();
+                plan.inputs.retain(|input| is_view || !input.is_table);
                 Some(
                     start::reset(&context, &start::inputs(topics, &plan.input_topics())?, to)
                         .await?,

@@ -1,13 +1,12 @@
-//! Positions of a stateful task in its input partitions, and the order in which it processes their
-//! records.
+//! Positions of a stateful task in its input partitions, and the batches that it takes from them.
 
+use super::merge::{Choice, Front};
 use super::{InputPartition, MergedBatch};
 use crate::Error;
 use crate::commit::pending::InputPosition;
 use crate::input::Batch;
 use crate::input::tombstones::TombstoneGuard;
 use crate::output::handle::TaskHandle;
-use crate::source::cuts::TableOffsets;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs};
 use std::ops::Range;
@@ -27,13 +26,6 @@ pub(super) struct Cursor {
     pub tombstones: TombstoneGuard,
     /// Set once a read has found a transaction.
     pub has_transactions: bool,
-    /// Offset at which the cursor waits for the next commit.
-    pub target: Option<Offset>,
-    /// Offset at which the cursor waits for tables; see [`super::order`].
-    pub limit: Option<Offset>,
-    pub required: TableOffsets,
-    /// Offset up to which a new table is read before the first lookup.
-    pub initial_end: Offset,
     /// Size of the records that were taken.
     pub taken_bytes: usize,
     buffer: Option<Batch>,
@@ -74,10 +66,6 @@ impl Cursor {
             event_time: None,
             tombstones: TombstoneGuard::new(is_table),
             has_transactions: false,
-            target: None,
-            limit: None,
-            required: TableOffsets::default(),
-            initial_end: Offset::ZERO,
             taken_bytes: 0,
             buffer: None,
             taken: 0,
@@ -94,7 +82,7 @@ impl Cursor {
 
     /// Reads the next records if the buffer is empty.
     pub async fn fill(&mut self) -> Result<(), Error> {
-        if self.buffer.is_some() || self.is_at_target() {
+        if self.buffer.is_some() {
             return Ok(());
         }
         let from = self.position.offset;
@@ -143,15 +131,6 @@ impl Cursor {
         Err(Error::new(ErrorKind::Invalid, message))
     }
 
-    pub fn is_at_target(&self) -> bool {
-        self.position.offset.0 >= self.stop_offset()
-    }
-
-    fn stop_offset(&self) -> i64 {
-        let both = self.target.into_iter().chain(self.limit);
-        both.min().map_or(i64::MAX, |offset| offset.0)
-    }
-
     pub fn new_records(&self) -> Option<&Columns> {
         let buffer = self.buffer.as_ref().filter(|_| self.has_new_records);
         buffer.map(|batch| &batch.records)
@@ -169,10 +148,6 @@ impl Cursor {
     pub fn is_older_than(&self, others: &[Self]) -> bool {
         let mut streams = others.iter().filter(|other| !other.is_table);
         streams.any(|stream| stream.active_at > self.read_at)
-    }
-
-    pub fn needs_read(&self) -> bool {
-        self.head().is_none() && self.is_behind()
     }
 
     pub fn has_stream_records(&self) -> bool {
@@ -199,19 +174,24 @@ impl Cursor {
         !self.is_behind() && self.quiet.end.saturating_sub(self.quiet.start) >= timeout
     }
 
-    /// Returns the timestamp of the next buffered record. A batch without records has the lowest
-    /// possible timestamp.
-    pub fn head(&self) -> Option<i64> {
-        Some(
-            self.buffer
-                .as_ref()
-                .filter(|_| !self.is_at_target())?
-                .records
-                .timestamps
-                .get(self.taken)
-                .copied()
-                .unwrap_or(i64::MIN),
-        )
+    pub fn front(&self) -> Front {
+        let first = self.timestamps().first().copied();
+        Front {
+            offset: self.position.offset,
+            end: self.end,
+            head: self.buffer.as_ref().map(|_| first.unwrap_or(i64::MIN)),
+            event_time: self.event_time,
+        }
+    }
+
+    /// Takes the records that the merge has chosen. `records_max` does not apply to tables.
+    pub fn take(&mut self, choice: Choice, records_max: Option<usize>) -> Option<Batch> {
+        let records_max = records_max.filter(|_| !self.is_table).unwrap_or(usize::MAX);
+        let records_max = records_max.min(self.records_max);
+        self.records_max = self.records_max.saturating_mul(2);
+        let batch = self.split_off(choice, records_max)?;
+        self.taken_bytes += batch.records.payload_bytes();
+        Some(batch)
     }
 
     /// Takes the last batch back, except for its first `processed` records.
@@ -242,14 +222,13 @@ impl Cursor {
         }
     }
 
-    /// Takes the next buffered record, and those that follow it with a timestamp up to `time_max`.
-    fn take(&mut self, time_max: i64, records_max: usize) -> Option<Batch> {
+    /// Takes the next buffered record, and those that follow it within the bounds of `choice`.
+    fn split_off(&mut self, choice: Choice, records_max: usize) -> Option<Batch> {
         let buffer = self.buffer.as_ref()?;
         let all = &buffer.records;
-        let target = self.stop_offset();
         let stop = (self.taken..all.len()).find(|at| {
-            let is_later = all.timestamps[*at] > time_max || at - self.taken >= records_max;
-            all.offsets[*at] >= target || (*at > self.taken && is_later)
+            let is_later = all.timestamps[*at] > choice.time_max || at - self.taken >= records_max;
+            all.offsets[*at] >= choice.stop.0 || (*at > self.taken && is_later)
         });
         if self.taken == 0 && stop.is_none() {
             return self.buffer.take();
@@ -284,50 +263,14 @@ pub(super) fn reset_idle_timers(cursors: &mut [Cursor], timeout: Duration) {
     }
 }
 
-/// Returns the index of the cursor with the oldest buffered record. With equal timestamps a table is
-/// first. If `is_exact`, changes of tables and other records never overtake each other; otherwise
-/// tables are always first, so that a window does not close before its rows have found their
-/// partners.
-pub(super) fn oldest(cursors: &[Cursor], is_exact: bool) -> Option<usize> {
-    let heads = cursors.iter().enumerate().filter_map(|(at, cursor)| {
-        Some((
-            is_exact || !cursor.is_table,
-            cursor.event_time,
-            cursor.head()?,
-            !cursor.is_table,
-            at,
-        ))
-    });
-    heads.min().map(|(.., at)| at)
-}
-
-/// Takes records of the cursor that [`oldest`] has returned. `records_max` does not apply to tables.
-pub(super) fn take_oldest(
-    cursors: &mut [Cursor],
-    at: usize,
-    is_exact: bool,
-    records_max: Option<usize>,
-) -> Option<Batch> {
-    let is_stream = !cursors[at].is_table;
-    let opposite = cursors
-        .iter()
-        .filter(|cursor| is_exact && cursor.is_table == is_stream);
-    let time_max = opposite
-        .filter_map(Cursor::head)
-        .min()
-        .map(|head| head.saturating_sub(i64::from(is_stream)));
-    let records_max = records_max.filter(|_| is_stream).unwrap_or(usize::MAX);
-    let records_max = records_max.min(cursors[at].records_max);
-    cursors[at].records_max = cursors[at].records_max.saturating_mul(2);
-    let batch = cursors[at].take(time_max.unwrap_or(i64::MAX), records_max)?;
-    cursors[at].taken_bytes += batch.records.payload_bytes();
-    Some(batch)
+pub(super) fn fronts(cursors: &[Cursor]) -> impl Iterator<Item = Front> + Clone {
+    cursors.iter().map(Cursor::front)
 }
 
 /// Limits of a [`MergedBatch`].
-pub(super) struct Merge {
-    /// Result of [`oldest`], a cursor with records of a stream.
-    pub oldest: usize,
+pub(super) struct BatchLimits {
+    /// The choice of a cursor with records of a stream.
+    pub oldest: Choice,
     /// Set if the batch also gets the records of the other cursors.
     pub has_all_partitions: bool,
     pub records_max: usize,
@@ -338,13 +281,14 @@ pub(super) struct Merge {
 /// its position after them.
 pub(super) fn take_merged(
     cursors: &mut [Cursor],
-    merge: &Merge,
+    limits: &BatchLimits,
 ) -> (MergedBatch, Vec<(usize, Offset)>) {
-    let mut batch = MergedBatch::empty(merge.caught_up_at);
+    let mut batch = MergedBatch::empty(limits.caught_up_at);
     let mut parts = Vec::new();
+    let oldest = limits.oldest.at;
     let mut merged = (0..cursors.len()).filter(|at| cursors[*at].has_stream_records());
-    if merge.has_all_partitions && merged.nth(1).is_some() {
-        let order = merge_order(cursors, merge);
+    if limits.has_all_partitions && merged.nth(1).is_some() {
+        let order = merge_order(cursors, limits);
         let mut counts = vec![0; cursors.len()];
         let mut origins = vec![None; cursors.len()];
         for at in order {
@@ -363,10 +307,10 @@ pub(super) fn take_merged(
         for (at, position) in &mut parts {
             *position = cursors[*at].discard(counts[*at]);
         }
-    } else if let Some(taken) = take_oldest(cursors, merge.oldest, true, Some(merge.records_max)) {
+    } else if let Some(taken) = cursors[oldest].take(limits.oldest, Some(limits.records_max)) {
         batch.origins = vec![0; taken.records.len()];
         batch.records = taken.records;
-        parts.push((merge.oldest, taken.next));
+        parts.push((oldest, taken.next));
     }
     let mut others: Vec<_> = cursors.iter().map(Some).collect();
     for (at, _) in &parts {
@@ -385,25 +329,28 @@ pub(super) fn take_merged(
 /// Returns the cursor of each of the next records. They end where a change of a table or an unread
 /// record could be older. With equal timestamps the first cursor is first, so that the order does
 /// not depend on the size of the reads.
-fn merge_order(cursors: &[Cursor], merge: &Merge) -> Vec<usize> {
-    let limits = cursors.iter().enumerate().filter_map(|(at, cursor)| {
-        if cursor.is_table {
-            return Some((cursor.head()?.saturating_sub(1), usize::MAX));
-        }
+fn merge_order(cursors: &[Cursor], limits: &BatchLimits) -> Vec<usize> {
+    let streams = || cursors.iter().enumerate().filter(|(_, one)| !one.is_table);
+    let unread = streams().filter_map(|(at, cursor)| {
         let has_unread = cursor.buffer.as_ref()?.next < cursor.end;
         has_unread.then_some((cursor.highest, at))
     });
-    let first = (cursors[merge.oldest].timestamps()[0], merge.oldest);
-    let last = limits.min().unwrap_or((i64::MAX, usize::MAX)).max(first);
+    let Choice { at, time_max, .. } = limits.oldest;
+    let first = (cursors[at].timestamps()[0], at);
+    let last = unread.fold((time_max, usize::MAX), Ord::min).max(first);
     let mut order = Vec::new();
-    for (at, cursor) in cursors.iter().enumerate().filter(|(_, one)| !one.is_table) {
+    for (at, cursor) in streams() {
         let times = cursor.timestamps().iter().scan(i64::MIN, |highest, time| {
             *highest = (*highest).max(*time);
             Some((*highest, at))
         });
-        order.extend(times.take_while(|one| *one <= last).take(merge.records_max));
+        order.extend(
+            times
+                .take_while(|one| *one <= last)
+                .take(limits.records_max),
+        );
     }
     order.sort();
-    order.truncate(merge.records_max);
+    order.truncate(limits.records_max);
     order.into_iter().map(|(_, at)| at).collect()
 }

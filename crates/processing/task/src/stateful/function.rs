@@ -1,6 +1,7 @@
 //! The records and timers of a function: takes them from the cursors, and writes their results.
 
-use super::cursors::{Cursor, Merge, take_merged};
+use super::cursors::{BatchLimits, Cursor, take_merged};
+use super::merge::Choice;
 use super::task::{StatefulTask, TICK};
 use super::{MergedBatch, MergedResult, MergedStop};
 use crate::context::Halt;
@@ -47,14 +48,14 @@ impl StatefulTask<'_> {
 
     /// Processes the oldest records, which start with those of the cursor `oldest`. Returns whether
     /// one of their partitions needs a read.
-    pub(super) async fn process_records(&mut self, oldest: usize) -> Result<bool, Halt> {
-        let merge = Merge {
+    pub(super) async fn process_records(&mut self, oldest: Choice) -> Result<bool, Halt> {
+        let limits = BatchLimits {
             oldest,
             has_all_partitions: self.store.merges_partitions().await,
             records_max: self.store.records_max().await.unwrap_or(usize::MAX),
             caught_up_at: self.caught_up_at().await,
         };
-        let (mut batch, parts) = take_merged(&mut self.cursors, &merge);
+        let (mut batch, parts) = take_merged(&mut self.cursors, &limits);
         batch.backlog_from = batch.backlog_from.min(self.hidden_from());
         while let Some(rest) = self.process_merged(batch, &parts).await?.rest {
             self.commit().await?;
@@ -63,7 +64,7 @@ impl StatefulTask<'_> {
             }
             batch = rest;
         }
-        Ok(parts.iter().any(|(at, _)| self.cursors[*at].needs_read()))
+        Ok(parts.iter().any(|(at, _)| self.needs_fill(*at)))
     }
 
     /// Fires due timers for up to one commit interval. Returns whether the task must go on without

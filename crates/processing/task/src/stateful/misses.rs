@@ -1,6 +1,5 @@
 //! Shows the lookups of a function that have found no row, and tables that lack rows.
 
-use super::StatefulMode;
 use super::task::StatefulTask;
 use crate::output::handle::TaskHandle;
 use crate::{Error, TopicView};
@@ -35,16 +34,16 @@ impl StatefulTask<'_> {
     /// Counts the misses of the last call. A table with unapplied changes gets a notice, because its
     /// rows may only be newer than the records.
     pub(super) async fn report_misses(&self, handle: &TaskHandle) {
-        let StatefulMode::Function { current_tables, .. } = self.plan.mode else {
-            return;
-        };
         for (input, misses) in self.store.take_misses().await {
             handle
                 .progress
                 .update(|task| task.counts.lookups_missed += misses);
-            let mut cursors = self.cursors.iter().filter(|one| one.id.input == input);
-            if let Some(ahead) = cursors.find(|one| one.head().is_some())
-                && !current_tables
+            let mut cursors = self.cursors.iter().enumerate();
+            let ahead = cursors.find(|(at, it)| {
+                it.id.input == input && self.merge.head(*at, it.front()).is_some()
+            });
+            if let Some((_, ahead)) = ahead
+                && self.merge.join().is_by_time()
             {
                 let message = format!(
                     "lookups in the table {:?} found nothing while it had rows that are newer than the records, because a record sees a table as of its own timestamp. To look up the newest rows, deploy with --current-tables",

@@ -1,65 +1,79 @@
-//! Holds the records of a join back while a table of a database source is older than their commit.
-//!
-//! The timestamps of a source order the changes that are readable. They do not cover a commit
-//! whose marker has not reached the table yet, nor a row that only has a later record, from a
-//! snapshot or after compaction. So the task takes [`TableOffsets`] from the source's cut, and
-//! limits all other cursors until the tables have reached them.
-//!
-//! A table that is new to a join is read up to a horizon first, so that records that are older than
-//! its rows find them.
+//! Reads the inputs, and finds the offsets of the tables that [`super::merge`] needs for the
+//! records of the streams.
 
-use super::StatefulMode;
-use super::cursors::Cursor;
+use super::cursors::{Cursor, fronts};
+use super::merge::CutRequest;
 use super::task::StatefulTask;
 use crate::Error;
 use crate::source::cuts::TableOffsets;
+use futures::future::try_join_all;
 use millstream_types::Offset;
 
 impl StatefulTask<'_> {
-    /// Finds the offsets that the tables need for the records that the streams have read.
-    pub(super) async fn require_tables(&mut self) -> Result<(), Error> {
-        // A view corrects its results, unless it has a lateness and so a second output.
-        if self.plan.mode == StatefulMode::View && self.plan.outputs.len() == 1 {
-            return Ok(());
+    /// Fills the empty buffers. Tables are read last, so that a record finds every change that was
+    /// written before it.
+    pub(super) async fn read_inputs(&mut self) -> Result<(), Error> {
+        self.merge.lift_limits();
+        self.read(|cursor| !cursor.is_table).await?;
+        if let Some(request) = self.merge.request_cuts(fronts(&self.cursors)) {
+            self.require_cuts(request).await?;
         }
-        self.require_cuts().await?;
-        // A function sees a table as of each record, unless it has asked for the current rows.
-        let is_versioned = self.plan.is_function() && self.plan.orders_tables();
-        if self.has_new_tables
-            && !is_versioned
-            && self.cursors.iter().any(Cursor::has_stream_records)
-        {
+        let has_records = self.cursors.iter().any(Cursor::has_stream_records);
+        if has_records && self.merge.needs_horizon() {
             self.require_new_tables().await?;
         }
+        self.read(|cursor| cursor.is_table).await?;
+        self.check_times().await?;
+        self.merge.set_limits(fronts(&self.cursors), has_records);
         Ok(())
     }
 
-    async fn require_cuts(&mut self) -> Result<(), Error> {
-        let streams = self.cursors.iter().filter(|cursor| !cursor.is_table);
-        let read_to: i64 = streams.map(|cursor| cursor.end.0).sum();
-        let is_open = self.cursors.iter().any(|one| one.required.is_open());
-        let tables = self.cursors.iter_mut().filter(|cursor| cursor.is_table);
-        let tables = Vec::from_iter(tables);
-        if tables.is_empty() || (read_to == self.required_for && !is_open) {
-            return Ok(());
+    /// Returns whether the buffers must be filled after a batch of this cursor.
+    pub(super) fn needs_fill(&self, at: usize) -> bool {
+        let cursor = &self.cursors[at];
+        let is_outdated = || cursor.is_older_than(&self.cursors);
+        self.merge.needs_fill(at, cursor.front(), is_outdated)
+    }
+
+    /// Returns the cursors that the merge does not hold back.
+    pub(super) fn free_cursors(&self) -> impl Iterator<Item = &Cursor> {
+        let all = self.cursors.iter().enumerate();
+        let free = all.filter(|(at, it)| self.merge.wait(*at, it.position.offset).is_none());
+        free.map(|(_, cursor)| cursor)
+    }
+
+    async fn read(&mut self, is_wanted: fn(&Cursor) -> bool) -> Result<(), Error> {
+        let mut reads = Vec::new();
+        for (at, cursor) in self.cursors.iter_mut().enumerate() {
+            if is_wanted(cursor) && self.merge.wait(at, cursor.position.offset).is_none() {
+                reads.push(cursor.fill());
+            }
         }
+        try_join_all(reads).await.map(drop)
+    }
+
+    async fn require_cuts(&mut self, request: CutRequest) -> Result<(), Error> {
+        let tables = self.cursors.iter().enumerate();
+        let tables = Vec::from_iter(tables.filter(|(_, cursor)| cursor.is_table));
         let cuts = &self.job.context.cuts;
-        let ends = tables.iter().map(|it| (it.handle.input.partition, it.end));
+        let ends = tables
+            .iter()
+            .map(|(_, it)| (it.handle.input.partition, it.end));
         let ends = ends.collect();
-        // Only the first call waits for a source whose first commit is still undecided.
-        let is_first = std::mem::replace(&mut self.required_for, read_to) == 0;
-        let offsets = cuts.of_tables(ends, is_first, self.has_new_tables).await?;
-        for table in tables {
+        let offsets = cuts
+            .of_tables(ends, request.is_first, request.has_new_tables)
+            .await?;
+        for (at, table) in tables {
             let input = &table.handle.input;
-            table.required = offsets.get(&input.partition).copied().unwrap_or_default();
+            let required = offsets.get(&input.partition).copied().unwrap_or_default();
+            self.merge.require(at, required);
             let warning = format!(
                 "its records wait until the source of the table {:?} has copied all rows of a snapshot or of a large transaction; `millstream connector describe` shows the progress of that source, or why it is held back",
                 input.topic
             );
             table.handle.progress.update(|task| {
                 task.warnings.retain(|other| *other != warning);
-                task.warnings
-                    .extend(table.required.is_open().then_some(warning));
+                task.warnings.extend(required.is_open().then_some(warning));
             });
         }
         Ok(())
@@ -94,52 +108,28 @@ impl StatefulTask<'_> {
             return Ok(());
         };
         horizon.find_ends(&self.cursors, is_wanted).await?;
-        for (at, cursor) in self.cursors.iter_mut().enumerate() {
-            cursor.initial_end = match &horizon.ends {
+        for (at, cursor) in self.cursors.iter().enumerate() {
+            let end = match &horizon.ends {
                 Some(ends) => ends.get(&at).copied().unwrap_or_default(),
                 None if is_wanted(cursor) => TableOffsets::OPEN,
                 None => Offset::ZERO,
             };
+            self.merge.set_initial_end(at, end);
         }
         Ok(())
     }
 
-    /// Stops all cursors except those of tables that have not reached their required offsets.
-    pub(super) async fn limit_cursors(&mut self) -> Result<(), Error> {
-        for cursor in &mut self.cursors {
-            let has_append_times = cursor.has_append_times();
-            let TableOffsets { applied, readable } = &mut cursor.required;
-            if has_append_times {
-                // These timestamps do not show the order of the commits.
-                *applied = (*readable).max(*applied);
-            } else if cursor.position.offset < *readable
+    /// Finds the changes of tables whose timestamps do not show the order of their commits.
+    async fn check_times(&mut self) -> Result<(), Error> {
+        for (at, cursor) in self.cursors.iter_mut().enumerate() {
+            if cursor.has_append_times() {
+                self.merge.distrust_times(at, TableOffsets::OPEN);
+            } else if self.merge.is_short(at, cursor.position.offset)
                 && let Some(compaction) = cursor.tombstones.compaction(&cursor.handle).await?
             {
-                *applied = compaction.target.min(*readable).max(*applied);
+                self.merge.distrust_times(at, compaction.target);
             }
         }
-        if self.cursors.iter().all(|one| one.awaited().is_none()) {
-            self.has_new_tables &= !self.cursors.iter().any(Cursor::has_stream_records);
-            return Ok(());
-        }
-        for cursor in &mut self.cursors {
-            cursor.limit = Some(cursor.awaited().unwrap_or(Offset::ZERO));
-        }
         Ok(())
-    }
-}
-
-impl Cursor {
-    /// Returns the offset of this table that the records of streams wait for. Buffered changes
-    /// need no wait, because their timestamps order them.
-    pub(super) fn awaited(&self) -> Option<Offset> {
-        let TableOffsets { applied, readable } = self.required;
-        let applied = applied.max(self.initial_end);
-        let offset = self.position.offset;
-        if offset < applied {
-            return Some(applied);
-        }
-        let is_whole = self.is_at_target() && !self.required.is_open();
-        (offset < readable && self.head().is_none() && !is_whole).then_some(readable)
     }
 }

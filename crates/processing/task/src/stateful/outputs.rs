@@ -2,7 +2,7 @@
 //! again.
 
 use super::changelog::Checkpoint;
-use super::{StatefulMode, StatefulOutput, StatefulPlan};
+use super::{StatefulOutput, StatefulPlan};
 use crate::context::Context;
 use crate::{DeploymentStatus, Error, TopicView, check_not_internal};
 use millstream_types::{ErrorKind, Offset, TopicId};
@@ -24,10 +24,7 @@ impl Results {
         plan: &StatefulPlan,
         checkpoint: Option<&Checkpoint>,
     ) -> Result<Self, Error> {
-        let view = plan
-            .outputs
-            .first()
-            .filter(|_| plan.mode == StatefulMode::View);
+        let view = plan.outputs.first().filter(|_| plan.is_view());
         Ok(match (checkpoint, view) {
             (Some(checkpoint), _) if checkpoint.is_staging => Self::Old,
             (Some(checkpoint), _) if checkpoint.is_partial => Self::Partial,
@@ -57,7 +54,7 @@ pub(super) async fn prepare(
     checkpoint: Option<&Checkpoint>,
     streams: &[TopicView],
 ) -> Result<Option<TopicId>, Error> {
-    let is_view = plan.mode == StatefulMode::View;
+    let is_view = plan.is_view();
     let mut ids = Vec::new();
     for output in &plan.outputs {
         check_not_internal(&output.topic)?;

@@ -57,7 +57,7 @@ impl StatefulTask<'_> {
             limit = limit.min(Duration::from_millis(left_ms.unsigned_abs()));
         }
         let mut waits = FuturesUnordered::new();
-        for cursor in self.cursors.iter().filter(|one| !one.is_at_target()) {
+        for cursor in self.free_cursors() {
             waits.push(async move {
                 if cursor.is_behind() {
                     // The last read returned nothing below the end of the partition, so this avoids

@@ -3,6 +3,7 @@
 
 use super::activity::Activity;
 use super::changelog::Checkpoint;
+use super::merge::{Join, Merge};
 use super::outputs::Results;
 use super::store::{Restore, Store, operator_halt};
 use super::task::StatefulTask;
@@ -200,6 +201,7 @@ impl Runner {
             inputs,
             output,
             cursors: Vec::new(),
+            merge: Merge::new(Join::of(plan)),
             timers: None,
             read_at: TimestampMs(i64::MIN),
             holds_records,
@@ -208,8 +210,6 @@ impl Runner {
             table_horizon: None,
             group: Default::default(),
             is_dirty: false,
-            has_new_tables: false,
-            required_for: 0,
             results,
         }
         .run()

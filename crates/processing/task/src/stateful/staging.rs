@@ -45,8 +45,8 @@ enum Rows {
     Disk(TopicCopy),
 }
 
-/// A merge of the old and the new rows.
-struct Merge {
+/// The old and the new rows that are not compared yet.
+struct Comparison {
     old: Sorted,
     new: Sorted,
 }
@@ -104,19 +104,19 @@ impl StatefulTask<'_> {
         let mut has_deletions = false;
         let is_staged = self.results == Results::Old;
         let names = (!is_staged || self.names_id() != 0).then_some(&self.plan.names);
-        let mut merge = Merge::of(old, new, names).await?;
-        while let Some(step) = self.step(&mut merge).await? {
+        let mut comparison = Comparison::of(old, new, names).await?;
+        while let Some(step) = self.step(&mut comparison).await? {
             bytes += step.bytes();
             has_deletions |= !step.deleted.is_empty();
         }
         self.allow_time_for(bytes).await.map_err(halt)?;
         // Deletions come first, because a reader can have a unique index on other columns.
-        merge = Merge::of(old, new, names).await?;
-        while has_deletions && let Some(step) = self.step(&mut merge).await? {
+        comparison = Comparison::of(old, new, names).await?;
+        while has_deletions && let Some(step) = self.step(&mut comparison).await? {
             self.write(&step.deleted).await?;
         }
-        merge = Merge::of(old, new, names).await?;
-        while let Some(step) = self.step(&mut merge).await? {
+        comparison = Comparison::of(old, new, names).await?;
+        while let Some(step) = self.step(&mut comparison).await? {
             self.write(&step.changed).await?;
             let mut changes = Changes::new(self.job.context.runtime.clock.now());
             for key in step.new_keys.iter().filter(|_| is_staged) {
@@ -127,18 +127,18 @@ impl StatefulTask<'_> {
         Ok(())
     }
 
-    /// Runs a step of the merge on a compute thread. `slot` is empty after the last one.
-    async fn step(&self, slot: &mut Option<Merge>) -> Result<Option<Step>, Halt> {
-        let Some(mut merge) = slot.take() else {
+    /// Runs a step of the comparison on a compute thread. `slot` is empty after the last one.
+    async fn step(&self, slot: &mut Option<Comparison>) -> Result<Option<Step>, Halt> {
+        let Some(mut comparison) = slot.take() else {
             return Ok(None);
         };
         let compute = &self.job.context.runtime.compute;
         // A row that only has other names is no new event.
         let mark = (self.results != Results::Old).then_some(REPEAT_HEADER);
         let stepped = compute.run(async move {
-            let step = merge.step(mark);
-            let has_more = merge.old.peek().is_some() || merge.new.peek().is_some();
-            (step, has_more.then_some(merge))
+            let step = comparison.step(mark);
+            let has_more = comparison.old.peek().is_some() || comparison.new.peek().is_some();
+            (step, has_more.then_some(comparison))
         });
         let (step, rest) = stepped
             .await
@@ -272,7 +272,7 @@ impl Rows {
     }
 }
 
-impl Merge {
+impl Comparison {
     async fn of(old: &Rows, new: &Rows, names: Option<&ColumnNames>) -> Result<Option<Self>, Halt> {
         let old = old.sorted().await?;
         let mut new = new.sorted().await?;

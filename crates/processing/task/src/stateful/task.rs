@@ -4,8 +4,9 @@
 use super::activity::Activity;
 use super::bisect::BatchResult;
 use super::changelog::{Changes, Checkpoint};
-use super::cursors::{Cursor, oldest, reset_idle_timers, take_oldest};
+use super::cursors::{Cursor, fronts, reset_idle_timers};
 use super::horizon::OpenHorizon;
+use super::merge::Merge;
 use super::outputs::{Results, check_results};
 use super::rounds::Rounds;
 use super::shards::Assignment;
@@ -23,7 +24,6 @@ use crate::output::writer::Write;
 use crate::runner::Runner;
 use crate::test_clock::Member;
 use crate::{CommittedOffset, Error, StartAt, State, TestClock, TopicView};
-use futures::future::try_join_all;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition};
 use std::convert::Infallible;
@@ -53,6 +53,7 @@ pub(super) struct StatefulTask<'a> {
     pub output: Option<TopicId>,
     /// Cursors of the shard's partitions. Those of one input are in the order of their partitions.
     pub cursors: Vec<Cursor>,
+    pub merge: Merge,
     /// Handle for the results of timers, if the operator has any.
     pub timers: Option<TaskHandle>,
     /// All records of streams that were readable before this time are processed.
@@ -65,10 +66,6 @@ pub(super) struct StatefulTask<'a> {
     pub table_horizon: Option<OpenHorizon>,
     /// Set if records or timers were processed since the last commit.
     pub is_dirty: bool,
-    /// Set until the first record of a stream is joined with tables that the state did not have.
-    pub has_new_tables: bool,
-    /// Sum of the ends of the streams for which the tables have their required offsets.
-    pub required_for: i64,
     pub results: Results,
     pub group: GroupOffsets,
 }
@@ -181,9 +178,8 @@ impl StatefulTask<'_> {
             let is_new = self
                 .stored_input(input)
                 .is_none_or(|(last, _)| last.has_new_tables);
-            self.has_new_tables |= is_table && is_new;
             let (start_at, read_bytes_max) = match self.plan.mode {
-                StatefulMode::View => (None, READ_BYTES_MAX),
+                StatefulMode::View { .. } => (None, READ_BYTES_MAX),
                 StatefulMode::Stream(start_at) => (Some(start_at), READ_BYTES_MAX),
                 // The run has committed the offsets of a start at the latest records.
                 StatefulMode::Function {
@@ -229,6 +225,7 @@ impl StatefulTask<'_> {
                 cursor.position.epoch = self.stored_epoch(id).unwrap_or(LeaderEpoch::NONE);
                 cursor.tombstones.watch = self.stored_watch(id);
                 self.cursors.push(cursor);
+                self.merge.add(is_table, is_new);
             }
         }
         Ok(())
@@ -311,22 +308,8 @@ impl StatefulTask<'_> {
         }
     }
 
-    /// Fills the empty buffers. Tables are read last, so that a record finds every change that was
-    /// written before it.
     pub(super) async fn fill(&mut self) -> Result<(), Halt> {
-        self.cursors.iter_mut().for_each(|one| one.limit = None);
-        for is_table in [false, true] {
-            if is_table {
-                self.require_tables().await.map_err(halt)?;
-            }
-            let cursors = self
-                .cursors
-                .iter_mut()
-                .filter(|cursor| cursor.is_table == is_table);
-            let reads: Vec<_> = cursors.map(Cursor::fill).collect();
-            try_join_all(reads).await.map_err(halt)?;
-        }
-        self.limit_cursors().await.map_err(halt)?;
+        self.read_inputs().await.map_err(halt)?;
         Ok(self.report_idleness().await?)
     }
 
@@ -354,26 +337,21 @@ impl StatefulTask<'_> {
 
     /// Processes buffered records until a partition needs a read. Returns whether there were any.
     pub(super) async fn process_buffers(&mut self) -> Result<bool, Halt> {
-        let is_exact = self.plan.orders_tables();
         let clock = self.job.context.runtime.clock.clone();
         let deadline = clock.elapsed() + TICK;
         let mut has_moved = false;
-        while let Some(at) = oldest(&self.cursors, is_exact) {
+        while let Some(choice) = self.merge.next(fronts(&self.cursors)) {
+            let at = choice.at;
             has_moved = true;
             let needs_read = if self.plan.is_function() && self.cursors[at].has_stream_records() {
-                self.process_records(at).await?
+                self.process_records(choice).await?
             } else {
                 let records_max = self.store.records_max().await;
-                if let Some(batch) = take_oldest(&mut self.cursors, at, is_exact, records_max) {
+                if let Some(batch) = self.cursors[at].take(choice, records_max) {
                     let stop = self.process(at, batch).await?;
                     self.end_call(stop).await?;
                 }
-                let cursor = &self.cursors[at];
-                let may_lack_rows = cursor.is_table
-                    && (is_exact || self.plan.is_function() && cursor.is_older_than(&self.cursors));
-                cursor.needs_read()
-                    || cursor.awaited().is_some()
-                    || (may_lack_rows && cursor.head().is_none())
+                self.needs_fill(at)
             };
             if needs_read || clock.elapsed() >= deadline || self.store.is_full().await {
                 break;
@@ -454,7 +432,7 @@ impl StatefulTask<'_> {
             .observe(clock.elapsed().saturating_sub(started));
         let count = stop.as_ref().map_or(records.len(), |(at, _)| *at as usize);
         // A record with a value can get its results later, from the state.
-        if self.plan.mode != StatefulMode::View && !self.plan.inputs[from.input].is_table {
+        if !self.plan.is_view() && !self.plan.inputs[from.input].is_table {
             let mut dropped = policy::dropped(records.len(), &outcome);
             dropped.retain(|at| *at < count && records.values.get(*at).is_none());
             handle.count_dropped(&records, &dropped);
@@ -577,7 +555,7 @@ impl StatefulTask<'_> {
         let stored_time = checkpoint.stored_time;
         // If a topic is read twice, the group offset comes from the non-table cursor in a stream,
         // and from the slower cursor in a view.
-        let is_stream = self.plan.mode != StatefulMode::View;
+        let is_stream = !self.plan.is_view();
         let mut shown: Vec<&Cursor> = self.cursors.iter().collect();
         shown.sort_by_key(|one| {
             (
@@ -659,7 +637,7 @@ impl StatefulTask<'_> {
             is_partial: self.results == Results::Partial,
             failed_rows,
             is_on_disk: self.store.is_on_disk(),
-            has_new_tables: self.has_new_tables,
+            has_new_tables: self.merge.has_new_tables(),
             names_id: self.names_id(),
             joined_origins: self.activity.joined(),
             waiting,
@@ -675,7 +653,7 @@ impl StatefulTask<'_> {
             return Ok(());
         };
         let context = &self.job.context;
-        if self.plan.mode == StatefulMode::View {
+        if self.plan.is_view() {
             check_results(context, &self.plan.outputs[0], self.output)
                 .await
                 .map_err(halt)?;

@@ -1,10 +1,10 @@
 //! Makes a view commit only between the transactions of its inputs, so that its readers do not see
 //! the results of a part of a transaction.
 
-use super::cursors::Cursor;
+use super::cursors::fronts;
+use super::halt;
 use super::outputs::Results;
 use super::task::{StatefulTask, TICK};
-use super::{StatefulMode, halt};
 use crate::Error;
 use crate::context::Halt;
 use crate::source::cuts::{WHOLE_BYTES_MAX, WHOLE_TIME_MAX};
@@ -16,7 +16,7 @@ impl StatefulTask<'_> {
     /// Returns whether the next commit publishes results that must not show a part of a
     /// transaction. A view that is still computed publishes none, or marks them as partial.
     pub(super) fn commits_whole(&self) -> bool {
-        self.plan.mode == StatefulMode::View
+        self.plan.is_view()
             && self.cursors.iter().any(|cursor| cursor.has_transactions)
             && (self.results == Results::Current || self.has_caught_up(false))
     }
@@ -31,17 +31,17 @@ impl StatefulTask<'_> {
         let Some(target) = target else {
             return Err(self.abort_at_stop().await);
         };
-        for cursor in &mut self.cursors {
-            cursor.target = target.get(&cursor.handle.input.partition).copied();
+        for (at, cursor) in self.cursors.iter_mut().enumerate() {
+            let target = target.get(&cursor.handle.input.partition);
+            self.merge.set_target(at, target.copied());
             cursor.taken_bytes = 0;
         }
         let clock = self.job.context.runtime.clock.clone();
         // A wait for a marker does not count, so only a backlog splits a transaction.
         let mut worked = Duration::ZERO;
         let mut stop_at = None;
-        let is_short = |one: &Cursor| one.target.is_some_and(|end| one.position.offset < end);
         let mut is_blocked = false;
-        while self.cursors.iter().any(is_short) {
+        while !self.merge.is_at_targets(fronts(&self.cursors)) {
             let bytes: usize = self.cursors.iter().map(|one| one.taken_bytes).sum();
             if is_blocked || bytes > WHOLE_BYTES_MAX || worked > WHOLE_TIME_MAX {
                 let board = &self.runner.board;
@@ -56,7 +56,7 @@ impl StatefulTask<'_> {
             self.fill().await?;
             if self.process_buffers().await? {
                 worked += clock.elapsed().saturating_sub(began);
-            } else if self.cursors.iter().all(Cursor::is_at_target) {
+            } else if self.free_cursors().next().is_none() {
                 // The records wait for rows of a table beyond the target, as in a snapshot.
                 is_blocked = true;
             } else if is_stopping {
@@ -65,7 +65,7 @@ impl StatefulTask<'_> {
                 self.wait(TICK).await?;
             }
         }
-        self.cursors.iter_mut().for_each(|one| one.target = None);
+        (0..self.cursors.len()).for_each(|at| self.merge.set_target(at, None));
         Ok(())
     }
 

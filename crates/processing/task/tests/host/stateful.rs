@@ -187,7 +187,9 @@ impl Kind for Counters {
                 partitions: 1,
                 configs,
             }],
-            mode: StatefulMode::View,
+            mode: StatefulMode::View {
+                has_lateness: false,
+            },
             policy,
             dead_letter_topic: Some("dead".into()),
             commit_interval: None,
