@@ -1,9 +1,21 @@
 //! Functions in Rust, in place of components, which take seconds to compile. One without state
 //! copies its records. One with state adds to each the number of records that it has seen before.
+//!
+//! The setting `stand_in` makes a function stand for a query of SQL, and one without outputs stands
+//! for a sink.
+
+mod count;
+mod entries;
+mod join;
+mod sink;
+
+pub use count::WINDOW;
+pub use sink::{TARGET, Target};
 
 use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_task::function_spec::FunctionSpec;
+use millstream_task::object::Footprint;
 use millstream_task::{
     ColumnNames, Deployment, DeploymentKind, Error, InputPartition, InputTime, Kind, MergedBatch,
     MergedResult, Operator, OperatorError, Outcome, Output, Plan, Rejection, StartAt, StateSink,
@@ -28,8 +40,13 @@ impl Kind for NativeFunctions {
         Ok(())
     }
 
+    fn footprint(&self, deployment: &Deployment) -> Footprint {
+        crate::kinds::registry().footprint("function", &deployment.key.name, &deployment.spec)
+    }
+
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, Error> {
         let spec = spec_of(deployment);
+        let is_sink = spec.outputs.is_empty();
         Ok(Plan {
             inputs: spec.inputs,
             outputs: spec.outputs,
@@ -39,16 +56,21 @@ impl Kind for NativeFunctions {
             commit_interval: None,
             start_at: StartAt::Earliest,
             batch_bytes_max: BATCH_BYTES_MAX,
-            operator: Box::new(|_| Ok(Box::new(Copier))),
+            operator: Box::new(move |_| {
+                if is_sink {
+                    return Ok(Box::new(sink::Sink::default()));
+                }
+                Ok(Box::new(Copier))
+            }),
         })
     }
 
     async fn work(&self, deployment: &Deployment) -> Result<Work, Error> {
         let spec = spec_of(deployment);
-        if !spec.has_state() {
+        if !spec.is_stateful() {
             return self.plan(deployment).await.map(Work::Operator);
         }
-        Ok(Work::Stateful(StatefulPlan {
+        let mut plan = StatefulPlan {
             inputs: vec![StatefulInput {
                 topic: spec.inputs[0].clone(),
                 is_table: false,
@@ -74,12 +96,25 @@ impl Kind for NativeFunctions {
             definition: "counter".to_owned(),
             names: ColumnNames::default(),
             operator: Box::new(|| Ok(Box::new(Counter::default()))),
-        }))
+        };
+        match spec.settings["stand_in"].as_str() {
+            Some("count") => count::adapt(&mut plan, &spec),
+            Some("join") => join::adapt(&mut plan, &spec),
+            _ => {}
+        }
+        Ok(Work::Stateful(plan))
     }
 }
 
 fn spec_of(deployment: &Deployment) -> FunctionSpec {
     serde_json::from_value(deployment.spec.clone()).unwrap()
+}
+
+fn numbers(records: &Columns) -> impl Iterator<Item = i64> {
+    records.values.iter().map(|value| {
+        let value: Value = serde_json::from_slice(value.unwrap()).unwrap();
+        value["n"].as_i64().unwrap()
+    })
 }
 
 fn map_values(input: &Columns, mut edit: impl FnMut(&mut Value)) -> Outcome {

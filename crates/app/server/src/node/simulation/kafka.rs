@@ -218,6 +218,15 @@ impl Producer {
         }
     }
 
+    /// Continues a partition whose earlier producer has stopped.
+    pub async fn at_end(cluster: &'static Cluster, topic: &str, partition: i32) -> Self {
+        let numbers = Consumer::new(cluster, topic, partition).poll().await;
+        Self {
+            acknowledged: numbers.len() as i64,
+            ..Self::new(cluster, topic, partition).await
+        }
+    }
+
     pub async fn send(&mut self, header: Option<(&str, &str)>) {
         let n = self.acknowledged;
         let batch = record(n, header).producer(self.id, ProducerEpoch(0), self.sequence);

@@ -66,10 +66,14 @@ async fn live(
     let clients = workloads
         .iter_mut()
         .map(|one| drive(one.as_mut(), phase.subscribe(), is_quiet));
-    let (_, bucket) = tokio::join!(
+    let (_, (bucket, has_lost_node)) = tokio::join!(
         clients.collect::<FuturesUnordered<_>>().count(),
         disturb(cluster, seed, &mut faults, &phase)
     );
+    if has_lost_node {
+        let waits = join_all(workloads.iter_mut().map(|one| one.wait_for_lost_node()));
+        within(SERVICE_SECONDS, "the waits for a lost node", waits).await;
+    }
     faults.recover().await;
     let checks = workloads.iter_mut().map(async |workload| {
         workload.step().await;
@@ -112,13 +116,14 @@ async fn drive(workload: &mut dyn Workload, mut phase: watch::Receiver<Phase>, i
     workload.check().await;
 }
 
-/// Injects faults, and keeps the last one until all workloads have been served.
+/// Injects faults, and keeps the last one until all workloads have been served. Returns the
+/// bucket as it was amid the faults, and whether the last fault keeps a node fenced.
 async fn disturb(
     cluster: &'static Cluster,
     seed: u64,
     faults: &mut Faults,
     phase: &watch::Sender<Phase>,
-) -> Bucket {
+) -> (Bucket, bool) {
     let end = world::elapsed() + FAULTS_DURATION;
     while world::elapsed() < end {
         faults.round().await;
@@ -157,7 +162,8 @@ async fn disturb(
         served,
     )
     .await;
-    bucket
+    let has_lost_node = lasting.is_some_and(|(fault, _)| !fault.is_partial_cut());
+    (bucket, has_lost_node)
 }
 
 async fn fail_over(cluster: &'static Cluster, fault: Fault, host: Host) {

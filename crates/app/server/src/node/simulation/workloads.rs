@@ -3,12 +3,15 @@
 mod commands;
 mod delay;
 mod ledger;
+mod lookups;
 mod pipeline;
 mod queue;
 mod topics;
 mod transactions;
+mod windows;
 
 use super::cluster::Cluster;
+use super::world::one_in;
 use async_trait::async_trait;
 use serde_json::{Value, json};
 
@@ -16,7 +19,7 @@ use serde_json::{Value, json};
 pub const NOISE: &str = "noise";
 
 /// Events that enough seeds must have.
-pub const EVENTS: [&str; 8] = [
+pub const EVENTS: [&str; 10] = [
     "commit",
     "abort",
     "cold read",
@@ -24,6 +27,8 @@ pub const EVENTS: [&str; 8] = [
     "redelivery",
     "interrupted reset",
     "interrupted deletion",
+    "stalled producer",
+    "unknown commit of a sink",
     "restore",
 ];
 
@@ -35,6 +40,9 @@ pub trait Workload {
 
     /// Waits for the results of all steps.
     async fn check(&mut self);
+
+    /// Acts as a client with long timeouts, after the other nodes have taken over from a lost one.
+    async fn wait_for_lost_node(&mut self) {}
 
     /// Checks that new readers get what the earlier ones got.
     async fn check_history(&mut self) {}
@@ -53,7 +61,13 @@ pub async fn create(
         all.push(Box::new(transactions::Transactions::new(cluster).await));
     }
     if is_drawn() {
-        all.push(Box::new(pipeline::Pipeline::new(cluster).await));
+        let has_idle_origins = is_drawn() || one_in(4);
+        all.push(Box::new(
+            windows::Windows::new(cluster, has_idle_origins).await,
+        ));
+    }
+    if is_drawn() {
+        all.push(Box::new(lookups::Lookups::new(cluster).await));
     }
     if is_drawn() {
         all.push(Box::new(pipeline::Source::new(cluster).await));

@@ -13,7 +13,7 @@ const GENERATED: i64 = 20;
 /// The topic `orders` goes through the function `copies`, and then through the rule `matches`.
 pub struct Pipeline {
     cluster: &'static Cluster,
-    producers: [Producer; 2],
+    pub producers: [Producer; 2],
 }
 
 impl Pipeline {
@@ -27,10 +27,11 @@ impl Pipeline {
         for producer in &mut producers {
             producer.send(None).await;
         }
+        // The function names the origins of its records only if it knows all steps downstream.
+        cluster.post("/v1/rules", rule("matches", "copies")).await;
         cluster
             .post("/v1/functions", function("copies", "orders"))
             .await;
-        cluster.post("/v1/rules", rule("matches", "copies")).await;
         Self { cluster, producers }
     }
 }
@@ -53,9 +54,7 @@ impl Workload for Pipeline {
         restored.post("/v1/rules/matches/resume", Value::Null).await;
         // An output that is repeated after the restore comes before those of these records.
         for index in 0..2 {
-            let mut producer = Producer::new(restored, "orders", index).await;
-            let orders = Consumer::new(restored, "orders", index).poll().await;
-            producer.acknowledged = orders.len() as i64;
+            let mut producer = Producer::at_end(restored, "orders", index).await;
             producer.send(None).await;
             self.producers[index as usize] = producer;
         }
