@@ -8,6 +8,7 @@ use crate::context::Halt;
 use crate::input::Input;
 use crate::runner::Runner;
 use crate::status::instruments::TaskMetrics;
+use crate::supervisor::{Attempt, End, OnFailure, panicked, supervise};
 use crate::{Deployment, DeploymentKind, DeploymentSpec, Error, ErrorPolicy, LakeStatus, State};
 use async_trait::async_trait;
 use millstream_record::Columns;
@@ -87,8 +88,8 @@ impl LakeSpec {
 #[async_trait]
 pub trait LakeWriter: Send + Sync {
     /// Opens the table, and commits the topic's new records to it until an error occurs. The task
-    /// calls it again after every error. It must be cancel safe, because a task that stops drops
-    /// the future.
+    /// calls it again after every error or panic, so it must keep no state between calls. It must
+    /// be cancel safe, because a task that stops drops the future.
     async fn run(&self, task: &LakeTask<'_>) -> Result<Infallible, Error>;
 }
 
@@ -257,34 +258,41 @@ impl Runner {
                 ErrorPolicy::Skip,
             ),
         };
-        let attempts = async {
-            let mut backoff = context.backoff();
-            loop {
-                let Err(error) = writer.run(&task).await;
-                if self.board.update(|head| head.state) == State::Running {
-                    backoff.reset();
-                }
-                let state = if error.kind.is_retriable() {
-                    State::Retrying
-                } else {
-                    State::Failed
-                };
-                let shown = self.board.update(|head| head.error.clone());
-                if shown.is_none_or(|shown| shown.kind != error.kind) {
-                    tracing::warn!(table = %self.deployment.key.name, %error, "a table can't be written");
-                }
-                self.board.error(state, &error, context.runtime.clock.now());
-                task.update(|lake| lake.failed_attempts += 1);
-                task.instruments.restarts.inc();
-                let random = context.runtime.random.next_u64();
-                task.wait(Backoff::jitter(backoff.next_delay(), 50, random))
-                    .await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = self.shutdown.requested() => Err(Halt::Stopped),
-            never = attempts => never,
+        let on_failure = OnFailure::Retry(&self.board.commit_requested);
+        let policy = self.policy(Some(Duration::ZERO), on_failure);
+        supervise(&mut LakeAttempt { writer, task }, &policy).await
+    }
+}
+
+struct LakeAttempt<'a> {
+    writer: Box<dyn LakeWriter>,
+    task: LakeTask<'a>,
+}
+
+impl Attempt for LakeAttempt<'_> {
+    async fn run(&mut self) -> Result<(), Halt> {
+        let Err(error) = self.writer.run(&self.task).await;
+        if error.kind.is_retriable() {
+            return Err(Halt::Aborted(error));
         }
+        Err(Halt::Failed(error))
+    }
+
+    async fn clean_up(&mut self, end: End, backoff: &mut Backoff) -> End {
+        let error = match &end {
+            End::Halted(Halt::Aborted(error) | Halt::Failed(error)) => error.clone(),
+            End::Panicked => panicked(),
+            _ => return end,
+        };
+        let runner = self.task.runner;
+        let (state, shown) = runner.board.update(|head| (head.state, head.error.clone()));
+        if state == State::Running {
+            backoff.reset();
+        }
+        if shown.is_none_or(|shown| shown.kind != error.kind) {
+            tracing::warn!(table = %runner.deployment.key.name, %error, "a table can't be written");
+        }
+        self.task.update(|lake| lake.failed_attempts += 1);
+        end
     }
 }

@@ -38,6 +38,7 @@ pub mod script;
 mod source;
 mod stateful;
 mod status;
+mod supervisor;
 mod task;
 mod test_clock;
 mod topic_copy;

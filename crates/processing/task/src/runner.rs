@@ -1,6 +1,6 @@
 //! Runs one deployment: plans it, creates its topics, and starts and supervises its tasks until it
 //! is stopped. A task that fails stops alone, unless it breaks the transaction that it shares with
-//! the others.
+//! the others. The run and each of its tasks have a [supervisor](crate::supervisor).
 
 use crate::commit::pending::{ErrorScope, error_scope};
 use crate::commit::transaction::Transaction;
@@ -21,15 +21,14 @@ use crate::source::task::{SourceJob, SourceTask};
 use crate::stateful::changelog;
 use crate::status::instruments::{self, TaskMetrics};
 use crate::status::{Progress, StatusBoard};
+use crate::supervisor::{Attempt, End, OnFailure, Once, Policy, catch_panic, panicked, supervise};
 use crate::task::Task;
 use crate::{Deployment, Error, Kind, Plan, SourcePlan, StartAt, State, TopicView, Work};
-use futures::FutureExt;
-use millstream_runtime::{Shutdown, Tasks};
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
+use millstream_runtime::{Backoff, Shutdown, Tasks};
+use millstream_types::{LeaderEpoch, Offset, TopicPartition};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::future::Future;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -80,6 +79,70 @@ impl OperatorRun<'_> {
     }
 }
 
+/// The tasks that read from the log. They start again together after an aborted transaction.
+struct OperatorAttempt<'a> {
+    runner: &'a Runner,
+    plan: &'a Plan,
+    job: Arc<Job>,
+    inputs: &'a [TopicView],
+    running_tasks: TaskGroup,
+    transaction: Option<Arc<Transaction>>,
+    timeout: Duration,
+    /// Time at which the tasks last started.
+    began: Option<Duration>,
+}
+
+impl Attempt for OperatorAttempt<'_> {
+    async fn run(&mut self) -> Result<(), Halt> {
+        let runner = self.runner;
+        self.running_tasks = TaskGroup::new();
+        self.transaction = runner
+            .transaction(self.plan, &self.job, &self.running_tasks, self.timeout)
+            .await?;
+        let shards = runner
+            .retry(|| runner.shard.start_others(&runner.deployment))
+            .await?;
+        let now = runner.context.runtime.clock.elapsed();
+        let is_first = self.began.replace(now).is_none();
+        let operation = OperatorRun {
+            job: self.job.clone(),
+            plan: self.plan,
+            inputs: self.inputs,
+            running_tasks: &self.running_tasks,
+            transaction: self.transaction.clone(),
+            shards,
+        };
+        let Err(halt) = runner.attempt(&operation, is_first).await;
+        Err(halt)
+    }
+
+    async fn clean_up(&mut self, end: End, backoff: &mut Backoff) -> End {
+        let transaction = self.transaction.take();
+        if let (End::Panicked, Some(transaction)) = (&end, &transaction) {
+            transaction.mark_failed(panicked());
+        }
+        self.runner.stop_tasks(&self.running_tasks).await;
+        if let Some(transaction) = transaction {
+            transaction.finish().await;
+            let now = self.runner.context.runtime.clock.elapsed();
+            if transaction.commits() > 0 {
+                backoff.reset();
+            } else if now.saturating_sub(self.began.unwrap_or(now)) >= self.timeout {
+                // A slow follower can make every transaction take longer than its timeout.
+                self.timeout = (self.timeout * 2).min(TRANSACTION_TIMEOUT_MAX);
+            }
+        }
+        let End::Halted(Halt::Aborted(error)) = end else {
+            return end;
+        };
+        // If several tasks ended together, the error of a failed one takes precedence.
+        End::Halted(match self.runner.failed() {
+            None if error_scope(error.kind) == ErrorScope::Attempt => Halt::Aborted(error),
+            failed => Halt::Failed(failed.unwrap_or(error)),
+        })
+    }
+}
+
 impl TaskGroup {
     fn new() -> Self {
         Self {
@@ -92,14 +155,29 @@ impl TaskGroup {
 impl Runner {
     /// Runs until the deployment is stopped, finishes or fails. The board shows the final state.
     pub async fn run(mut self: Box<Self>) {
-        match self.work().await {
-            Ok(()) => self.board.state(State::Finished),
-            Err(Halt::Stopped) => {}
-            Err(Halt::Failed(error) | Halt::Aborted(error)) => {
-                tracing::error!(kind = self.deployment.key.kind.as_str(), name = %self.deployment.key.name, %error, "a deployment failed");
-                self.board
-                    .error(State::Failed, &error, self.context.runtime.clock.now());
-            }
+        let context = self.context.clone();
+        let shutdown = self.shutdown.clone();
+        let board = self.board.clone();
+        let policy = Policy {
+            context: &context,
+            shutdown: &shutdown,
+            board: &board,
+            task: None,
+            grace: None,
+            on_failure: OnFailure::End,
+        };
+        let _ = supervise(&mut Once::new(self.work()), &policy).await;
+    }
+
+    /// Returns the policy of a loop that is the whole deployment.
+    pub fn policy<'a>(&'a self, grace: Option<Duration>, on_failure: OnFailure<'a>) -> Policy<'a> {
+        Policy {
+            context: &self.context,
+            shutdown: &self.shutdown,
+            board: &self.board,
+            task: None,
+            grace,
+            on_failure,
         }
     }
 
@@ -139,9 +217,9 @@ impl Runner {
             }
             Work::Source(plan) => {
                 let running_tasks = TaskGroup::new();
-                let ended = Box::pin(self.run_source(plan, &running_tasks)).await;
+                let ended = catch_panic(Box::pin(self.run_source(plan, &running_tasks))).await;
                 Box::pin(self.stop_tasks(&running_tasks)).await;
-                ended
+                ended?
             }
         }
     }
@@ -233,60 +311,17 @@ impl Runner {
             instruments: TaskMetrics::new(&self.context.metrics, &self.deployment.key, plan.policy),
             commit_interval: self.context.commit_interval(plan.commit_interval),
         });
-        self.run_operator_attempts(&plan, &job, &inputs).await
-    }
-
-    /// Runs the tasks, and starts them again from the last commit after each aborted transaction.
-    async fn run_operator_attempts(
-        &self,
-        plan: &Plan,
-        job: &Arc<Job>,
-        inputs: &[TopicView],
-    ) -> Result<(), Halt> {
-        let mut backoff = self.context.backoff();
-        let mut is_first = true;
-        let clock = &self.context.runtime.clock;
-        let mut timeout = self.context.config.transaction_timeout;
-        loop {
-            let running_tasks = TaskGroup::new();
-            let transaction = self.transaction(plan, job, &running_tasks, timeout).await?;
-            let shards = self
-                .retry(|| self.shard.start_others(&self.deployment))
-                .await?;
-            let began = clock.elapsed();
-            let operation = OperatorRun {
-                job: job.clone(),
-                plan,
-                inputs,
-                running_tasks: &running_tasks,
-                transaction: transaction.clone(),
-                shards,
-            };
-            let Err(ended) = self.attempt(&operation, is_first).await;
-            is_first = false;
-            self.stop_tasks(&running_tasks).await;
-            if let Some(transaction) = &transaction {
-                transaction.finish().await;
-                if transaction.commits() > 0 {
-                    backoff.reset();
-                } else if clock.elapsed().saturating_sub(began) >= timeout {
-                    // A slow follower can make every transaction take longer than its timeout.
-                    timeout = (timeout * 2).min(TRANSACTION_TIMEOUT_MAX);
-                }
-            }
-            // If several tasks ended together, the error of a failed one takes precedence.
-            let error = match (ended, self.failed()) {
-                (Halt::Aborted(error), None) if error_scope(error.kind) == ErrorScope::Attempt => {
-                    error
-                }
-                (Halt::Aborted(error), failed) => return Err(failed.unwrap_or(error).into()),
-                (ended, _) => return Err(ended),
-            };
-            self.board
-                .error(State::Retrying, &error, self.context.runtime.clock.now());
-            job.instruments.restarts.inc();
-            self.context.back_off(&mut backoff, &self.shutdown).await?;
-        }
+        let mut attempt = OperatorAttempt {
+            runner: self,
+            plan: &plan,
+            job,
+            inputs: &inputs,
+            running_tasks: TaskGroup::new(),
+            transaction: None,
+            timeout: self.context.config.transaction_timeout,
+            began: None,
+        };
+        supervise(&mut attempt, &self.policy(None, OnFailure::Escalate)).await
     }
 
     /// Starts the transaction of the next attempt if the plan has exactly-once outputs. In any case
@@ -335,7 +370,10 @@ impl Runner {
             let interval = job.commit_interval;
             let shutdown = running_tasks.tasks.shutdown();
             running_tasks.tasks.spawn("commits", async move {
-                transaction.commit_periodically(interval, &shutdown).await
+                let commits = transaction.commit_periodically(interval, &shutdown);
+                if let Err(error) = catch_panic(commits).await {
+                    transaction.mark_failed(error);
+                }
             });
         }
         if is_first {
@@ -524,7 +562,7 @@ impl Runner {
             has_target_offset: false,
             rereading: None,
         };
-        self.spawn(running_tasks, progress, task.run());
+        self.spawn(running_tasks, progress, Once::new(task.run()));
         Ok(())
     }
 
@@ -561,7 +599,7 @@ impl Runner {
                 progress.clone(),
                 running_tasks.tasks.shutdown(),
             );
-            self.spawn(running_tasks, progress, task.run());
+            self.spawn(running_tasks, progress, task);
         };
         job.plan.tasks.iter().cloned().for_each(start);
         self.board.state(State::Running);
@@ -588,37 +626,25 @@ impl Runner {
         &self,
         running_tasks: &TaskGroup,
         progress: Arc<Progress>,
-        run: impl Future<Output = Result<(), Error>> + Send + 'static,
+        mut attempt: impl Attempt + 'static,
     ) {
-        let clock = self.context.runtime.clock.clone();
+        let context = self.context.clone();
+        let board = self.board.clone();
         let ended = running_tasks.ended.clone();
         let shutdown = running_tasks.tasks.shutdown();
-        let grace = self.context.config.stop_grace;
-        let key = self.deployment.key.clone();
         if progress.status().state == State::Failed {
             progress.state(State::Starting);
         }
         running_tasks.tasks.spawn("task", async move {
-            let overdue = async {
-                shutdown.requested().await;
-                clock.sleep(grace).await;
+            let policy = Policy {
+                context: &context,
+                shutdown: &shutdown,
+                board: &board,
+                task: Some(&progress),
+                grace: Some(context.config.stop_grace),
+                on_failure: OnFailure::End,
             };
-            let outcome = tokio::select! {
-                biased;
-                outcome = AssertUnwindSafe(run).catch_unwind() => outcome,
-                () = overdue => Ok(Ok(())),
-            };
-            let panicked = || {
-                Error::new(
-                    ErrorKind::Internal,
-                    "the task panicked; this is a bug in Millstream: report it with the log, then resume",
-                )
-            };
-            if let Err(error) = outcome.unwrap_or_else(|_| Err(panicked())) {
-                let task = progress.status().task;
-                tracing::warn!(kind = key.kind.as_str(), name = %key.name, %task, %error, "a task failed");
-                progress.error(State::Failed, &error, clock.now());
-            }
+            let _ = supervise(&mut attempt, &policy).await;
             ended.notify_one();
         });
     }

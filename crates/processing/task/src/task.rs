@@ -52,9 +52,8 @@ pub(crate) struct Task {
 }
 
 impl Task {
-    /// Runs until the task is stopped (`Ok`) or fails (`Err`). In both cases its progress is
-    /// committed.
-    pub async fn run(mut self) -> Result<(), Error> {
+    /// Runs until the task is stopped or fails. In both cases its progress is committed.
+    pub async fn run(mut self) -> Result<(), Halt> {
         self.handle.progress.state(State::Running);
         self.operator.report_to(self.handle.lasting_report());
         let Err(halt) = self.work_from_target_offset().await;
@@ -64,18 +63,13 @@ impl Task {
             tracing::warn!(task = %self.handle.input.name(), %error, "a task could not close its operator; its records are read again");
         }
         self.commit_final().await;
-        match halt {
-            Halt::Stopped => Ok(()),
-            Halt::Aborted(error) => {
-                self.handle.progress.error(
-                    State::Retrying,
-                    &error,
-                    self.handle.job.context.runtime.clock.now(),
-                );
-                Ok(())
-            }
-            Halt::Failed(error) => Err(error),
-        }
+        let Halt::Aborted(error) = halt else {
+            return Err(halt);
+        };
+        // The transaction is shared, so the deployment starts all its tasks again.
+        let now = self.handle.job.context.runtime.clock.now();
+        self.handle.progress.error(State::Retrying, &error, now);
+        Err(Halt::Stopped)
     }
 
     /// Works, and returns to the target's offset after each failed transaction of the target.

@@ -19,6 +19,8 @@ mod harness;
 mod lifecycle;
 #[path = "host/on_disk.rs"]
 mod on_disk;
+#[path = "host/panics.rs"]
+mod panics;
 #[path = "host/sources.rs"]
 mod sources;
 #[path = "host/stateful.rs"]

@@ -17,13 +17,12 @@ use crate::output::handle::TaskHandle;
 use crate::output::policy;
 use crate::repeats::Reading;
 use crate::status::Progress;
+use crate::supervisor::{Attempt, End, OnFailure, Policy, supervise};
 use crate::{Error, Failure, Operator, Outcome, State, TaskStatus, TombstoneWatch};
-use futures::FutureExt;
 use millstream_record::Columns;
 use millstream_runtime::Backoff;
 use millstream_types::{ErrorKind, Offset, TopicPartition};
 use std::convert::Infallible;
-use std::panic::AssertUnwindSafe;
 use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -62,6 +61,49 @@ struct Sink {
     has_taken: bool,
 }
 
+/// Each attempt joins the feed with a new cursor, and leaves it at the end.
+struct CursorAttempt<'a> {
+    lane: &'a Arc<RunningLane>,
+    partition: TopicPartition,
+    progress: &'a Arc<Progress>,
+    cursor: Option<Arc<Cursor>>,
+    has_advanced: bool,
+}
+
+impl Attempt for CursorAttempt<'_> {
+    async fn run(&mut self) -> Result<(), Halt> {
+        let lane = self.lane;
+        let cursor = tokio::select! {
+            biased;
+            () = lane.shutdown.requested() => return Err(Halt::Stopped),
+            joined = async {
+                let _turn = lane.lanes.shared.starts.acquire().await;
+                Box::pin(Cursor::join(lane, self.partition, self.progress)).await
+            } => joined?,
+        };
+        let Err(halt) = self.cursor.insert(cursor).run(&mut self.has_advanced).await;
+        Err(halt)
+    }
+
+    async fn clean_up(&mut self, end: End, backoff: &mut Backoff) -> End {
+        if let Some(cursor) = self.cursor.take() {
+            self.progress.update(|task| drop(cursor.show(task)));
+            let context = &self.lane.lanes.context;
+            cursor.feed().leave(self.lane.id, context).await;
+        }
+        if std::mem::take(&mut self.has_advanced) {
+            backoff.reset();
+        }
+        let End::Halted(Halt::Failed(error) | Halt::Aborted(error)) = end else {
+            return end;
+        };
+        End::Halted(match error_scope(error.kind) {
+            ErrorScope::Attempt => Halt::Aborted(error),
+            ErrorScope::Records | ErrorScope::Deployment => Halt::Failed(error),
+        })
+    }
+}
+
 impl Cursor {
     /// Runs a cursor until its deployment stops. After an error it starts at its stored offset.
     pub async fn supervise(
@@ -70,38 +112,22 @@ impl Cursor {
         progress: Arc<Progress>,
     ) {
         let context = &lane.lanes.context;
-        let mut backoff = context.backoff();
-        loop {
-            let joined = tokio::select! {
-                biased;
-                () = lane.shutdown.requested() => return,
-                joined = async {
-                    let _turn = lane.lanes.shared.starts.acquire().await;
-                    Box::pin(Self::join(lane, partition, &progress)).await
-                } => joined,
-            };
-            let halt = match joined {
-                Ok(cursor) => cursor.run(&mut backoff).await,
-                Err(error) => Halt::Failed(error),
-            };
-            let (Halt::Failed(error) | Halt::Aborted(error)) = halt else {
-                return;
-            };
-            lane.board.set_active();
-            if error_scope(error.kind) == ErrorScope::Attempt {
-                progress.error(State::Retrying, &error, context.runtime.clock.now());
-                lane.job().instruments.restarts.inc();
-                let _ = context.back_off(&mut backoff, &lane.shutdown).await;
-                continue;
-            }
-            tracing::warn!(name = %lane.lanes.key.name, lane = %lane.plan.name, %error, "a task failed");
-            progress.error(State::Failed, &error, context.runtime.clock.now());
-            tokio::select! {
-                biased;
-                () = lane.shutdown.requested() => return,
-                () = lane.restart_failed.notified() => progress.state(State::Starting),
-            }
-        }
+        let policy = Policy {
+            context,
+            shutdown: &lane.shutdown,
+            board: &lane.board,
+            task: Some(&progress),
+            grace: Some(context.config.stop_grace),
+            on_failure: OnFailure::AwaitResume(&lane.restart_failed),
+        };
+        let mut attempt = CursorAttempt {
+            lane,
+            partition,
+            progress: &progress,
+            cursor: None,
+            has_advanced: false,
+        };
+        let _ = supervise(&mut attempt, &policy).await;
     }
 
     pub fn handle(&self, transaction: Option<&Arc<Transaction>>) -> TaskHandle {
@@ -204,7 +230,9 @@ impl Cursor {
         let shared = &lanes.shared;
         let ports = (shared.context.clone(), shared.store.clone());
         let start = || Feed::start(ports, lane.filters.clone(), input, bounds);
-        let running = shared.feeds.get(partition, start);
+        let running = shared
+            .feeds
+            .get_usable(partition, RunningFeed::is_alive, start);
         let key = lanes.cursor(plan, partition);
         running.feed.enter_epoch(bounds.leader_epoch).await?;
         let wake = {
@@ -251,33 +279,23 @@ impl Cursor {
         &self.running.feed
     }
 
-    /// Works until the stop or an error, and leaves the feed.
-    async fn run(self: Arc<Self>, backoff: &mut Backoff) -> Halt {
-        let context = &self.lane.lanes.context;
-        let this = Arc::downgrade(&self);
+    /// Works until the stop or an error.
+    async fn run(self: &Arc<Self>, has_advanced: &mut bool) -> Result<Infallible, Halt> {
+        let this = Arc::downgrade(self);
         self.progress.state(State::Running);
         self.progress
             .refresh_with(Box::new(move |task| this.upgrade()?.show(task)));
-        let overdue = async {
+        let close = async {
             self.lane.shutdown.requested().await;
             // Later records are for the next generation, which may have another filter.
             self.feed().members.lock().close(self.lane.id);
-            context.runtime.clock.sleep(context.config.stop_grace).await;
+            std::future::pending().await
         };
-        let halt = tokio::select! {
+        tokio::select! {
             biased;
-            ended = AssertUnwindSafe(self.work(backoff)).catch_unwind() => match ended {
-                Ok(ended) => ended.err().unwrap_or(Halt::Stopped),
-                Err(_) => Halt::Failed(Error::new(
-                    ErrorKind::Internal,
-                    "the task panicked; this is a bug in Millstream: report it with the log, then resume",
-                )),
-            },
-            () = overdue => Halt::Stopped,
-        };
-        self.progress.update(|task| drop(self.show(task)));
-        Box::pin(self.feed().leave(self.lane.id, context)).await;
-        halt
+            ended = self.work(has_advanced) => ended,
+            never = close => never,
+        }
     }
 
     /// Updates the status from the feed, and returns the error of a read that the cursor waits for.
@@ -303,7 +321,7 @@ impl Cursor {
             .clone()
     }
 
-    async fn work(self: &Arc<Self>, backoff: &mut Backoff) -> Result<Infallible, Halt> {
+    async fn work(self: &Arc<Self>, has_advanced: &mut bool) -> Result<Infallible, Halt> {
         let plan = &self.lane.plan;
         let Some(outlet) = &self.lane.outlet else {
             // An earlier operator of this run may have stored work, too.
@@ -315,7 +333,7 @@ impl Cursor {
         loop {
             self.sleep().await?;
             while Box::pin(self.write(outlet)).await? {
-                backoff.reset();
+                *has_advanced = true;
             }
         }
     }

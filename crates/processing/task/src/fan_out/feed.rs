@@ -6,6 +6,7 @@ use super::store::{self, Store};
 use super::{Filter, Lane, Selector};
 use crate::context::Context;
 use crate::input::{Batch, Input};
+use crate::supervisor::catch_panic;
 use crate::{Bounds, Error, LastError};
 use millstream_runtime::{Clock, Publish, Tasks};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
@@ -138,6 +139,12 @@ pub(super) struct RunningFeed {
     tasks: Tasks,
 }
 
+impl RunningFeed {
+    pub fn is_alive(&self) -> bool {
+        !self.feed.members.lock().is_abandoned()
+    }
+}
+
 impl Drop for RunningFeed {
     fn drop(&mut self) {
         self.tasks.stop();
@@ -184,12 +191,17 @@ impl Feed {
         });
         let this = feed.clone();
         tasks.spawn_until_stopped("feed", async move {
-            tokio::join!(
-                this.follow(),
-                this.catch_up(),
-                this.checkpoints(),
-                this.topology()
-            );
+            let loops = async {
+                tokio::join!(
+                    this.follow(),
+                    this.catch_up(),
+                    this.checkpoints(),
+                    this.topology()
+                )
+            };
+            if let Err(error) = catch_panic(loops).await {
+                this.members.lock().abandon(error);
+            }
         });
         RunningFeed { feed, tasks }
     }

@@ -29,8 +29,15 @@ impl<K: Ord, V> Pool<K, V> {
     }
 
     pub fn get(&self, key: K, new: impl FnOnce() -> V) -> Arc<V> {
+        self.get_usable(key, |_| true, new)
+    }
+
+    /// Like [`Self::get`], but replaces a value that is no longer usable.
+    pub fn get_usable(&self, key: K, is_usable: fn(&V) -> bool, new: impl FnOnce() -> V) -> Arc<V> {
         let mut all = self.0.lock();
-        if let Some(known) = all.get(&key).and_then(Weak::upgrade) {
+        if let Some(known) = all.get(&key).and_then(Weak::upgrade)
+            && is_usable(&known)
+        {
             return known;
         }
         all.retain(|_, value| value.strong_count() > 0);

@@ -135,6 +135,8 @@ pub(super) struct Members {
     detached: BTreeMap<LaneId, Offset>,
     /// Member for which the last read behind the head was made.
     last_served: LaneId,
+    /// Set after a panic of the feed, which can have left the positions and queues half changed.
+    abandoned: Option<Error>,
 }
 
 impl Members {
@@ -146,6 +148,7 @@ impl Members {
             all: BTreeMap::new(),
             detached: BTreeMap::new(),
             last_served: 0,
+            abandoned: None,
         }
     }
 
@@ -158,11 +161,25 @@ impl Members {
             ..Member::default()
         };
         let wake = member.wake.clone();
+        if self.is_abandoned() {
+            wake.notify_one();
+        }
         self.all.insert(id, member);
         if offsets.start != self.head {
             self.detached.insert(id, offsets.start);
         }
         wake
+    }
+
+    /// Fails all members, also later ones. They get no more records and store no last mark, as
+    /// after a crash.
+    pub fn abandon(&mut self, error: Error) {
+        self.abandoned = Some(error);
+        self.all.values().for_each(|one| one.wake.notify_one());
+    }
+
+    pub const fn is_abandoned(&self) -> bool {
+        self.abandoned.is_some()
     }
 
     /// Guards a member against tombstones that compaction removes before it has read them.
@@ -199,6 +216,9 @@ impl Members {
         let position = self.position(id)?;
         self.detached.remove(&id);
         let member = self.all.remove(&id)?;
+        if self.is_abandoned() {
+            return None;
+        }
         Some(store::stored_mark(
             &member.key,
             member.mark_at(position, self.epoch, None),
@@ -252,6 +272,9 @@ impl Members {
 
     /// Returns the next queued records of a member, and whether more are waiting.
     pub fn take(&mut self, id: LaneId) -> Result<(Vec<Selection>, bool), Error> {
+        if let Some(error) = &self.abandoned {
+            return Err(error.clone());
+        }
         let position = self.position(id);
         let mut taken = Vec::new();
         let Some(member) = self.all.get_mut(&id) else {

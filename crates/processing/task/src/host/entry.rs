@@ -15,10 +15,12 @@ use crate::stateful::changelog;
 use crate::status::StatusBoard;
 use crate::status::error_log::ErrorLog;
 use crate::status::instruments;
+use crate::supervisor::panicked;
 use crate::{Deployment, DeploymentKey, DeploymentState, Error, Kind, Owner, State};
 use millstream_runtime::Tasks;
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -258,6 +260,14 @@ impl Inner {
             );
             return None;
         };
+        // A panic of the kind must not end the loop that starts all deployments of the node.
+        let Ok((context, own)) = catch_unwind(AssertUnwindSafe(|| {
+            let context = entry.context_of(kind.as_ref(), &deployment);
+            (context, kind.footprint(&deployment))
+        })) else {
+            board.error(State::Failed, &panicked(), self.context.runtime.clock.now());
+            return None;
+        };
         let tasks = self.tasks.child();
         let run = Run {
             generation: deployment.generation,
@@ -268,11 +278,11 @@ impl Inner {
             host: Host {
                 inner: self.this.upgrade()?,
             },
-            context: entry.context_of(kind.as_ref(), &deployment),
+            context,
             positions: entry.positions.clone(),
             lanes: entry.lanes.clone(),
             repeats: Arc::new(RepeatFilter {
-                own: kind.footprint(&deployment),
+                own,
                 all: self.footprints.clone(),
                 notes: entry.notes(),
             }),

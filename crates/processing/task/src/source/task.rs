@@ -13,6 +13,7 @@ use crate::source::positions::Positions;
 use crate::stateful::changelog;
 use crate::status::instruments::TaskMetrics;
 use crate::status::{Progress, StatusBoard};
+use crate::supervisor::{Attempt, End};
 use crate::{
     DeploymentKey, Error, ErrorPolicy, Phase, RejectedRecord, SourceBatch, SourceFailure,
     SourceHandle, SourcePlan, SourceProgress, SourceReader, State,
@@ -115,7 +116,34 @@ pub(crate) struct SourceTask {
     is_retrying: bool,
     /// Number of batches, which distributes records without a key over the partitions.
     batches: i32,
-    backoff: Backoff,
+    /// Set once batches of the current reader have reached the log.
+    has_advanced: bool,
+}
+
+/// Each attempt has a new reader, which continues from the committed position.
+impl Attempt for SourceTask {
+    async fn run(&mut self) -> Result<(), Halt> {
+        match self.run_reader().await {
+            Ok(()) => {
+                self.progress.update(|task| task.caught_up = true);
+                Ok(())
+            }
+            Err(Halt::Failed(error)) if error.kind.is_retriable() => Err(Halt::Aborted(error)),
+            halted => halted,
+        }
+    }
+
+    async fn clean_up(&mut self, end: End, backoff: &mut Backoff) -> End {
+        if end == End::Panicked {
+            // An open transaction would block the readers of the outputs until its timeout.
+            self.commit.abort().await;
+        }
+        if std::mem::take(&mut self.has_advanced) {
+            backoff.reset();
+        }
+        self.is_retrying = true;
+        end
+    }
 }
 
 impl SourceTask {
@@ -127,7 +155,6 @@ impl SourceTask {
     ) -> Self {
         Self {
             commit: SourceCommit::new(job.clone(), task.clone(), progress.clone()),
-            backoff: job.context.backoff(),
             job,
             task,
             progress,
@@ -136,35 +163,7 @@ impl SourceTask {
             has_read_backlog: false,
             is_retrying: false,
             batches: 0,
-        }
-    }
-
-    /// Runs until the task is stopped or finished (`Ok`), or fails (`Err`). After a retriable
-    /// error, a new reader continues from the committed position.
-    pub async fn run(mut self) -> Result<(), Error> {
-        loop {
-            let error = match self.run_reader().await {
-                Ok(()) => {
-                    self.progress.state(State::Finished);
-                    self.progress.update(|task| task.caught_up = true);
-                    return Ok(());
-                }
-                Err(Halt::Stopped) => return Ok(()),
-                Err(Halt::Failed(error)) if !error.kind.is_retriable() => return Err(error),
-                Err(Halt::Failed(error) | Halt::Aborted(error)) => error,
-            };
-            self.is_retrying = true;
-            let context = &self.job.context;
-            self.progress
-                .error(State::Retrying, &error, context.runtime.clock.now());
-            self.job.instruments.restarts.inc();
-            if context
-                .back_off(&mut self.backoff, &self.shutdown)
-                .await
-                .is_err()
-            {
-                return Ok(());
-            }
+            has_advanced: false,
         }
     }
 
@@ -289,7 +288,7 @@ impl SourceTask {
 
     /// Records that all batches of the reader have reached the log.
     fn mark_healthy(&mut self) {
-        self.backoff.reset();
+        self.has_advanced = true;
         self.clear_error();
     }
 

@@ -16,7 +16,9 @@ use crate::input::start;
 use crate::output::handle::Job;
 use crate::runner::Runner;
 use crate::status::instruments::TaskMetrics;
-use crate::{Error, StartAt, State, TopicView};
+use crate::supervisor::{Attempt, End, OnFailure, panicked, supervise};
+use crate::{Error, StartAt, TopicView};
+use millstream_runtime::Backoff;
 use millstream_types::{ErrorKind, TimestampMs, TopicId};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,6 +27,66 @@ use std::time::Duration;
 /// Minimum transaction timeout. One record of a table can change all results, which must commit
 /// together.
 const TRANSACTION_TIMEOUT_MIN: Duration = Duration::from_secs(60);
+
+/// Each attempt has its own transaction, and takes over the state of the previous one.
+struct StatefulAttempt<'a> {
+    runner: &'a Runner,
+    plan: &'a StatefulPlan,
+    job: Arc<Job>,
+    store: Option<Store>,
+    transaction: Option<Arc<Transaction>>,
+}
+
+impl Attempt for StatefulAttempt<'_> {
+    async fn run(&mut self) -> Result<(), Halt> {
+        let runner = self.runner;
+        let job = &self.job;
+        let begin = || {
+            let id = runner.shard.transactional_id();
+            Transaction::begin(job, id, Arc::default(), TRANSACTION_TIMEOUT_MIN)
+        };
+        let transaction = Arc::new(runner.retry(begin).await?);
+        self.transaction = Some(transaction.clone());
+        let Err(halt) = runner
+            .run_stateful_attempt(self.plan, job, &mut self.store, transaction)
+            .await;
+        Err(halt)
+    }
+
+    async fn clean_up(&mut self, end: End, backoff: &mut Backoff) -> End {
+        let Some(transaction) = self.transaction.take() else {
+            return end;
+        };
+        let cause = match &end {
+            End::Halted(Halt::Aborted(error) | Halt::Failed(error)) => error.clone(),
+            End::Overdue => Error::new(ErrorKind::Timeout, "the task did not stop in time"),
+            End::Panicked => {
+                self.store.iter().for_each(Store::poison);
+                panicked()
+            }
+            End::Halted(Halt::Stopped) | End::Finished | End::Replaced => return end,
+        };
+        transaction.mark_failed(cause.clone());
+        transaction.finish().await;
+        let (End::Halted(Halt::Aborted(_)), Some(store)) = (&end, &self.store) else {
+            return end;
+        };
+        // On a full disk no attempt would reach the check after its commit.
+        if let Err(error) = store.check_space().await {
+            return End::Halted(Halt::Failed(error));
+        }
+        if store.needs_disk().await {
+            if !store.can_move() {
+                return End::Halted(Halt::Failed(cause));
+            } else if store.gains_by_restart() {
+                return End::Replaced;
+            }
+        } else if transaction.commits() > 0 {
+            backoff.reset();
+        }
+        end
+    }
+}
 
 impl Runner {
     pub(crate) async fn run_stateful(&self, plan: StatefulPlan) -> Result<(), Halt> {
@@ -60,12 +122,19 @@ impl Runner {
             self.skip_old_records(&plan).await?;
             self.retry(|| self.start_shards(&plan, &job)).await?;
         }
-        let mut store = None;
-        let Err(ended) = self.run_attempts(&plan, &job, &mut store).await;
-        if let Some(store) = store {
+        let mut attempt = StatefulAttempt {
+            runner: self,
+            plan: &plan,
+            job,
+            store: None,
+            transaction: None,
+        };
+        let policy = self.policy(Some(self.context.config.stop_grace), OnFailure::Escalate);
+        let ended = supervise(&mut attempt, &policy).await;
+        if let Some(store) = attempt.store {
             store.close().await;
         }
-        Err(ended)
+        ended
     }
 
     /// Commits the end offsets of the new inputs of a function that starts at the latest records.
@@ -83,62 +152,6 @@ impl Runner {
         let clock = &self.context.runtime.clock;
         self.retry(|| latest::skip_old_records(ports, &self.deployment.key, &inputs, clock.now()))
             .await
-    }
-
-    async fn run_attempts(
-        &self,
-        plan: &StatefulPlan,
-        job: &Arc<Job>,
-        store: &mut Option<Store>,
-    ) -> Result<Infallible, Halt> {
-        let clock = &self.context.runtime.clock;
-        let mut backoff = self.context.backoff();
-        loop {
-            let begin = || {
-                Transaction::begin(
-                    job,
-                    self.shard.transactional_id(),
-                    Arc::default(),
-                    TRANSACTION_TIMEOUT_MIN,
-                )
-            };
-            let transaction = Arc::new(self.retry(begin).await?);
-            let overdue = async {
-                self.shutdown.requested().await;
-                clock.sleep(self.context.config.stop_grace).await;
-            };
-            let Err(ended) = tokio::select! {
-                biased;
-                ended = self.run_stateful_attempt(plan, job, store, transaction.clone()) => ended,
-                () = overdue => Err(Halt::Aborted(Error::new(ErrorKind::Timeout, "the task did not stop in time"))),
-            };
-            let (Halt::Aborted(error) | Halt::Failed(error)) = &ended else {
-                return Err(ended);
-            };
-            transaction.mark_failed(error.clone());
-            transaction.finish().await;
-            let Halt::Aborted(error) = ended else {
-                return Err(ended);
-            };
-            // On a full disk no attempt would reach the check after its commit.
-            if let Some(store) = store.as_ref() {
-                store.check_space().await?;
-            }
-            if let Some(store) = store.as_ref()
-                && store.needs_disk().await
-            {
-                if !store.can_move() {
-                    return Err(Halt::Failed(error));
-                } else if store.gains_by_restart() {
-                    continue;
-                }
-            } else if transaction.commits() > 0 {
-                backoff.reset();
-            }
-            self.board.error(State::Retrying, &error, clock.now());
-            job.instruments.restarts.inc();
-            self.context.back_off(&mut backoff, &self.shutdown).await?;
-        }
     }
 
     async fn run_stateful_attempt(

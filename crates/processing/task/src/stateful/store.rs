@@ -12,10 +12,12 @@ use crate::commit::transaction::Transaction;
 use crate::context::{Context, Halt};
 use crate::output::handle::Job;
 use crate::status::StatusBoard;
+use crate::supervisor::panicked;
 use crate::{CommittedOffset, Copies, DeploymentKey, Error, ErrorPolicy};
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicId, TopicPartition};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
@@ -39,6 +41,8 @@ pub(super) struct Store {
     disk: Option<OnDisk>,
     /// Set once this operator has committed input.
     has_advanced: bool,
+    /// Set after a panic, which can have left the operator half changed.
+    is_poisoned: AtomicBool,
 }
 
 /// The run whose state is restored.
@@ -118,6 +122,7 @@ impl Store {
             checkpoint_search_from: reader.range.end,
             disk: None,
             has_advanced: false,
+            is_poisoned: AtomicBool::new(false),
         })
     }
 
@@ -166,17 +171,20 @@ impl Store {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, Error> {
-        self.context
-            .runtime
-            .compute
-            .run(work)
-            .await
-            .map_err(|lost| {
-                Error::new(
-                    ErrorKind::Internal,
-                    format!("the operator was lost: {lost}; resume to restore its state"),
-                )
-            })
+        if self.is_poisoned.load(Ordering::Relaxed) {
+            return Err(panicked());
+        }
+        let computed = self.context.runtime.compute.run(work).await;
+        computed.map_err(|lost| {
+            self.poison();
+            let message = format!("the operator was lost: {lost}; resume to restore its state");
+            Error::new(ErrorKind::Internal, message)
+        })
+    }
+
+    /// Prevents that the operator is flushed or committed, or syncs its copy.
+    pub fn poison(&self) {
+        self.is_poisoned.store(true, Ordering::Relaxed);
     }
 
     pub async fn event_time(&self, partition: InputPartition) -> Option<i64> {
@@ -340,14 +348,17 @@ impl Store {
 
     /// Frees the state on a compute thread, because that can take seconds.
     pub async fn close(self) {
+        let is_poisoned = self.is_poisoned.load(Ordering::Relaxed);
         let Self {
             operator, context, ..
         } = self;
         let runtime = &context.runtime;
         // A lost future drops the operator too.
-        let closing = runtime
-            .compute
-            .run(async move { operator.lock().await.close().await });
+        let closing = runtime.compute.run(async move {
+            if !is_poisoned {
+                operator.lock().await.close().await;
+            }
+        });
         tokio::select! {
             biased;
             _ = closing => {}
