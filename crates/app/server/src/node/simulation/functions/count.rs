@@ -22,7 +22,7 @@ const TIME: &str = "time of ";
 
 pub fn adapt(plan: &mut StatefulPlan, spec: &FunctionSpec) {
     plan.inputs[0].time = InputTime::Event;
-    plan.mode = StatefulMode::View;
+    plan.mode = StatefulMode::View { has_lateness: true };
     plan.idle_timeout = Duration::from_secs(spec.settings["idle_seconds"].as_u64().unwrap());
     plan.operator = Box::new(|| Ok(Box::new(Count::default())));
 }
