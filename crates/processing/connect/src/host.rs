@@ -20,8 +20,9 @@ use millstream_secret::{self as secret, Environment, Secrets};
 use millstream_sender::Sender;
 use millstream_task::object::{Effect, Footprint, ObjectKind, RepeatPolicy, texts};
 use millstream_task::{
-    Deployment, DeploymentKind, DeploymentSpec, Emptying, FunctionReference, FunctionRunner,
-    FunctionUse, Guarantee, Impact, Kind, Origin, Plan, SourcePlan, SourceProgress, Topics, Work,
+    CallSite, Deployment, DeploymentKind, DeploymentSpec, Emptying, FunctionReference,
+    FunctionRunner, FunctionUse, Guarantee, Impact, Kind, Plan, SourcePlan, SourceProgress, Topics,
+    Work,
 };
 use millstream_types::{ClusterId, ErrorKind, PartitionIndex, TopicPartition};
 use serde_json::Value;
@@ -501,7 +502,7 @@ fn transformed_sink(create: SinkFactory, transform: Option<Transform>) -> SinkFa
     };
     Box::new(move |context| {
         let topic = context.topic.clone();
-        let origin = Origin {
+        let origin = CallSite {
             topic: &topic,
             partition: PartitionIndex(context.partition),
         };

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use millstream_record::Columns;
 use millstream_schema::{Error as SchemaError, IdHeader, value_subject};
 use millstream_task::{
-    Bisection, Failure, FunctionReference, FunctionUse, ORIGIN_HEADERS, OpenFunction,
-    OperatorError, Origin, Outcome, Output, Span,
+    Bisection, CallSite, Failure, FunctionReference, FunctionUse, ORIGIN_HEADERS, OpenFunction,
+    OperatorError, Outcome, Output, Span,
 };
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use std::borrow::Cow;
@@ -275,7 +275,7 @@ impl Route {
         };
         let function = self.function.get_or_try_init(open).await?;
         let topic = self.rule.input.topic();
-        let origin = Origin {
+        let origin = CallSite {
             topic: &topic,
             partition,
         };

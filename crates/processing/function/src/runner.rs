@@ -8,8 +8,8 @@ use millstream_record::{Columns, Outcome};
 use millstream_runtime::Publish;
 use millstream_task::object::parse_spec;
 use millstream_task::{
-    Deployment, DeploymentSpec, Error, FunctionReference, FunctionRunner, FunctionUse,
-    OpenFunction, OperatorError, Origin, SqlLog,
+    CallSite, Deployment, DeploymentSpec, Error, FunctionReference, FunctionRunner, FunctionUse,
+    OpenFunction, OperatorError, SqlLog,
 };
 use millstream_types::ErrorKind;
 use millstream_wasm::Call;
@@ -297,7 +297,7 @@ impl Opened {
     async fn run(
         &self,
         mode: Mode<'_>,
-        origin: Origin<'_>,
+        origin: CallSite<'_>,
         records: &Columns,
     ) -> Result<Outcome, OperatorError> {
         let Generation {
@@ -318,13 +318,13 @@ impl Opened {
 
 #[async_trait]
 impl OpenFunction for Opened {
-    async fn call(&self, origin: Origin<'_>, input: &Columns) -> Result<Outcome, OperatorError> {
+    async fn call(&self, origin: CallSite<'_>, input: &Columns) -> Result<Outcome, OperatorError> {
         self.run(Mode::Shared, origin, input).await
     }
 
     fn call_blocking(
         &self,
-        origin: Origin<'_>,
+        origin: CallSite<'_>,
         input: &Columns,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<Outcome, OperatorError> {

@@ -64,11 +64,11 @@ pub use lake::object::LakeObjects;
 pub use lake::status::{LakeContent, LakeStatus, LakeTable};
 pub use lake::{LakeErasure, LakeRead, LakeRebuild, LakeSpec, LakeTask, LakeWriter};
 pub use millstream_record::{Failure, Outcome, Output};
-pub use origins::Origins;
+pub use origins::{Origin, Origins};
 pub use output::partitioner::partition_for_key as partition_of;
 pub use own_headers::keep_own_headers;
 pub use ports::functions::{
-    FunctionReference, FunctionRunner, FunctionUse, OpenFunction, Origin, SqlLog,
+    CallSite, FunctionReference, FunctionRunner, FunctionUse, OpenFunction, SqlLog,
 };
 pub use ports::operator::{
     Emptying, ErrorPolicy, Guarantee, Impact, Kind, Operator, OperatorError, Plan, StartAt, Work,

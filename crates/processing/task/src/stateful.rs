@@ -8,13 +8,14 @@
 //! State that outgrows the memory moves to a local copy of the changelog. A new run then reads only
 //! the records that the copy lacks.
 
-mod activity;
 mod bisect;
 pub(crate) mod changelog;
 mod column_names;
 mod cursors;
+mod event_time;
 mod function;
 mod horizon;
+mod lookup;
 mod merge;
 mod merged;
 mod misses;
@@ -22,13 +23,13 @@ mod on_disk;
 mod order;
 pub(crate) mod outputs;
 mod rest;
-mod rounds;
 mod run;
 mod shards;
 mod skip;
 mod staging;
 mod store;
 mod task;
+mod timekeeper;
 mod waiting;
 mod whole;
 
@@ -56,7 +57,7 @@ use std::time::Duration;
 pub struct InputPartition {
     /// Index into [`StatefulPlan::inputs`].
     pub input: usize,
-    /// Partition index. That of an origin upstream is negative; see [`Origins`].
+    /// Partition index.
     pub partition: i32,
 }
 

@@ -5,7 +5,7 @@ mod source;
 
 use millstream_record::Columns;
 use millstream_task::{
-    ErrorPolicy, Failure, OpenFunction, OperatorError, Origin, Outcome, keep_own_headers,
+    CallSite, ErrorPolicy, Failure, OpenFunction, OperatorError, Outcome, keep_own_headers,
 };
 use millstream_types::ErrorKind;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl Transform {
     /// up the CPU limit at each of its steps.
     async fn apply(
         &self,
-        origin: Origin<'_>,
+        origin: CallSite<'_>,
         input: &Columns,
         stops: bool,
     ) -> Result<Transformed, OperatorError> {
@@ -77,7 +77,7 @@ impl Transform {
         Ok(results)
     }
 
-    async fn call(&self, origin: Origin<'_>, input: &Columns) -> Result<Outcome, OperatorError> {
+    async fn call(&self, origin: CallSite<'_>, input: &Columns) -> Result<Outcome, OperatorError> {
         let mut outcome = self.function.call(origin, input).await?;
         keep_own_headers(input, &mut outcome);
         Ok(outcome)

@@ -10,7 +10,7 @@
 
 use crate::{StateSpec, Time};
 use millstream_task::object::STORED_TIME_AHEAD_MS_MAX;
-use millstream_task::{InputPartition, MergedBatch, Origins};
+use millstream_task::{InputPartition, MergedBatch, Origin, Origins};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -73,7 +73,7 @@ impl Clock {
     }
 
     /// Returns the watermark after a horizon at whose start this clock was noted.
-    pub fn at_horizon(&self, reading: &Reading<'_>, active: &[InputPartition]) -> Option<i64> {
+    pub fn at_horizon(&self, reading: &Reading<'_>, active: &[Origin]) -> Option<i64> {
         let idle_ms = reading.now.saturating_sub(self.last_record_at);
         let highest = self.highest.values().flat_map(BTreeMap::values).max();
         self.slowest(reading, active)
@@ -132,7 +132,7 @@ impl Clock {
 
     /// Returns for each record the highest timestamp of its partition up to it.
     fn observe(&mut self, reading: &Reading<'_>, batch: &MergedBatch) -> Vec<i64> {
-        let of = |id: &InputPartition| self.highest_of(reading, *id);
+        let of = |id: &InputPartition| self.highest_of(reading, (*id).into());
         let mut highest: Vec<Option<i64>> = batch.partitions.iter().map(of).collect();
         let records = batch.origins.iter().zip(&batch.records.timestamps);
         let each = records.map(|(origin, time)| {
@@ -163,19 +163,19 @@ impl Clock {
         }
         for (origin, time) in highest {
             let topic = self.highest.entry(reading.topics[origin.input].clone());
-            topic.or_default().insert(origin.partition, time);
+            topic.or_default().insert(origin.id(), time);
         }
         times
     }
 
     /// Returns the highest timestamp of the slowest of these origins, if there are any.
-    fn slowest(&self, reading: &Reading<'_>, origins: &[InputPartition]) -> Option<Option<i64>> {
+    fn slowest(&self, reading: &Reading<'_>, origins: &[Origin]) -> Option<Option<i64>> {
         origins.iter().map(|id| self.highest_of(reading, *id)).min()
     }
 
-    fn highest_of(&self, reading: &Reading<'_>, id: InputPartition) -> Option<i64> {
-        let topic = self.highest.get(reading.topics.get(id.input)?)?;
-        topic.get(&id.partition).copied()
+    fn highest_of(&self, reading: &Reading<'_>, origin: Origin) -> Option<i64> {
+        let topic = self.highest.get(reading.topics.get(origin.input)?)?;
+        topic.get(&origin.id()).copied()
     }
 }
 
@@ -186,7 +186,11 @@ mod tests {
 
     const NEVER: i64 = i64::MIN;
 
-    fn id(partition: i32) -> InputPartition {
+    fn id(partition: i32) -> Origin {
+        input_partition(partition).into()
+    }
+
+    fn input_partition(partition: i32) -> InputPartition {
         InputPartition {
             input: 0,
             partition,
@@ -196,7 +200,7 @@ mod tests {
     /// Returns a batch of records with these partitions and timestamps.
     fn batch(caught_up_at: i64, records: &[(u32, i64)]) -> MergedBatch {
         let mut batch = MergedBatch::empty(TimestampMs(caught_up_at));
-        batch.partitions = vec![id(0), id(1)];
+        batch.partitions = vec![input_partition(0), input_partition(1)];
         for (origin, timestamp) in records {
             batch.origins.push(*origin);
             batch.records.push(*timestamp, None, None, []);
@@ -207,7 +211,7 @@ mod tests {
     fn pass(
         clock: &mut Clock,
         (time, now): (Time, i64),
-        active: &[InputPartition],
+        active: &[Origin],
         batch: &MergedBatch,
     ) -> Times {
         let options = StateSpec {

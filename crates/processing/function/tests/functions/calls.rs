@@ -5,7 +5,7 @@ use bytes::Bytes;
 use millstream_function::{ComponentStore, Runner, TopicComponents, compile_ahead};
 use millstream_record::{Columns, Outcome};
 use millstream_runtime::{Runtime, SimClock};
-use millstream_task::{FunctionReference, FunctionRunner, FunctionUse, Origin};
+use millstream_task::{CallSite, FunctionReference, FunctionRunner, FunctionUse};
 use millstream_task_memory::MemoryTopics;
 use millstream_types::{ErrorKind, PartitionIndex};
 use millstream_wasm::{ComponentHash, Engine, EngineLimits};
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
-const ORIGIN: Origin<'static> = Origin {
+const ORIGIN: CallSite<'static> = CallSite {
     topic: "events",
     partition: PartitionIndex(2),
 };

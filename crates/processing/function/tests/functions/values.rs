@@ -5,7 +5,7 @@ use super::{Node, key, until};
 use millstream_function::Runner;
 use millstream_record::Columns;
 use millstream_schema::SchemaType;
-use millstream_task::{FunctionReference, FunctionRunner, FunctionUse, Origin, State};
+use millstream_task::{CallSite, FunctionReference, FunctionRunner, FunctionUse, State};
 use millstream_types::PartitionIndex;
 use serde_json::{Value, json};
 
@@ -41,7 +41,7 @@ async fn a_check_on_produce_rewrites_with_the_records_own_schema() {
     ] {
         records.push(1, None, Some(value.as_bytes()), []);
     }
-    let origin = Origin {
+    let origin = CallSite {
         topic: "t",
         partition: PartitionIndex(0),
     };

@@ -62,11 +62,10 @@ impl NotedTimes {
         follows_clock: bool,
     ) -> Option<i64> {
         let lateness_ms = program.options.lateness_ms?;
-        let of_origins = horizon.active.iter().map(|origin| {
-            self.0
-                .get(&item(origin.input, origin.partition)[..])
-                .copied()
-        });
+        let of_origins = horizon
+            .active
+            .iter()
+            .map(|origin| self.0.get(&item(origin.input, origin.id())[..]).copied());
         let following = (0..program.sources.len()).filter(|at| program.sources[*at].follows_writer);
         // A writer has no rows before its watermark, so the lateness does not apply to it.
         let of_writers =
@@ -80,7 +79,7 @@ impl NotedTimes {
 /// Returns the event time that needs no horizon, because all partitions have reached it in order.
 pub(super) fn direct_time(store: &Store, origins: &Origins) -> Option<i64> {
     let all = origins.direct.iter();
-    all.map(|id| of_partition(store, id.input, id.partition))
+    all.map(|origin| of_partition(store, origin.input, origin.id()))
         .min()?
 }
 
@@ -157,7 +156,7 @@ pub(super) fn admit(
                 // late.
                 let time = time.min(input.now_ms);
                 let origin = origins.of(partition, input.records, row as usize);
-                let highest = highest.entry(origin.partition).or_insert(time);
+                let highest = highest.entry(origin.id()).or_insert(time);
                 *highest = time.max(*highest);
                 continue;
             }

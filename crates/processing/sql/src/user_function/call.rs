@@ -13,13 +13,13 @@ use datafusion::logical_expr::{
 use millstream_record::Columns;
 use millstream_sql_dialect::QueryBudget;
 use millstream_task::script::split_stack;
-use millstream_task::{OpenFunction, OperatorError, Origin, Outcome};
+use millstream_task::{CallSite, OpenFunction, OperatorError, Outcome};
 use millstream_types::{ErrorKind, PartitionIndex};
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-const ORIGIN: Origin<'static> = Origin {
+const ORIGIN: CallSite<'static> = CallSite {
     topic: "",
     partition: PartitionIndex(0),
 };

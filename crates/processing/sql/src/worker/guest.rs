@@ -8,8 +8,8 @@ use crate::{Engine, Error, Session};
 use async_trait::async_trait;
 use millstream_record::{Columns, Outcome};
 use millstream_task::{
-    Error as TaskError, FunctionReference, FunctionRunner, FunctionUse, OpenFunction,
-    OperatorError, Origin, SqlLog,
+    CallSite, Error as TaskError, FunctionReference, FunctionRunner, FunctionUse, OpenFunction,
+    OperatorError, SqlLog,
 };
 use millstream_types::PartitionIndex;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(super) async fn serve(
         let is_cancelled = channel.watch_closed();
         let called = thread.run(async move {
             let (topic, partition): (String, PartitionIndex) = input.head()?;
-            let origin = Origin {
+            let origin = CallSite {
                 topic: &topic,
                 partition,
             };
@@ -88,7 +88,7 @@ impl Proxy {
 
 #[async_trait]
 impl OpenFunction for RemoteGuest {
-    async fn call(&self, origin: Origin<'_>, input: &Columns) -> Result<Outcome, OperatorError> {
+    async fn call(&self, origin: CallSite<'_>, input: &Columns) -> Result<Outcome, OperatorError> {
         let request = Message::new(&(origin.topic, origin.partition)).with([encode_columns(input)]);
         let answer = self.0.lock().await.ask(request).await;
         answer.and_then(decode).map_err(|error| OperatorError {
@@ -100,7 +100,7 @@ impl OpenFunction for RemoteGuest {
     /// The node interrupts the guest when the statement is cancelled.
     fn call_blocking(
         &self,
-        origin: Origin<'_>,
+        origin: CallSite<'_>,
         input: &Columns,
         _: &dyn Fn() -> bool,
     ) -> Result<Outcome, OperatorError> {

@@ -38,7 +38,7 @@ pub struct FunctionReference {
 
 /// The partition that the records of a call are read from or written to.
 #[derive(Debug, Clone, Copy)]
-pub struct Origin<'a> {
+pub struct CallSite<'a> {
     /// Name of the topic; empty for rows of SQL.
     pub topic: &'a str,
     /// Index of the partition; 0 if there is none.
@@ -93,13 +93,13 @@ pub trait OpenFunction: Send + Sync {
     /// Processes records on a compute thread. The outcome has at most one output, in the order of
     /// the input; the caller checks the number of records for each input. A trap or an exceeded
     /// limit is an error of kind `Guest` for the whole batch. Messages name the function.
-    async fn call(&self, origin: Origin<'_>, input: &Columns) -> Result<Outcome, OperatorError>;
+    async fn call(&self, origin: CallSite<'_>, input: &Columns) -> Result<Outcome, OperatorError>;
 
     /// Like [`Self::call`], on the calling thread, which must not be an I/O thread. The guest is
     /// interrupted when `is_cancelled` returns true.
     fn call_blocking(
         &self,
-        origin: Origin<'_>,
+        origin: CallSite<'_>,
         input: &Columns,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<Outcome, OperatorError>;

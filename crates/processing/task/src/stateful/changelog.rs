@@ -86,7 +86,7 @@ pub(super) struct Checkpoint {
     /// [`crate::ColumnNames::id`] of the results.
     pub names_id: i32,
     /// Origins with an event time that the graph does not show; `None` before the first horizon.
-    pub joined_origins: Option<Vec<super::InputPartition>>,
+    pub joined_origins: Option<Vec<crate::Origin>>,
 }
 
 /// Rows that the topic of a view lacks.

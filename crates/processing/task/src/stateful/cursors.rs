@@ -9,7 +9,6 @@ use crate::input::tombstones::TombstoneGuard;
 use crate::output::handle::TaskHandle;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs};
-use std::ops::Range;
 use std::time::Duration;
 
 /// Reader of one partition, with the records that are read but not processed.
@@ -19,8 +18,6 @@ pub(super) struct Cursor {
     pub handle: TaskHandle,
     /// The state contains all records before this position.
     pub position: InputPosition,
-    /// Idle flag that was last passed to the operator; `None` until the partition is declared.
-    pub is_idle: Option<bool>,
     /// Event time that the operator reported after the last batch.
     pub event_time: Option<i64>,
     pub tombstones: TombstoneGuard,
@@ -35,14 +32,12 @@ pub(super) struct Cursor {
     records_max: usize,
     /// End of the partition at the last read.
     pub end: Offset,
-    /// End of the partition at the first read.
-    pub backlog_end: Option<Offset>,
     /// Time of the last read with records, on the process clock.
     active_at: Duration,
     /// Time of the last read.
     read_at: Duration,
-    /// The last read with records and the last read, in the time of idleness.
-    pub quiet: Range<Duration>,
+    /// Time of idleness of the last read, until the task has reported that read.
+    pub new_read_at: Option<Duration>,
     /// Set by a read, until the task has noted the origins of its records.
     pub has_new_records: bool,
     /// Highest timestamp of the last read with records.
@@ -56,13 +51,11 @@ impl Cursor {
             epoch: LeaderEpoch::NONE,
         };
         let active_at = handle.job.context.runtime.clock.elapsed();
-        let quiet_from = handle.job.context.idle_time();
         Self {
             id,
             is_table,
             handle,
             position,
-            is_idle: None,
             event_time: None,
             tombstones: TombstoneGuard::new(is_table),
             has_transactions: false,
@@ -71,10 +64,9 @@ impl Cursor {
             taken: 0,
             records_max: usize::MAX,
             end: offset,
-            backlog_end: None,
             active_at,
             read_at: active_at,
-            quiet: quiet_from..quiet_from,
+            new_read_at: None,
             has_new_records: false,
             highest: i64::MIN,
         }
@@ -100,17 +92,15 @@ impl Cursor {
         let context = &self.handle.job.context;
         self.end = batch.bounds.high_watermark;
         self.has_transactions |= batch.has_transactions;
-        self.backlog_end.get_or_insert(self.end);
         self.handle
             .progress
             .update(|task| task.observe_end(self.end));
         self.read_at = context.runtime.clock.elapsed();
-        self.quiet.end = context.idle_time();
+        self.new_read_at = Some(context.idle_time());
         if let Some(highest) = batch.records.timestamps.iter().max() {
             self.highest = *highest;
             self.has_new_records = true;
             self.active_at = self.read_at;
-            self.quiet.start = self.quiet.end;
         }
         (self.buffer, self.taken) = ((batch.next > self.position.offset).then_some(batch), 0);
         Ok(())
@@ -158,20 +148,6 @@ impl Cursor {
     fn timestamps(&self) -> &[i64] {
         let buffer = self.buffer.as_ref();
         buffer.map_or(&[], |batch| &batch.records.timestamps[self.taken..])
-    }
-
-    /// Returns whether the results contain all records that existed at the first read. Final
-    /// results also wait for the watermark, which a quiet partition holds back until it is idle.
-    pub fn has_caught_up(&self, emits_final: bool) -> bool {
-        let holds_watermark = emits_final && !self.is_table && self.is_idle != Some(true);
-        let offset = self.position.offset;
-        self.backlog_end
-            .is_some_and(|end| offset > end || (offset == end && !holds_watermark))
-    }
-
-    /// Returns whether the partition is read to its end and has had no records for `timeout`.
-    pub fn is_idle_for(&self, timeout: Duration) -> bool {
-        !self.is_behind() && self.quiet.end.saturating_sub(self.quiet.start) >= timeout
     }
 
     pub fn front(&self) -> Front {
@@ -247,19 +223,6 @@ impl Cursor {
             None => self.buffer = None,
         }
         Some(part)
-    }
-}
-
-/// Restarts the idle timeout of all partitions when the first record arrives after an idle period.
-/// Records that are written together become readable one partition after another.
-pub(super) fn reset_idle_timers(cursors: &mut [Cursor], timeout: Duration) {
-    let streams = || cursors.iter().filter(|cursor| !cursor.is_table);
-    if streams().all(|cursor| cursor.is_idle == Some(true))
-        && streams().any(|cursor| !cursor.is_idle_for(timeout))
-    {
-        cursors
-            .iter_mut()
-            .for_each(|cursor| cursor.quiet.start = cursor.quiet.end);
     }
 }
 

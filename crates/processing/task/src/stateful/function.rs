@@ -20,30 +20,18 @@ impl StatefulTask<'_> {
         self.streams().any(Cursor::is_behind)
     }
 
-    /// Returns the time on the node's clock that the operator has reached. Only a horizon takes it
-    /// to the next timer, because a record that cancels the timer can still be on its way.
+    /// Returns the time on the node's clock that the operator has reached.
     async fn caught_up_at(&self) -> TimestampMs {
         if self.holds_records {
-            return self.rounds.clock();
+            return self.time.state.passed_clock();
         }
-        let next = self.store.next_timer().await;
-        let limit = TimestampMs(next.map_or(i64::MAX, |due| due.0.saturating_sub(1)));
-        self.read_at.min(limit).max(self.rounds.clock())
+        let next_timer = self.store.next_timer().await;
+        self.time.state.reached_clock(next_timer)
     }
 
-    /// Returns the timestamp from which records must not make timers due, because a writer or an
-    /// open transaction can have earlier ones.
     fn hidden_from(&self) -> i64 {
-        let Some(horizon) = self.rounds.horizon() else {
-            return i64::MAX;
-        };
-        if self.holds_records && self.activity.origins.has_writers {
-            horizon.clock.0
-        } else if horizon.short(&self.cursors).all(Cursor::is_behind) {
-            i64::MAX
-        } else {
-            i64::MIN
-        }
+        let positions = |at: usize| self.cursors[at].position.offset;
+        self.time.state.hidden_from(&positions, self.holds_records)
     }
 
     /// Processes the oldest records, which start with those of the cursor `oldest`. Returns whether

@@ -1,7 +1,8 @@
 //! The waits of a stateful task that has no work.
 
+use super::event_time::Event;
 use super::halt;
-use super::horizon::OpenHorizon;
+use super::horizon::{OpenHorizon, WriterWait};
 use super::task::StatefulTask;
 use crate::context::Halt;
 use crate::test_clock::Member;
@@ -16,23 +17,26 @@ impl StatefulTask<'_> {
     /// Like [`Self::wait`], and also ends when a horizon or a test needs the task.
     pub(super) async fn rest(
         &mut self,
-        limit: Duration,
+        mut limit: Duration,
         member: Option<&Member>,
     ) -> Result<(), Halt> {
+        // The tick of the task covers all other deadlines.
+        if self.time.state.has_postponed_round() {
+            limit = limit.min(self.time_to_deadline().await.unwrap_or(limit));
+        }
         let clock = &self.job.context.runtime.clock;
-        let limit = limit.min(self.rounds.postponed.unwrap_or(limit));
         let started = clock.elapsed();
         tokio::select! {
             biased;
             waited = self.wait(limit) => waited?,
-            () = OpenHorizon::changed(self.rounds.horizon()) => {}
+            () = WriterWait::changed(self.time.writers.as_ref()) => {}
             () = OpenHorizon::changed(self.table_horizon.as_ref()) => {}
             () = Member::until_round(member) => {}
         }
         if !self.has_backlog() {
             // A new record would have ended the wait.
             let waited = clock.elapsed().saturating_sub(started).min(limit);
-            self.read_at.0 += i64::try_from(waited.as_millis()).unwrap_or(0);
+            self.tell_time(Event::Rested(waited));
         }
         Ok(())
     }
@@ -42,7 +46,8 @@ impl StatefulTask<'_> {
         let context = &self.job.context;
         // With a backlog, the records decide when a timer is due.
         if !self.has_backlog()
-            && !self.rounds.is_pending()
+            && !self.time.state.has_open_round()
+            && !self.time.state.has_postponed_round()
             && let Some(due) = self.store.next_timer().await
         {
             let least_ms = if self.holds_records {

@@ -1,12 +1,12 @@
 //! Runs a stateful deployment: one attempt after another over the same state, until it is stopped
 //! or fails.
 
-use super::activity::Activity;
 use super::changelog::Checkpoint;
 use super::merge::{Join, Merge};
 use super::outputs::Results;
 use super::store::{Restore, Store, operator_halt};
 use super::task::StatefulTask;
+use super::timekeeper::Timekeeper;
 use super::{StatefulMode, StatefulPlan, halt, outputs};
 use crate::commit::transaction::Transaction;
 use crate::context::Halt;
@@ -19,7 +19,7 @@ use crate::status::instruments::TaskMetrics;
 use crate::supervisor::{Attempt, End, OnFailure, panicked, supervise};
 use crate::{Error, StartAt, TopicView};
 use millstream_runtime::Backoff;
-use millstream_types::{ErrorKind, TimestampMs, TopicId};
+use millstream_types::{ErrorKind, TopicId};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -203,7 +203,7 @@ impl Runner {
         .await
         .map_err(halt)?;
         let holds_records = store.waiting().await.is_some();
-        let activity = Activity::restore(store.committed.as_ref(), self.context.idle_time());
+        let time = Timekeeper::new(&self.context, plan, store.committed.as_ref());
         StatefulTask {
             runner: self,
             assignment: self.assignment(plan),
@@ -216,10 +216,8 @@ impl Runner {
             cursors: Vec::new(),
             merge: Merge::new(Join::of(plan)),
             timers: None,
-            read_at: TimestampMs(i64::MIN),
             holds_records,
-            activity,
-            rounds: Default::default(),
+            time,
             table_horizon: None,
             group: Default::default(),
             is_dirty: false,

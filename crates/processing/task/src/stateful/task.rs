@@ -1,16 +1,16 @@
 //! One attempt of a stateful task: processes the inputs from the last checkpoint, and commits at
 //! intervals.
 
-use super::activity::Activity;
 use super::bisect::BatchResult;
 use super::changelog::{Changes, Checkpoint};
-use super::cursors::{Cursor, fronts, reset_idle_timers};
+use super::cursors::{Cursor, fronts};
+use super::event_time::Event;
 use super::horizon::OpenHorizon;
 use super::merge::Merge;
 use super::outputs::{Results, check_results};
-use super::rounds::Rounds;
 use super::shards::Assignment;
 use super::store::Store;
+use super::timekeeper::Timekeeper;
 use super::{InputPartition, QueryStatus, StatefulMode, StatefulPlan, Waiting, halt, staging};
 use crate::commit::schedule::{CommitSchedule, Load};
 use crate::commit::transaction::Transaction;
@@ -25,7 +25,7 @@ use crate::runner::Runner;
 use crate::test_clock::Member;
 use crate::{CommittedOffset, Error, StartAt, State, TestClock, TopicView};
 use millstream_record::Columns;
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicId, TopicPartition};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,12 +56,9 @@ pub(super) struct StatefulTask<'a> {
     pub merge: Merge,
     /// Handle for the results of timers, if the operator has any.
     pub timers: Option<TaskHandle>,
-    /// All records of streams that were readable before this time are processed.
-    pub read_at: TimestampMs,
     /// Set if the operator holds records back until their timers.
     pub holds_records: bool,
-    pub activity: Activity,
-    pub rounds: Rounds,
+    pub time: Timekeeper,
     /// Horizon up to which new tables are read before the first lookup.
     pub table_horizon: Option<OpenHorizon>,
     /// Set if records or timers were processed since the last commit.
@@ -102,27 +99,29 @@ impl StatefulTask<'_> {
         let mut test_round = None;
         loop {
             let round = member.as_ref().and_then(Member::open_round);
-            self.rounds.is_requested |= round > std::mem::replace(&mut test_round, round);
+            if round > std::mem::replace(&mut test_round, round) {
+                self.tell_time(Event::Requested);
+            }
             let has_moved = self.work().await?;
             let is_dirty = self.needs_commit();
             let is_stopping = self.runner.shutdown.is_requested();
-            let has_changes = is_dirty || self.rounds.needs_flush;
+            let has_changes = is_dirty || self.time.state.needs_flush();
             let load = match (has_changes, self.cursors.iter().any(Cursor::is_behind)) {
                 (false, _) => Load::Idle,
                 (true, false) => Load::Records,
                 (true, true) => Load::Backlog,
             };
             let left = schedule.due_in(load, clock.elapsed());
-            let round = round.filter(|_| !has_moved && self.rounds.is_at_rest());
+            let round = round.filter(|_| !has_moved && self.time.state.is_at_rest());
             if left.is_zero() || is_stopping || round.is_some() || self.store.is_full().await {
                 self.add_partitions().await.map_err(halt)?;
                 if self.commits_whole() && (is_dirty || self.results != Results::Current) {
                     self.complete_transactions().await?;
                 }
-                self.report_idleness().await?;
+                self.report_reads().await?;
                 self.commit().await?;
                 schedule.record_commit(load, clock.elapsed());
-                let round = round.filter(|_| !self.rounds.needs_flush);
+                let round = round.filter(|_| !self.time.state.needs_flush());
                 if let Some((member, round)) = member.as_ref().zip(round) {
                     let next_timer = self.store.next_timer().await;
                     member.report(round, self.transaction.commits(), next_timer);
@@ -147,7 +146,7 @@ impl StatefulTask<'_> {
         }
         let has_records = self.process_buffers().await?;
         if !self.has_backlog() {
-            self.read_at = started;
+            self.tell_time(Event::CaughtUp(started));
         }
         self.advance_round().await.map_err(halt)?;
         Ok(self.fire_timers().await? || has_records)
@@ -160,7 +159,8 @@ impl StatefulTask<'_> {
 
     /// Adds a cursor for each partition without one.
     pub(super) async fn add_partitions(&mut self) -> Result<(), Error> {
-        let context = &self.job.context;
+        let job = self.job;
+        let context = &job.context;
         for (input, topic) in start::refresh_topics(context.topics.as_ref(), &self.inputs)
             .iter()
             .enumerate()
@@ -225,6 +225,7 @@ impl StatefulTask<'_> {
                 cursor.position.epoch = self.stored_epoch(id).unwrap_or(LeaderEpoch::NONE);
                 cursor.tombstones.watch = self.stored_watch(id);
                 self.cursors.push(cursor);
+                self.tell_time(Event::Opened(id, offset));
                 self.merge.add(is_table, is_new);
             }
         }
@@ -310,29 +311,7 @@ impl StatefulTask<'_> {
 
     pub(super) async fn fill(&mut self) -> Result<(), Halt> {
         self.read_inputs().await.map_err(halt)?;
-        Ok(self.report_idleness().await?)
-    }
-
-    async fn report_idleness(&mut self) -> Result<(), Error> {
-        self.follow_origins().await?;
-        reset_idle_timers(&mut self.cursors, self.plan.idle_timeout);
-        let mut changed = Vec::new();
-        for cursor in &mut self.cursors {
-            let is_idle = cursor.is_idle_for(self.plan.idle_timeout);
-            if cursor.is_idle.replace(is_idle) != Some(is_idle) {
-                changed.push((cursor.id, is_idle));
-            }
-        }
-        if changed.is_empty() {
-            return Ok(());
-        }
-        self.store
-            .call(|operator| {
-                changed
-                    .into_iter()
-                    .for_each(|(id, is_idle)| operator.set_idle(id, is_idle))
-            })
-            .await
+        Ok(self.report_reads().await?)
     }
 
     /// Processes buffered records until a partition needs a read. Returns whether there were any.
@@ -479,7 +458,7 @@ impl StatefulTask<'_> {
             self.is_dirty = true;
         };
         let is_closing = query.as_ref().is_some_and(|query| query.is_closing);
-        if self.results == Results::Partial && !is_closing && self.has_caught_up(false) {
+        if self.results == Results::Partial && !is_closing && self.has_complete_results(false) {
             self.results = Results::Current;
             self.is_dirty = true;
         }
@@ -496,14 +475,14 @@ impl StatefulTask<'_> {
             self.commit_changes(changes).await?;
         }
         let emits_final = query.as_ref().is_some_and(|query| query.emits_final);
-        if self.results == Results::Old && !is_closing && self.has_caught_up(emits_final) {
+        if self.results == Results::Old && !is_closing && self.has_complete_results(emits_final) {
             self.write_difference().await?;
             self.results = Results::Current;
             self.commit_changes(Changes::new(runtime.clock.now()))
                 .await?;
         }
         self.runner.board.update(|head| head.query = query);
-        self.rounds.needs_flush = is_closing;
+        self.tell_time(Event::Flushed { is_closing });
         self.report_time();
         self.copy_to_group(is_idle).await;
         if self.runner.shutdown.is_requested() {
@@ -639,7 +618,7 @@ impl StatefulTask<'_> {
             is_on_disk: self.store.is_on_disk(),
             has_new_tables: self.merge.has_new_tables(),
             names_id: self.names_id(),
-            joined_origins: self.activity.joined(),
+            joined_origins: self.time.state.joined_origins(),
             waiting,
         }
     }

@@ -18,7 +18,7 @@ impl StatefulTask<'_> {
     pub(super) fn commits_whole(&self) -> bool {
         self.plan.is_view()
             && self.cursors.iter().any(|cursor| cursor.has_transactions)
-            && (self.results == Results::Current || self.has_caught_up(false))
+            && (self.results == Results::Current || self.has_complete_results(false))
     }
 
     /// Processes the rest of the transactions of which the view may have seen a part.

@@ -6,7 +6,7 @@ use millstream_record::{
     Batch, BatchBuilder, Columns, Error, InvalidRecord, Outcome, ValidationRules,
 };
 use millstream_schema::{IdHeader, SchemaCache, key_subject, value_subject};
-use millstream_task::{OpenFunction, OperatorError, Origin, keep_own_headers};
+use millstream_task::{CallSite, OpenFunction, OperatorError, keep_own_headers};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use std::collections::BTreeMap;
 
@@ -127,7 +127,7 @@ impl Checker<'_> {
     ) -> Result<Verdicts, CheckError> {
         let mut verdicts = Verdicts::default();
         let mut call_len = records.len();
-        let origin = Origin {
+        let origin = CallSite {
             topic: &self.target.topic,
             partition: self.target.partition,
         };

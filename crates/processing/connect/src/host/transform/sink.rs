@@ -3,7 +3,7 @@
 use super::{Transform, Transformed};
 use async_trait::async_trait;
 use millstream_record::Columns;
-use millstream_task::{ErrorPolicy, Failure, Operator, OperatorError, Origin, Outcome, Report};
+use millstream_task::{CallSite, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report};
 use millstream_types::{LeaderEpoch, Offset, PartitionIndex};
 
 /// A sink behind a function. Results have the offset and timestamp of their input, by which sinks
@@ -19,7 +19,7 @@ pub(crate) struct TransformedSink {
 
 impl Transform {
     /// Puts the function in front of the sink of one partition.
-    pub fn before(&self, inner: Box<dyn Operator>, origin: Origin<'_>) -> TransformedSink {
+    pub fn before(&self, inner: Box<dyn Operator>, origin: CallSite<'_>) -> TransformedSink {
         TransformedSink {
             inner,
             transform: self.clone(),
@@ -37,7 +37,7 @@ impl TransformedSink {
         {
             return Ok(results);
         }
-        let origin = Origin {
+        let origin = CallSite {
             topic: &self.topic,
             partition: self.partition,
         };

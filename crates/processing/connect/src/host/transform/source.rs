@@ -6,7 +6,7 @@ use bytes::Bytes;
 use millstream_record::Columns;
 use millstream_task::script::split_stack;
 use millstream_task::{
-    ErrorPolicy, OperatorError, Origin, RejectedRecord, SourceBatch, SourceFailure, SourceHandle,
+    CallSite, ErrorPolicy, OperatorError, RejectedRecord, SourceBatch, SourceFailure, SourceHandle,
     SourceReader,
 };
 use millstream_types::{ErrorKind, PartitionIndex};
@@ -57,7 +57,7 @@ impl SourceReader for TransformedSource {
         self.rejected.clear();
         for (index, output) in batch.outputs.iter_mut().enumerate() {
             let topic = self.handle.topic(output.topic)?;
-            let origin = Origin {
+            let origin = CallSite {
                 topic: &topic,
                 partition: PartitionIndex(0),
             };

@@ -286,9 +286,10 @@ impl View {
         for (input, source) in self.program.sources.iter().enumerate() {
             let all =
                 (0..count).map(|partition| millstream_task::InputPartition { input, partition });
-            origins
-                .direct
-                .extend(all.filter(|_| source.event_time.is_some()));
+            origins.direct.extend(
+                all.filter(|_| source.event_time.is_some())
+                    .map(millstream_task::Origin::from),
+            );
         }
         self.flow.set_origins(origins);
     }

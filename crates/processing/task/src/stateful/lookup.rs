@@ -1,0 +1,103 @@
+//! Finds the origins of a task in the graph of the deployments.
+
+use super::InputTime;
+use super::event_time::{Graph, OriginSet};
+use super::task::{StatefulTask, TICK};
+use crate::pipeline::Pipeline;
+use crate::{Error, Origin, Origins};
+use millstream_types::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Circumstances of the last search for the origins.
+pub(super) struct Lookup {
+    pipeline: Arc<Pipeline>,
+    cursors: usize,
+    at: Duration,
+}
+
+impl StatefulTask<'_> {
+    /// Returns the origins, if they may have changed since the last call.
+    pub(super) fn look_up_origins(&mut self, now: Duration) -> Result<Option<Graph>, Error> {
+        if !self.plan.has_time() {
+            return Ok(None);
+        }
+        if !self.time.state.has_graph() {
+            self.time.lookup = None;
+        }
+        let new = Lookup {
+            pipeline: self.job.repeats.all.pipeline(),
+            cursors: self.cursors.len(),
+            at: now,
+        };
+        let last = self.time.lookup.as_ref();
+        let has_new_steps = last.is_some_and(|it| !Arc::ptr_eq(&it.pipeline, &new.pipeline));
+        let is_recent = last.is_some_and(|it| it.cursors == new.cursors && new.at < it.at + TICK);
+        if is_recent && !has_new_steps && !self.has_unknown_origin() {
+            return Ok(None);
+        }
+        self.require_watermarks(&new.pipeline)?;
+        let (origins, expected) = self.find_origins(&new.pipeline);
+        self.time.lookup = Some(new);
+        Ok(Some(Graph {
+            origins,
+            expected,
+            has_new_steps,
+        }))
+    }
+
+    fn require_watermarks(&self, pipeline: &Pipeline) -> Result<(), Error> {
+        for input in &self.plan.inputs {
+            if input.time == InputTime::Writer && !pipeline.has_watermark(&input.topic) {
+                let message = format!(
+                    "its event time is the watermark of the query that writes {:?}, but no query with a lateness writes that topic any more; run the statement of {:?} again with OR REPLACE",
+                    input.topic, self.job.key.name
+                );
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
+        }
+        Ok(())
+    }
+
+    fn has_unknown_origin(&self) -> bool {
+        let origins = self.time.state.origins();
+        self.cursors.iter().any(|cursor| {
+            self.plan.inputs[cursor.id.input].time == InputTime::Event
+                && (cursor.new_records()).is_some_and(|new| origins.lacks_any(cursor.id, new))
+        })
+    }
+
+    /// Returns the possible origins, and the expected ones.
+    fn find_origins(&self, pipeline: &Pipeline) -> (Origins, OriginSet) {
+        let topics = self.job.context.topics.as_ref();
+        let writers = pipeline.writers(&self.job.key, &self.plan.timed_topics(), topics);
+        let mut origins = Origins {
+            has_writers: !writers.steps.is_empty(),
+            ..Origins::default()
+        };
+        let mut expected = OriginSet::new();
+        let inputs = self.plan.inputs.iter().enumerate();
+        for (input, read) in inputs.filter(|(_, read)| read.time == InputTime::Event) {
+            let mut entries = Vec::new();
+            for name in pipeline.ancestors(&read.topic, topics) {
+                let count = topics.topic(&name).map_or(0, |topic| topic.partitions);
+                let all = (0..count).map(|index| Origin::upstream(input, &name, index));
+                origins.upstream.extend(all.clone());
+                if pipeline.is_entry(&name) {
+                    entries.extend(all);
+                }
+            }
+            if entries.is_empty() || pipeline.is_entry(&read.topic) {
+                let own = self.cursors.iter().map(|cursor| Origin::from(cursor.id));
+                entries.extend(own.filter(|id| id.input == input));
+            } else if entries.len() == 1 && !self.time.state.has_had_horizon() {
+                origins.unmarked.insert(input, entries[0]);
+            }
+            expected.extend(entries);
+        }
+        if !origins.has_writers && !self.plan.reads(InputTime::Writer) {
+            origins.direct.extend(&expected);
+        }
+        (origins, expected)
+    }
+}
