@@ -22,6 +22,8 @@ mod deadline;
 mod partitions;
 mod progress;
 mod round;
+#[cfg(test)]
+mod tests;
 
 pub(super) use activity::{Graph, OriginSet};
 
