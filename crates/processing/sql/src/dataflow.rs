@@ -12,6 +12,7 @@ mod delta;
 mod expiry;
 mod failed_rows;
 pub(crate) mod late_share;
+pub(crate) mod late_versions;
 mod operator;
 mod program;
 mod store;
@@ -76,6 +77,8 @@ pub(crate) struct Dataflow {
     pending: Vec<Delta>,
     pending_bytes: usize,
     late_streak: late_share::Streak,
+    /// Time of the last [`Self::tick`].
+    now_ms: i64,
     /// Rest of the changes that [`Self::take_changes`] returns in parts, last part first.
     parts: Vec<Vec<Delta>>,
 }
@@ -91,6 +94,7 @@ impl Dataflow {
             pending: Vec::new(),
             pending_bytes: 0,
             late_streak: late_share::Streak::default(),
+            now_ms: 0,
             parts: Vec::new(),
         })
     }
@@ -144,7 +148,7 @@ impl Dataflow {
         let has_time = source.is_some_and(|source| !source.deadline.is_never());
         let origins = self.origins.clone();
         let (late, delta) = self.atomically(|program, store| {
-            let (rows, late) = watermark::admit(program, store, &origins, input)?;
+            let (rows, mut late) = watermark::admit(program, store, &origins, input)?;
             let mut kept = Input {
                 rows: &rows,
                 ..input
@@ -155,7 +159,9 @@ impl Dataflow {
                 kept.records = &of_table.0;
                 kept.tombstones = &of_table.1;
             }
-            let delta = program.run(store, Event::Rows(kept))?;
+            let earlier = late_versions::apply(program, store, input, &mut late)?;
+            watermark::count_late(store, &late)?;
+            let delta = program.pass(store, &mut Event::Rows(kept), earlier)?;
             if has_time {
                 late_share::count(store, input.rows.num_rows())?;
             }
@@ -211,6 +217,7 @@ impl Dataflow {
     /// Moves `now()` forward. Call this last before [`Self::take_changes`]. A call that fails
     /// changes nothing.
     pub(crate) fn tick(&mut self, now_ms: i64) -> Result<(), Error> {
+        self.now_ms = now_ms;
         self.late_streak.tick(now_ms);
         if self.program.reads_clock() {
             let delta =
@@ -301,6 +308,11 @@ impl Dataflow {
                 .map(|_| watermark::late_rows(&self.store)),
             late_percent: late_share::percent(&self.store),
             late_minutes: self.late_streak.minutes,
+            missed_versions: late_versions::missed(&self.store),
+            has_missed_version_recently: late_versions::has_missed_recently(
+                &self.store,
+                self.now_ms,
+            ),
             emits_final: options.emit == Emit::Final,
             failed_rows,
             row_error,
@@ -403,7 +415,7 @@ fn close(
     watermark::set(store, watermark_ms);
     failed_rows::expire(store, watermark_ms)?;
     let mut event = Event::Watermark(watermark_ms);
-    let delta = program.pass(store, &mut event)?;
+    let delta = program.pass(store, &mut event, program::Outputs::new())?;
     if let Event::Watermark(closed_ms) = event {
         store.set(
             CLOSED,

@@ -1,6 +1,6 @@
 //! Streams, views and SQL functions as kinds of objects.
 
-use crate::dataflow::late_share;
+use crate::dataflow::{late_share, late_versions};
 use crate::stream::header::Header;
 use crate::{SqlFunction, StreamSpec};
 use millstream_schema::keyword::view_types;
@@ -140,6 +140,7 @@ impl ObjectKind for Continuous {
             .into_iter()
             .chain(failed)
             .chain(late)
+            .chain(status.query.iter().filter_map(late_versions::finding))
             .collect()
     }
 }

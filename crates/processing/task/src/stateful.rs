@@ -277,6 +277,12 @@ pub struct QueryStatus {
     /// Number of successive minutes, up to now, in which at least 1% of these rows were late.
     #[serde(default)]
     pub late_minutes: u64,
+    /// Number of late versions of an `ASOF JOIN` that can have changed a final row.
+    #[serde(default)]
+    pub missed_versions: u64,
+    /// Set for a day after the last of them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_missed_version_recently: bool,
     /// Set if a row appears only when the watermark has passed it.
     pub emits_final: bool,
     /// Number of current rows on which the query fails.

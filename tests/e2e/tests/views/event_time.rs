@@ -101,3 +101,49 @@ fn as_of_join_keeps_types_and_warns_of_compaction() {
     assert!(node.ok(&["schema", "show", "paid-value"]).contains("uuid"));
     shop.refuses(&format!("CREATE STREAM s AS {query}"), "WITH (lateness");
 }
+
+#[test]
+fn a_late_rate_counts_for_later_payments_and_is_a_problem() {
+    let mut node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql(
+        "CREATE TABLE payments (id int, currency text, at timestamptz) WITH (partitions = 1);
+         CREATE TABLE rates (currency text, since timestamptz, rate int) WITH (partitions = 1);
+         INSERT INTO rates VALUES ('a', '2020-01-01', 1), ('b', '2020-01-01', 1);
+         INSERT INTO payments VALUES (1, 'a', '2020-01-02 00:07'), (2, 'c', '2020-01-02 00:08')",
+    );
+    for object in ["STREAM s", "MATERIALIZED VIEW v"] {
+        shop.sql(&format!(
+            "CREATE {object} WITH (lateness = '10 seconds', idle_timeout = '200 ms') AS
+             SELECT id, rate FROM payments p ASOF JOIN rates r MATCH_CONDITION (at >= since) ON p.currency = r.currency"
+        ));
+    }
+    shop.expect("SELECT id, rate FROM s", &["1,1"]);
+    shop.expect(
+        "SELECT count(*) FROM system.materialized_views WHERE name = 'v' AND watermark::text LIKE '%00:07:50%'",
+        &["1"],
+    );
+    let add = |currency: &str, id: u32| {
+        shop.sql(&format!(
+            "INSERT INTO rates VALUES ('{currency}', '2020-01-02', 2)"
+        ));
+        node.ok(&["wait"]);
+        shop.sql(&format!(
+            "INSERT INTO payments VALUES ({id}, '{currency}', '2020-01-02 0{id}:00'), (0, 'c', '2020-01-02 0{id}:01')"
+        ));
+        for name in ["s", "v"] {
+            shop.expect(&format!("SELECT rate FROM {name} WHERE id = {id}"), &["2"]);
+        }
+    };
+    let problems = "SELECT count(*) FROM system.problems WHERE kind = 'missed_versions'";
+    add("b", 3);
+    assert_eq!(shop.rows(problems), ["0"]);
+    add("a", 4);
+    shop.expect(problems, &["2"]);
+    for name in ["s", "v"] {
+        shop.expect(&format!("SELECT rate FROM {name} WHERE id = 1"), &["1"]);
+        shop.expect(&format!("SELECT count(*) FROM \"{name}-late\""), &["1"]);
+    }
+    node.kill_and_restart();
+    Shop(&node).expect(problems, &["2"]);
+}

@@ -408,6 +408,7 @@ fn of_finding(object: &Object, finding: &Finding) -> Problem {
         FindingKind::LakeTable => Kind::LakeTable,
         FindingKind::FailedRows => Kind::FailedRows,
         FindingKind::LateRows => Kind::LateRows,
+        FindingKind::MissedVersions => Kind::MissedVersions,
         FindingKind::Expired => Kind::MessagesExpired,
     };
     let subject = object.subject();

@@ -2,6 +2,7 @@
 //! to date.
 
 mod aggregate;
+mod as_of;
 mod bounds;
 mod carriers;
 mod clock;

@@ -5,6 +5,7 @@ use super::compile::ColumnTimes;
 use super::delta::{Delta, Expression};
 use super::expiry::Expiry;
 use super::failed_rows::Lifetime;
+use super::late_versions::VersionUse;
 use super::operator::{Event, Operator, Step};
 use super::store::Store;
 use crate::topic::layout::Layout;
@@ -19,6 +20,9 @@ use std::sync::Arc;
 const OUTPUT_BYTES_MIN: usize = 256 << 20;
 /// Version of the entries that operators store.
 const STATE_FORMAT: u32 = 4;
+
+/// Changes that nodes have made before an event, by node.
+pub(super) type Outputs = BTreeMap<usize, Vec<Delta>>;
 
 /// Determines when results are emitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -88,6 +92,7 @@ pub(crate) struct Source {
     pub(super) event_time: Option<Expression>,
     /// Watermark from which a row is late: the end of its first window, or else its event time.
     pub(super) deadline: Expiry,
+    pub(super) versions: VersionUse,
 }
 
 /// Identity of the rows of a result.
@@ -205,17 +210,27 @@ impl Program {
 
     /// Passes an event through all operators and returns the change of the result.
     pub(super) fn run(&self, store: &mut Store, mut event: Event<'_>) -> Result<Delta> {
-        self.pass(store, &mut event)
+        self.pass(store, &mut event, Outputs::new())
+    }
+
+    /// Returns the limit for the output of an operator.
+    pub(super) fn bytes_max(&self, event: &Event<'_>) -> usize {
+        match event {
+            // The task passes the records again in smaller batches.
+            Event::Rows(input) if input.rows.num_rows() > 1 => 4 * self.options.part_bytes,
+            _ => self.options.state_bytes_max.max(OUTPUT_BYTES_MIN),
+        }
     }
 
     /// Like [`Self::run`]. An operator that closes only a part of its due state lowers the watermark
     /// in `event`.
-    pub(super) fn pass(&self, store: &mut Store, event: &mut Event<'_>) -> Result<Delta> {
-        let bytes_max = match event {
-            // The task passes the records again in smaller batches.
-            Event::Rows(input) if input.rows.num_rows() > 1 => 4 * self.options.part_bytes,
-            _ => self.options.state_bytes_max.max(OUTPUT_BYTES_MIN),
-        };
+    pub(super) fn pass(
+        &self,
+        store: &mut Store,
+        event: &mut Event<'_>,
+        mut earlier: Outputs,
+    ) -> Result<Delta> {
+        let bytes_max = self.bytes_max(event);
         let is_stream = self.options.emit == Emit::Stream;
         let mut deltas: Vec<Delta> = Vec::with_capacity(self.nodes.len());
         for (index, node) in self.nodes.iter().enumerate() {
@@ -226,7 +241,7 @@ impl Program {
                 store,
                 event: *event,
                 schema: &node.schema,
-                output: Vec::new(),
+                output: earlier.remove(&index).unwrap_or_default(),
                 bytes_max,
                 is_stream,
             };

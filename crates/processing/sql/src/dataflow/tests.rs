@@ -7,6 +7,7 @@ mod changes;
 mod clock;
 mod event_time;
 mod harness;
+mod late_versions;
 mod nexmark;
 #[cfg(target_os = "linux")]
 mod on_disk;

@@ -2,7 +2,7 @@
 //!
 //! The watermark is the event time of the slowest origin that is not idle, minus the allowed
 //! lateness. Rows whose deadline it has reached never get to an operator, so operators can drop the
-//! state that only such rows would need.
+//! state that only such rows would need. The exception is in [`super::late_versions`].
 
 use super::delta::Expression;
 use super::expiry::milliseconds;
@@ -25,6 +25,8 @@ pub(crate) struct LateRow {
     /// Index in [`Input::rows`].
     pub(crate) row: u32,
     pub(crate) reason: String,
+    /// Not set if the record has no valid event time.
+    pub(super) has_time: bool,
 }
 
 impl Source {
@@ -98,6 +100,13 @@ pub(super) fn late_rows(store: &Store) -> u64 {
         .unsigned_abs()
 }
 
+pub(super) fn count_late(store: &mut Store, late: &[LateRow]) -> Result<()> {
+    if !late.is_empty() {
+        store.add(LATE_ROWS, &[], late.len() as i64)?;
+    }
+    Ok(())
+}
+
 pub(super) fn of_partition(store: &Store, source: usize, partition: i32) -> Option<i64> {
     store
         .get_in_memory(PARTITIONS, &item(source, partition))
@@ -118,7 +127,7 @@ pub(super) fn admit(
     };
     let from = get(store).unwrap_or(i64::MIN);
     let Some(event_time) = &source.event_time else {
-        return leave_out(rewritten_rows(source, input.rows, from), store, input);
+        return leave_out(rewritten_rows(source, input.rows, from), input);
     };
     let to = input.now_ms.saturating_add(program.options.future_ms_max);
     let partition = InputPartition {
@@ -161,7 +170,11 @@ pub(super) fn admit(
                 continue;
             }
         };
-        late.push(LateRow { row, reason });
+        late.push(LateRow {
+            row,
+            reason,
+            has_time: time.is_some(),
+        });
     }
     for (origin, time) in highest {
         if Some(time) > of_partition(store, input.source, origin) {
@@ -172,18 +185,13 @@ pub(super) fn admit(
             );
         }
     }
-    leave_out(late, store, input)
+    leave_out(late, input)
 }
 
-fn leave_out(
-    late: Vec<LateRow>,
-    store: &mut Store,
-    input: Input<'_>,
-) -> Result<(RecordBatch, Vec<LateRow>)> {
+fn leave_out(late: Vec<LateRow>, input: Input<'_>) -> Result<(RecordBatch, Vec<LateRow>)> {
     if late.is_empty() {
         return Ok((input.rows.clone(), late));
     }
-    store.add(LATE_ROWS, &[], late.len() as i64)?;
     let mut on_time = vec![true; input.rows.num_rows()];
     late.iter()
         .for_each(|late| on_time[late.row as usize] = false);
@@ -197,6 +205,7 @@ fn leave_out(
 fn rewritten_rows(source: &Source, rows: &RecordBatch, watermark_ms: i64) -> Vec<LateRow> {
     let late = |row| LateRow {
         row,
+        has_time: true,
         reason: format!(
             "the row was written after its writer's watermark {} had passed it; reset this reader",
             text(watermark_ms)

@@ -87,6 +87,8 @@ pub enum FindingKind {
     FailedRows,
     /// Its query keeps leaving out rows for their event time.
     LateRows,
+    /// Final rows of its `ASOF JOIN` can lack a version that came late.
+    MissedVersions,
     /// Retention has removed messages before a worker finished them.
     Expired,
 }

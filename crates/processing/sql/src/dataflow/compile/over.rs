@@ -40,6 +40,7 @@ impl Compiler<'_> {
             preceding: Vec::new(),
             following: Vec::new(),
             pruning: None,
+            as_of: None,
         };
         for call in calls {
             let function = self.window_function(call, schema)?;

@@ -46,6 +46,7 @@ impl Compiler<'_> {
         let mut properties = self.inherit(root);
         self.finish_rankings()?;
         self.prune_partitions()?;
+        self.route_late_versions(root)?;
         self.check(&properties, retention.as_ref())?;
         let (times, expiry) = self.publish(root)?;
         properties.keys.retain(|_| !self.options.appends);

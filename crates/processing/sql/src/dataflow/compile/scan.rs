@@ -4,6 +4,7 @@ use super::{Compiled, Compiler, Properties, USE_A_QUERY};
 use crate::dataflow::Source;
 use crate::dataflow::codec::Codec;
 use crate::dataflow::expiry::Expiry;
+use crate::dataflow::late_versions::VersionUse;
 use crate::dataflow::operator::Operator;
 use crate::dataflow::operator::latest::Latest;
 use crate::dataflow::operator::scan::Scan;
@@ -108,6 +109,7 @@ impl Compiler<'_> {
                 follows_writer: false,
                 event_time: None,
                 deadline: Expiry::default(),
+                versions: VersionUse::default(),
             });
             self.sources.len() - 1
         })

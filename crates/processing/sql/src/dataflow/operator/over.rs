@@ -7,6 +7,10 @@
 //! If the order is that of event time, no row arrives behind the watermark. A partition then keeps
 //! only those of its old rows that a frame can still reach.
 
+mod as_of;
+
+pub(crate) use as_of::AsOf;
+
 use super::aggregate::{next_cell, write_cells};
 use super::window_function::{Slice, WindowFunction};
 use super::{Grouping, Step, sorted};
@@ -33,6 +37,8 @@ pub(crate) struct Over {
     /// Later rows that each function reads.
     pub(crate) following: Vec<Reach>,
     pub(crate) pruning: Option<Pruning>,
+    /// Set for the window function of an `ASOF JOIN` with a lateness.
+    pub(crate) as_of: Option<AsOf>,
 }
 
 /// Timers for the deletion of old rows.
@@ -68,9 +74,18 @@ struct Change {
 
 impl Over {
     pub(super) fn apply(&self, input: &Delta, step: &mut Step<'_>) -> Result<()> {
+        let changes = self.change(input, step)?;
+        if self.grouping.is_final {
+            return Ok(());
+        }
+        self.emit(&changes, step)
+    }
+
+    /// Applies rows to their partitions, and returns the changes of the results.
+    fn change(&self, input: &Delta, step: &mut Step<'_>) -> Result<Vec<Change>> {
         let input = input.consolidated(&self.rows)?.expanded()?;
         if input.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let grouped = self.grouping.split(&input, step.store)?;
         let keys = self
@@ -122,10 +137,7 @@ impl Over {
             }
             changes.extend(corrections);
         }
-        if self.grouping.is_final {
-            return Ok(());
-        }
-        self.emit(&changes, step)
+        Ok(changes)
     }
 
     pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
@@ -173,9 +185,14 @@ impl Over {
                 .store
                 .range(slot, (from, Unbounded), Direction::Forward)?;
             let old = old.collect_while(|item| item < start.as_slice())?;
-            for item in Vec::from_iter(old.into_iter().map(|(item, _)| Blob::from_slice(&item))) {
-                step.store.set(slot, &item, None);
+            let old = old
+                .into_iter()
+                .map(|(item, cells)| Change::new(&item, &cells, -1));
+            let old = Vec::from_iter(old);
+            for change in &old {
+                step.store.set(slot, &change.item, None);
             }
+            self.summarize(&old, key, step.store)?;
             starts.insert(key, start);
         }
         Ok(())

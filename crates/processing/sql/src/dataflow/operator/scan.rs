@@ -13,7 +13,7 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
-    pub(super) fn read(&self, input: Input<'_>, step: &mut Step<'_>) -> Result<()> {
+    pub(in crate::dataflow) fn read(&self, input: Input<'_>, step: &mut Step<'_>) -> Result<()> {
         if input.source != self.source {
             return Ok(());
         }

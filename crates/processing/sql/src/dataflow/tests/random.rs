@@ -97,6 +97,13 @@ async fn compare(
 ) -> usize {
     let (words, sql) = statement.split_once(';').unwrap();
     let mut batches = batches(random);
+    if sql.contains("ASOF") && options(words).lateness_ms.is_some() {
+        // A late version counts only for some rows, which `late_versions.rs` checks.
+        for batch in &mut batches {
+            batch.retain(|record| record.value["is_old"] != true);
+        }
+        batches.retain(|batch| !batch.is_empty());
+    }
     if options(words).emit == Emit::Final {
         // Feed the tables first, because later table changes do not correct final windows.
         batches.sort_by_key(|batch| batch[0].topic < "t");
