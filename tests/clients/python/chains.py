@@ -1,14 +1,19 @@
-"""Generated chains of streams, functions and rules in front of a reader with event time. No step may make a row late.
+"""Generated chains of streams, functions, rules and joins in front of a reader with event time. No step may make a row late.
 
 Rows are written in *slices*, which span less than the lateness. The producers of a seed are either far apart, with an
 idle timeout that never ends, or in step: then each slice is acknowledged before the next, so no row is late whichever
 partitions are idle, and a slow machine cannot fail the test. Each fault begins before the previous one ends.
+
+Each row has a *mark* in the topic `marks`, up to four slices later. An interval join writes the row when its mark arrives,
+and an ASOF JOIN when its watermark has passed the row. The oracle of a view is its batch query over the first topic, and
+that of a function with timers is `sessions`.
 
 `tests/views/chains.rs` writes the seeds and the paths to standard input. A failed seed keeps its folder, whose
 `chain.log` has every command.
 """
 import collections
 import contextlib
+import itertools
 import json
 import pathlib
 import random
@@ -29,6 +34,8 @@ PARALLEL_SEEDS = 3
 START_MS = 1_700_000_000_000
 HOUR_MS = 3_600_000
 SLICE_MS = HOUR_MS * 3 // 4
+GAP_MS = 600_000
+MARK_SLICES_MAX = 4
 # Durations of a fault, which exceed the idle timeouts. They decide only whether a defect shows.
 VIEW_FAULT_SECONDS = 1.2
 TIMER_FAULT_SECONDS = 5.5
@@ -41,8 +48,11 @@ READERS = {
     "session": "SELECT who, window_start, window_end, count(*) AS n FROM session({last}, t, INTERVAL '20 minutes', who) "
                "GROUP BY who, window_start, window_end",
     "join": "SELECT a.who, a.id, b.id AS other FROM {first} a LEFT JOIN {last} b ON a.who = b.who AND b.t BETWEEN a.t AND a.t + INTERVAL '10 minutes'",
-    # The function writes these rows, each when the timer of its visit fires.
-    "timer": "SELECT visit AS who, count(*) AS n FROM {last} e GROUP BY visit",
+    "asof": "SELECT a.who, a.id, b.id AS other FROM {first} a ASOF JOIN {last} b MATCH_CONDITION (a.t > b.t) ON a.who = b.who",
+}
+JOINS = {
+    "interval": "JOIN {marks} m ON a.id = m.id AND m.t BETWEEN a.t AND a.t + INTERVAL '3 hours'",
+    "asof": "ASOF JOIN {marks} m MATCH_CONDITION (a.t >= m.t) ON a.who = m.who",
 }
 
 
@@ -58,12 +68,23 @@ def compact(value):
     return json.dumps(value, separators=(",", ":"), sort_keys=True)
 
 
+def sessions(rows):
+    """Returns the results of the guest's mode `sessions`."""
+    found = []
+    for row in sorted(rows, key=lambda row: (row["who"], row["ms"])):
+        if not found or found[-1]["who"] != row["who"] or row["ms"] >= found[-1]["last_ms"] + GAP_MS:
+            found.append({"who": row["who"], "first_ms": row["ms"], "n": 0})
+        found[-1] |= {"last_ms": row["ms"], "n": found[-1]["n"] + 1}
+    return collections.Counter(map(compact, found))
+
+
 class Step:
     """A deployment that copies the rows of some classes from the topic of its level to the next."""
 
     def __init__(self, chain, kind, level, classes):
         self.chain = chain
         self.kind = kind
+        self.noun = "stream" if kind in JOINS else kind
         self.name = f"step{len(chain.steps)}"
         self.input = f"t{level}"
         self.output = f"t{level + 1}"
@@ -80,6 +101,11 @@ class Step:
         elif self.kind == "function":
             settings = compact({"mode": "json" if self.new_key else "keep", "faults": rejects})
             self.chain.deploy_function(self.name, f"--input {self.input} --to {self.output} --shards {self.shards} --settings {settings}")
+        elif self.kind in JOINS:
+            rows = f"(SELECT *, to_timestamp_millis(ms) AS t FROM ({select(self.input, self.classes)}) parsed)"
+            self.chain.execute(f"CREATE STREAM {self.name} WITH (topic = '{self.output}', {self.chain.time_options()}) AS "
+                               f"SELECT a.id, a.who, a.visit, a.class, a.ms, a.note, m.id AS mark, a.t AS _timestamp "
+                               f"FROM {rows} a {JOINS[self.kind].format(marks=events('marks'))} {self.new_key}")
         else:
             pattern = compact({"class": self.classes})
             self.chain.node.run(f"rule create {self.name} --topic {self.input} --to-topic {self.output} --pattern {pattern} --no-wait")
@@ -91,19 +117,23 @@ class Chain(contextlib.ExitStack):
         self.random = random.Random(seed)
         self.folder = folder
         self.setup = setup
-        # Any three seeds in a row have producers that are far apart, and a fork.
+        # Any three seeds in a row have producers that are far apart, a fork, and timers. Any six have each with a join.
         self.is_apart = seed % 3 == 0
         self.has_fork = seed % 3 == 1
         self.has_link = self.random.random() < 0.2
         # The idle timeout of a function is fixed.
-        self.reader = self.random.choice([name for name in READERS if name != "timer" or not self.is_apart])
+        readers = list(READERS) + ["timer"] * (not self.is_apart)
+        self.reader = "timer" if seed % 6 in (2, 5) and seed % 18 < 12 else self.random.choice(readers)
         self.levels = self.random.randint(1, 3)
-        self.partitions = self.random.randint(2 if self.is_apart else 1, 4)
+        self.join = list(JOINS)[(seed // 6 + self.has_fork) % 2] if seed % 6 >= 3 else None
+        self.partitions = self.random.randint(2 if self.is_apart or self.reader == "timer" else 1, 4)
         self.partitioner = self.random.choice(PARTITIONERS)
         self.classes = list(CLASSES)
         self.steps = []
-        self.rows = 0
+        self.rows = []
         self.slices = 0
+        self.rows_in_slice = 0
+        self.marks = collections.defaultdict(list)
         self.transactions = {}
         self.counts = collections.Counter([self.reader])
 
@@ -132,62 +162,92 @@ class Chain(contextlib.ExitStack):
     def connect(self, **settings):
         return Producer({"bootstrap.servers": self.entry.kafka, "enable.idempotence": True, "log_level": 0} | settings)
 
+    def connect_producers(self):
+        self.producer = self.connect()
+        self.marker = self.connect(**{"bootstrap.servers": self.node.kafka})
+
+    def time_options(self):
+        return f"lateness = '1 hour', idle_timeout = '{'1 day' if self.is_apart else '200 milliseconds'}'"
+
     def build(self):
         self.node = self.start_node("node")
         self.entry = self.start_node("source") if self.has_link else self.node
         self.entry.run(f"topic create t0 --partitions {self.partitions}")
-        self.producer = self.connect()
+        self.node.run(f"topic create marks --partitions {self.partitions}")
+        self.connect_producers()
         if self.has_link:
             self.node.run(f"link create copy --url {self.entry.kafka} --topics t0")
         fork_level = self.random.randrange(self.levels) if self.has_fork else None
+        join_level = self.random.randrange(self.levels) if self.join else None
         for level in range(self.levels):
-            self.node.run(f"topic create t{level + 1} --partitions {self.random.randint(1, 4)}")
-            kind = self.random.choice(["stream", "stream", "rule"] + ["function"] * (level != fork_level))
+            kinds = ["stream", "stream", "rule"] + ["function"] * (level != fork_level) + list(JOINS) * bool(self.join)
+            kind = self.join if level == join_level else self.random.choice(kinds)
+            # Each partition behind a join is an origin, and one without a last row would keep the windows open.
+            partitions = 1 if self.is_apart and kind in JOINS else self.random.randint(1, 4)
+            self.node.run(f"topic create t{level + 1} --partitions {partitions}")
             if kind != "function" and self.random.random() < 0.5:
                 self.classes.pop()
             branches = 2 if level == fork_level else 1
             for branch in range(branches):
-                self.steps.append(Step(self, kind, level, self.classes[branch::branches]))
-                self.steps[-1].deploy()
+                self.add_step(kind, level, self.classes[branch::branches])
             if level == fork_level:
                 self.fork = self.steps[-2:]
             self.counts[kind] += 1
 
+    def add_step(self, kind, level, classes):
+        self.steps.append(Step(self, kind, level, classes))
+        self.steps[-1].deploy()
+
     def start_reader(self):
         last = f"t{self.levels}"
         if self.reader == "timer":
-            settings = compact({"mode": "sessions", "gap_ms": HOUR_MS})
-            self.deploy_function("reader", f"--input {last} --to reader --key-by visit --event-time --watermark-delay-ms {HOUR_MS} --settings {settings}")
+            self.deploy_sessions(last, f"--watermark-delay-ms {HOUR_MS}")
             return
-        idle_timeout = "1 day" if self.is_apart else "200 milliseconds"
-        statement = (f"CREATE MATERIALIZED VIEW reader WITH (lateness = '1 hour', emit = 'final', idle_timeout = '{idle_timeout}') AS "
+        statement = (f"CREATE MATERIALIZED VIEW reader WITH (emit = 'final', {self.time_options()}) AS "
                      + READERS[self.reader].format(first=events("t0"), last=events(last)))
         self.log(statement)
         self.node.request("streams", {"sql": statement})
 
-    def send(self, partition, fields):
-        row = {"id": self.rows} | fields
-        self.transactions.get(partition, self.producer).produce("t0", compact(row), str(self.rows), partition, timestamp=row["ms"])
-        self.rows += 1
+    def deploy_sessions(self, topic, options, rejects=False):
+        settings = compact({"mode": "sessions", "gap_ms": GAP_MS, "faults": rejects})
+        self.deploy_function("reader", f"--input {topic} --to reader --key-by who --event-time {options} --settings {settings}")
+
+    def send(self, partition, fields, mark_slices=0):
+        row = {"id": len(self.rows)} | fields
+        self.transactions.get(partition, self.producer).produce("t0", compact(row), str(row["id"]), partition, timestamp=row["ms"])
+        self.rows.append(row)
+        self.marks[self.slices + mark_slices].append((partition, row | {"ms": row["ms"] + mark_slices * SLICE_MS}))
 
     def flush(self):
-        for producer in [self.producer, *self.transactions.values()]:
+        for producer in [self.producer, self.marker, *self.transactions.values()]:
             assert producer.flush(TIMEOUT_SECONDS) == 0, "the node has not acknowledged the rows"
 
+    def end_slice(self):
+        for partition, mark in self.marks.pop(self.slices, []):
+            self.marker.produce("marks", compact(mark), partition=partition)
+        self.flush()
+        self.slices += 1
+        self.rows_in_slice = 0
+
     def write_row(self, row_class, note=None):
-        partition = self.partitioner(str(self.rows).encode()) % self.partitions
+        partition = self.partitioner(str(len(self.rows)).encode()) % self.partitions
         ahead = 20 * partition if self.is_apart else 0
         who = self.random.randrange(5)
-        ms = START_MS + (self.slices + ahead) * SLICE_MS + self.random.randrange(SLICE_MS)
-        self.send(partition, {"who": who, "visit": self.slices * 5 + who, "class": row_class, "ms": ms, "note": note})
+        offset_ms = self.random.randrange(SLICE_MS)
+        if self.reader == "timer":
+            # A function takes the records as they enter, so they enter in order. A slice has at most 18.
+            offset_ms = (self.rows_in_slice * SLICE_MS + offset_ms) // 18
+            self.flush()
+        self.rows_in_slice += 1
+        fields = {"who": who, "visit": self.slices * 5 + who, "class": row_class, "note": note}
+        self.send(partition, fields | {"ms": START_MS + (self.slices + ahead) * SLICE_MS + offset_ms}, self.random.randint(0, MARK_SLICES_MAX))
 
     def write(self):
         for _ in range(self.random.randint(5, 8)):
             for _ in range(16):
                 self.write_row(self.random.choice(CLASSES))
-            self.flush()
-            self.slices += 1
-        self.log(f"{self.rows} rows in {self.slices} slices")
+            self.end_slice()
+        self.log(f"{len(self.rows)} rows in {self.slices} slices")
 
     def let_idle_timeout_pass(self):
         time.sleep(TIMER_FAULT_SECONDS if self.reader == "timer" else VIEW_FAULT_SECONDS)
@@ -228,7 +288,7 @@ class Chain(contextlib.ExitStack):
         self.write()
         self.node.kill()
         self.node.start()
-        self.producer = self.connect()
+        self.connect_producers()
         return lambda: None
 
     def draw_faults(self):
@@ -237,11 +297,11 @@ class Chain(contextlib.ExitStack):
         groups += [[(self.pause, "link", "copy")]] * self.has_link
         for step in self.steps:
             if not (self.has_fork and step in self.fork):
-                groups.append([(self.pause, step.kind, step.name)] + [(self.fail_task, step)] * (step.kind != "rule"))
+                groups.append([(self.pause, step.noun, step.name)] + [(self.fail_task, step)] * (step.kind in ("stream", "function")))
         faults = [self.random.choice(group) for group in self.random.sample(groups, min(len(groups), 1 if self.has_fork else 3))]
         if self.has_fork:
             # One branch stops after the reader's round has passed it, and the other then delivers later rows.
-            faults += [(self.block_reader,)] + [(self.pause, step.kind, step.name) for step in self.fork]
+            faults += [(self.block_reader,)] + [(self.pause, step.noun, step.name) for step in self.fork]
         return faults
 
     def disturb(self):
@@ -264,30 +324,39 @@ class Chain(contextlib.ExitStack):
         self.write()
 
     def close_windows(self):
-        """Writes last rows, whose own windows stay open. Partitions that can become idle need none."""
-        for partition in range(self.partitions if self.is_apart else self.random.randint(1, self.partitions)):
-            self.send(partition, {"who": -1, "visit": -1, "class": 0, "ms": START_MS + 1000 * HOUR_MS})
-        self.flush()
-        eventually("all rows are in t0", lambda: self.node.sql("SELECT count(*) AS n FROM t0") == [{"n": self.rows}])
+        """Writes last rows, whose own windows stay open. Each join can keep one. Partitions that can become idle need none."""
+        while self.marks:
+            self.end_slice()
+        partitions = self.partitions if self.is_apart else self.random.randint(1, self.partitions)
+        for hours in range(1000, 1100 + 100 * self.levels, 100):
+            # Each shard of a function needs a key.
+            for partition, who in itertools.product(range(partitions), range(-6, 0)):
+                self.send(partition, {"who": who, "visit": -1, "class": 0, "ms": START_MS + hours * HOUR_MS})
+            self.end_slice()
+        eventually("all rows are in t0", lambda: self.node.sql("SELECT count(*) AS n FROM t0") == [{"n": len(self.rows)}])
         self.node.run(f"wait --timeout {TIMEOUT_SECONDS}")
 
     def result(self, query):
         return collections.Counter(map(compact, self.node.sql(f"SELECT * FROM ({query}) result WHERE who >= 0")))
 
     def check(self):
-        expected = self.result(READERS[self.reader].format(first=events("t0"), last=events("t0", self.classes)))
-        assert expected, "the batch query has no rows"
-        columns = "*"
+        timed = [step.name for step in self.steps if step.kind in JOINS] + ["reader"] * (self.reader != "timer")
+        for name in timed:
+            late = self.node.sql(f'SELECT source_topic, source_partition, source_offset, reason FROM "{name}-late"')
+            assert not late, f"{len(late)} of {len(self.rows)} rows are late for {name}, first {late[0]}"
         if self.reader == "timer":
-            columns = "(_value->>'key')::bigint AS who, (_value->>'count')::bigint AS n"
+            expected = sessions(row for row in self.rows if row["who"] >= 0 and row["class"] in self.classes)
+            fields = {"key": "who", "start": "first_ms", "end": "last_ms", "count": "n"}
+            columns = ", ".join(f"(_value->>'{field}')::bigint AS {name}" for field, name in fields.items())
         else:
-            late = self.node.sql('SELECT source_topic, source_partition, source_offset, reason FROM "reader-late"')
-            assert not late, f"{len(late)} of {self.rows} rows are late, first {late[0]}"
+            expected = self.result(READERS[self.reader].format(first=events("t0"), last=events("t0", self.classes)))
+            columns = "*"
+        assert expected, "the oracle has no rows"
 
         def is_complete():
             actual = self.result(f"SELECT {columns} FROM reader")
             wrong = list(actual - expected)
-            assert not wrong, f"{len(wrong)} rows are not in the batch query's result, first {wrong[0]}"
+            assert not wrong, f"{len(wrong)} rows are not in the oracle's result, first {wrong[0]}"
             return actual == expected
 
         eventually("all windows close", is_complete)
@@ -300,13 +369,74 @@ def link_code(source, target, link):
             link(target / code.name, code)
 
 
+def generated(chain):
+    chain.build()
+    chain.disturb()
+
+
+def start_scripted(chain, reader, partitions):
+    """Replaces the choices of the seed by one step in front of `reader`."""
+    chain.is_apart = False
+    chain.reader = reader
+    chain.counts.clear()
+    chain.levels = 1
+    chain.partitions = 3
+    chain.node = chain.entry = chain.start_node("node")
+    for topic, count in [("t0", 3), ("marks", 3), ("t1", partitions)]:
+        chain.node.run(f"topic create {topic} --partitions {count}")
+    chain.connect_producers()
+
+
+def sticky_backlog(chain, shards=1):
+    """A producer stays with each partition for ten records. One key has no gap, and the other has one after each three records."""
+    start_scripted(chain, "timer", 2)
+    chain.execute(f"CREATE STREAM by_who WITH (topic = 't1') AS {select('t0', CLASSES)} PARTITION BY who")
+    chain.deploy_sessions("t1", f"--shards {shards}", rejects=True)
+    chain.node.run(f"wait --timeout {TIMEOUT_SECONDS}")
+    resume = chain.pause("stream", "by_who")
+    for index in range(90):
+        for who in [0, 1] if index % 6 < 3 else [0]:
+            note = "!reject" if shards == 1 and (index, who) == (43, 1) else None
+            chain.send(index // 10 % 3, {"who": who, "class": 0, "ms": START_MS + index * GAP_MS // 3, "note": note})
+    chain.end_slice()
+    resume()
+
+
+def skipped_record(chain):
+    """The function stops among sorted records, and must give up the one that has failed."""
+    sticky_backlog(chain)
+    eventually("the function fails", lambda: chain.node.request("functions/reader")[0]["status"]["state"] == "failed")
+    [failed] = chain.node.sql("SELECT _partition FROM t1 WHERE note IS NOT NULL")
+    chain.node.run(f"function reset reader --partition t1:{failed['_partition']} --to skip")
+    chain.node.attempt("function resume reader")
+    next(row for row in chain.rows if row["note"])["class"] = None
+
+
+def later_join(chain):
+    """The window and the function that keeps each record are older than the join in front of them."""
+    start_scripted(chain, "window", 1)
+    chain.node.run("topic create t2")
+    chain.levels = 2
+    chain.add_step("function", 1, CLASSES)
+    chain.start_reader()
+    chain.add_step("interval", 0, CLASSES)
+    for _ in range(9):
+        for index in range(10):
+            fields = {"who": 0, "class": 0, "ms": START_MS + chain.slices * SLICE_MS + index}
+            chain.send(index % 3, fields, index % 2 * MARK_SLICES_MAX)
+        chain.end_slice()
+        chain.node.run(f"wait --timeout {TIMEOUT_SECONDS}")
+
+
+SCRIPTS = {"generated": generated, "sharded_backlog": lambda chain: sticky_backlog(chain, 2), "skipped_record": skipped_record, "later_join": later_join}
+
+
 def run_seed(seed, setup, root):
     """Returns how often each step, reader, fault and outcome has occurred."""
     chain = Chain(seed, root / f"seed_{seed}", setup)
     try:
         with chain:
-            chain.build()
-            chain.disturb()
+            SCRIPTS[setup["script"]](chain)
             chain.close_windows()
             chain.check()
     except Exception as error:

@@ -146,25 +146,6 @@ def replacement():
     assert len(node.records("minutes")) == 2, "the closed windows were deleted and written again"
 
 
-def disorder():
-    topics("raw")
-    timed = "WITH (lateness = '1 second') AS SELECT"
-    for name, query in [
-        ("parsed", "AS SELECT _key AS id, _timestamp AS t FROM raw"),
-        ("joined", f"{timed} a.t FROM parsed a JOIN parsed b ON a.id = b.id AND b.t BETWEEN a.t AND a.t + INTERVAL '1 minute'"),
-        ("once", f"{timed} DISTINCT t FROM parsed"),
-        ("of_joined", "AS SELECT t FROM joined"),
-        ("of_once", "AS SELECT t FROM once"),
-    ]:
-        create(f"CREATE STREAM {name} {query}")
-        wait()
-    for topic, seconds, is_refused in [("joined", 1, False), ("of_once", 0, False), ("of_joined", 60, True), ("of_joined", 90, False)]:
-        (folder / "project/view.sql").write_text(f"CREATE MATERIALIZED VIEW {topic}_{seconds} WITH (lateness = '{seconds} seconds') AS "
-                                                 f"SELECT date_trunc('hour', t) AS start, count(*) AS n FROM {topic} GROUP BY 1")
-        done = node.attempt("sql -f view.sql")
-        assert (done.returncode != 0) == ("rows can be late" in done.stderr) == is_refused, (topic, seconds, done.stderr)
-
-
 def detours():
     topics("raw routed")
     targets = [{"id": "topic", "topic": "routed"}, {"id": "down", "http": {"url": "http://127.0.0.1:1"}}]

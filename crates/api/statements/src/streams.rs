@@ -111,11 +111,6 @@ impl Streams {
         client.warnings.lock().extend(spec.schema.contains(keyword::SAMPLED).then(|| {
             format!("objects in {:?} get only the members of the inferred schema; select _value->'FIELD' to keep the others", spec.name)
         }));
-        if spec.late_topic.is_some()
-            && let Some(reason) = self.lineage(&client.caller).await.disorder(&spec)
-        {
-            return Err(TaskError::new(ErrorKind::Invalid, reason));
-        }
         // A view that is replaced keeps its state, or has a check of its history.
         if spec.view.is_none() || self.host.deployment(&StreamSpec::key(&spec.name)).is_none() {
             let warnings = spec.truncation_warnings(self.topics.as_ref()).await;

@@ -302,6 +302,7 @@ impl Dataflow {
         QueryStatus {
             watermark: self.watermark_ms().map(watermark::text),
             watermark_ms: self.closed_ms(),
+            frontier: watermark::frontier(&self.program, &self.store, self.closed_ms()),
             is_closing: self.partly_closed_ms().is_some(),
             late_rows: options
                 .lateness_ms

@@ -88,7 +88,7 @@ pub use source::{
     SourceReader,
 };
 pub use stateful::{
-    ColumnNames, DiskUsage, Horizon, InputPartition, InputTime, MergedBatch, MergedResult,
+    ColumnNames, DiskUsage, Frontier, Horizon, InputPartition, InputTime, MergedBatch, MergedResult,
     MergedStop, MissingRows, QueryStatus, Rejection, StateSink, StatefulInput, StatefulMode,
     StatefulOperator, StatefulOutput, StatefulPlan, Waiting, WithTimers, committed_state,
     committed_waiting, stored_shards,

@@ -54,6 +54,10 @@ impl From<InputPartition> for Origin {
 pub struct Origins {
     /// Set if deployments write to the inputs. Time then moves only with a [`crate::Horizon`].
     pub has_writers: bool,
+    /// Set if the task is a function with event time, and steps upstream can mix its records.
+    pub is_mixed: bool,
+    /// Set if a step upstream can have a [`crate::Frontier`], which also moves without records.
+    pub is_delayed: bool,
     /// Without writers, all partitions with an event time. The time of the slowest counts at once.
     pub direct: Vec<Origin>,
     /// Origins that a header may name. Clients can forge it, so other values are ignored.

@@ -80,6 +80,17 @@ impl Pipeline {
         timed.any(|it| it.outputs.first().is_some_and(|name| name == topic))
     }
 
+    pub fn has_event_time(&self, step: &DeploymentKey) -> bool {
+        let found = self.footprints.get(step);
+        found.is_some_and(|(_, it)| !it.timed_inputs.is_empty())
+    }
+
+    /// Returns whether a topic belongs to a materialized view.
+    pub fn is_view(&self, topic: &str) -> bool {
+        let mut views = self.footprints().filter(|it| it.behavior.replaces);
+        views.any(|it| it.owned.iter().any(|name| name == topic))
+    }
+
     /// Returns whether records are known to enter the cluster at a topic. Clients can also write to
     /// any other.
     pub fn is_entry(&self, topic: &str) -> bool {

@@ -13,6 +13,7 @@ pub(crate) mod changelog;
 mod column_names;
 mod cursors;
 mod event_time;
+mod frontier;
 mod function;
 mod horizon;
 mod lookup;
@@ -26,6 +27,8 @@ mod rest;
 mod run;
 mod shards;
 mod skip;
+mod sorter;
+mod sorting;
 mod staging;
 mod store;
 mod task;
@@ -35,6 +38,7 @@ mod whole;
 
 pub use changelog::{MissingRows, committed_state, stored_shards};
 pub use column_names::ColumnNames;
+pub use frontier::Frontier;
 pub use horizon::Horizon;
 pub use merged::{MergedBatch, MergedResult, MergedStop, WithTimers};
 pub(crate) use skip::{accept_loss, move_checkpoint, plan_skip};
@@ -266,6 +270,9 @@ pub struct QueryStatus {
     pub watermark: Option<String>,
     /// The watermark in milliseconds. In a deployment's status, its results are committed.
     pub watermark_ms: Option<i64>,
+    /// The task moves it to [`crate::DeploymentStatus::frontiers`] after the commit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub frontier: Option<Frontier>,
     /// Set if the watermark is short of its target, because many windows close in several commits.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_closing: bool,

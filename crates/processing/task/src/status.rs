@@ -301,6 +301,9 @@ pub struct DeploymentStatus {
     /// Latest time of a commit, if the state has timers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_time: Option<TimestampMs>,
+    /// Event times that each shard can still write after its last commit.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub frontiers: Vec<crate::Frontier>,
     /// Share of the changelog's offsets that a restore has passed; `None` after the restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_percent: Option<u8>,
@@ -382,6 +385,7 @@ impl DeploymentStatus {
         self.disk_bytes = sum([self.disk_bytes, shard.disk_bytes]);
         self.disk_reads = sum([self.disk_reads, shard.disk_reads]);
         self.stored_time = self.stored_time.max(shard.stored_time);
+        self.frontiers.extend(shard.frontiers);
         self.held = self.held.take().or(shard.held);
         let restores = [self.restore_percent, shard.restore_percent];
         self.restore_percent = restores.into_iter().flatten().min();
@@ -576,6 +580,7 @@ impl StatusBoard {
             disk_bytes: None,
             disk_reads: None,
             stored_time: None,
+            frontiers: Vec::new(),
             restore_percent: None,
             query: None,
             recomputing: false,

@@ -1,14 +1,14 @@
-//! Event time behind generated chains of steps, with the batch query as the oracle.
-//! `clients/python/chains.py` has the test, and starts a node for each seed.
+//! Event time behind chains of steps, with the batch query or a model of sessions as the oracle.
+//! `clients/python/chains.py` has the tests, and starts a node for each seed.
 
 use millstream_e2e::{binary, guest, run_script};
 use millstream_testing::{fixture, seeds};
 use serde_json::json;
 
-#[test]
-fn no_step_makes_a_row_late() {
+fn run(script: &str, seeds: &[u64]) {
     let setup = json!({
-        "seeds": Vec::from_iter(seeds(3).iter()),
+        "script": script,
+        "seeds": seeds,
         "binary": binary(),
         "guest": guest::conformance("rust"),
         "compiled": fixture("components"),
@@ -16,4 +16,24 @@ fn no_step_makes_a_row_late() {
     for counts in run_script("chains.py", &[], &[setup]) {
         eprintln!("{counts:#}");
     }
+}
+
+#[test]
+fn no_step_makes_a_row_late() {
+    run("generated", &Vec::from_iter(seeds(6).iter()));
+}
+
+#[test]
+fn timers_wait_for_the_earlier_records_behind_partition_by() {
+    run("sharded_backlog", &[0]);
+}
+
+#[test]
+fn a_skip_gives_up_the_sorted_record_that_has_failed() {
+    run("skipped_record", &[0]);
+}
+
+#[test]
+fn a_later_join_passes_its_delay_through_a_function() {
+    run("later_join", &[0]);
 }

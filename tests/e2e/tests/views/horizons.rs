@@ -22,11 +22,6 @@ fn a_replaced_view_keeps_its_windows_while_an_origin_is_silent() {
 }
 
 #[test]
-fn a_reader_that_loses_the_watermark_of_a_join_is_refused() {
-    run("disorder");
-}
-
-#[test]
 fn cycles_and_other_targets_of_a_rule_hold_no_window() {
     run("detours");
 }

@@ -324,6 +324,8 @@ impl StatefulOperator for Holder {
         let has_fired = pass.seen.indexes.len() > pass.taken;
         MergedResult {
             taken: pass.taken,
+            // A record gets the time of its delivery.
+            frontier: None,
             with_timers: has_fired.then_some(pass.seen),
             outcome: Outcome {
                 outputs: vec![pass.output],

@@ -217,6 +217,7 @@ impl Run {
                 clock: self.now,
                 active: Vec::new(),
                 watermarks: BTreeMap::new(),
+                frontiers: Vec::new(),
             });
             let (_, has_fired) = self.call(&MergedBatch::empty(self.now)).await?;
             if has_fired {

@@ -7,10 +7,11 @@
 //! The time of a record's own key depends only on its partition, so that it is the same whatever
 //! the size of the batches and the progress of the other partitions. Behind a writer, a partition
 //! is not in order: a key then has the time of its record, and only horizons move that of all keys.
+//! With event time, the task sorts such records first.
 
 use crate::{StateSpec, Time};
 use millstream_task::object::STORED_TIME_AHEAD_MS_MAX;
-use millstream_task::{InputPartition, MergedBatch, Origin, Origins};
+use millstream_task::{Frontier, Horizon, InputPartition, MergedBatch, Origin, Origins};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -73,12 +74,27 @@ impl Clock {
     }
 
     /// Returns the watermark after a horizon at whose start this clock was noted.
-    pub fn at_horizon(&self, reading: &Reading<'_>, active: &[Origin]) -> Option<i64> {
+    pub fn at_horizon(&self, reading: &Reading<'_>, horizon: &Horizon) -> Option<i64> {
         let idle_ms = reading.now.saturating_sub(self.last_record_at);
-        let highest = self.highest.values().flat_map(BTreeMap::values).max();
-        self.slowest(reading, active)
-            .unwrap_or(highest.map(|highest| highest.saturating_add(idle_ms)))
-            .map(|time| time.saturating_sub_unsigned(reading.options.watermark_delay_ms))
+        let idle = self.newest().map(|time| time.saturating_add(idle_ms));
+        let time = self.slowest(reading, &horizon.active).unwrap_or(idle)?;
+        let watermark = time.saturating_sub_unsigned(reading.options.watermark_delay_ms);
+        Some(watermark.min(horizon.limit(time)))
+    }
+
+    /// Returns the times that the results of event-time timers can still have.
+    pub fn frontier(&self, options: &StateSpec, next_timer: Option<i64>) -> Option<Frontier> {
+        let delay_ms = options.watermark_delay_ms;
+        let reached = self.time.map(|time| time.saturating_add_unsigned(delay_ms));
+        let watermark = self.time.unwrap_or(i64::MIN);
+        Some(Frontier {
+            oldest_ms: watermark.min(next_timer.unwrap_or(i64::MAX)),
+            newest_ms: self.newest().max(reached)?,
+        })
+    }
+
+    fn newest(&self) -> Option<i64> {
+        self.highest.values().flat_map(BTreeMap::values).max().copied()
     }
 
     /// Follows a node's clock that was set back. New timers would otherwise fire at once or late.
@@ -208,6 +224,15 @@ mod tests {
         batch
     }
 
+    fn horizon(active: &[Origin]) -> Horizon {
+        Horizon {
+            clock: TimestampMs(0),
+            active: active.to_vec(),
+            watermarks: BTreeMap::new(),
+            frontiers: Vec::new(),
+        }
+    }
+
     fn pass(
         clock: &mut Clock,
         (time, now): (Time, i64),
@@ -231,7 +256,7 @@ mod tests {
         clock.begin(&reading, batch);
         let times = clock.pass(&reading, batch);
         if time == Time::Event {
-            clock.time = clock.time.max(clock.at_horizon(&reading, active));
+            clock.time = clock.time.max(clock.at_horizon(&reading, &horizon(active)));
         }
         times
     }
@@ -310,7 +335,7 @@ mod tests {
                 };
                 clock.begin(&reading, &MergedBatch::empty(TimestampMs(now)));
                 let idle = clock
-                    .at_horizon(&reading, &[])
+                    .at_horizon(&reading, &horizon(&[]))
                     .filter(|_| time == Time::Event);
                 assert_eq!(clock.time.max(idle), Some(now));
             }

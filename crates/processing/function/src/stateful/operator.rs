@@ -13,6 +13,7 @@ use millstream_local_copy::Position;
 use millstream_record::{Columns, Outcome};
 use millstream_task::keyed::{DEADLINE, Disk, Entry, Index, Store, unreadable};
 use millstream_task::{
+    Frontier,
     Deployment, DiskUsage, Error, Horizon, InputPartition, MergedBatch, MergedResult,
     OperatorError, Origins, Rejection, StateSink, StatefulOperator,
 };
@@ -102,6 +103,14 @@ impl StatefulFunction {
             origins: &self.origins,
             now: now.0,
         }
+    }
+
+    fn frontier(&self) -> Option<Frontier> {
+        if !self.is_event_time() || !self.summary.has_deadlines {
+            return None;
+        }
+        let next_timer = self.store.next_timer();
+        self.summary.clock.frontier(&self.options, next_timer)
     }
 
     /// Calls the guest, and changes nothing.
@@ -301,7 +310,7 @@ impl StatefulOperator for StatefulFunction {
         if self.is_event_time() {
             let reached = self
                 .noted
-                .at_horizon(&self.reading(horizon.clock), &horizon.active);
+                .at_horizon(&self.reading(horizon.clock), horizon);
             self.summary.clock.time = self.summary.clock.time.max(reached);
         }
     }
@@ -351,7 +360,8 @@ impl StatefulOperator for StatefulFunction {
             match self.attempt(&prefix, now).await {
                 Ok(result) => {
                     let stop = stop.filter(|_| result.taken == len);
-                    return MergedResult { stop, ..result };
+                    let frontier = self.frontier();
+                    return MergedResult { stop, frontier, ..result };
                 }
                 Err(Setback::Shorten(shorter)) => {
                     len = shorter;
@@ -361,6 +371,7 @@ impl StatefulOperator for StatefulFunction {
                 Err(Setback::Stop(0, reason)) => {
                     return MergedResult {
                         stop: Some(reason),
+                        frontier: self.frontier(),
                         ..MergedResult::default()
                     };
                 }

@@ -127,6 +127,8 @@ pub(crate) struct Program {
     pub(crate) key: Key,
     /// Event times of the result, for the queries that read it.
     pub(crate) times: ColumnTimes,
+    /// Distance by which a time in a new row of the result can be behind the watermark.
+    pub(super) delay_ms: i64,
     /// Time after which a row of the result does not change.
     pub(super) expiry: Expiry,
     pub(super) options: Options,

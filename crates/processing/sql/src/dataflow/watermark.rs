@@ -12,7 +12,7 @@ use arrow::array::{BooleanArray, Int64Array, RecordBatch};
 use arrow::compute::{filter_record_batch, min};
 use chrono::{DateTime, SecondsFormat};
 use datafusion::common::Result;
-use millstream_task::{Bisection, Horizon, InputPartition, InputTime, Origins};
+use millstream_task::{Frontier, Bisection, Horizon, InputPartition, InputTime, Origins};
 use std::collections::{BTreeMap, BTreeSet};
 
 const WATERMARK: Slot<'static> = Slot::permanent(TIMES, b"w");
@@ -56,7 +56,8 @@ impl NotedTimes {
     }
 
     /// Returns the event time after the round: that of the slowest active origin or writer. If all
-    /// are idle, it is the highest time, or the horizon's clock if the view follows that.
+    /// are idle, it is the highest time, or the horizon's clock if the view follows that. The
+    /// frontiers upstream limit it.
     pub(crate) fn reached(
         &self,
         program: &Program,
@@ -74,8 +75,24 @@ impl NotedTimes {
             following.map(|at| Some(horizon.watermarks.get(&at)?.saturating_add(lateness_ms)));
         let clock = follows_clock.then_some(horizon.clock.0);
         let slowest = of_origins.chain(of_writers).min();
-        slowest.unwrap_or_else(|| Some(*self.0.values().max()?).max(clock))
+        let time = slowest.unwrap_or_else(|| self.newest().max(clock))?;
+        Some(time.min(horizon.limit(time).saturating_add(lateness_ms)))
     }
+
+    fn newest(&self) -> Option<i64> {
+        self.0.values().max().copied()
+    }
+}
+
+/// Returns the frontier of a query that has a lateness and has read a time. Its result is complete
+/// up to `closed_ms`.
+pub(super) fn frontier(program: &Program, store: &Store, closed_ms: Option<i64>) -> Option<Frontier> {
+    let lateness_ms = program.options.lateness_ms?;
+    let reached_ms = get(store).map(|time| time.saturating_add(lateness_ms));
+    Some(Frontier {
+        oldest_ms: closed_ms.map_or(i64::MIN, |time| time.saturating_sub(program.delay_ms)),
+        newest_ms: NotedTimes::of(store).newest().max(reached_ms)?,
+    })
 }
 
 /// Returns the event time that needs no horizon, because all partitions have reached it in order.

@@ -105,34 +105,6 @@ impl Lineage {
         ))
     }
 
-    /// Returns the reason to refuse `spec`, if it reads the unordered rows of a join through streams
-    /// that drop its watermark.
-    #[must_use]
-    pub fn disorder(&self, spec: &StreamSpec) -> Option<String> {
-        let lateness_ms = spec.state.as_ref()?.options.lateness_ms?;
-        let mut left = Vec::from_iter(self.views.iter().filter(|it| it.view.is_none()));
-        let mut readers = vec![spec];
-        while let Some(reader) = readers.pop() {
-            for writer in left.extract_if(.., |it| reader.inputs().contains(&it.output)) {
-                let Some(state) = writer.state.as_ref().filter(|it| !it.times.is_empty()) else {
-                    readers.push(writer);
-                    continue;
-                };
-                let (column, time) = state.times.iter().max_by_key(|it| it.1.disorder_ms())?;
-                let needed_ms = time
-                    .disorder_ms()
-                    .saturating_add(state.options.lateness_ms?);
-                if reader != spec && time.disorder_ms() > 0 && lateness_ms < needed_ms {
-                    return Some(format!(
-                        "{0:?} writes {column:?} out of order, and {1:?} does not pass its watermark on, so rows can be late for {2:?}; read {0:?} itself, or set a lateness of at least {needed_ms} milliseconds",
-                        writer.name, reader.name, spec.name
-                    ));
-                }
-            }
-        }
-        None
-    }
-
     /// Finds a diamond. Its view is the last in the order of derivation, so no other input with
     /// that origin reads it.
     fn diamond<'a>(&'a self, inputs: &'a [String]) -> Option<Diamond<'a>> {

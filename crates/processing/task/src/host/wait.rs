@@ -32,6 +32,9 @@ const PAUSES_PER_WAIT: u32 = 10;
 /// End offset of each partition, by topic name.
 type Ends = BTreeMap<String, Vec<Offset>>;
 
+/// Committed frontiers of the shards of each step.
+type Frontiers = BTreeMap<DeploymentKey, Vec<crate::Frontier>>;
+
 /// Parameters of [`Host::wait`].
 pub struct Wait {
     /// All deployments that can be awaited.
@@ -60,6 +63,7 @@ struct Waiter<'a> {
     reader: Option<writers::Reader<'a>>,
     /// Committed watermarks of the finished steps, by the topic of their results.
     watermarks: BTreeMap<String, i64>,
+    frontiers: Frontiers,
 }
 
 impl Host {
@@ -121,6 +125,7 @@ impl<'a> Waiter<'a> {
             left: "the nodes that run the deployments have not answered".to_owned(),
             reader: None,
             watermarks: BTreeMap::new(),
+            frontiers: Frontiers::new(),
         }
     }
 
@@ -210,6 +215,8 @@ impl<'a> Waiter<'a> {
                     let watermark = status.query.as_ref().and_then(|query| query.watermark_ms);
                     self.watermarks
                         .extend(step.writes.first().cloned().zip(watermark));
+                    let frontiers = status.frontiers.clone();
+                    self.frontiers.insert(step.key.clone(), frontiers);
                     let written = status.outputs.iter().chain(&step.writes);
                     for name in written.filter(|_| self.reader.is_none()) {
                         outputs.insert(name.clone(), step.name.is_some());

@@ -87,6 +87,9 @@ pub(super) struct Checkpoint {
     pub names_id: i32,
     /// Origins with an event time that the graph does not show; `None` before the first horizon.
     pub joined_origins: Option<Vec<crate::Origin>>,
+    /// Records after the offsets that a function has processed in the order of time.
+    #[serde(default)]
+    pub sorted: Vec<super::sorting::Sorted>,
 }
 
 /// Rows that the topic of a view lacks.
@@ -120,6 +123,7 @@ impl Checkpoint {
             self.has_new_tables,
             self.names_id,
             &self.joined_origins,
+            &self.sorted,
         )
     }
 }

@@ -148,7 +148,7 @@ pub(super) enum Effect {
     /// Reads the log ends of [`EventTime::horizon_cursors`]. A writer can have written to a new
     /// partition, so a task that `has_writers` opens those first.
     ReadEnds { has_writers: bool },
-    /// Calls [`super::StatefulOperator::pass_horizon`].
+    /// Adds the frontiers, and calls [`super::StatefulOperator::pass_horizon`].
     Pass(Horizon),
     /// Runs the task's loop at this [`Now::elapsed`]. Before it, only an event changes anything.
     WakeAt(Duration),

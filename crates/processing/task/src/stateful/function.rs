@@ -45,14 +45,20 @@ impl StatefulTask<'_> {
         };
         let (mut batch, parts) = take_merged(&mut self.cursors, &limits);
         batch.backlog_from = batch.backlog_from.min(self.hidden_from());
-        while let Some(rest) = self.process_merged(batch, &parts).await?.rest {
+        self.process_all(batch, &parts).await?;
+        Ok(parts.iter().any(|(at, _)| self.needs_fill(*at)))
+    }
+
+    /// Calls the operator until it has taken all records of a batch.
+    pub(super) async fn process_all(&mut self, mut batch: MergedBatch, parts: &[Part]) -> Result<(), Halt> {
+        while let Some(rest) = self.process_merged(batch, parts).await?.rest {
             self.commit().await?;
             if self.runner.shutdown.is_requested() {
                 return Err(Halt::Stopped);
             }
             batch = rest;
         }
-        Ok(parts.iter().any(|(at, _)| self.needs_fill(*at)))
+        Ok(())
     }
 
     /// Fires due timers for up to one commit interval. Returns whether the task must go on without
@@ -88,19 +94,14 @@ impl StatefulTask<'_> {
         let started = clock.elapsed();
         let (mut result, batch) = self.store.process_merged(batch, clock.now()).await?;
         let stop = result.stop.take();
+        self.time.frontier = result.frontier;
         let taken = result.taken;
         let has_fired = result.with_timers.is_some();
         if has_fired || stop.is_some() || taken > 0 {
             let elapsed = clock.elapsed().saturating_sub(started);
             self.job.instruments.batch_time.observe(elapsed);
             self.write_merged(&batch, parts, result).await?;
-            let mut positions = parts.to_vec();
-            for at in (taken..batch.records.len()).rev() {
-                positions[batch.origins[at] as usize].1 = Offset(batch.records.offsets[at]);
-            }
-            for (at, offset) in positions {
-                self.cursors[at].position.offset = offset;
-            }
+            self.move_cursors(&batch, parts, taken);
             self.is_dirty |= has_fired || taken > 0;
             let halt = stop.map(|stop| self.halt_at(stop, (&batch, taken), parts));
             self.end_call(halt).await?;
@@ -110,6 +111,21 @@ impl StatefulTask<'_> {
             has_fired,
             rest: (taken < len).then(|| batch.slice(taken..len)),
         })
+    }
+
+    fn move_cursors(&mut self, batch: &MergedBatch, parts: &[Part], taken: usize) {
+        let sorter = &mut self.time.sorting.sorter;
+        if sorter.has_offers() {
+            sorter.confirm(taken);
+            return;
+        }
+        let mut positions = parts.to_vec();
+        for at in (taken..batch.records.len()).rev() {
+            positions[batch.origins[at] as usize].1 = Offset(batch.records.offsets[at]);
+        }
+        for (at, offset) in positions {
+            self.cursors[at].position.offset = offset;
+        }
     }
 
     fn halt_at(

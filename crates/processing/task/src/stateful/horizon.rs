@@ -5,7 +5,7 @@
 use super::cursors::Cursor;
 use super::task::StatefulTask;
 use crate::host::Upstream;
-use crate::{Error, Held, Origin};
+use crate::{Error, Frontier, Held, Origin};
 use futures::future::try_join_all;
 use millstream_types::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -24,6 +24,17 @@ pub struct Horizon {
     pub active: Vec<Origin>,
     /// Committed watermark of the writer of each input with [`super::InputTime::Writer`].
     pub watermarks: BTreeMap<usize, i64>,
+    /// Frontiers of the steps upstream of the inputs with [`super::InputTime::Event`].
+    pub frontiers: Vec<Frontier>,
+}
+
+impl Horizon {
+    /// Returns the highest watermark that the frontiers allow at the event time `time_ms`.
+    #[must_use]
+    pub fn limit(&self, time_ms: i64) -> i64 {
+        let limits = self.frontiers.iter().map(|it| it.limit(time_ms));
+        limits.min().unwrap_or(i64::MAX)
+    }
 }
 
 /// A horizon of new tables that the task has not passed yet.

@@ -4,7 +4,7 @@ use super::InputTime;
 use super::event_time::{Graph, OriginSet};
 use super::task::{StatefulTask, TICK};
 use crate::pipeline::Pipeline;
-use crate::{Error, Origin, Origins};
+use crate::{DeploymentKey, Error, Origin, Origins};
 use millstream_types::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,8 @@ pub(super) struct Lookup {
     pipeline: Arc<Pipeline>,
     cursors: usize,
     at: Duration,
+    /// Steps whose frontiers limit the task's time.
+    pub delaying: Vec<DeploymentKey>,
 }
 
 impl StatefulTask<'_> {
@@ -25,10 +27,11 @@ impl StatefulTask<'_> {
         if !self.time.state.has_graph() {
             self.time.lookup = None;
         }
-        let new = Lookup {
+        let mut new = Lookup {
             pipeline: self.job.repeats.all.pipeline(),
             cursors: self.cursors.len(),
             at: now,
+            delaying: Vec::new(),
         };
         let last = self.time.lookup.as_ref();
         let has_new_steps = last.is_some_and(|it| !Arc::ptr_eq(&it.pipeline, &new.pipeline));
@@ -37,7 +40,11 @@ impl StatefulTask<'_> {
             return Ok(None);
         }
         self.require_watermarks(&new.pipeline)?;
-        let (origins, expected) = self.find_origins(&new.pipeline);
+        let (mut origins, expected) = self.find_origins(&new.pipeline);
+        new.delaying = self.find_steps(&new.pipeline);
+        origins.is_mixed = self.plan.is_function() && !new.delaying.is_empty();
+        new.delaying.retain(|step| new.pipeline.has_event_time(step));
+        origins.is_delayed = !new.delaying.is_empty();
         self.time.lookup = Some(new);
         Ok(Some(Graph {
             origins,
@@ -65,6 +72,24 @@ impl StatefulTask<'_> {
             self.plan.inputs[cursor.id.input].time == InputTime::Event
                 && (cursor.new_records()).is_some_and(|new| origins.lacks_any(cursor.id, new))
         })
+    }
+
+    /// Returns the steps that can disturb the order of the event times. Sources and links do not.
+    fn find_steps(&self, pipeline: &Pipeline) -> Vec<DeploymentKey> {
+        let inputs = self.plan.inputs.iter();
+        let timed = inputs.filter(|input| input.time == InputTime::Event);
+        let mut topics = Vec::from_iter(timed.map(|input| input.topic.clone()));
+        if self.plan.is_function() {
+            // The timestamp of a view's record is the time of its commit.
+            topics.retain(|topic| !pipeline.is_view(topic));
+        }
+        let writers = pipeline.writers(&self.job.key, &topics, self.job.context.topics.as_ref());
+        if writers.is_cycle {
+            // The steps of a cycle would wait for each other.
+            return Vec::new();
+        }
+        let steps = writers.steps.into_iter().filter(|it| !it.reads.is_empty());
+        steps.map(|step| step.key).collect()
     }
 
     /// Returns the possible origins, and the expected ones.

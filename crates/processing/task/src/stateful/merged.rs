@@ -63,6 +63,8 @@ pub struct MergedResult {
     /// Outputs in order, and the failures after which the task continues. It refers to
     /// `with_timers` if that is set, and otherwise to the batch.
     pub outcome: Outcome,
+    /// Times that the results of its timers can still have, if these follow event time.
+    pub frontier: Option<super::Frontier>,
     /// Reason why the task stops after the taken records.
     pub stop: Option<MergedStop>,
 }

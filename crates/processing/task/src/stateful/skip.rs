@@ -2,12 +2,14 @@
 
 use super::changelog::{self, CHECKPOINT, Changes, Checkpoint};
 use super::shards::Assignment;
+use super::sorting::Sorted;
 use crate::context::Context;
 use crate::input::start::{self, ResetTo};
 use crate::{CommittedOffset, DeploymentKey, Error, TopicView};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 
 /// Returns the next position for the checkpoint: `to`, or without it that after the next record.
+/// If the function sorts its records, the unchanged position stands for giving up the next one.
 pub(crate) async fn plan_skip(
     context: &Context,
     key: &DeploymentKey,
@@ -30,9 +32,15 @@ pub(crate) async fn plan_skip(
     let may_go_back = checkpoint
         .as_ref()
         .is_some_and(|last| last.waiting.is_some());
+    let is_sorted = sorted_in(&mut checkpoint, partition).is_some_and(|it| it.next.is_some());
     let (position, _) = position_in(&mut checkpoint, partition, index).ok_or_else(unread)?;
-    let offset = start::moved(context, (topic, partition), Some(*position), to).await?;
-    if offset < *position && !may_go_back {
+    let is_move = to.is_some();
+    let offset = if is_sorted && !is_move {
+        *position
+    } else {
+        start::moved(context, (topic, partition), Some(*position), to).await?
+    };
+    if offset < *position && !may_go_back || offset == *position && is_sorted && is_move {
         let message = format!(
             "the state of function {name:?} contains the records of {place} before offset {position}, so it can't go back to {offset}: name a later position, or reset all of it, which deletes the state"
         );
@@ -53,8 +61,12 @@ pub(crate) async fn move_checkpoint(
     };
     let (changelog, mut checkpoint) = changelog::last_checkpoint(context, &shard).await?;
     if let Some((position, epoch)) = position_in(&mut checkpoint, to.partition, index) {
-        *position = to.offset;
+        let is_unchanged = std::mem::replace(position, to.offset) == to.offset;
         *epoch = to.leader_epoch;
+        if let Some(sorted) = sorted_in(&mut checkpoint, to.partition) {
+            let next = sorted.next.take();
+            sorted.done.extend(next.filter(|_| is_unchanged));
+        }
         store(context, changelog, checkpoint).await?;
     }
     Ok(())
@@ -107,6 +119,11 @@ fn reader(
         let slot = Assignment { index, count }.slot(partition.partition.0, false)?;
         Some((key.shard(index), slot))
     })
+}
+
+fn sorted_in(checkpoint: &mut Option<Checkpoint>, partition: TopicPartition) -> Option<&mut Sorted> {
+    let mut all = checkpoint.as_mut()?.sorted.iter_mut();
+    all.find(|it| it.is_of(partition))
 }
 
 fn position_in(

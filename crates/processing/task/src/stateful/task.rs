@@ -6,7 +6,7 @@ use super::changelog::{Changes, Checkpoint};
 use super::cursors::{Cursor, fronts};
 use super::event_time::Event;
 use super::horizon::OpenHorizon;
-use super::merge::Merge;
+use super::merge::{Choice, Merge};
 use super::outputs::{Results, check_results};
 use super::shards::Assignment;
 use super::store::Store;
@@ -149,7 +149,7 @@ impl StatefulTask<'_> {
             self.tell_time(Event::CaughtUp(started));
         }
         self.advance_round().await.map_err(halt)?;
-        Ok(self.fire_timers().await? || has_records)
+        Ok(self.fire_timers().await? || has_records || self.has_ready_records())
     }
 
     /// The first commit is due even without input: it shows the deployment as running.
@@ -224,6 +224,8 @@ impl StatefulTask<'_> {
                 let mut cursor = Cursor::new(id, is_table, handle, offset);
                 cursor.position.epoch = self.stored_epoch(id).unwrap_or(LeaderEpoch::NONE);
                 cursor.tombstones.watch = self.stored_watch(id);
+                let last = self.store.committed.as_ref();
+                self.time.sorting.open(self.cursors.len(), &cursor, last);
                 self.cursors.push(cursor);
                 self.tell_time(Event::Opened(id, offset));
                 self.merge.add(is_table, is_new);
@@ -316,6 +318,9 @@ impl StatefulTask<'_> {
 
     /// Processes buffered records until a partition needs a read. Returns whether there were any.
     pub(super) async fn process_buffers(&mut self) -> Result<bool, Halt> {
+        if self.time.sorting.sorter.is_in_use() || self.must_sort().await {
+            return self.process_sorted().await;
+        }
         let clock = self.job.context.runtime.clock.clone();
         let deadline = clock.elapsed() + TICK;
         let mut has_moved = false;
@@ -325,11 +330,7 @@ impl StatefulTask<'_> {
             let needs_read = if self.plan.is_function() && self.cursors[at].has_stream_records() {
                 self.process_records(choice).await?
             } else {
-                let records_max = self.store.records_max().await;
-                if let Some(batch) = self.cursors[at].take(choice, records_max) {
-                    let stop = self.process(at, batch).await?;
-                    self.end_call(stop).await?;
-                }
+                self.process_batch(choice).await?;
                 self.needs_fill(at)
             };
             if needs_read || clock.elapsed() >= deadline || self.store.is_full().await {
@@ -337,6 +338,16 @@ impl StatefulTask<'_> {
             }
         }
         Ok(has_moved)
+    }
+
+    /// Processes the chosen batch, which has no records for the timers of a function.
+    pub(super) async fn process_batch(&mut self, choice: Choice) -> Result<(), Halt> {
+        let records_max = self.store.records_max().await;
+        if let Some(batch) = self.cursors[choice.at].take(choice, records_max) {
+            let stop = self.process(choice.at, batch).await?;
+            self.end_call(stop).await?;
+        }
+        Ok(())
     }
 
     /// Commits if the transaction must not stay open after a call of the operator, and then halts
@@ -439,7 +450,7 @@ impl StatefulTask<'_> {
     /// Flushes the operator, and commits if there is anything to commit.
     pub(super) async fn commit(&mut self) -> Result<(), Halt> {
         let runtime = &self.job.context.runtime;
-        let (output, changes, query) = loop {
+        let (output, changes, mut query) = loop {
             let (output, mut changes) = self.store.flush(runtime.clock.now()).await?;
             let query = self.store.query_status().await;
             if query.as_ref().is_some_and(|query| query.failed_rows > 0) {
@@ -481,9 +492,10 @@ impl StatefulTask<'_> {
             self.commit_changes(Changes::new(runtime.clock.now()))
                 .await?;
         }
+        let frontier = query.as_mut().and_then(|query| query.frontier.take());
         self.runner.board.update(|head| head.query = query);
         self.tell_time(Event::Flushed { is_closing });
-        self.report_time();
+        self.report_time(frontier);
         self.copy_to_group(is_idle).await;
         if self.runner.shutdown.is_requested() {
             return Ok(());
@@ -497,6 +509,7 @@ impl StatefulTask<'_> {
             let watermark_ms = head.query.as_ref().and_then(|it| it.watermark_ms);
             head.query = query.map(|query| QueryStatus {
                 watermark_ms,
+                frontier: None,
                 ..query
             });
         });
@@ -530,25 +543,31 @@ impl StatefulTask<'_> {
     async fn commit_changes(&mut self, changes: Changes) -> Result<(), Halt> {
         let query = self.store.query_status().await;
         let waiting = self.store.waiting().await;
-        let checkpoint = self.checkpoint(query.map_or(0, |query| query.failed_rows), waiting);
+        let mut checkpoint = self.checkpoint(query.map_or(0, |query| query.failed_rows), waiting);
+        self.time.sorting.amend(&mut checkpoint, &self.cursors);
+        let unprocessed = self.time.sorting.sorter.unprocessed();
+        let owed = self.time.sorting.sorter.owed();
         let stored_time = checkpoint.stored_time;
         // If a topic is read twice, the group offset comes from the non-table cursor in a stream,
         // and from the slower cursor in a view.
         let is_stream = !self.plan.is_view();
-        let mut shown: Vec<&Cursor> = self.cursors.iter().collect();
-        shown.sort_by_key(|one| {
+        let mut shown = Vec::from_iter(self.cursors.iter().enumerate());
+        shown.sort_by_key(|(_, one)| {
             (
                 one.handle.input.partition,
                 is_stream && one.is_table,
                 one.position.offset,
             )
         });
-        shown.dedup_by_key(|one| one.handle.input.partition);
+        shown.dedup_by_key(|(_, one)| one.handle.input.partition);
         // A function's table can become an input later, which would start at the group's offset.
         let offsets: Vec<CommittedOffset> = shown
             .iter()
-            .filter(|one| !(one.is_table && self.plan.is_function()))
-            .map(|one| one.position.of(one.handle.input.partition))
+            .filter(|(_, one)| !(one.is_table && self.plan.is_function()))
+            .map(|(at, one)| CommittedOffset {
+                offset: *unprocessed.get(at).unwrap_or(&one.position.offset),
+                ..one.position.of(one.handle.input.partition)
+            })
             .collect();
         let pairs = offsets.iter().enumerate();
         let changed = pairs.filter(|(at, one)| self.group.last.get(*at) != Some(*one));
@@ -564,11 +583,10 @@ impl StatefulTask<'_> {
             .commit(&self.transaction, changes, checkpoint, &changed)
             .await?;
         self.group.last = offsets;
-        shown.iter().for_each(|one| {
-            one.handle
-                .progress
-                .update(|task| task.commit(one.position.offset))
-        });
+        for (at, one) in shown {
+            let offset = *owed.get(&at).unwrap_or(&one.position.offset);
+            one.handle.progress.update(|task| task.commit(offset));
+        }
         self.runner.board.update(|head| {
             head.state_bytes = Some(state_bytes as u64);
             head.disk_bytes = disk.map(|disk| disk.bytes);
@@ -620,6 +638,7 @@ impl StatefulTask<'_> {
             names_id: self.names_id(),
             joined_origins: self.time.state.joined_origins(),
             waiting,
+            sorted: Vec::new(),
         }
     }
 

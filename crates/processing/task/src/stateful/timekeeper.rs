@@ -6,7 +6,8 @@ use super::event_time::{Effect, Event, EventTime, Now, Read, Settings};
 use super::horizon::{WriterWait, read_ends};
 use super::lookup::Lookup;
 use super::task::StatefulTask;
-use crate::Error;
+use super::sorting::Sorting;
+use crate::{Error, Frontier};
 use crate::context::Context;
 use crate::host::Upstream;
 use millstream_types::TimestampMs;
@@ -18,6 +19,11 @@ pub(super) struct Timekeeper {
     /// Set while the open round waits for the writers.
     pub writers: Option<WriterWait>,
     pub lookup: Option<Lookup>,
+    /// Frontiers that the writers have reported to the open round.
+    upstream: Vec<Frontier>,
+    /// Frontier of a function after its last call.
+    pub frontier: Option<Frontier>,
+    pub sorting: Sorting,
 }
 
 impl Timekeeper {
@@ -34,6 +40,9 @@ impl Timekeeper {
             state: EventTime::new(settings, joined, now(context)),
             writers: None,
             lookup: None,
+            upstream: Vec::new(),
+            frontier: None,
+            sorting: Sorting::new(),
         }
     }
 }
@@ -111,12 +120,18 @@ impl StatefulTask<'_> {
     }
 
     /// Shows the progress of the time after a commit.
-    pub(super) fn report_time(&self) {
+    pub(super) fn report_time(&self, of_query: Option<Frontier>) {
         let now = self.job.context.runtime.clock.now();
         let of_tables = self.table_horizon.as_ref().and_then(|it| it.held(now));
         let held = of_tables.or_else(|| self.time.writers.as_ref()?.held(now));
-        self.runner.board.update(|head| head.held = held);
-        for (at, time) in self.time.state.committed_progress() {
+        let frontiers = [of_query, self.time.frontier, self.time.sorting.frontier()];
+        self.runner.board.update(|head| {
+            head.held = held;
+            head.frontiers = frontiers.into_iter().flatten().collect();
+        });
+        for (at, mut time) in self.time.state.committed_progress() {
+            let uncounted = self.time.sorting.sorter.uncounted(at);
+            time.offset = time.offset.min(uncounted.unwrap_or(time.offset));
             let progress = &self.cursors[at].handle.progress;
             progress.update(|task| task.time = Some(time));
         }
@@ -129,7 +144,10 @@ impl StatefulTask<'_> {
                 let is_stopped = held.is_some_and(|held| held.is_stopped);
                 self.tell_time(Event::WritersPending { is_stopped });
             }
-            Some(Upstream::Passed(watermarks)) => {
+            Some(Upstream::Passed(watermarks, mut frontiers)) => {
+                let steps = self.time.lookup.iter().flat_map(|it| &it.delaying);
+                let reported = steps.filter_map(|step| frontiers.remove(step));
+                self.time.upstream = reported.flatten().collect();
                 self.time.writers = None;
                 let effects = self.step_time(Event::WritersDone(&watermarks));
                 self.run_effects(effects).await?;
@@ -162,7 +180,11 @@ impl StatefulTask<'_> {
                     });
                     call.await?;
                 }
-                Effect::NoteTimes => self.store.call(|it| it.note_times()).await?,
+                Effect::NoteTimes => {
+                    self.time.upstream.clear();
+                    self.time.sorting.sorter.note();
+                    self.store.call(|it| it.note_times()).await?;
+                }
                 Effect::AwaitWriters => {
                     self.time.writers = Some(self.await_writers(self.plan.timed_topics()));
                 }
@@ -174,7 +196,9 @@ impl StatefulTask<'_> {
                     let ends = read_ends(&self.cursors, self.time.state.horizon_cursors()).await?;
                     self.tell_time(Event::Ends(&ends));
                 }
-                Effect::Pass(horizon) => {
+                Effect::Pass(mut horizon) => {
+                    horizon.frontiers = std::mem::take(&mut self.time.upstream);
+                    self.time.sorting.pass(&mut horizon);
                     self.store.call(move |it| it.pass_horizon(&horizon)).await?;
                 }
                 // Only `time_to_deadline` asks for it.

@@ -26,17 +26,6 @@ pub(crate) struct ColumnTime {
     local: Option<Local>,
 }
 
-impl ColumnTime {
-    /// Returns the distance by which a new row can be behind the watermark. Windows close in order.
-    pub(crate) const fn disorder_ms(&self) -> i64 {
-        if self.is_window {
-            0
-        } else {
-            self.lag_ms.saturating_sub(1)
-        }
-    }
-}
-
 impl Compiler<'_> {
     /// Returns the event times of the result, and the time at which each of its rows is final.
     pub(super) fn publish(&mut self, root: usize) -> Result<(ColumnTimes, Expiry)> {
@@ -76,6 +65,21 @@ impl Compiler<'_> {
             }
         }
         Ok((times, expiry))
+    }
+
+    /// Returns the distance by which any time in a new row can be behind the watermark. A reader
+    /// can compute its time from any column, so the times that the result omits count too.
+    pub(super) fn delay_ms(&self, published: &ColumnTimes) -> i64 {
+        let mut lags_ms = Vec::from_iter(published.values().map(|time| time.lag_ms));
+        for draft in &self.drafts {
+            let closing = draft.properties.times.iter().filter(|it| it.1.closes);
+            lags_ms.extend(closing.map(|(_, time)| time.clone().with_fixed_lag().lag_ms));
+            if let Operator::Join(join) = &draft.operator {
+                let expiries = join.sides.iter().flat_map(|side| &side.expiry.0);
+                lags_ms.extend(expiries.map(|(_, lag_ms)| lag_ms + join.pane_ms));
+            }
+        }
+        lags_ms.into_iter().fold(1, i64::max) - 1
     }
 
     /// Lets a query that only filters or joins the results of others take their watermarks. Returns

@@ -49,6 +49,7 @@ impl Compiler<'_> {
         self.route_late_versions(root)?;
         self.check(&properties, retention.as_ref())?;
         let (times, expiry) = self.publish(root)?;
+        let delay_ms = self.delay_ms(&times);
         properties.keys.retain(|_| !self.options.appends);
         self.finish_sources()?;
         properties.is_append_only &= retention.is_none();
@@ -89,6 +90,7 @@ impl Compiler<'_> {
         Ok(Program {
             plan,
             times,
+            delay_ms,
             expiry,
             codec: (!properties.is_append_only)
                 .then(|| Codec::of(&schema))

@@ -1,7 +1,7 @@
 //! The wait of a stateful task for the writers of its inputs. It runs beside the task, has no
 //! timeout, and outlasts a paused or failed writer.
 
-use super::{Step, Waiter, graph};
+use super::{Frontiers, Step, Waiter, graph};
 use crate::pipeline::Writers;
 use crate::status::most_severe;
 use crate::{DeploymentKey, DeploymentStatus, Held, Host, State, matches_pattern};
@@ -17,8 +17,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Upstream {
     Waiting(Option<Held>),
-    /// The writers are done. Those with event time have committed these watermarks, by topic.
-    Passed(BTreeMap<String, i64>),
+    /// The writers are done. Those with event time have committed these watermarks, by topic,
+    /// and these frontiers.
+    Passed(BTreeMap<String, i64>, Frontiers),
 }
 
 /// The task for which a [`Waiter`] runs.
@@ -63,7 +64,7 @@ impl Host {
                 ..Waiter::new(self, id)
             };
             if waiter.pass_all(&stages).await.is_ok() {
-                state.publish(Upstream::Passed(waiter.watermarks));
+                state.publish(Upstream::Passed(waiter.watermarks, waiter.frontiers));
                 return;
             }
             context.runtime.clock.sleep(RETRY_INTERVAL).await;

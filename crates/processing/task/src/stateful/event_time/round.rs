@@ -145,6 +145,7 @@ impl EventTime {
         let started = self.passed.as_ref()?.started;
         let mut inputs = self.settings.inputs.iter();
         if inputs.any(|input| input.time == InputTime::Writer)
+            || self.activity.origins.is_delayed
             || self.settings.follows_clock && self.activity.is_asleep
         {
             return Some(started + FOLLOW_INTERVAL);
@@ -257,6 +258,7 @@ impl EventTime {
             clock: round.clock,
             active: self.activity.except(&round.note.quiet),
             watermarks: watermarks.collect(),
+            frontiers: Vec::new(),
         }
     }
 }
