@@ -9,8 +9,8 @@ use async_trait::async_trait;
 use millstream_task::object::{About, Footprint, ObjectId, ObjectKind, TopicNeed, parse_spec};
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, Error, ErrorPolicy, Impact, Kind,
-    Plan, StartAt, StatefulInput, StatefulMode, StatefulOutput, StatefulPlan, TopicView, Topics,
-    Waiting, Work, committed_waiting,
+    Plan, StatefulInput, StatefulMode, StatefulOutput, StatefulPlan, TopicView, Topics, Waiting,
+    Work, committed_waiting,
 };
 use millstream_types::ErrorKind;
 use operator::Holder;
@@ -293,10 +293,7 @@ impl Kind for Delays {
                 partitions: 1,
                 configs: BTreeMap::new(),
             }],
-            mode: StatefulMode::Function {
-                start_at: StartAt::Earliest,
-                has_timers: true,
-                current_tables: false,
+            mode: StatefulMode::Delay {
                 batch_bytes_max: READ_BYTES_MAX,
             },
             policy: ErrorPolicy::DeadLetter,

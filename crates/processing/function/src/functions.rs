@@ -12,8 +12,8 @@ use millstream_task::object::{Footprint, ObjectKind, parse_spec};
 use millstream_task::script::Script;
 use millstream_task::{
     Deployment, DeploymentKind, DeploymentSpec, ErrorPolicy, Impact, InputPartition, Kind,
-    MergedBatch, MergedResult, MergedStop, Operator, Plan, StatefulOperator, Work,
-    check_partitions, stored_shards,
+    MergedBatch, MergedResult, MergedStop, Operator, Plan, TimerOperator, Work, check_partitions,
+    stored_shards,
 };
 use millstream_telemetry::Metrics;
 use millstream_types::ErrorKind;

@@ -88,10 +88,10 @@ pub use source::{
     SourceReader,
 };
 pub use stateful::{
-    ColumnNames, DiskUsage, Frontier, Horizon, InputPartition, InputTime, MergedBatch, MergedResult,
-    MergedStop, MissingRows, QueryStatus, Rejection, StateSink, StatefulInput, StatefulMode,
-    StatefulOperator, StatefulOutput, StatefulPlan, Waiting, WithTimers, committed_state,
-    committed_waiting, stored_shards,
+    ColumnNames, Condition, DiskOperator, DiskUsage, Frontier, Horizon, InputPartition, InputTime,
+    MergedBatch, MergedResult, MergedStop, MissingRows, QueryStatus, Rejection, StateSink,
+    StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan, TimeChange,
+    TimerOperator, Waiting, WithTimers, committed_state, committed_waiting, stored_shards,
 };
 pub use status::error_log::LoggedError;
 pub use status::held::Held;

@@ -186,7 +186,7 @@ impl Runner {
         let version = self.kind.secrets_version(&self.deployment).await;
         *self.board.secrets_version.lock() = version;
         let work = Box::pin(self.retry(|| self.kind.work(&self.deployment))).await?;
-        let has_shards = matches!(&work, Work::Stateful(plan) if plan.is_function())
+        let has_shards = matches!(&work, Work::Stateful(plan) if plan.is_function_or_delay())
             && self.deployment.shards() > 1;
         if !has_shards && !matches!(work, Work::Operator(_)) {
             if !self.shard.is_first() {

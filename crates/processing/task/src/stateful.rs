@@ -12,16 +12,19 @@ mod bisect;
 pub(crate) mod changelog;
 mod column_names;
 mod cursors;
+mod delay;
 mod event_time;
 mod frontier;
 mod function;
 mod horizon;
+mod inputs;
 mod lookup;
 mod merge;
 mod merged;
 mod misses;
+mod mode;
 mod on_disk;
-mod order;
+mod operator;
 pub(crate) mod outputs;
 mod rest;
 mod run;
@@ -31,8 +34,11 @@ mod sorter;
 mod sorting;
 mod staging;
 mod store;
+mod stream;
 mod task;
 mod timekeeper;
+mod timers;
+mod view;
 mod waiting;
 mod whole;
 
@@ -41,19 +47,19 @@ pub use column_names::ColumnNames;
 pub use frontier::Frontier;
 pub use horizon::Horizon;
 pub use merged::{MergedBatch, MergedResult, MergedStop, WithTimers};
+pub use operator::{
+    Condition, DiskOperator, DiskUsage, Rejection, StateSink, StatefulOperator, TimeChange,
+    TimerOperator,
+};
 pub(crate) use skip::{accept_loss, move_checkpoint, plan_skip};
 pub use waiting::{Waiting, committed_waiting};
 
 use crate::commit::pending::{ErrorScope, error_scope};
 use crate::context::Halt;
-use crate::{Error, ErrorPolicy, Failure, Origins, Outcome, StartAt, TopicView};
-use async_trait::async_trait;
-use millstream_local_copy::Position;
-use millstream_record::Columns;
+use crate::{Error, ErrorPolicy, StartAt, TopicView};
 use millstream_types::TimestampMs;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
 /// A partition of one of the inputs of a plan.
@@ -63,204 +69,6 @@ pub struct InputPartition {
     pub input: usize,
     /// Partition index.
     pub partition: i32,
-}
-
-/// Reason why an operator processed none of the records of a call.
-#[derive(Debug, Clone)]
-pub enum Rejection {
-    /// The error policy applies to these records. The task passes the remaining records to the
-    /// operator again.
-    Records(Vec<Failure>),
-    /// An unknown record causes this error. The task finds it by bisection.
-    Batch(String),
-    /// A dependency is unavailable. The task passes the records again after a backoff.
-    Retry(Error),
-    /// The task must stop, regardless of its error policy.
-    Fatal(Error),
-}
-
-/// Receiver of state entries: a key with its value, or with `None` if the entry was deleted.
-pub type StateSink<'a> = dyn FnMut(&[u8], Option<&[u8]>) + Send + 'a;
-
-/// Operator with state, such as that of a materialized view. Methods that change it are called on
-/// compute threads.
-///
-/// The task first restores the state from the changelog, or lets the operator open a local copy. It
-/// then passes records, and calls [`Self::flush`] to collect the results and the changed state for
-/// a transaction. [`Self::commit`] follows if that transaction has committed, and [`Self::abort`]
-/// if it has not. So the operator must be able to undo every change since its last commit.
-#[async_trait]
-pub trait StatefulOperator: Send {
-    /// Applies an entry of the changelog. All entries are restored before the first record is
-    /// processed.
-    fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error>;
-
-    /// Called after each batch of [`Self::restore`], which may buffer its entries until then.
-    async fn restored(&mut self) -> Result<(), Error> {
-        Ok(())
-    }
-
-    /// Returns whether the state is gone, because the process that held it has ended. The task then
-    /// restores the changelog into a new operator.
-    fn is_lost(&self) -> bool {
-        false
-    }
-
-    /// Returns whether the state has outgrown the memory. The task then replaces the operator by a
-    /// new one that gets [`Self::open_copy`], even if this one has a copy already. The task asks
-    /// after each commit and after each error of the kind `Unavailable`, and repeats the
-    /// uncommitted work. If moving to disk would not free enough memory, the operator must fail
-    /// instead.
-    fn needs_disk(&self) -> bool {
-        false
-    }
-
-    /// Called instead of [`Self::restore`] if the state is on disk. The folder has a closed copy with
-    /// exactly the committed entries. Errors of the copy must have the kind `Unavailable`.
-    async fn open_copy(&mut self, _folder: &Path) -> Result<(), Error> {
-        let message = "the operator can't keep its state on disk";
-        Err(Error::new(millstream_types::ErrorKind::Internal, message))
-    }
-
-    /// Called after each [`Self::commit`] if the state is on disk. The operator passes the committed
-    /// entries and then `position` to its copy. A later call returns any error.
-    fn advance_copy(&mut self, _position: Position) {}
-
-    /// Called before the operator is dropped, so that it can sync its copy and release it.
-    async fn close(&mut self) {}
-
-    /// Describes the copy, if the state is on disk.
-    fn disk_usage(&self) -> DiskUsage {
-        DiskUsage::default()
-    }
-
-    /// Called with the committed state at the start of each attempt. Errors are handled as those of
-    /// [`Self::flush`].
-    fn start(&mut self, _now: TimestampMs) -> Result<(), Error> {
-        Ok(())
-    }
-
-    /// Declares a partition before its first records, and reports when it becomes idle or active.
-    /// Records for it can still be upstream, so event time must not depend on this.
-    fn set_idle(&mut self, _partition: InputPartition, _is_idle: bool) {}
-
-    /// Called before the first records of an attempt and at each change, if an input has a time.
-    fn set_origins(&mut self, _origins: Origins) {}
-
-    /// Remembers the highest event time of each origin for [`Self::pass_horizon`].
-    fn note_times(&mut self) {}
-
-    /// Moves event time to the lowest noted time of the active origins.
-    fn pass_horizon(&mut self, _horizon: &Horizon) {}
-
-    /// Returns the event time that a partition has reached. The task prefers the partition that is
-    /// furthest behind, so that windows close early and the state stays small.
-    fn event_time(&self, _partition: InputPartition) -> Option<i64> {
-        None
-    }
-
-    /// Returns the maximum number of records for the next call, if calls wait for an external
-    /// system. The task then commits after each call, so that no transaction is open during one.
-    fn records_max(&self) -> Option<usize> {
-        None
-    }
-
-    /// Returns whether the work since the last flush takes so much memory that a commit is due.
-    fn is_full(&self) -> bool {
-        false
-    }
-
-    /// Lowers the size of the state in memory at which it moves to disk. It precedes the restore.
-    fn limit_memory(&mut self, _bytes_max: usize) {}
-
-    /// Processes records atomically: after an error the state is unchanged. Under
-    /// [`ErrorPolicy::Fail`] the outcome must have no failures, because the state must not contain
-    /// the records after one.
-    async fn process(
-        &mut self,
-        from: InputPartition,
-        records: &Columns,
-        now: TimestampMs,
-    ) -> Result<Outcome, Rejection>;
-
-    /// Returns each table in which lookups have found nothing since the last call: its index into
-    /// [`StatefulPlan::inputs`], and the number of those lookups.
-    fn take_misses(&mut self) -> Vec<(usize, u64)> {
-        Vec::new()
-    }
-
-    /// Returns whether the records of all partitions must come in the order of their timestamps.
-    /// Otherwise each [`MergedBatch`] has those of one partition.
-    fn merges_partitions(&self) -> bool {
-        false
-    }
-
-    /// Advances the operator's time, and processes the first records with the timers that are due
-    /// between them. In [`StatefulMode::Function`], [`Self::process`] only gets the tables.
-    async fn process_merged(&mut self, _batch: &MergedBatch, _now: TimestampMs) -> MergedResult {
-        let message = "only the operator of a function processes merged batches";
-        let error = Error::new(millstream_types::ErrorKind::Internal, message);
-        MergedResult {
-            stop: Some(MergedStop::Fatal(error)),
-            ..MergedResult::default()
-        }
-    }
-
-    /// Returns the time of the next timer, if the node's clock decides it.
-    fn next_timer(&self) -> Option<TimestampMs> {
-        None
-    }
-
-    /// Describes the records that wait for their timers at the last [`Self::flush`], if the operator
-    /// holds back those of its only input partition. Such a timer returns its record, with the
-    /// offset.
-    fn waiting(&self) -> Option<Waiting> {
-        None
-    }
-
-    /// Returns pending records for the first output, and passes the entries that changed since the
-    /// last call to `state`. The task calls it before each commit, and once per second without
-    /// input. An error of kind `Unavailable` aborts the transaction; any other stops the task.
-    async fn flush(
-        &mut self,
-        now: TimestampMs,
-        state: &mut StateSink<'_>,
-    ) -> Result<Columns, Error>;
-
-    /// Returns whether the last [`Self::flush`] has returned only a part. The task writes that part
-    /// and calls it again, in the same transaction.
-    fn is_flushing(&self) -> bool {
-        false
-    }
-
-    /// Commits the flushed state. [`Self::abort`] rolls back to this point.
-    fn commit(&mut self);
-
-    /// Returns to the last commit, or to the restored state.
-    fn abort(&mut self);
-
-    /// Returns the memory that the state uses.
-    fn state_bytes(&self) -> usize;
-
-    /// Limits the old results, and the new ones, that the task compares in memory after a view was
-    /// computed again. While the disk has room, they move there much earlier.
-    fn results_bytes_max(&self) -> usize {
-        usize::MAX
-    }
-
-    /// Describes the state of a continuous query. The task calls it after each [`Self::flush`].
-    fn query_status(&self) -> Option<QueryStatus> {
-        None
-    }
-}
-
-/// Size and use of an operator's local copy.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DiskUsage {
-    /// Size of its files.
-    pub bytes: u64,
-    /// Number of keys and ranges that were read since it was opened.
-    pub reads: u64,
 }
 
 /// Status of a continuous query with state.
@@ -371,6 +179,12 @@ pub enum StatefulMode {
         /// Maximum number of log bytes in one read.
         batch_bytes_max: usize,
     },
+    /// Like a function with timers and one input partition. The operator holds each record back,
+    /// and its timer returns it with its offset.
+    Delay {
+        /// Maximum number of log bytes in one read.
+        batch_bytes_max: usize,
+    },
 }
 
 /// Execution plan of a stateful deployment. Its outputs are always exactly once.
@@ -423,8 +237,11 @@ impl StatefulPlan {
         matches!(self.mode, StatefulMode::View { .. })
     }
 
-    pub(crate) const fn is_function(&self) -> bool {
-        matches!(self.mode, StatefulMode::Function { .. })
+    pub(crate) const fn is_function_or_delay(&self) -> bool {
+        matches!(
+            self.mode,
+            StatefulMode::Function { .. } | StatefulMode::Delay { .. }
+        )
     }
 
     fn reads(&self, time: InputTime) -> bool {
@@ -441,12 +258,8 @@ impl StatefulPlan {
             StatefulMode::Function {
                 has_timers: true,
                 ..
-            }
+            } | StatefulMode::Delay { .. }
         )
-    }
-
-    fn has_time(&self) -> bool {
-        self.has_timers() || self.has_event_time()
     }
 
     /// Returns the topics for which the time waits.

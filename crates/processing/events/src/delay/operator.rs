@@ -18,8 +18,8 @@ use async_trait::async_trait;
 use millstream_record::{Columns, Failure, Outcome, Output};
 use millstream_task::keyed::{DEADLINE, Disk, Entry, KeyState, Position, Store, unreadable};
 use millstream_task::{
-    DiskUsage, Error, InputPartition, MergedBatch, MergedResult, MergedStop, Rejection, StateSink,
-    StatefulOperator, Waiting, WithTimers,
+    Condition, DiskOperator, DiskUsage, Error, InputPartition, MergedBatch, MergedResult,
+    MergedStop, Rejection, StateSink, StatefulOperator, TimerOperator, Waiting, WithTimers,
 };
 use millstream_types::{ErrorKind, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -260,6 +260,77 @@ impl StatefulOperator for Holder {
         Ok(())
     }
 
+    /// The task would create a missing target, with other partitions and options than it had.
+    fn start(&mut self, _: TimestampMs) -> Result<(), Error> {
+        self.summary = self.committed;
+        let checked = self.delays.target(&self.name).map(drop);
+        let checked = checked.and_then(|()| self.delays.check_input(&self.name));
+        checked.map_err(until_resumed)
+    }
+
+    /// On disk, the copy has half of the memory.
+    fn condition(&self) -> Condition {
+        let limit = self.spec.state_bytes() / if self.disk.is_some() { 2 } else { 1 };
+        Condition {
+            is_full: self.store.has_changes() && self.store.held_bytes() > limit,
+            ..Condition::default()
+        }
+    }
+
+    async fn process(
+        &mut self,
+        _: InputPartition,
+        _: &Columns,
+        _: TimestampMs,
+    ) -> Result<Outcome, Rejection> {
+        let error = Error::new(ErrorKind::Internal, "a delay has no tables");
+        Err(Rejection::Fatal(error))
+    }
+
+    async fn flush(&mut self, _: TimestampMs, sink: &mut StateSink<'_>) -> Result<Columns, Error> {
+        if let Some(disk) = &self.disk {
+            disk.write(false).await?;
+        }
+        self.summary.is_on_disk |= self.store.held_bytes() > self.spec.state_bytes();
+        let first = self.store.first_due(END_OF_TIME, 1).await?;
+        self.next_due = first.map(|(due, _)| TimestampMs(due));
+        let mut flushed = Vec::new();
+        self.flush_entries(&mut |key, value| {
+            if self.disk.is_some() {
+                flushed.push((key.to_vec(), value.map(<[u8]>::to_vec)));
+            }
+            sink(key, value);
+        });
+        self.flushed = flushed;
+        Ok(Columns::default())
+    }
+
+    fn commit(&mut self) {
+        self.store.commit();
+        self.committed = self.summary;
+    }
+
+    fn abort(&mut self) {
+        self.store.abort();
+        self.flushed.clear();
+        self.summary = self.committed;
+    }
+
+    fn state_bytes(&self) -> usize {
+        self.store.held_bytes() + self.disk.as_ref().map_or(0, Disk::memory_bytes)
+    }
+
+    fn disk(&mut self) -> Option<&mut dyn DiskOperator> {
+        Some(self)
+    }
+
+    fn timers(&mut self) -> Option<&mut dyn TimerOperator> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl DiskOperator for Holder {
     /// The disk needs the entries of the timers, which were committed with the flag.
     fn needs_disk(&self) -> bool {
         self.disk.is_none() && self.committed.is_on_disk
@@ -290,31 +361,10 @@ impl StatefulOperator for Holder {
     fn disk_usage(&self) -> DiskUsage {
         self.disk.as_ref().map(Disk::usage).unwrap_or_default()
     }
+}
 
-    /// The task would create a missing target, with other partitions and options than it had.
-    fn start(&mut self, _: TimestampMs) -> Result<(), Error> {
-        self.summary = self.committed;
-        let checked = self.delays.target(&self.name).map(drop);
-        let checked = checked.and_then(|()| self.delays.check_input(&self.name));
-        checked.map_err(until_resumed)
-    }
-
-    /// On disk, the copy has half of the memory.
-    fn is_full(&self) -> bool {
-        let limit = self.spec.state_bytes() / if self.disk.is_some() { 2 } else { 1 };
-        self.store.has_changes() && self.store.held_bytes() > limit
-    }
-
-    async fn process(
-        &mut self,
-        _: InputPartition,
-        _: &Columns,
-        _: TimestampMs,
-    ) -> Result<Outcome, Rejection> {
-        let error = Error::new(ErrorKind::Internal, "a delay has no tables");
-        Err(Rejection::Fatal(error))
-    }
-
+#[async_trait]
+impl TimerOperator for Holder {
     async fn process_merged(&mut self, batch: &MergedBatch, now: TimestampMs) -> MergedResult {
         let mut pass = Pass {
             now: now.0,
@@ -351,39 +401,6 @@ impl StatefulOperator for Holder {
             records: self.summary.records,
             next_due: self.next_due,
         })
-    }
-
-    async fn flush(&mut self, _: TimestampMs, sink: &mut StateSink<'_>) -> Result<Columns, Error> {
-        if let Some(disk) = &self.disk {
-            disk.write(false).await?;
-        }
-        self.summary.is_on_disk |= self.store.held_bytes() > self.spec.state_bytes();
-        let first = self.store.first_due(END_OF_TIME, 1).await?;
-        self.next_due = first.map(|(due, _)| TimestampMs(due));
-        let mut flushed = Vec::new();
-        self.flush_entries(&mut |key, value| {
-            if self.disk.is_some() {
-                flushed.push((key.to_vec(), value.map(<[u8]>::to_vec)));
-            }
-            sink(key, value);
-        });
-        self.flushed = flushed;
-        Ok(Columns::default())
-    }
-
-    fn commit(&mut self) {
-        self.store.commit();
-        self.committed = self.summary;
-    }
-
-    fn abort(&mut self) {
-        self.store.abort();
-        self.flushed.clear();
-        self.summary = self.committed;
-    }
-
-    fn state_bytes(&self) -> usize {
-        self.store.held_bytes() + self.disk.as_ref().map_or(0, Disk::memory_bytes)
     }
 }
 

@@ -15,7 +15,7 @@ use millstream_runtime::Runtime;
 use millstream_schema::MemorySchemas;
 use millstream_task::{
     Deployment, DeploymentSpec, ErrorPolicy, Horizon, InputPartition, MergedBatch, MergedStop,
-    Rejection, StatefulOperator,
+    Rejection, StatefulOperator, TimeChange, TimerOperator,
 };
 use millstream_task_memory::MemoryTopics;
 use millstream_telemetry::Metrics;
@@ -200,7 +200,11 @@ impl Run {
         };
         let mut start = 0;
         while start < records.len() {
-            let len_max = self.operator.records_max().unwrap_or(BATCH_RECORDS);
+            let len_max = self
+                .operator
+                .condition()
+                .records_max
+                .unwrap_or(BATCH_RECORDS);
             let batch = all.slice(start..records.len().min(start + len_max));
             let times = batch.records.timestamps.iter().copied();
             self.now.0 = times.fold(self.now.0, i64::max);
@@ -211,14 +215,14 @@ impl Run {
 
     /// Moves the clock, and fires the timers on the way.
     async fn advance(&mut self, to: i64) -> Result<(), Error> {
-        self.operator.note_times();
+        self.operator.follow_time(TimeChange::Note);
         loop {
-            self.operator.pass_horizon(&Horizon {
+            self.operator.follow_time(TimeChange::Pass(Horizon {
                 clock: self.now,
                 active: Vec::new(),
                 watermarks: BTreeMap::new(),
                 frontiers: Vec::new(),
-            });
+            }));
             let (_, has_fired) = self.call(&MergedBatch::empty(self.now)).await?;
             if has_fired {
                 continue;

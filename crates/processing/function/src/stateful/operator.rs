@@ -13,9 +13,9 @@ use millstream_local_copy::Position;
 use millstream_record::{Columns, Outcome};
 use millstream_task::keyed::{DEADLINE, Disk, Entry, Index, Store, unreadable};
 use millstream_task::{
-    Frontier,
-    Deployment, DiskUsage, Error, Horizon, InputPartition, MergedBatch, MergedResult,
-    OperatorError, Origins, Rejection, StateSink, StatefulOperator,
+    Condition, Deployment, DiskOperator, DiskUsage, Error, Frontier, InputPartition, MergedBatch,
+    MergedResult, OperatorError, Origins, Rejection, StateSink, StatefulOperator, TimeChange,
+    TimerOperator,
 };
 use millstream_types::{ErrorKind, TimestampMs, TopicId};
 use millstream_wasm::{Call, Processed};
@@ -244,35 +244,6 @@ impl StatefulOperator for StatefulFunction {
         }
     }
 
-    /// The disk needs the entries of the deadlines, which were committed with the layout.
-    fn needs_disk(&self) -> bool {
-        self.disk.is_none() && self.committed.layout.is_some()
-    }
-
-    async fn open_copy(&mut self, folder: &Path) -> Result<(), Error> {
-        let disk = Disk::open(folder.to_owned(), self.limit()).await?;
-        let summary = disk.get(SUMMARY)?;
-        self.committed = Summary::decode(summary.as_deref().unwrap_or_default())?;
-        let layout = self.committed.layout.as_ref().ok_or_else(unreadable)?;
-        self.tables.open(&disk, &layout.tables, self.generation);
-        self.store.open(disk.clone(), self.committed.keys);
-        self.disk = Some(disk);
-        Ok(())
-    }
-
-    fn advance_copy(&mut self, position: Position) {
-        if let Some(disk) = &self.disk {
-            disk.apply(&std::mem::take(&mut self.flushed), position);
-        }
-    }
-
-    async fn close(&mut self) {
-        if let Some(disk) = &self.disk {
-            // After an error, the next run replays more of the changelog.
-            let _ = disk.write(true).await;
-        }
-    }
-
     fn start(&mut self, now: TimestampMs) -> Result<(), Error> {
         self.summary = self.committed.clone();
         self.noted = Clock::default();
@@ -298,26 +269,26 @@ impl StatefulOperator for StatefulFunction {
         Ok(())
     }
 
-    fn set_origins(&mut self, origins: Origins) {
-        self.origins = origins;
-    }
-
-    fn note_times(&mut self) {
-        self.noted = self.summary.clock.clone();
-    }
-
-    fn pass_horizon(&mut self, horizon: &Horizon) {
-        if self.is_event_time() {
-            let reached = self
-                .noted
-                .at_horizon(&self.reading(horizon.clock), horizon);
-            self.summary.clock.time = self.summary.clock.time.max(reached);
+    fn follow_time(&mut self, change: TimeChange) {
+        match change {
+            TimeChange::Origins(origins) => self.origins = origins,
+            TimeChange::Note => self.noted = self.summary.clock.clone(),
+            TimeChange::Pass(horizon) if self.is_event_time() => {
+                let reached = self
+                    .noted
+                    .at_horizon(&self.reading(horizon.clock), &horizon);
+                self.summary.clock.time = self.summary.clock.time.max(reached);
+            }
+            TimeChange::Pass(_) | TimeChange::Idle(..) => {}
         }
     }
 
-    fn records_max(&self) -> Option<usize> {
+    fn condition(&self) -> Condition {
         let with_http = (!self.spec.http.is_empty()).then(|| self.caller.records_max());
-        with_http.or(self.is_full().then_some(FULL_RECORDS_MAX))
+        Condition {
+            records_max: with_http.or(self.is_full().then_some(FULL_RECORDS_MAX)),
+            ..Condition::default()
+        }
     }
 
     async fn process(
@@ -332,60 +303,6 @@ impl StatefulOperator for StatefulFunction {
         let rows = self.tables.rows(registry, topic, records).await?;
         self.tables.update(table, rows);
         Ok(Outcome::default())
-    }
-
-    /// Merging costs a copy. The partitions of one topic rarely share record keys, so they are only
-    /// merged for a function that has timers or expiries, or may be about to set its first.
-    fn merges_partitions(&self) -> bool {
-        let shares_keys = self.options.key_by.is_some() || self.input_ids.len() > 1;
-        let has_deadlines = self.summary.has_deadlines || self.options.ttl_ms.is_some();
-        self.spec.has_state() && (shares_keys || has_deadlines || self.store.keys() == 0)
-    }
-
-    async fn process_merged(&mut self, batch: &MergedBatch, now: TimestampMs) -> MergedResult {
-        if self.spec.has_state() {
-            let mut clock = std::mem::take(&mut self.summary.clock);
-            clock.begin(&self.reading(now), batch);
-            self.summary.clock = clock;
-        }
-        let mut len = batch.records.len().min(self.prefix_max);
-        self.prefix_max = self.prefix_max.saturating_mul(2);
-        let mut stop = None;
-        loop {
-            let prefix = if len == batch.records.len() {
-                Cow::Borrowed(batch)
-            } else {
-                Cow::Owned(batch.slice(0..len))
-            };
-            match self.attempt(&prefix, now).await {
-                Ok(result) => {
-                    let stop = stop.filter(|_| result.taken == len);
-                    let frontier = self.frontier();
-                    return MergedResult { stop, frontier, ..result };
-                }
-                Err(Setback::Shorten(shorter)) => {
-                    len = shorter;
-                    self.prefix_max = 2 * shorter;
-                    stop = None;
-                }
-                Err(Setback::Stop(0, reason)) => {
-                    return MergedResult {
-                        stop: Some(reason),
-                        frontier: self.frontier(),
-                        ..MergedResult::default()
-                    };
-                }
-                Err(Setback::Stop(at, reason)) => {
-                    len = at;
-                    stop = Some(reason);
-                }
-            }
-        }
-    }
-
-    fn next_timer(&self) -> Option<TimestampMs> {
-        let at = self.store.next_timer()?;
-        (self.spec.has_state() && !self.is_event_time()).then_some(TimestampMs(at))
     }
 
     async fn flush(&mut self, _: TimestampMs, sink: &mut StateSink<'_>) -> Result<Columns, Error> {
@@ -416,20 +333,121 @@ impl StatefulOperator for StatefulFunction {
         self.summary = self.committed.clone();
     }
 
+    fn state_bytes(&self) -> usize {
+        self.held_bytes() + self.disk.as_ref().map_or(0, Disk::memory_bytes)
+    }
+
+    fn disk(&mut self) -> Option<&mut dyn DiskOperator> {
+        Some(self)
+    }
+
+    fn timers(&mut self) -> Option<&mut dyn TimerOperator> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl DiskOperator for StatefulFunction {
+    /// The disk needs the entries of the deadlines, which were committed with the layout.
+    fn needs_disk(&self) -> bool {
+        self.disk.is_none() && self.committed.layout.is_some()
+    }
+
+    async fn open_copy(&mut self, folder: &Path) -> Result<(), Error> {
+        let disk = Disk::open(folder.to_owned(), self.limit()).await?;
+        let summary = disk.get(SUMMARY)?;
+        self.committed = Summary::decode(summary.as_deref().unwrap_or_default())?;
+        let layout = self.committed.layout.as_ref().ok_or_else(unreadable)?;
+        self.tables.open(&disk, &layout.tables, self.generation);
+        self.store.open(disk.clone(), self.committed.keys);
+        self.disk = Some(disk);
+        Ok(())
+    }
+
+    fn advance_copy(&mut self, position: Position) {
+        if let Some(disk) = &self.disk {
+            disk.apply(&std::mem::take(&mut self.flushed), position);
+        }
+    }
+
+    async fn close(&mut self) {
+        if let Some(disk) = &self.disk {
+            // After an error, the next run replays more of the changelog.
+            let _ = disk.write(true).await;
+        }
+    }
+
+    fn disk_usage(&self) -> DiskUsage {
+        self.disk.as_ref().map(Disk::usage).unwrap_or_default()
+    }
+}
+
+#[async_trait]
+impl TimerOperator for StatefulFunction {
+    async fn process_merged(&mut self, batch: &MergedBatch, now: TimestampMs) -> MergedResult {
+        if self.spec.has_state() {
+            let mut clock = std::mem::take(&mut self.summary.clock);
+            clock.begin(&self.reading(now), batch);
+            self.summary.clock = clock;
+        }
+        let mut len = batch.records.len().min(self.prefix_max);
+        self.prefix_max = self.prefix_max.saturating_mul(2);
+        let mut stop = None;
+        loop {
+            let prefix = if len == batch.records.len() {
+                Cow::Borrowed(batch)
+            } else {
+                Cow::Owned(batch.slice(0..len))
+            };
+            match self.attempt(&prefix, now).await {
+                Ok(result) => {
+                    let stop = stop.filter(|_| result.taken == len);
+                    let frontier = self.frontier();
+                    return MergedResult {
+                        stop,
+                        frontier,
+                        ..result
+                    };
+                }
+                Err(Setback::Shorten(shorter)) => {
+                    len = shorter;
+                    self.prefix_max = 2 * shorter;
+                    stop = None;
+                }
+                Err(Setback::Stop(0, reason)) => {
+                    return MergedResult {
+                        stop: Some(reason),
+                        frontier: self.frontier(),
+                        ..MergedResult::default()
+                    };
+                }
+                Err(Setback::Stop(at, reason)) => {
+                    len = at;
+                    stop = Some(reason);
+                }
+            }
+        }
+    }
+
+    fn next_timer(&self) -> Option<TimestampMs> {
+        let at = self.store.next_timer()?;
+        (self.spec.has_state() && !self.is_event_time()).then_some(TimestampMs(at))
+    }
+
+    /// Merging costs a copy. The partitions of one topic rarely share record keys, so they are only
+    /// merged for a function that has timers or expiries, or may be about to set its first.
+    fn merges_partitions(&self) -> bool {
+        let shares_keys = self.options.key_by.is_some() || self.input_ids.len() > 1;
+        let has_deadlines = self.summary.has_deadlines || self.options.ttl_ms.is_some();
+        self.spec.has_state() && (shares_keys || has_deadlines || self.store.keys() == 0)
+    }
+
     fn take_misses(&mut self) -> Vec<(usize, u64)> {
         let first = self.input_ids.len();
         let misses = self.tables.take_misses();
         misses
             .map(|(table, count)| (first + table, count))
             .collect()
-    }
-
-    fn state_bytes(&self) -> usize {
-        self.held_bytes() + self.disk.as_ref().map_or(0, Disk::memory_bytes)
-    }
-
-    fn disk_usage(&self) -> DiskUsage {
-        self.disk.as_ref().map(Disk::usage).unwrap_or_default()
     }
 }
 

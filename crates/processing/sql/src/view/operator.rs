@@ -13,8 +13,8 @@ use millstream_local_copy::{Limits, LocalCopy, Position};
 use millstream_record::Columns;
 use millstream_schema::{SchemaLookup, key_subject};
 use millstream_task::{
-    DiskUsage, Error as TaskError, Horizon, InputPartition, Origins, Outcome, Output, QueryStatus,
-    Rejection, StateSink, StatefulOperator,
+    Condition, DiskOperator, DiskUsage, Error as TaskError, InputPartition, Outcome, Output,
+    QueryStatus, Rejection, StateSink, StatefulOperator, TimeChange,
 };
 use millstream_types::{ErrorKind, TimestampMs};
 use std::path::Path;
@@ -138,66 +138,30 @@ impl StatefulOperator for DataflowOperator {
         Ok(())
     }
 
-    fn limit_memory(&mut self, bytes_max: usize) {
-        self.memory_bytes_max = self.memory_bytes_max.min(bytes_max);
-    }
-
-    fn needs_disk(&self) -> bool {
-        // A start loads a third of the limit, so the rest must leave room for growth.
-        let copy_bytes = self.dataflow.copy().map_or(0, LocalCopy::memory_bytes);
-        let copy_bytes = copy_bytes.min(self.memory_bytes_max / 2);
-        self.dataflow.needs_disk(self.memory_bytes_max - copy_bytes)
-    }
-
-    async fn open_copy(&mut self, folder: &Path) -> Result<(), TaskError> {
-        let limits = Limits {
-            cache_bytes: (self.memory_bytes_max / 4).max(CACHE_BYTES_MIN),
-            buffer_bytes: (self.memory_bytes_max / 16).clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX),
-        };
-        let copy = LocalCopy::open(folder, limits).map_err(unavailable)?;
-        Ok(self.dataflow.open(copy, self.memory_bytes_max / 3)?)
-    }
-
-    fn advance_copy(&mut self, position: Position) {
-        self.copy_error = self.dataflow.advance_copy(position).err();
-    }
-
-    async fn close(&mut self) {
-        // After an error, the next start reads more of the changelog.
-        let _ = self.dataflow.sync_copy();
-    }
-
-    fn disk_usage(&self) -> DiskUsage {
-        let usage = |copy: &LocalCopy| DiskUsage {
-            bytes: copy.disk_bytes(),
-            reads: copy.reads(),
-        };
-        self.dataflow.copy().map(usage).unwrap_or_default()
-    }
-
-    fn is_full(&self) -> bool {
+    fn condition(&self) -> Condition {
         let bytes_max = (self.memory_bytes_max / 16).clamp(COMMIT_BYTES_MIN, COMMIT_BYTES_MAX);
-        self.dataflow.uncommitted_bytes() >= bytes_max || self.needs_disk()
+        Condition {
+            is_full: self.dataflow.uncommitted_bytes() >= bytes_max || self.needs_disk(),
+            is_flushing: self.dataflow.has_parts(),
+            ..Condition::default()
+        }
     }
 
-    fn set_idle(&mut self, partition: InputPartition, is_idle: bool) {
-        self.dataflow
-            .set_idle(partition.input, partition.partition, is_idle);
-    }
-
-    fn set_origins(&mut self, origins: Origins) {
-        self.dataflow.set_origins(origins);
-    }
-
-    fn note_times(&mut self) {
-        self.noted = self.dataflow.note_times();
-    }
-
-    fn pass_horizon(&mut self, horizon: &Horizon) {
-        let state = self.spec.state.as_ref();
-        let follows_clock = state.is_some_and(|state| state.options.follows_clock);
-        let reached_ms = self.noted.reached(&self.program, horizon, follows_clock);
-        self.reached_ms = self.reached_ms.max(reached_ms);
+    fn follow_time(&mut self, change: TimeChange) {
+        match change {
+            TimeChange::Idle(partition, is_idle) => {
+                self.dataflow
+                    .set_idle(partition.input, partition.partition, is_idle);
+            }
+            TimeChange::Origins(origins) => self.dataflow.set_origins(origins),
+            TimeChange::Note => self.noted = self.dataflow.note_times(),
+            TimeChange::Pass(horizon) => {
+                let state = self.spec.state.as_ref();
+                let follows_clock = state.is_some_and(|state| state.options.follows_clock);
+                let reached_ms = self.noted.reached(&self.program, &horizon, follows_clock);
+                self.reached_ms = self.reached_ms.max(reached_ms);
+            }
+        }
     }
 
     fn event_time(&self, partition: InputPartition) -> Option<i64> {
@@ -261,17 +225,13 @@ impl StatefulOperator for DataflowOperator {
     ) -> Result<Columns, TaskError> {
         self.fatal_error.clone().map_or(Ok(()), Err)?;
         self.copy_error.take().map_or(Ok(()), Err)?;
-        if !self.is_flushing() {
+        if !self.dataflow.has_parts() {
             self.dataflow.advance(self.reached_ms)?;
             self.dataflow.tick(now.0)?;
         }
         let changes = self.dataflow.take_changes()?;
         self.dataflow.take_state(state);
         Ok(self.change_records(&changes, now)?)
-    }
-
-    fn is_flushing(&self) -> bool {
-        self.dataflow.has_parts()
     }
 
     fn commit(&mut self) {
@@ -290,6 +250,50 @@ impl StatefulOperator for DataflowOperator {
 
     fn state_bytes(&self) -> usize {
         self.dataflow.state_bytes()
+    }
+
+    fn disk(&mut self) -> Option<&mut dyn DiskOperator> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl DiskOperator for DataflowOperator {
+    fn needs_disk(&self) -> bool {
+        // A start loads a third of the limit, so the rest must leave room for growth.
+        let copy_bytes = self.dataflow.copy().map_or(0, LocalCopy::memory_bytes);
+        let copy_bytes = copy_bytes.min(self.memory_bytes_max / 2);
+        self.dataflow.needs_disk(self.memory_bytes_max - copy_bytes)
+    }
+
+    async fn open_copy(&mut self, folder: &Path) -> Result<(), TaskError> {
+        let limits = Limits {
+            cache_bytes: (self.memory_bytes_max / 4).max(CACHE_BYTES_MIN),
+            buffer_bytes: (self.memory_bytes_max / 16).clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX),
+        };
+        let copy = LocalCopy::open(folder, limits).map_err(unavailable)?;
+        Ok(self.dataflow.open(copy, self.memory_bytes_max / 3)?)
+    }
+
+    fn advance_copy(&mut self, position: Position) {
+        self.copy_error = self.dataflow.advance_copy(position).err();
+    }
+
+    async fn close(&mut self) {
+        // After an error, the next start reads more of the changelog.
+        let _ = self.dataflow.sync_copy();
+    }
+
+    fn disk_usage(&self) -> DiskUsage {
+        let usage = |copy: &LocalCopy| DiskUsage {
+            bytes: copy.disk_bytes(),
+            reads: copy.reads(),
+        };
+        self.dataflow.copy().map(usage).unwrap_or_default()
+    }
+
+    fn limit_memory(&mut self, bytes_max: usize) {
+        self.memory_bytes_max = self.memory_bytes_max.min(bytes_max);
     }
 }
 

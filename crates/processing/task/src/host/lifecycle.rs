@@ -295,7 +295,7 @@ impl Host {
         };
         let plan = match work {
             Work::Operator(plan) => plan,
-            Work::Stateful(mut plan) if plan.is_function() => {
+            Work::Stateful(mut plan) if plan.is_function_or_delay() => {
                 plan.inputs.retain(|input| !input.is_table);
                 let names = plan.input_topics();
                 let partition = find(&start::inputs(topics, &names)?, &names)?;
@@ -353,18 +353,21 @@ impl Host {
                     Subscription::of(&plan, self.kind(key.kind)?.as_ref()).topics(topics)?;
                 Some(start::reset(&context, &inputs, to).await?)
             }
-            Work::Stateful(plan) if plan.is_view() && to != ResetTo::Earliest => {
-                let message = format!(
-                    "{:?} is a view: it can only be reset to earliest, which computes it again",
-                    key.name
-                );
-                return Err(Error::new(ErrorKind::Invalid, message));
+            Work::Stateful(plan) if plan.is_view() => {
+                if to != ResetTo::Earliest {
+                    let message = format!(
+                        "{:?} is a view: it can only be reset to earliest, which computes it again",
+                        key.name
+                    );
+                    return Err(Error::new(ErrorKind::Invalid, message));
+                }
+                let inputs = start::inputs(topics, &plan.input_topics())?;
+                Some(start::reset(&context, &inputs, to).await?)
             }
             Work::Stateful(mut plan)
                 if to == ResetTo::Earliest || plan.inputs.iter().any(|input| !input.is_table) =>
             {
-                let is_view = plan.is_view();
-                plan.inputs.retain(|input| is_view || !input.is_table);
+                plan.inputs.retain(|input| !input.is_table);
                 Some(
                     start::reset(&context, &start::inputs(topics, &plan.input_topics())?, to)
                         .await?,

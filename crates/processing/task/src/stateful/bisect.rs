@@ -57,7 +57,10 @@ pub(super) async fn apply(
         let mut failures = match processed {
             Ok(outcome) => {
                 applied.add(outcome, &part);
-                if let Some(next) = bisection.next_index().filter(|_| operator.is_full()) {
+                if let Some(next) = bisection
+                    .next_index()
+                    .filter(|_| operator.condition().is_full)
+                {
                     return applied.stopped_at(indexes[next], None);
                 }
                 continue;

@@ -135,11 +135,11 @@ pub(super) struct Read {
 /// Work for the task, which must do it in order and before it processes another record.
 #[derive(Debug)]
 pub(super) enum Effect {
-    /// Calls [`super::StatefulOperator::set_origins`].
+    /// Sends [`super::TimeChange::Origins`].
     SetOrigins(Origins),
-    /// Calls [`super::StatefulOperator::set_idle`] for each partition.
+    /// Sends [`super::TimeChange::Idle`] for each partition.
     SetIdle(Vec<(InputPartition, bool)>),
-    /// Calls [`super::StatefulOperator::note_times`].
+    /// Sends [`super::TimeChange::Note`].
     NoteTimes,
     /// Starts a wait for the writers of the inputs with a time.
     AwaitWriters,
@@ -148,7 +148,7 @@ pub(super) enum Effect {
     /// Reads the log ends of [`EventTime::horizon_cursors`]. A writer can have written to a new
     /// partition, so a task that `has_writers` opens those first.
     ReadEnds { has_writers: bool },
-    /// Adds the frontiers, and calls [`super::StatefulOperator::pass_horizon`].
+    /// Adds the frontiers, and sends [`super::TimeChange::Pass`].
     Pass(Horizon),
     /// Runs the task's loop at this [`Now::elapsed`]. Before it, only an event changes anything.
     WakeAt(Duration),

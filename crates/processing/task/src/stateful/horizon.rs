@@ -3,8 +3,8 @@
 //! including the records of open transactions.
 
 use super::cursors::Cursor;
-use super::task::StatefulTask;
 use crate::host::Upstream;
+use crate::runner::Runner;
 use crate::{Error, Frontier, Held, Origin};
 use futures::future::try_join_all;
 use millstream_types::{Offset, TimestampMs};
@@ -104,7 +104,7 @@ impl WriterWait {
     }
 }
 
-impl StatefulTask<'_> {
+impl Runner {
     /// Opens a horizon at the present time. It waits for the writers of `topics`, if given.
     pub(super) fn open_horizon(&self, topics: Option<Vec<String>>) -> OpenHorizon {
         OpenHorizon {
@@ -115,8 +115,8 @@ impl StatefulTask<'_> {
 
     pub(super) fn await_writers(&self, topics: Vec<String>) -> WriterWait {
         WriterWait {
-            since: self.job.context.runtime.clock.now(),
-            upstream: self.runner.host.await_writers(self.job.key.clone(), topics),
+            since: self.context.runtime.clock.now(),
+            upstream: self.host.await_writers(self.deployment.key.clone(), topics),
         }
     }
 }

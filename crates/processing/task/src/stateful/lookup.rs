@@ -2,6 +2,7 @@
 
 use super::InputTime;
 use super::event_time::{Graph, OriginSet};
+use super::mode::Mode;
 use super::task::{StatefulTask, TICK};
 use crate::pipeline::Pipeline;
 use crate::{DeploymentKey, Error, Origin, Origins};
@@ -18,10 +19,10 @@ pub(super) struct Lookup {
     pub delaying: Vec<DeploymentKey>,
 }
 
-impl StatefulTask<'_> {
+impl<M: Mode> StatefulTask<'_, M> {
     /// Returns the origins, if they may have changed since the last call.
     pub(super) fn look_up_origins(&mut self, now: Duration) -> Result<Option<Graph>, Error> {
-        if !self.plan.has_time() {
+        if !self.time.state.has_time() {
             return Ok(None);
         }
         if !self.time.state.has_graph() {
@@ -29,7 +30,7 @@ impl StatefulTask<'_> {
         }
         let mut new = Lookup {
             pipeline: self.job.repeats.all.pipeline(),
-            cursors: self.cursors.len(),
+            cursors: self.inputs.cursors.len(),
             at: now,
             delaying: Vec::new(),
         };
@@ -41,9 +42,9 @@ impl StatefulTask<'_> {
         }
         self.require_watermarks(&new.pipeline)?;
         let (mut origins, expected) = self.find_origins(&new.pipeline);
-        new.delaying = self.find_steps(&new.pipeline);
-        origins.is_mixed = self.plan.is_function() && !new.delaying.is_empty();
-        new.delaying.retain(|step| new.pipeline.has_event_time(step));
+        new.delaying = M::steps_upstream(self, &new.pipeline, &mut origins);
+        new.delaying
+            .retain(|step| new.pipeline.has_event_time(step));
         origins.is_delayed = !new.delaying.is_empty();
         self.time.lookup = Some(new);
         Ok(Some(Graph {
@@ -68,21 +69,22 @@ impl StatefulTask<'_> {
 
     fn has_unknown_origin(&self) -> bool {
         let origins = self.time.state.origins();
-        self.cursors.iter().any(|cursor| {
+        self.inputs.cursors.iter().any(|cursor| {
             self.plan.inputs[cursor.id.input].time == InputTime::Event
                 && (cursor.new_records()).is_some_and(|new| origins.lacks_any(cursor.id, new))
         })
     }
 
     /// Returns the steps that can disturb the order of the event times. Sources and links do not.
-    fn find_steps(&self, pipeline: &Pipeline) -> Vec<DeploymentKey> {
+    pub(super) fn find_steps(
+        &self,
+        pipeline: &Pipeline,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Vec<DeploymentKey> {
         let inputs = self.plan.inputs.iter();
         let timed = inputs.filter(|input| input.time == InputTime::Event);
         let mut topics = Vec::from_iter(timed.map(|input| input.topic.clone()));
-        if self.plan.is_function() {
-            // The timestamp of a view's record is the time of its commit.
-            topics.retain(|topic| !pipeline.is_view(topic));
-        }
+        topics.retain(|topic| is_wanted(topic));
         let writers = pipeline.writers(&self.job.key, &topics, self.job.context.topics.as_ref());
         if writers.is_cycle {
             // The steps of a cycle would wait for each other.
@@ -113,7 +115,11 @@ impl StatefulTask<'_> {
                 }
             }
             if entries.is_empty() || pipeline.is_entry(&read.topic) {
-                let own = self.cursors.iter().map(|cursor| Origin::from(cursor.id));
+                let own = self
+                    .inputs
+                    .cursors
+                    .iter()
+                    .map(|cursor| Origin::from(cursor.id));
                 entries.extend(own.filter(|id| id.input == input));
             } else if entries.len() == 1 && !self.time.state.has_had_horizon() {
                 origins.unmarked.insert(input, entries[0]);

@@ -9,7 +9,7 @@
 //! that is new to a join also has an *initial end*, so that records that are older than its rows
 //! find them.
 //!
-//! The task repeats these steps; see [`super::order`]:
+//! The task repeats these steps; see [`super::inputs`]:
 //!
 //! 1. It calls [`Merge::lift_limits`], and reads the streams.
 //! 2. It finds the offsets that these records require, and reads the tables.
@@ -19,7 +19,6 @@
 #[cfg(test)]
 mod tests;
 
-use super::{StatefulMode, StatefulPlan};
 use crate::source::cuts::TableOffsets;
 use millstream_types::Offset;
 
@@ -102,19 +101,6 @@ struct Bounds {
 }
 
 impl Join {
-    pub const fn of(plan: &StatefulPlan) -> Self {
-        match plan.mode {
-            StatefulMode::View { has_lateness: true } => Self::Final,
-            StatefulMode::View { .. } => Self::Corrected,
-            StatefulMode::Stream(_) => Self::Ordered,
-            StatefulMode::Function {
-                current_tables: true,
-                ..
-            } => Self::Current,
-            StatefulMode::Function { .. } => Self::Versioned,
-        }
-    }
-
     /// Returns whether changes of tables and other records never overtake each other.
     pub const fn is_by_time(self) -> bool {
         matches!(self, Self::Ordered | Self::Versioned)

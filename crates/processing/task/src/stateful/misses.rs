@@ -1,10 +1,11 @@
 //! Shows the lookups of a function that have found no row, and tables that lack rows.
 
+use super::mode::Mode;
 use super::task::StatefulTask;
 use crate::output::handle::TaskHandle;
 use crate::{Error, TopicView};
 
-impl StatefulTask<'_> {
+impl<M: Mode> StatefulTask<'_, M> {
     /// Warns if a table's partition was truncated before the state first read it.
     pub(super) async fn warn_if_truncated(
         &self,
@@ -38,12 +39,12 @@ impl StatefulTask<'_> {
             handle
                 .progress
                 .update(|task| task.counts.lookups_missed += misses);
-            let mut cursors = self.cursors.iter().enumerate();
+            let mut cursors = self.inputs.cursors.iter().enumerate();
             let ahead = cursors.find(|(at, it)| {
-                it.id.input == input && self.merge.head(*at, it.front()).is_some()
+                it.id.input == input && self.inputs.merge.head(*at, it.front()).is_some()
             });
             if let Some((_, ahead)) = ahead
-                && self.merge.join().is_by_time()
+                && self.inputs.merge.join().is_by_time()
             {
                 let message = format!(
                     "lookups in the table {:?} found nothing while it had rows that are newer than the records, because a record sees a table as of its own timestamp. To look up the newest rows, deploy with --current-tables",

@@ -18,14 +18,13 @@ pub(super) enum Results {
 }
 
 impl Results {
-    /// Returns the content that the first output has after [`prepare`].
+    /// Returns the content that the first output has after [`prepare_view`].
     pub(super) async fn of(
         context: &Context,
         plan: &StatefulPlan,
         checkpoint: Option<&Checkpoint>,
     ) -> Result<Self, Error> {
-        let view = plan.outputs.first().filter(|_| plan.is_view());
-        Ok(match (checkpoint, view) {
+        Ok(match (checkpoint, plan.outputs.first()) {
             (Some(checkpoint), _) if checkpoint.is_staging => Self::Old,
             (Some(checkpoint), _) if checkpoint.is_partial => Self::Partial,
             (None, Some(output)) => match context.topics.topic(&output.topic) {
@@ -47,39 +46,42 @@ impl Results {
     }
 }
 
-/// Makes the outputs match the state of `checkpoint`. Returns the id of the first output topic.
-pub(super) async fn prepare(
+/// Makes the outputs of a view match the state of `checkpoint`. Returns the id of the first.
+pub(super) async fn prepare_view(
     context: &Context,
     plan: &StatefulPlan,
     checkpoint: Option<&Checkpoint>,
-    streams: &[TopicView],
 ) -> Result<Option<TopicId>, Error> {
-    let is_view = plan.is_view();
     let mut ids = Vec::new();
     for output in &plan.outputs {
         check_not_internal(&output.topic)?;
-        if let Some(checkpoint) = checkpoint.filter(|_| is_view && ids.is_empty()) {
+        if let Some(checkpoint) = checkpoint
+            && ids.is_empty()
+        {
             check_results(context, output, checkpoint.output).await?;
         }
         ids.push(match context.topics.topic(&output.topic) {
-            None => {
-                // Only the results of a stream have the timestamps of its inputs.
-                let inputs = if is_view || !ids.is_empty() {
-                    &[]
-                } else {
-                    streams
-                };
-                let mut configs = context.output_configs(inputs)?;
-                configs.extend(output.configs.clone());
-                context
-                    .topics
-                    .create(&output.topic, output.partitions, &configs)
-                    .await?
-                    .id
-            }
-            Some(topic) if is_view && checkpoint.is_none() => {
-                clear(context, output, &topic).await?
-            }
+            None => create(context, output, &[]).await?,
+            Some(topic) if checkpoint.is_none() => clear(context, output, &topic).await?,
+            Some(topic) => topic.id,
+        });
+    }
+    Ok(ids.first().copied())
+}
+
+/// Creates the missing outputs of a stream. Returns the id of the first.
+pub(super) async fn prepare_stream(
+    context: &Context,
+    plan: &StatefulPlan,
+    streams: &[TopicView],
+) -> Result<Option<TopicId>, Error> {
+    let mut ids = Vec::new();
+    for output in &plan.outputs {
+        check_not_internal(&output.topic)?;
+        ids.push(match context.topics.topic(&output.topic) {
+            // Only the results have the timestamps of the inputs.
+            None if ids.is_empty() => create(context, output, streams).await?,
+            None => create(context, output, &[]).await?,
             Some(topic) => topic.id,
         });
     }
@@ -122,6 +124,19 @@ pub(crate) async fn is_truncated(context: &Context, topic: &TopicView) -> Result
         }
     }
     Ok(false)
+}
+
+async fn create(
+    context: &Context,
+    output: &StatefulOutput,
+    inputs: &[TopicView],
+) -> Result<TopicId, Error> {
+    let mut configs = context.output_configs(inputs)?;
+    configs.extend(output.configs.clone());
+    let created = context
+        .topics
+        .create(&output.topic, output.partitions, &configs);
+    Ok(created.await?.id)
 }
 
 /// Creates a used topic again, unless [`super::staging`] can replace its results by key.

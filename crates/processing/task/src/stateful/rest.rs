@@ -3,6 +3,7 @@
 use super::event_time::Event;
 use super::halt;
 use super::horizon::{OpenHorizon, WriterWait};
+use super::mode::Mode;
 use super::task::StatefulTask;
 use crate::context::Halt;
 use crate::test_clock::Member;
@@ -10,10 +11,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::time::Duration;
 
-/// Shortest wait for a held record, so that those of several milliseconds share one append.
-const RELEASE_INTERVAL_MS: i64 = 20;
-
-impl StatefulTask<'_> {
+impl<M: Mode> StatefulTask<'_, M> {
     /// Like [`Self::wait`], and also ends when a horizon or a test needs the task.
     pub(super) async fn rest(
         &mut self,
@@ -30,10 +28,10 @@ impl StatefulTask<'_> {
             biased;
             waited = self.wait(limit) => waited?,
             () = WriterWait::changed(self.time.writers.as_ref()) => {}
-            () = OpenHorizon::changed(self.table_horizon.as_ref()) => {}
+            () = OpenHorizon::changed(self.inputs.table_horizon.as_ref()) => {}
             () = Member::until_round(member) => {}
         }
-        if !self.has_backlog() {
+        if !self.inputs.has_backlog() {
             // A new record would have ended the wait.
             let waited = clock.elapsed().saturating_sub(started).min(limit);
             self.tell_time(Event::Rested(waited));
@@ -45,24 +43,19 @@ impl StatefulTask<'_> {
     pub(super) async fn wait(&self, mut limit: Duration) -> Result<(), Halt> {
         let context = &self.job.context;
         // With a backlog, the records decide when a timer is due.
-        if !self.has_backlog()
+        if !self.inputs.has_backlog()
             && !self.time.state.has_open_round()
             && !self.time.state.has_postponed_round()
             && let Some(due) = self.store.next_timer().await
         {
-            let least_ms = if self.holds_records {
-                RELEASE_INTERVAL_MS
-            } else {
-                1
-            };
             let left_ms = due
                 .0
                 .saturating_sub(context.runtime.clock.now().0)
-                .max(least_ms);
+                .max(M::TIMER_PAUSE_MS.max(1));
             limit = limit.min(Duration::from_millis(left_ms.unsigned_abs()));
         }
         let mut waits = FuturesUnordered::new();
-        for cursor in self.free_cursors() {
+        for cursor in self.inputs.free_cursors() {
             waits.push(async move {
                 if cursor.is_behind() {
                     // The last read returned nothing below the end of the partition, so this avoids

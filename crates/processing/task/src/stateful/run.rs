@@ -1,13 +1,16 @@
 //! Runs a stateful deployment: one attempt after another over the same state, until it is stopped
 //! or fails.
 
-use super::changelog::Checkpoint;
-use super::merge::{Join, Merge};
-use super::outputs::Results;
+use super::delay::Delay;
+use super::function::Function;
+use super::inputs::Inputs;
+use super::mode::Mode;
 use super::store::{Restore, Store, operator_halt};
+use super::stream::Stream;
 use super::task::StatefulTask;
 use super::timekeeper::Timekeeper;
-use super::{StatefulMode, StatefulPlan, halt, outputs};
+use super::view::View;
+use super::{StatefulMode, StatefulPlan, halt};
 use crate::commit::transaction::Transaction;
 use crate::context::Halt;
 use crate::input::latest;
@@ -19,7 +22,7 @@ use crate::status::instruments::TaskMetrics;
 use crate::supervisor::{Attempt, End, OnFailure, panicked, supervise};
 use crate::{Error, StartAt, TopicView};
 use millstream_runtime::Backoff;
-use millstream_types::{ErrorKind, TopicId};
+use millstream_types::ErrorKind;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -169,107 +172,135 @@ impl Runner {
         {
             return Err(crate::input::deleted(name).into());
         }
-        let inputs = start::inputs(topics, &names).map_err(halt)?;
-        let ids: Vec<_> = inputs.iter().map(|topic| topic.id).collect();
-        if plan.is_function() {
-            self.prepare_function(plan, job).await.map_err(halt)?;
-        }
-        let store = self.recover(store, job, plan, &ids).await?;
-        let now = self.context.runtime.clock.now();
-        let started = store.call(move |operator| operator.start(now)).await?;
-        started.map_err(operator_halt)?;
-        let results = self.report_results(plan, store).await.map_err(halt)?;
-        let streams = plan.streams(&inputs);
-        let output = if plan.is_function() {
-            // This follows the operator's start, at which a delay refuses a deleted target.
-            self.create_function_outputs(job, &streams)
-                .await
-                .map_err(halt)?;
-            None
-        } else {
-            if let Some(checkpoint) = &store.committed {
-                check_inputs(checkpoint, &inputs)?;
-            }
-            outputs::prepare(&self.context, plan, store.committed.as_ref(), &streams)
-                .await
-                .map_err(halt)?
-        };
-        start::create_topics(
-            &self.context,
-            job.dead_letter_topic.as_slice(),
-            job.partitions,
-            &[],
-        )
-        .await
-        .map_err(halt)?;
-        let holds_records = store.waiting().await.is_some();
-        let time = Timekeeper::new(&self.context, plan, store.committed.as_ref());
-        StatefulTask {
+        let opening = Opening {
             runner: self,
-            assignment: self.assignment(plan),
             plan,
             job,
             transaction,
-            store,
-            inputs,
-            output,
-            cursors: Vec::new(),
-            merge: Merge::new(Join::of(plan)),
-            timers: None,
-            holds_records,
-            time,
-            table_horizon: None,
-            group: Default::default(),
-            is_dirty: false,
-            results,
+            topics: start::inputs(topics, &names).map_err(halt)?,
+        };
+        match plan.mode {
+            StatefulMode::View { has_lateness } => {
+                let store = opening.recover(store).await?;
+                let view = View::open(&opening, store, has_lateness).await?;
+                opening.run(store, view).await
+            }
+            StatefulMode::Stream(start_at) => {
+                let store = opening.recover(store).await?;
+                let stream = Stream::open(&opening, store, start_at).await?;
+                opening.run(store, stream).await
+            }
+            StatefulMode::Function {
+                has_timers,
+                current_tables,
+                batch_bytes_max,
+                ..
+            } => {
+                let function = Function {
+                    has_timers,
+                    current_tables,
+                    batch_bytes_max,
+                    timers: None,
+                };
+                let store = opening.recover_shard(store).await?;
+                opening.run(store, function).await
+            }
+            StatefulMode::Delay { batch_bytes_max } => {
+                let delay = Delay {
+                    batch_bytes_max,
+                    timers: None,
+                };
+                let store = opening.recover_shard(store).await?;
+                opening.run(store, delay).await
+            }
         }
-        .run()
-        .await
-    }
-
-    /// Runs [`Store::recover`] with its progress in the status, unless the task is stopped.
-    async fn recover<'a>(
-        &self,
-        slot: &'a mut Option<Store>,
-        job: &Job,
-        plan: &StatefulPlan,
-        inputs: &[TopicId],
-    ) -> Result<&'a mut Store, Halt> {
-        let restore = Restore {
-            job,
-            plan,
-            inputs,
-            board: &self.board,
-            shard: &self.shard.key,
-        };
-        let store = tokio::select! {
-            biased;
-            () = self.shutdown.requested() => Err(Halt::Stopped),
-            store = Store::recover(slot, &restore) => store,
-        };
-        self.board.update(|head| head.restore_percent = None);
-        store
-    }
-
-    /// Must precede [`outputs::prepare`], so that queries fail before they can see an empty topic.
-    async fn report_results(&self, plan: &StatefulPlan, store: &Store) -> Result<Results, Error> {
-        let results = Results::of(&self.context, plan, store.committed.as_ref()).await?;
-        self.board.update(|head| results.report(head));
-        Ok(results)
     }
 }
 
-/// Refuses state that contains records of a deleted topic.
-fn check_inputs(checkpoint: &Checkpoint, inputs: &[TopicView]) -> Result<(), Error> {
-    let replaced = inputs
-        .iter()
-        .zip(&checkpoint.inputs)
-        .find(|(topic, (id, _))| topic.id != *id);
-    replaced.map_or(Ok(()), |(topic, _)| {
+/// An attempt before it has its state and its mode.
+pub(super) struct Opening<'a> {
+    pub runner: &'a Runner,
+    pub plan: &'a StatefulPlan,
+    job: &'a Arc<Job>,
+    transaction: Arc<Transaction>,
+    /// Topic of each input of the plan.
+    pub topics: Vec<TopicView>,
+}
+
+impl Opening<'_> {
+    /// Refuses state that contains records of a deleted topic.
+    pub fn check_inputs(&self, store: &Store) -> Result<(), Error> {
+        let stored = store.committed.iter().flat_map(|last| &last.inputs);
+        let mut both = self.topics.iter().zip(stored);
+        let Some((topic, _)) = both.find(|(topic, (id, _))| topic.id != *id) else {
+            return Ok(());
+        };
         let message = format!(
             "the input topic {:?} was deleted and created again, and the state contains records of the old one: reset to earliest to compute it from the new one",
             topic.name
         );
         Err(Error::new(ErrorKind::Invalid, message))
-    })
+    }
+
+    /// Runs [`Store::recover`] with its progress in the status, unless the task is stopped. Then
+    /// starts the operator.
+    async fn recover<'s>(&self, slot: &'s mut Option<Store>) -> Result<&'s mut Store, Halt> {
+        let runner = self.runner;
+        let ids = Vec::from_iter(self.topics.iter().map(|topic| topic.id));
+        let restore = Restore {
+            job: self.job,
+            plan: self.plan,
+            inputs: &ids,
+            board: &runner.board,
+            shard: &runner.shard.key,
+        };
+        let store = tokio::select! {
+            biased;
+            () = runner.shutdown.requested() => Err(Halt::Stopped),
+            store = Store::recover(slot, &restore) => store,
+        };
+        runner.board.update(|head| head.restore_percent = None);
+        let store = store?;
+        let now = runner.context.runtime.clock.now();
+        let started = store.call(move |operator| operator.start(now)).await?;
+        started.map_err(operator_halt)?;
+        Ok(store)
+    }
+
+    /// Like [`Self::recover`] for a function or a delay, whose topics it also creates.
+    async fn recover_shard<'s>(&self, slot: &'s mut Option<Store>) -> Result<&'s mut Store, Halt> {
+        let Self {
+            runner, plan, job, ..
+        } = self;
+        runner.prepare_function(plan, job).await.map_err(halt)?;
+        let store = self.recover(slot).await?;
+        // This follows the operator's start, at which a delay refuses a deleted target.
+        let streams = plan.streams(&self.topics);
+        let created = runner.create_function_outputs(job, &streams);
+        created.await.map_err(halt)?;
+        Ok(store)
+    }
+
+    async fn run<M: Mode>(self, store: &mut Store, mode: M) -> Result<Infallible, Halt> {
+        let Self {
+            runner, plan, job, ..
+        } = self;
+        let dead_letters = job.dead_letter_topic.as_slice();
+        let created = start::create_topics(&runner.context, dead_letters, job.partitions, &[]);
+        created.await.map_err(halt)?;
+        let task = StatefulTask {
+            runner,
+            plan,
+            job,
+            transaction: self.transaction,
+            time: Timekeeper::new(&runner.context, plan, store.committed.as_ref()),
+            store,
+            inputs: Inputs::new(self.topics, runner.assignment(plan), mode.reading().join),
+            mode,
+            is_dirty: false,
+            group_offsets: Vec::new(),
+        };
+        // The box keeps the futures of the four modes off the caller's stack.
+        Box::pin(task.run()).await
+    }
 }

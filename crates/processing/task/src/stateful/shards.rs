@@ -3,7 +3,7 @@
 //!
 //! State never moves between shards, so the partition count of the changelog fixes their number.
 
-use super::{StatefulMode, StatefulPlan, changelog};
+use super::{StatefulPlan, changelog};
 use crate::input::start;
 use crate::output::handle::Job;
 use crate::runner::Runner;
@@ -30,18 +30,16 @@ impl Assignment {
 
     /// Checks the partition count of an input that is not a table. Only keyed state depends on it.
     pub fn check(self, plan: &StatefulPlan, input: &TopicView) -> Result<(), Error> {
-        match plan.mode {
-            StatefulMode::Function {
-                has_timers: true, ..
-            } => check_partitions(&input.name, input.partitions, self.count),
-            _ => Ok(()),
+        if !plan.has_timers() {
+            return Ok(());
         }
+        check_partitions(&input.name, input.partitions, self.count)
     }
 }
 
 impl Runner {
     pub(super) fn assignment(&self, plan: &StatefulPlan) -> Assignment {
-        let has_shards = plan.is_function() && self.shard.owners.is_some();
+        let has_shards = plan.is_function_or_delay() && self.shard.owners.is_some();
         Assignment {
             index: self.shard.key.shard_index(),
             count: if has_shards {

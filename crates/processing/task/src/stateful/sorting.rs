@@ -4,13 +4,14 @@
 use super::changelog::Checkpoint;
 use super::cursors::Cursor;
 use super::event_time::Event;
+use super::halt;
 use super::merge::{Choice, Wait};
 use super::sorter::{Done, Sorter};
 use super::task::{StatefulTask, TICK};
+use super::timers::TimerMode;
 use super::{Frontier, Horizon, MergedBatch};
 use crate::Error;
 use crate::context::Halt;
-use super::halt;
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -71,17 +72,22 @@ impl Sorting {
             0
         };
         let is_future = |time: i64| time > clock.saturating_add(FUTURE_MS);
-        let only_future = self.sorter.oldest().is_some_and(|it| is_future(it.timestamp));
+        let only_future = self
+            .sorter
+            .oldest()
+            .is_some_and(|it| is_future(it.timestamp));
         self.sorter.pass(|newest| {
             if only_future {
                 return newest;
             }
             horizon.limit(newest.min(clock).saturating_add(idle_ms))
         });
-        horizon.frontiers.extend(self.sorter.oldest().map(|oldest| Frontier {
-            oldest_ms: oldest.timestamp,
-            newest_ms: i64::MAX,
-        }));
+        horizon
+            .frontiers
+            .extend(self.sorter.oldest().map(|oldest| Frontier {
+                oldest_ms: oldest.timestamp,
+                newest_ms: i64::MAX,
+            }));
     }
 
     /// Returns the frontier of the held records, for the readers downstream.
@@ -119,7 +125,7 @@ impl Sorting {
     }
 }
 
-impl StatefulTask<'_> {
+impl<T: TimerMode> StatefulTask<'_, T> {
     /// Returns whether the function needs its records in order, and steps upstream can mix them.
     pub(super) async fn must_sort(&self) -> bool {
         self.time.state.origins().is_mixed && self.store.merges_partitions().await
@@ -136,14 +142,14 @@ impl StatefulTask<'_> {
         let deadline = clock.elapsed() + TICK;
         while let Some(choice) = self.next_sorted() {
             has_moved = true;
-            let needs_fill = if self.cursors[choice.at].is_table {
-                self.process_batch(choice).await?;
-                self.needs_fill(choice.at)
+            let needs_fill = if self.inputs.cursors[choice.at].is_table {
+                self.process_plain(choice).await?;
+                self.inputs.needs_fill(choice.at)
             } else {
                 self.process_ready(choice).await?;
                 false
             };
-            if needs_fill || clock.elapsed() >= deadline || self.store.is_full().await {
+            if needs_fill || clock.elapsed() >= deadline || self.store.condition().await.is_full {
                 break;
             }
         }
@@ -162,9 +168,9 @@ impl StatefulTask<'_> {
 
     async fn admit_buffers(&mut self) -> Result<bool, Halt> {
         let mut has_moved = false;
-        for at in 0..self.cursors.len() {
-            let cursor = &mut self.cursors[at];
-            if cursor.is_table || self.merge.head(at, cursor.front()).is_none() {
+        for at in 0..self.inputs.cursors.len() {
+            let cursor = &mut self.inputs.cursors[at];
+            if cursor.is_table || self.inputs.merge.head(at, cursor.front()).is_none() {
                 continue;
             }
             let all = Choice {
@@ -173,7 +179,7 @@ impl StatefulTask<'_> {
                 stop: Offset(i64::MAX),
             };
             if !cursor.has_stream_records() {
-                self.process_batch(all).await?;
+                self.process_plain(all).await?;
             } else if let Some(batch) = cursor.take(all, None) {
                 let sorting = &mut self.time.sorting;
                 sorting.sorter.admit(at, &batch.records, batch.next);
@@ -190,23 +196,23 @@ impl StatefulTask<'_> {
     fn next_sorted(&self) -> Option<Choice> {
         let sorter = &self.time.sorting.sorter;
         let oldest = sorter.oldest();
-        let fronts = self.cursors.iter().enumerate().map(|(at, cursor)| {
+        let fronts = self.inputs.cursors.iter().enumerate().map(|(at, cursor)| {
             let mut front = cursor.front();
             if !cursor.is_table {
                 front.head = oldest.filter(|it| it.cursor == at).map(|it| it.timestamp);
             }
             front
         });
-        let choice = self.merge.next(fronts)?;
+        let choice = self.inputs.merge.next(fronts)?;
         let Some(oldest) = oldest.filter(|_| !sorter.is_ready()) else {
             return Some(choice);
         };
         // An earlier record can still come, and must not see later rows. But the horizon needs the
         // tables for which the streams wait.
-        let position = self.cursors[oldest.cursor].position.offset;
-        let is_awaited = self.merge.wait(oldest.cursor, position) == Some(Wait::Tables);
-        let is_free = is_awaited || !self.merge.join().is_by_time();
-        (self.cursors[choice.at].is_table && is_free).then_some(choice)
+        let position = self.inputs.cursors[oldest.cursor].position.offset;
+        let is_awaited = self.inputs.merge.wait(oldest.cursor, position) == Some(Wait::Tables);
+        let is_free = is_awaited || !self.inputs.merge.join().is_by_time();
+        (self.inputs.cursors[choice.at].is_table && is_free).then_some(choice)
     }
 
     /// Processes one batch of ready records.
@@ -214,8 +220,13 @@ impl StatefulTask<'_> {
         if let Some((at, offsets)) = self.time.sorting.sorter.take_dropped() {
             return self.read_again(at, offsets).await.map_err(halt);
         }
-        let records_max = self.store.records_max().await.unwrap_or(usize::MAX);
-        let bytes_max = self.cursors[choice.at].handle.input.bytes_max;
+        let records_max = self
+            .store
+            .condition()
+            .await
+            .records_max
+            .unwrap_or(usize::MAX);
+        let bytes_max = self.inputs.cursors[choice.at].handle.input.bytes_max;
         let mut batch = MergedBatch::empty(TimestampMs(i64::MIN));
         let mut parts = Vec::new();
         let sorter = &mut self.time.sorting.sorter;
@@ -223,7 +234,7 @@ impl StatefulTask<'_> {
             let known = parts.iter().position(|(at, _)| *at == place.cursor);
             batch.origins.push(known.unwrap_or(parts.len()) as u32);
             if known.is_none() {
-                let cursor = &self.cursors[place.cursor];
+                let cursor = &self.inputs.cursors[place.cursor];
                 parts.push((place.cursor, cursor.position.offset));
                 batch.partitions.push(cursor.id);
             }
@@ -235,9 +246,13 @@ impl StatefulTask<'_> {
     }
 
     async fn read_again(&mut self, at: usize, mut offsets: Range<Offset>) -> Result<(), Error> {
-        let Cursor { tombstones, handle, .. } = &mut self.cursors[at];
+        let Cursor {
+            tombstones, handle, ..
+        } = &mut self.inputs.cursors[at];
         while !offsets.is_empty() {
-            let batch = tombstones.read(handle, offsets.start..offsets.start).await?;
+            let batch = tombstones
+                .read(handle, offsets.start..offsets.start)
+                .await?;
             if batch.damage.is_some() || batch.next <= offsets.start {
                 // The next attempt reads these records as it reads all others.
                 let name = handle.input.name();

@@ -9,6 +9,7 @@
 use super::changelog::{self, Changes, RangeReader, STAGED};
 use super::outputs::Results;
 use super::task::StatefulTask;
+use super::view::View;
 use super::{ColumnNames, halt};
 use crate::context::Halt;
 use crate::{Copies, Error, REPEAT_HEADER, TopicCopy, TopicSource, TopicView};
@@ -59,12 +60,14 @@ struct Step {
     new_keys: Vec<Vec<u8>>,
 }
 
-impl StatefulTask<'_> {
+impl StatefulTask<'_, View> {
     /// Writes the rows of the output topic again if they have other column names than the plan.
     /// The transaction must be empty before.
     pub(super) async fn rename_columns(&self) -> Result<(), Halt> {
         let last = self.store.committed.as_ref();
-        if self.results == Results::Old || last.is_none_or(|it| it.names_id == self.plan.names.id) {
+        if self.mode.results == Results::Old
+            || last.is_none_or(|it| it.names_id == self.plan.names.id)
+        {
             return Ok(());
         }
         self.write_difference().await
@@ -74,7 +77,9 @@ impl StatefulTask<'_> {
     /// several plans, so their id never returns to 0.
     pub(super) fn names_id(&self) -> i32 {
         match &self.store.committed {
-            Some(last) if self.results == Results::Old => last.names_id.max(self.plan.names.id),
+            Some(last) if self.mode.results == Results::Old => {
+                last.names_id.max(self.plan.names.id)
+            }
             _ => self.plan.names.id,
         }
     }
@@ -102,7 +107,7 @@ impl StatefulTask<'_> {
     async fn write_rows(&self, old: &Rows, new: &Rows) -> Result<(), Halt> {
         let mut bytes = 0;
         let mut has_deletions = false;
-        let is_staged = self.results == Results::Old;
+        let is_staged = self.mode.results == Results::Old;
         let names = (!is_staged || self.names_id() != 0).then_some(&self.plan.names);
         let mut comparison = Comparison::of(old, new, names).await?;
         while let Some(step) = self.step(&mut comparison).await? {
@@ -113,11 +118,11 @@ impl StatefulTask<'_> {
         // Deletions come first, because a reader can have a unique index on other columns.
         comparison = Comparison::of(old, new, names).await?;
         while has_deletions && let Some(step) = self.step(&mut comparison).await? {
-            self.write(&step.deleted).await?;
+            self.write_checked(&step.deleted).await?;
         }
         comparison = Comparison::of(old, new, names).await?;
         while let Some(step) = self.step(&mut comparison).await? {
-            self.write(&step.changed).await?;
+            self.write_checked(&step.changed).await?;
             let mut changes = Changes::new(self.job.context.runtime.clock.now());
             for key in step.new_keys.iter().filter(|_| is_staged) {
                 changes.push(STAGED, key, None);
@@ -134,7 +139,7 @@ impl StatefulTask<'_> {
         };
         let compute = &self.job.context.runtime.compute;
         // A row that only has other names is no new event.
-        let mark = (self.results != Results::Old).then_some(REPEAT_HEADER);
+        let mark = (self.mode.results != Results::Old).then_some(REPEAT_HEADER);
         let stepped = compute.run(async move {
             let step = comparison.step(mark);
             let has_more = comparison.old.peek().is_some() || comparison.new.peek().is_some();
@@ -175,7 +180,7 @@ impl StatefulTask<'_> {
             partitions: 1,
             configs: BTreeMap::new(),
         };
-        let new = match self.results {
+        let new = match self.mode.results {
             Results::Old => Some(self.read_rows(topic, STAGED, &[range.end]).await?),
             Results::Current | Results::Partial => None,
         };
@@ -196,8 +201,8 @@ impl StatefulTask<'_> {
         prefix: &'static [u8],
         ends: &[Offset],
     ) -> Result<Rows, Error> {
-        let limit = self.store.call(|operator| operator.results_bytes_max());
-        let limit = limit.await?;
+        let limit = self.store.call(|it| Some(it.disk()?.results_bytes_max()));
+        let limit = limit.await?.unwrap_or(usize::MAX);
         let source = TopicSource {
             topic,
             prefix,

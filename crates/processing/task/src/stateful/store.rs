@@ -5,7 +5,7 @@ use super::bisect::{BatchResult, apply};
 use super::changelog::{self, CHECKPOINT, Changes, Checkpoint, ENTRY, HEADER, Header, RangeReader};
 use super::on_disk::OnDisk;
 use super::{
-    DiskUsage, InputPartition, MergedBatch, MergedResult, QueryStatus, StatefulOperator,
+    Condition, DiskUsage, InputPartition, MergedBatch, MergedResult, QueryStatus, StatefulOperator,
     StatefulPlan, Waiting, halt,
 };
 use crate::commit::transaction::Transaction;
@@ -74,8 +74,8 @@ impl Store {
         let mut is_current = false;
         if let Some(store) = slot.as_mut() {
             needs_disk = store.needs_disk().await;
-            let is_lost = store.operator.lock().await.is_lost()
-                || store.disk.as_ref().is_some_and(OnDisk::is_lost);
+            let is_lost =
+                store.condition().await.is_lost || store.disk.as_ref().is_some_and(OnDisk::is_lost);
             is_current = !needs_disk
                 && !is_lost
                 && store.inputs == restore.inputs
@@ -161,10 +161,11 @@ impl Store {
     ) -> Result<(MergedResult, MergedBatch), Error> {
         let operator = self.operator.clone();
         self.compute(async move {
-            let result = operator.lock().await.process_merged(&batch, now).await;
-            (result, batch)
+            let mut operator = operator.lock().await;
+            let timers = operator.timers().ok_or_else(|| lacks("timers"))?;
+            Ok((timers.process_merged(&batch, now).await, batch))
         })
-        .await
+        .await?
     }
 
     async fn compute<T: Send + 'static>(
@@ -195,34 +196,34 @@ impl Store {
         self.operator.lock().await.query_status()
     }
 
-    pub async fn records_max(&self) -> Option<usize> {
-        self.operator.lock().await.records_max()
-    }
-
-    pub async fn is_full(&self) -> bool {
-        self.operator.lock().await.is_full()
+    pub async fn condition(&self) -> Condition {
+        self.operator.lock().await.condition()
     }
 
     pub async fn take_misses(&self) -> Vec<(usize, u64)> {
-        self.operator.lock().await.take_misses()
+        let mut operator = self.operator.lock().await;
+        operator
+            .timers()
+            .map_or_else(Vec::new, |it| it.take_misses())
     }
 
     pub async fn merges_partitions(&self) -> bool {
-        self.operator.lock().await.merges_partitions()
+        let mut operator = self.operator.lock().await;
+        operator.timers().is_some_and(|it| it.merges_partitions())
     }
 
     pub async fn next_timer(&self) -> Option<TimestampMs> {
-        self.operator.lock().await.next_timer()
+        self.operator.lock().await.timers()?.next_timer()
     }
 
     pub async fn waiting(&self) -> Option<Waiting> {
-        self.operator.lock().await.waiting()
+        self.operator.lock().await.timers()?.waiting()
     }
 
     /// Returns the pending output and the changelog records of the operator.
     pub async fn flush(&self, now: TimestampMs) -> Result<(Columns, Changes), Halt> {
         let mut changes = Changes::new(now);
-        if self.committed.is_none() && !self.is_flushing().await {
+        if self.committed.is_none() && !self.condition().await.is_flushing {
             changes.push_json(HEADER, &self.header)?;
         }
         let operator = self.operator.clone();
@@ -233,10 +234,6 @@ impl Store {
         })
         .await?
         .map_err(operator_halt)
-    }
-
-    pub async fn is_flushing(&self) -> bool {
-        self.operator.lock().await.is_flushing()
     }
 
     /// Writes flushed changes. Returns the offset of the last batch.
@@ -289,9 +286,9 @@ impl Store {
         let position = self.disk.as_mut().map(OnDisk::position);
         self.call(|operator| {
             operator.commit();
-            let disk = position.map(|position| {
-                operator.advance_copy(position);
-                operator.disk_usage()
+            let disk = position.zip(operator.disk()).map(|(position, disk)| {
+                disk.advance_copy(position);
+                disk.disk_usage()
             });
             (operator.state_bytes(), disk)
         })
@@ -316,7 +313,8 @@ impl Store {
     }
 
     pub async fn needs_disk(&self) -> bool {
-        self.operator.lock().await.needs_disk()
+        let mut operator = self.operator.lock().await;
+        operator.disk().is_some_and(|it| it.needs_disk())
     }
 
     pub fn can_move(&self) -> bool {
@@ -355,8 +353,8 @@ impl Store {
         let runtime = &context.runtime;
         // A lost future drops the operator too.
         let closing = runtime.compute.run(async move {
-            if !is_poisoned {
-                operator.lock().await.close().await;
+            if !is_poisoned && let Some(disk) = operator.lock().await.disk() {
+                disk.close().await;
             }
         });
         tokio::select! {
@@ -434,9 +432,13 @@ impl Store {
         let folder = self.disk.insert(disk.map_err(halt)?).folder.clone();
         self.committed = last;
         let operator = self.operator.clone();
-        self.compute(async move { operator.lock().await.open_copy(&folder).await })
-            .await?
-            .map_err(operator_halt)?;
+        self.compute(async move {
+            let mut operator = operator.lock().await;
+            let disk = operator.disk().ok_or_else(|| lacks("state on disk"))?;
+            disk.open_copy(&folder).await
+        })
+        .await?
+        .map_err(operator_halt)?;
         Ok(None)
     }
 
@@ -491,6 +493,11 @@ pub(super) fn operator_halt(error: Error) -> Halt {
     } else {
         Halt::Failed(error)
     }
+}
+
+fn lacks(feature: &str) -> Error {
+    let message = format!("the operator does not support {feature}");
+    Error::new(ErrorKind::Internal, message)
 }
 
 fn restore_entries(operator: &mut dyn StatefulOperator, records: &Columns) -> Result<(), Error> {

@@ -3,77 +3,58 @@
 
 use super::bisect::BatchResult;
 use super::changelog::{Changes, Checkpoint};
-use super::cursors::{Cursor, fronts};
+use super::cursors::Cursor;
 use super::event_time::Event;
-use super::horizon::OpenHorizon;
-use super::merge::{Choice, Merge};
-use super::outputs::{Results, check_results};
+use super::inputs::Inputs;
+use super::merge::Choice;
+use super::mode::Mode;
 use super::shards::Assignment;
 use super::store::Store;
 use super::timekeeper::Timekeeper;
-use super::{InputPartition, QueryStatus, StatefulMode, StatefulPlan, Waiting, halt, staging};
+use super::{InputPartition, QueryStatus, StatefulPlan, Waiting, halt};
 use crate::commit::schedule::{CommitSchedule, Load};
 use crate::commit::transaction::Transaction;
 use crate::context::Halt;
+use crate::input::Input;
 use crate::input::start;
 use crate::input::tombstones::TombstoneWatch;
-use crate::input::{Batch, Input};
 use crate::output::handle::{Job, TaskHandle};
-use crate::output::policy;
 use crate::output::writer::Write;
 use crate::runner::Runner;
 use crate::test_clock::Member;
-use crate::{CommittedOffset, Error, StartAt, State, TestClock, TopicView};
+use crate::{CommittedOffset, Error, State, TestClock, TopicView};
 use millstream_record::Columns;
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicId, TopicPartition};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Interval of flushes without input. It is also the commit interval during a backlog.
 pub(super) const TICK: Duration = Duration::from_secs(1);
-/// Interval at which a busy view copies its positions to its group.
-const GROUP_INTERVAL: Duration = Duration::from_secs(5);
-/// Total size of the read buffers of an input's partitions. The next two constants bound the size
+/// Total size of the read buffers of an input's partitions. The next constant is the least size
 /// for one partition.
 const BUFFERS_BYTES: usize = 32 << 20;
 const READ_BYTES_MIN: usize = 16 << 10;
-const READ_BYTES_MAX: usize = 1 << 20;
 
-pub(super) struct StatefulTask<'a> {
+pub(super) struct StatefulTask<'a, M> {
     pub runner: &'a Runner,
-    pub assignment: Assignment,
     pub plan: &'a StatefulPlan,
     pub job: &'a Arc<Job>,
     pub transaction: Arc<Transaction>,
     pub store: &'a mut Store,
-    /// Topic of each input of the plan.
-    pub inputs: Vec<TopicView>,
-    /// Topic of the first output of a view or stream.
-    pub output: Option<TopicId>,
-    /// Cursors of the shard's partitions. Those of one input are in the order of their partitions.
-    pub cursors: Vec<Cursor>,
-    pub merge: Merge,
-    /// Handle for the results of timers, if the operator has any.
-    pub timers: Option<TaskHandle>,
-    /// Set if the operator holds records back until their timers.
-    pub holds_records: bool,
+    pub inputs: Inputs,
     pub time: Timekeeper,
-    /// Horizon up to which new tables are read before the first lookup.
-    pub table_horizon: Option<OpenHorizon>,
+    pub mode: M,
     /// Set if records or timers were processed since the last commit.
     pub is_dirty: bool,
-    pub results: Results,
-    pub group: GroupOffsets,
+    /// Positions of the last commit for the consumer group, sorted by partition.
+    pub group_offsets: Vec<CommittedOffset>,
 }
 
-/// The copy of the positions in the consumer group.
-#[derive(Default)]
-pub(super) struct GroupOffsets {
-    /// Offsets of the last commit, sorted by partition.
-    last: Vec<CommittedOffset>,
-    /// Time at which a view must write them, if it has left them out of its transaction.
-    due: Option<Duration>,
+/// The last part of a flush.
+pub(super) struct Flushed {
+    changes: Changes,
+    has_output: bool,
 }
 
 /// Record of a batch before which the operator has stopped.
@@ -83,17 +64,14 @@ struct Stop {
     halt: Option<Halt>,
 }
 
-impl StatefulTask<'_> {
+impl<M: Mode> StatefulTask<'_, M> {
     /// Runs until the task is stopped or has an error.
     pub async fn run(mut self) -> Result<Infallible, Halt> {
         let clock = self.job.context.runtime.clock.clone();
         let test_clock = self.job.context.config.test_clock.as_ref();
         let member = test_clock.map(TestClock::join);
         self.add_partitions().await.map_err(halt)?;
-        if self.plan.has_timers() {
-            self.timers = Some(self.handle(Input::timers()));
-        }
-        self.rename_columns().await?;
+        M::start(&mut self).await?;
         let interval = self.job.commit_interval;
         let mut schedule = CommitSchedule::new(interval, interval.max(TICK), Some(clock.elapsed()));
         let mut test_round = None;
@@ -103,21 +81,25 @@ impl StatefulTask<'_> {
                 self.tell_time(Event::Requested);
             }
             let has_moved = self.work().await?;
-            let is_dirty = self.needs_commit();
             let is_stopping = self.runner.shutdown.is_requested();
-            let has_changes = is_dirty || self.time.state.needs_flush();
-            let load = match (has_changes, self.cursors.iter().any(Cursor::is_behind)) {
+            let has_changes = self.needs_commit() || self.time.state.needs_flush();
+            let load = match (
+                has_changes,
+                self.inputs.cursors.iter().any(Cursor::is_behind),
+            ) {
                 (false, _) => Load::Idle,
                 (true, false) => Load::Records,
                 (true, true) => Load::Backlog,
             };
             let left = schedule.due_in(load, clock.elapsed());
             let round = round.filter(|_| !has_moved && self.time.state.is_at_rest());
-            if left.is_zero() || is_stopping || round.is_some() || self.store.is_full().await {
+            if left.is_zero()
+                || is_stopping
+                || round.is_some()
+                || self.store.condition().await.is_full
+            {
                 self.add_partitions().await.map_err(halt)?;
-                if self.commits_whole() && (is_dirty || self.results != Results::Current) {
-                    self.complete_transactions().await?;
-                }
+                M::complete(&mut self).await?;
                 self.report_reads().await?;
                 self.commit().await?;
                 schedule.record_commit(load, clock.elapsed());
@@ -144,16 +126,16 @@ impl StatefulTask<'_> {
             // The records must not fire a due timer before its horizon is known.
             self.advance_round().await.map_err(halt)?;
         }
-        let has_records = self.process_buffers().await?;
-        if !self.has_backlog() {
+        let has_records = M::process_buffers(self).await?;
+        if !self.inputs.has_backlog() {
             self.tell_time(Event::CaughtUp(started));
         }
         self.advance_round().await.map_err(halt)?;
-        Ok(self.fire_timers().await? || has_records || self.has_ready_records())
+        Ok(M::fire_timers(self).await? || has_records)
     }
 
     /// The first commit is due even without input: it shows the deployment as running.
-    fn needs_commit(&self) -> bool {
+    pub(super) fn needs_commit(&self) -> bool {
         self.is_dirty || self.transaction.commits() == 0
     }
 
@@ -161,11 +143,12 @@ impl StatefulTask<'_> {
     pub(super) async fn add_partitions(&mut self) -> Result<(), Error> {
         let job = self.job;
         let context = &job.context;
-        for (input, topic) in start::refresh_topics(context.topics.as_ref(), &self.inputs)
+        for (input, topic) in start::refresh_topics(context.topics.as_ref(), &self.inputs.topics)
             .iter()
             .enumerate()
         {
             let known = self
+                .inputs
                 .cursors
                 .iter()
                 .filter(|cursor| cursor.id.input == input)
@@ -178,15 +161,8 @@ impl StatefulTask<'_> {
             let is_new = self
                 .stored_input(input)
                 .is_none_or(|(last, _)| last.has_new_tables);
-            let (start_at, read_bytes_max) = match self.plan.mode {
-                StatefulMode::View { .. } => (None, READ_BYTES_MAX),
-                StatefulMode::Stream(start_at) => (Some(start_at), READ_BYTES_MAX),
-                // The run has committed the offsets of a start at the latest records.
-                StatefulMode::Function {
-                    batch_bytes_max, ..
-                } => (Some(StartAt::Earliest), batch_bytes_max),
-            };
-            let stored = match (self.stored_input(input), start_at) {
+            let reading = self.mode.reading();
+            let stored = match (self.stored_input(input), reading.start_at) {
                 (Some((checkpoint, at)), _) => checkpoint.inputs[at].1.clone(),
                 (None, Some(start_at)) if !is_table => {
                     start::positions(context, &self.job.key.group(), &partitions, start_at).await?
@@ -194,7 +170,7 @@ impl StatefulTask<'_> {
                 (None, _) => Vec::new(),
             };
             let share = (BUFFERS_BYTES / partitions.len()).max(READ_BYTES_MIN);
-            let bytes_max = share.min(read_bytes_max);
+            let bytes_max = share.min(reading.bytes_max);
             for (index, partition) in partitions.into_iter().enumerate().skip(known) {
                 let offset = match stored.get(index) {
                     Some(offset) => *offset,
@@ -225,10 +201,11 @@ impl StatefulTask<'_> {
                 cursor.position.epoch = self.stored_epoch(id).unwrap_or(LeaderEpoch::NONE);
                 cursor.tombstones.watch = self.stored_watch(id);
                 let last = self.store.committed.as_ref();
-                self.time.sorting.open(self.cursors.len(), &cursor, last);
-                self.cursors.push(cursor);
+                self.time
+                    .sorting
+                    .open(self.inputs.cursors.len(), &cursor, last);
+                self.inputs.add(cursor, is_new);
                 self.tell_time(Event::Opened(id, offset));
-                self.merge.add(is_table, is_new);
             }
         }
         Ok(())
@@ -248,28 +225,21 @@ impl StatefulTask<'_> {
     fn partitions(&self, input: usize, topic: &TopicView) -> Result<Vec<TopicPartition>, Error> {
         let mut all = Vec::from_iter(topic.topic_partitions());
         if !self.plan.inputs[input].is_table {
-            self.assignment.check(self.plan, topic)?;
-            all.retain(|one| self.runner.shard.reads(*one, self.assignment.count));
+            self.inputs.assignment.check(self.plan, topic)?;
+            all.retain(|one| self.runner.shard.reads(*one, self.inputs.assignment.count));
         }
         Ok(all)
     }
 
     fn slot(&self, id: InputPartition) -> Option<usize> {
         let is_table = self.plan.inputs[id.input].is_table;
-        self.assignment.slot(id.partition, is_table)
+        self.inputs.assignment.slot(id.partition, is_table)
     }
 
     /// Returns the last checkpoint with the index that an input has in it.
     fn stored_input(&self, input: usize) -> Option<(&Checkpoint, usize)> {
         let checkpoint = self.store.committed.as_ref()?;
-        let is_same = |at: &usize| {
-            if !self.plan.is_function() {
-                return *at == input;
-            }
-            checkpoint.inputs[*at].0 == self.inputs[input].id
-                && checkpoint.tables.contains(at) == self.plan.inputs[input].is_table
-        };
-        Some((checkpoint, (0..checkpoint.inputs.len()).find(is_same)?))
+        Some((checkpoint, M::stored_index(self, checkpoint, input)?))
     }
 
     fn stored_epoch(&self, id: InputPartition) -> Option<LeaderEpoch> {
@@ -290,9 +260,9 @@ impl StatefulTask<'_> {
         cursor.tombstones.has_outdated(self.stored_watch(cursor.id))
     }
 
-    fn handle(&self, input: Input) -> TaskHandle {
+    pub(super) fn handle(&self, input: Input) -> TaskHandle {
         // All shards have timers and read the tables, but the names of their tasks must differ.
-        let Assignment { index, count } = self.assignment;
+        let Assignment { index, count } = self.inputs.assignment;
         let name = if self.runner.shard.reads(input.partition, count) {
             input.name()
         } else {
@@ -312,57 +282,34 @@ impl StatefulTask<'_> {
     }
 
     pub(super) async fn fill(&mut self) -> Result<(), Halt> {
-        self.read_inputs().await.map_err(halt)?;
+        let filled = self.inputs.fill(self.runner, self.plan);
+        filled.await.map_err(halt)?;
         Ok(self.report_reads().await?)
     }
 
     /// Processes buffered records until a partition needs a read. Returns whether there were any.
-    pub(super) async fn process_buffers(&mut self) -> Result<bool, Halt> {
-        if self.time.sorting.sorter.is_in_use() || self.must_sort().await {
-            return self.process_sorted().await;
-        }
+    pub(super) async fn process_in_order(&mut self) -> Result<bool, Halt> {
         let clock = self.job.context.runtime.clock.clone();
         let deadline = clock.elapsed() + TICK;
         let mut has_moved = false;
-        while let Some(choice) = self.merge.next(fronts(&self.cursors)) {
-            let at = choice.at;
+        while let Some(choice) = self.inputs.choose() {
             has_moved = true;
-            let needs_read = if self.plan.is_function() && self.cursors[at].has_stream_records() {
-                self.process_records(choice).await?
-            } else {
-                self.process_batch(choice).await?;
-                self.needs_fill(at)
-            };
-            if needs_read || clock.elapsed() >= deadline || self.store.is_full().await {
+            let needs_fill = M::process(self, choice).await?;
+            if needs_fill || clock.elapsed() >= deadline || self.store.condition().await.is_full {
                 break;
             }
         }
         Ok(has_moved)
     }
 
-    /// Processes the chosen batch, which has no records for the timers of a function.
-    pub(super) async fn process_batch(&mut self, choice: Choice) -> Result<(), Halt> {
-        let records_max = self.store.records_max().await;
-        if let Some(batch) = self.cursors[choice.at].take(choice, records_max) {
-            let stop = self.process(choice.at, batch).await?;
-            self.end_call(stop).await?;
-        }
-        Ok(())
-    }
-
     /// Commits if the transaction must not stay open after a call of the operator, and then halts
     /// with `stop`.
     pub(super) async fn end_call(&mut self, stop: Option<Halt>) -> Result<(), Halt> {
-        // The search for a record on which a guest loops can outlast a transaction. With a commit
-        // after its first call, every attempt makes progress all the same.
-        let is_first = self.plan.is_function() && self.transaction.commits() == 0;
         let is_due = match stop {
-            // The record may be inside a transaction of the input.
-            Some(_) if self.commits_whole() => false,
             // A commit without progress would reset the backoff.
             Some(Halt::Aborted(_)) => self.is_dirty,
             Some(_) => true,
-            None => is_first || self.store.records_max().await.is_some(),
+            None => self.store.condition().await.records_max.is_some(),
         };
         if is_due {
             self.commit().await?;
@@ -370,20 +317,24 @@ impl StatefulTask<'_> {
         stop.map_or(Ok(()), Err)
     }
 
-    /// Processes a batch and moves its cursor. A halt inside `Ok` ends the attempt, but the work so
-    /// far can still be committed.
-    async fn process(&mut self, at: usize, mut batch: Batch) -> Result<Option<Halt>, Halt> {
-        let Cursor { id, handle, .. } = &self.cursors[at];
-        let id = *id;
+    /// Processes the chosen records and moves their cursor. A halt inside `Ok` ends the attempt, but
+    /// the work so far can still be committed.
+    pub(super) async fn process_batch(&mut self, choice: Choice) -> Result<Option<Halt>, Halt> {
+        let at = choice.at;
+        let records_max = self.store.condition().await.records_max;
+        let Some(mut batch) = self.inputs.cursors[at].take(choice, records_max) else {
+            return Ok(None);
+        };
+        let cursor = &self.inputs.cursors[at];
         let mut processed = None;
         let stop = match &batch.damage {
             Some(damage) => {
-                let stop = handle.handle_damage(damage).await?;
+                let stop = cursor.handle.handle_damage(damage).await?;
                 stop.map(|(offset, error)| (offset, Some(Halt::Failed(error))))
             }
             None if batch.records.is_empty() => None,
             None => {
-                let (stop, records) = self.apply(handle, id, batch.records).await?;
+                let (stop, records) = self.apply(cursor, batch.records).await?;
                 batch.records = records;
                 processed = stop
                     .as_ref()
@@ -393,9 +344,9 @@ impl StatefulTask<'_> {
             }
         };
         let offset = stop.as_ref().map_or(batch.next, |(offset, _)| *offset);
-        let cursor = &mut self.cursors[at];
+        let cursor = &mut self.inputs.cursors[at];
         self.is_dirty |= offset != cursor.position.offset;
-        cursor.event_time = self.store.event_time(id).await;
+        cursor.event_time = self.store.event_time(cursor.id).await;
         cursor.position.offset = offset;
         if let Some(processed) = processed {
             cursor.put_back(batch, processed);
@@ -406,27 +357,22 @@ impl StatefulTask<'_> {
     /// Passes records to the operator and writes the results. Also returns the records.
     async fn apply(
         &self,
-        handle: &TaskHandle,
-        from: InputPartition,
+        from: &Cursor,
         records: Columns,
     ) -> Result<(Option<Stop>, Columns), Halt> {
+        let handle = &from.handle;
         let clock = &self.job.context.runtime.clock;
         let instruments = &self.job.instruments;
         let started = clock.elapsed();
         let applying = self
             .store
-            .apply(from, records, self.job.policy, clock.now());
+            .apply(from.id, records, self.job.policy, clock.now());
         let (BatchResult { outcome, stop }, records) = applying.await?;
         instruments
             .batch_time
             .observe(clock.elapsed().saturating_sub(started));
         let count = stop.as_ref().map_or(records.len(), |(at, _)| *at as usize);
-        // A record with a value can get its results later, from the state.
-        if !self.plan.is_view() && !self.plan.inputs[from.input].is_table {
-            let mut dropped = policy::dropped(records.len(), &outcome);
-            dropped.retain(|at| *at < count && records.values.get(*at).is_none());
-            handle.count_dropped(&records, &dropped);
-        }
+        M::count_dropped(from, &records, &outcome, count);
         if let Some((_, error)) = handle.write_results(&records, outcome).await? {
             // The state already contains the record whose output was refused, so it must not be
             // committed.
@@ -449,58 +395,62 @@ impl StatefulTask<'_> {
 
     /// Flushes the operator, and commits if there is anything to commit.
     pub(super) async fn commit(&mut self) -> Result<(), Halt> {
-        let runtime = &self.job.context.runtime;
-        let (output, changes, mut query) = loop {
-            let (output, mut changes) = self.store.flush(runtime.clock.now()).await?;
+        let clock = &self.job.context.runtime.clock;
+        let (flushed, query) = loop {
+            let (output, mut changes) = self.store.flush(clock.now()).await?;
             let query = self.store.query_status().await;
             if query.as_ref().is_some_and(|query| query.failed_rows > 0) {
                 // Queries must fail before they can see a result that lacks the failed rows.
                 self.show_uncommitted(query.clone());
             }
-            if self.results == Results::Old {
-                staging::stage(&output, &mut changes);
-            } else {
-                self.write(&output).await?;
-            }
-            if !self.store.is_flushing().await {
-                break (output, changes, query);
+            M::publish(self, &output, &mut changes).await?;
+            if !self.store.condition().await.is_flushing {
+                let has_output = !output.is_empty();
+                break (
+                    Flushed {
+                        changes,
+                        has_output,
+                    },
+                    query,
+                );
             }
             self.store.append(&self.transaction, changes).await?;
             self.is_dirty = true;
         };
-        let is_closing = query.as_ref().is_some_and(|query| query.is_closing);
-        if self.results == Results::Partial && !is_closing && self.has_complete_results(false) {
-            self.results = Results::Current;
-            self.is_dirty = true;
-        }
-        let is_dirty = self.needs_commit()
-            || self.store.has_outdated_copy(runtime.clock.now())
-            || self
-                .cursors
-                .iter()
-                .any(|cursor| self.has_outdated_watch(cursor));
-        let is_idle = !is_dirty && output.is_empty() && changes.batches.is_empty();
-        if is_idle {
-            self.store.commit_operator().await?;
-        } else {
-            self.commit_changes(changes).await?;
-        }
-        let emits_final = query.as_ref().is_some_and(|query| query.emits_final);
-        if self.results == Results::Old && !is_closing && self.has_complete_results(emits_final) {
-            self.write_difference().await?;
-            self.results = Results::Current;
-            self.commit_changes(Changes::new(runtime.clock.now()))
-                .await?;
-        }
-        let frontier = query.as_mut().and_then(|query| query.frontier.take());
-        self.runner.board.update(|head| head.query = query);
-        self.tell_time(Event::Flushed { is_closing });
-        self.report_time(frontier);
-        self.copy_to_group(is_idle).await;
+        M::commit(self, flushed, query).await?;
         if self.runner.shutdown.is_requested() {
             return Ok(());
         }
         self.store.check_limits().await
+    }
+
+    /// Commits the operator, and the transaction if it has anything. Returns whether it had.
+    pub(super) async fn commit_flushed(&mut self, flushed: Flushed) -> Result<bool, Halt> {
+        let now = self.job.context.runtime.clock.now();
+        let is_needed = self.needs_commit()
+            || flushed.has_output
+            || !flushed.changes.batches.is_empty()
+            || self.store.has_outdated_copy(now)
+            || self
+                .inputs
+                .cursors
+                .iter()
+                .any(|it| self.has_outdated_watch(it));
+        if is_needed {
+            self.commit_changes(flushed.changes).await?;
+        } else {
+            self.store.commit_operator().await?;
+        }
+        Ok(is_needed)
+    }
+
+    /// Shows the status of a flush that is committed.
+    pub(super) fn report_commit(&mut self, mut query: Option<QueryStatus>) {
+        let frontier = query.as_mut().and_then(|query| query.frontier.take());
+        let is_closing = query.as_ref().is_some_and(|query| query.is_closing);
+        self.runner.board.update(|head| head.query = query);
+        self.tell_time(Event::Flushed { is_closing });
+        self.report_time(frontier);
     }
 
     /// Shows a status before its commit. Readers downstream must not follow its watermark yet.
@@ -515,74 +465,37 @@ impl StatefulTask<'_> {
         });
     }
 
-    /// Writes the positions that a view has left out of its transactions, if they are due.
-    async fn copy_to_group(&mut self, is_idle: bool) {
-        let runtime = &self.job.context.runtime;
-        let is_last = is_idle || self.runner.shutdown.is_requested();
-        if self
-            .group
-            .due
-            .is_some_and(|due| is_last || due <= runtime.clock.elapsed())
-        {
-            let group = self.job.key.group();
-            // After an error, the next commit tries again.
-            if self
-                .job
-                .context
-                .topics
-                .commit(&group, &self.group.last)
-                .await
-                .is_ok()
-            {
-                self.group.due = None;
-            }
-        }
-    }
-
     /// Commits the open transaction with these changes of the state.
-    async fn commit_changes(&mut self, changes: Changes) -> Result<(), Halt> {
+    pub(super) async fn commit_changes(&mut self, changes: Changes) -> Result<(), Halt> {
         let query = self.store.query_status().await;
         let waiting = self.store.waiting().await;
         let mut checkpoint = self.checkpoint(query.map_or(0, |query| query.failed_rows), waiting);
-        self.time.sorting.amend(&mut checkpoint, &self.cursors);
-        let unprocessed = self.time.sorting.sorter.unprocessed();
+        self.time
+            .sorting
+            .amend(&mut checkpoint, &self.inputs.cursors);
         let owed = self.time.sorting.sorter.owed();
-        let stored_time = checkpoint.stored_time;
-        // If a topic is read twice, the group offset comes from the non-table cursor in a stream,
-        // and from the slower cursor in a view.
-        let is_stream = !self.plan.is_view();
-        let mut shown = Vec::from_iter(self.cursors.iter().enumerate());
-        shown.sort_by_key(|(_, one)| {
-            (
-                one.handle.input.partition,
-                is_stream && one.is_table,
-                one.position.offset,
-            )
-        });
+        let Checkpoint {
+            stored_time,
+            is_staging,
+            is_partial,
+            ..
+        } = checkpoint;
+        let mut shown = Vec::from_iter(self.inputs.cursors.iter().enumerate());
+        shown.sort_by_key(|(_, one)| (one.handle.input.partition, M::precedence(one)));
         shown.dedup_by_key(|(_, one)| one.handle.input.partition);
-        // A function's table can become an input later, which would start at the group's offset.
-        let offsets: Vec<CommittedOffset> = shown
-            .iter()
-            .filter(|(_, one)| !(one.is_table && self.plan.is_function()))
-            .map(|(at, one)| CommittedOffset {
-                offset: *unprocessed.get(at).unwrap_or(&one.position.offset),
-                ..one.position.of(one.handle.input.partition)
-            })
-            .collect();
+        let offsets = M::group_offsets(self, &shown);
         let pairs = offsets.iter().enumerate();
-        let changed = pairs.filter(|(at, one)| self.group.last.get(*at) != Some(*one));
+        let changed = pairs.filter(|(at, one)| self.group_offsets.get(*at) != Some(*one));
         let mut changed = Vec::from_iter(changed.map(|(_, one)| one.clone()));
-        // A stream or function can continue at its group's offsets without state. A view cannot.
-        if !is_stream && !self.group.last.is_empty() && !changed.is_empty() {
-            changed.clear();
+        if !self.group_offsets.is_empty() && !changed.is_empty() {
             let now = self.job.context.runtime.clock.elapsed();
-            self.group.due.get_or_insert(now + GROUP_INTERVAL);
+            self.mode.defer_offsets(&mut changed, now);
         }
         let (state_bytes, disk) = self
             .store
             .commit(&self.transaction, changes, checkpoint, &changed)
             .await?;
-        self.group.last = offsets;
+        self.group_offsets = offsets;
         for (at, one) in shown {
             let offset = *owed.get(&at).unwrap_or(&one.position.offset);
             one.handle.progress.update(|task| task.commit(offset));
@@ -593,7 +506,8 @@ impl StatefulTask<'_> {
             head.disk_reads = disk.map(|disk| disk.reads);
             head.waiting = waiting;
             head.stored_time = stored_time;
-            self.results.report(head);
+            head.recomputing = is_staging;
+            head.partial = is_partial;
         });
         self.is_dirty = false;
         self.runner.board.state(State::Running);
@@ -603,59 +517,52 @@ impl StatefulTask<'_> {
     fn checkpoint(&self, failed_rows: u64, waiting: Option<Waiting>) -> Checkpoint {
         let mut inputs: Vec<_> = self
             .inputs
+            .topics
             .iter()
             .map(|topic| (topic.id, Vec::new()))
             .collect();
         let mut epochs = vec![Vec::new(); inputs.len()];
-        for cursor in &self.cursors {
+        for cursor in &self.inputs.cursors {
             inputs[cursor.id.input].1.push(cursor.position.offset);
             epochs[cursor.id.input].push(cursor.position.epoch);
         }
         let mut tombstones: Vec<Vec<TombstoneWatch>> = vec![Vec::new(); inputs.len()];
-        self.cursors
+        self.inputs
+            .cursors
             .iter()
             .for_each(|cursor| tombstones[cursor.id.input].extend(cursor.tombstones.watch));
         let tables = (0..inputs.len()).filter(|at| self.plan.inputs[*at].is_table);
-        let now = self.job.context.runtime.clock.now();
-        let last = self
-            .store
-            .committed
-            .as_ref()
-            .and_then(|last| last.stored_time);
-        Checkpoint {
-            stored_time: self.timers.as_ref().and(last.max(Some(now))),
+        let mut checkpoint = Checkpoint {
+            stored_time: None,
             id: self.job.context.runtime.random.next_u64(),
             inputs,
             epochs,
             tables: tables.collect(),
-            output: self.output,
+            output: None,
             tombstones,
-            is_staging: self.results == Results::Old,
-            is_partial: self.results == Results::Partial,
+            is_staging: false,
+            is_partial: false,
             failed_rows,
             is_on_disk: self.store.is_on_disk(),
-            has_new_tables: self.merge.has_new_tables(),
-            names_id: self.names_id(),
+            has_new_tables: self.inputs.merge.has_new_tables(),
+            names_id: self.plan.names.id,
             joined_origins: self.time.state.joined_origins(),
             waiting,
             sorted: Vec::new(),
-        }
+        };
+        M::describe(self, &mut checkpoint);
+        checkpoint
     }
 
     /// Writes flushed records. The error policy does not apply to them, because no single input
     /// record causes them.
     pub(super) async fn write(&self, records: &Columns) -> Result<(), Halt> {
         let Some((topic, Cursor { handle, .. })) =
-            self.job.outputs.first().zip(self.cursors.first())
+            self.job.outputs.first().zip(self.inputs.cursors.first())
         else {
             return Ok(());
         };
         let context = &self.job.context;
-        if self.plan.is_view() {
-            check_results(context, &self.plan.outputs[0], self.output)
-                .await
-                .map_err(halt)?;
-        }
         let now = context.runtime.clock.now().0;
         let refused = handle
             .writer()

@@ -1,15 +1,16 @@
 //! Connects [`EventTime`] to a task: reports the events, and runs the effects.
 
-use super::StatefulPlan;
 use super::changelog::Checkpoint;
 use super::event_time::{Effect, Event, EventTime, Now, Read, Settings};
 use super::horizon::{WriterWait, read_ends};
 use super::lookup::Lookup;
-use super::task::StatefulTask;
+use super::mode::Mode;
 use super::sorting::Sorting;
-use crate::{Error, Frontier};
+use super::task::StatefulTask;
+use super::{StatefulPlan, TimeChange};
 use crate::context::Context;
 use crate::host::Upstream;
+use crate::{Error, Frontier};
 use millstream_types::TimestampMs;
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ impl Timekeeper {
     }
 }
 
-impl StatefulTask<'_> {
+impl<M: Mode> StatefulTask<'_, M> {
     /// Reports an event of a kind that never has effects.
     pub(super) fn tell_time(&mut self, event: Event<'_>) {
         let effects = self.step_time(event);
@@ -57,7 +58,7 @@ impl StatefulTask<'_> {
     /// Reports the reads since the last call, and follows the graph of the deployments.
     pub(super) async fn report_reads(&mut self) -> Result<(), Error> {
         let now = now(&self.job.context);
-        for (index, cursor) in self.cursors.iter_mut().enumerate() {
+        for (index, cursor) in self.inputs.cursors.iter_mut().enumerate() {
             if let Some(at) = cursor.new_read_at.take() {
                 let read = Read {
                     cursor: index,
@@ -72,20 +73,20 @@ impl StatefulTask<'_> {
             let effects = self.step_time(Event::GraphChanged(&graph));
             self.run_effects(effects).await?;
         }
-        for (index, cursor) in self.cursors.iter_mut().enumerate() {
+        for (index, cursor) in self.inputs.cursors.iter_mut().enumerate() {
             if let Some(records) = cursor.new_records() {
                 self.time.state.step(Event::Records(index, records), now);
             }
             cursor.has_new_records = false;
         }
-        let positions = |at: usize| self.cursors[at].position.offset;
+        let positions = |at: usize| self.inputs.cursors[at].position.offset;
         let effects = self.time.state.step(Event::ReadsDone(&positions), now);
         self.run_effects(effects).await
     }
 
     /// Ends the open round if its horizon is passed, and starts the next one if time could move.
     pub(super) async fn advance_round(&mut self) -> Result<(), Error> {
-        if !self.plan.has_time() {
+        if !self.time.state.has_time() {
             return Ok(());
         }
         self.report_progress().await?;
@@ -113,7 +114,7 @@ impl StatefulTask<'_> {
 
     /// See [`EventTime::has_complete_results`].
     pub(super) fn has_complete_results(&self, emits_final: bool) -> bool {
-        let positions = |at: usize| self.cursors[at].position.offset;
+        let positions = |at: usize| self.inputs.cursors[at].position.offset;
         let now = self.job.context.runtime.clock.now();
         let state = &self.time.state;
         state.has_complete_results(&positions, emits_final, now)
@@ -122,7 +123,11 @@ impl StatefulTask<'_> {
     /// Shows the progress of the time after a commit.
     pub(super) fn report_time(&self, of_query: Option<Frontier>) {
         let now = self.job.context.runtime.clock.now();
-        let of_tables = self.table_horizon.as_ref().and_then(|it| it.held(now));
+        let of_tables = self
+            .inputs
+            .table_horizon
+            .as_ref()
+            .and_then(|it| it.held(now));
         let held = of_tables.or_else(|| self.time.writers.as_ref()?.held(now));
         let frontiers = [of_query, self.time.frontier, self.time.sorting.frontier()];
         self.runner.board.update(|head| {
@@ -132,7 +137,7 @@ impl StatefulTask<'_> {
         for (at, mut time) in self.time.state.committed_progress() {
             let uncounted = self.time.sorting.sorter.uncounted(at);
             time.offset = time.offset.min(uncounted.unwrap_or(time.offset));
-            let progress = &self.cursors[at].handle.progress;
+            let progress = &self.inputs.cursors[at].handle.progress;
             progress.update(|task| task.time = Some(time));
         }
     }
@@ -161,7 +166,7 @@ impl StatefulTask<'_> {
             let fenced = self.job.context.topics.fenced_nodes();
             effects = state.step(Event::NodesFenced(fenced), now);
         }
-        let positions = |at: usize| self.cursors[at].position.offset;
+        let positions = |at: usize| self.inputs.cursors[at].position.offset;
         effects.extend(state.step(Event::Processed(&positions), now));
         self.run_effects(effects).await
     }
@@ -170,12 +175,14 @@ impl StatefulTask<'_> {
         for effect in effects {
             match effect {
                 Effect::SetOrigins(origins) => {
-                    self.store.call(|it| it.set_origins(origins)).await?
+                    self.store
+                        .call(|it| it.follow_time(TimeChange::Origins(origins)))
+                        .await?
                 }
                 Effect::SetIdle(changed) => {
                     let call = self.store.call(|operator| {
                         for (id, is_idle) in changed {
-                            operator.set_idle(id, is_idle);
+                            operator.follow_time(TimeChange::Idle(id, is_idle));
                         }
                     });
                     call.await?;
@@ -183,23 +190,28 @@ impl StatefulTask<'_> {
                 Effect::NoteTimes => {
                     self.time.upstream.clear();
                     self.time.sorting.sorter.note();
-                    self.store.call(|it| it.note_times()).await?;
+                    self.store
+                        .call(|it| it.follow_time(TimeChange::Note))
+                        .await?;
                 }
                 Effect::AwaitWriters => {
-                    self.time.writers = Some(self.await_writers(self.plan.timed_topics()));
+                    self.time.writers = Some(self.runner.await_writers(self.plan.timed_topics()));
                 }
                 Effect::CancelWait => self.time.writers = None,
                 Effect::ReadEnds { has_writers } => {
                     if has_writers {
                         self.add_partitions().await?;
                     }
-                    let ends = read_ends(&self.cursors, self.time.state.horizon_cursors()).await?;
+                    let ends =
+                        read_ends(&self.inputs.cursors, self.time.state.horizon_cursors()).await?;
                     self.tell_time(Event::Ends(&ends));
                 }
                 Effect::Pass(mut horizon) => {
                     horizon.frontiers = std::mem::take(&mut self.time.upstream);
                     self.time.sorting.pass(&mut horizon);
-                    self.store.call(move |it| it.pass_horizon(&horizon)).await?;
+                    self.store
+                        .call(|it| it.follow_time(TimeChange::Pass(horizon)))
+                        .await?;
                 }
                 // Only `time_to_deadline` asks for it.
                 Effect::WakeAt(_) => {}

@@ -5,6 +5,7 @@ use super::cursors::fronts;
 use super::halt;
 use super::outputs::Results;
 use super::task::{StatefulTask, TICK};
+use super::view::View;
 use crate::Error;
 use crate::context::Halt;
 use crate::source::cuts::{WHOLE_BYTES_MAX, WHOLE_TIME_MAX};
@@ -12,13 +13,15 @@ use millstream_types::{ErrorKind, Offset, TopicPartition};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-impl StatefulTask<'_> {
+impl StatefulTask<'_, View> {
     /// Returns whether the next commit publishes results that must not show a part of a
     /// transaction. A view that is still computed publishes none, or marks them as partial.
     pub(super) fn commits_whole(&self) -> bool {
-        self.plan.is_view()
-            && self.cursors.iter().any(|cursor| cursor.has_transactions)
-            && (self.results == Results::Current || self.has_complete_results(false))
+        self.inputs
+            .cursors
+            .iter()
+            .any(|cursor| cursor.has_transactions)
+            && (self.mode.results == Results::Current || self.has_complete_results(false))
     }
 
     /// Processes the rest of the transactions of which the view may have seen a part.
@@ -31,9 +34,9 @@ impl StatefulTask<'_> {
         let Some(target) = target else {
             return Err(self.abort_at_stop().await);
         };
-        for (at, cursor) in self.cursors.iter_mut().enumerate() {
+        for (at, cursor) in self.inputs.cursors.iter_mut().enumerate() {
             let target = target.get(&cursor.handle.input.partition);
-            self.merge.set_target(at, target.copied());
+            self.inputs.merge.set_target(at, target.copied());
             cursor.taken_bytes = 0;
         }
         let clock = self.job.context.runtime.clock.clone();
@@ -41,8 +44,12 @@ impl StatefulTask<'_> {
         let mut worked = Duration::ZERO;
         let mut stop_at = None;
         let mut is_blocked = false;
-        while !self.merge.is_at_targets(fronts(&self.cursors)) {
-            let bytes: usize = self.cursors.iter().map(|one| one.taken_bytes).sum();
+        while !self
+            .inputs
+            .merge
+            .is_at_targets(fronts(&self.inputs.cursors))
+        {
+            let bytes: usize = self.inputs.cursors.iter().map(|one| one.taken_bytes).sum();
             if is_blocked || bytes > WHOLE_BYTES_MAX || worked > WHOLE_TIME_MAX {
                 let board = &self.runner.board;
                 board.update(|head| head.counts.split_commits += 1);
@@ -54,9 +61,9 @@ impl StatefulTask<'_> {
                 return Err(self.abort_at_stop().await);
             }
             self.fill().await?;
-            if self.process_buffers().await? {
+            if self.process_in_order().await? {
                 worked += clock.elapsed().saturating_sub(began);
-            } else if self.free_cursors().next().is_none() {
+            } else if self.inputs.free_cursors().next().is_none() {
                 // The records wait for rows of a table beyond the target, as in a snapshot.
                 is_blocked = true;
             } else if is_stopping {
@@ -65,14 +72,14 @@ impl StatefulTask<'_> {
                 self.wait(TICK).await?;
             }
         }
-        (0..self.cursors.len()).for_each(|at| self.merge.set_target(at, None));
+        (0..self.inputs.cursors.len()).for_each(|at| self.inputs.merge.set_target(at, None));
         Ok(())
     }
 
     /// Returns an offset of each partition that is at least the end that its cursors have seen.
     async fn target(&self) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
         let mut ends: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
-        for cursor in &self.cursors {
+        for cursor in &self.inputs.cursors {
             let end = ends.entry(cursor.handle.input.partition).or_default();
             *end = cursor.end.max(*end);
         }

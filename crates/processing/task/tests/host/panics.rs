@@ -6,10 +6,10 @@ use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_runtime::Random;
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, FanOutPlan, Guarantee,
-    InputPartition, Kind, LakeTask, LakeWriter, Lane, Operator, OperatorError, Outcome, Output,
-    Plan, Rejection, Selector, SourceBatch, SourceOutput, SourcePlan, SourceReader, StartAt, State,
-    StateSink, StatefulOperator, Topics, Work,
+    Condition, Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, FanOutPlan,
+    Guarantee, InputPartition, Kind, LakeTask, LakeWriter, Lane, Operator, OperatorError, Outcome,
+    Output, Plan, Rejection, Selector, SourceBatch, SourceOutput, SourcePlan, SourceReader,
+    StartAt, State, StateSink, StatefulOperator, Topics, Work,
 };
 use millstream_task_memory::MemoryTopics;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TimestampMs, TopicPartition};
@@ -196,9 +196,9 @@ impl StatefulOperator for Copier {
         Ok(Outcome::default())
     }
 
-    fn is_full(&self) -> bool {
+    fn condition(&self) -> Condition {
         self.pass(Place::StatefulLoop);
-        false
+        Condition::default()
     }
 
     async fn flush(

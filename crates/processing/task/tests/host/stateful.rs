@@ -5,9 +5,9 @@ use async_trait::async_trait;
 use millstream_local_copy::{Limits, LocalCopy, Position};
 use millstream_record::Columns;
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error, Failure, Host, InputPartition, Kind, Outcome,
-    Plan, Rejection, ResetTo, State, StateSink, StatefulInput, StatefulMode, StatefulOperator,
-    StatefulOutput, StatefulPlan, Topics, Work,
+    Condition, Deployment, DeploymentKey, DeploymentKind, DiskOperator, Error, Failure, Host,
+    InputPartition, Kind, Outcome, Plan, Rejection, ResetTo, State, StateSink, StatefulInput,
+    StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan, TimeChange, Topics, Work,
 };
 use millstream_task_memory::Operation;
 use millstream_types::{ErrorKind, Offset, TimestampMs};
@@ -44,34 +44,10 @@ impl StatefulOperator for Counter {
         Ok(())
     }
 
-    fn needs_disk(&self) -> bool {
-        self.copy.is_none() && self.counts.contains_key("large")
-    }
-
-    async fn open_copy(&mut self, folder: &Path) -> Result<(), Error> {
-        let copy = LocalCopy::open(folder, Limits::default())?;
-        for entry in copy.prefix(&[]) {
-            let (key, value) = entry?;
-            self.restore(&key, Some(&value[..]))?;
-        }
-        self.copy = Some(copy);
-        Ok(())
-    }
-
-    fn advance_copy(&mut self, position: Position) {
-        let copy = self.copy.as_mut().unwrap();
-        for (key, count) in &self.committed {
-            copy.put(key.as_bytes(), Some(count.to_string().as_bytes()));
-        }
-        // The files of a deleted copy can't be written.
-        let _ = copy.advance(position);
-    }
-
-    async fn close(&mut self) {
-        let _ = self.copy.take().map(|mut copy| copy.sync());
-    }
-
-    fn set_idle(&mut self, from: InputPartition, is_idle: bool) {
+    fn follow_time(&mut self, change: TimeChange) {
+        let TimeChange::Idle(from, is_idle) = change else {
+            return;
+        };
         let bit = (1_u32 << (2 * from.input)) << from.partition;
         let others = self.idle.load(Ordering::SeqCst) & !bit;
         self.idle.store(
@@ -80,8 +56,11 @@ impl StatefulOperator for Counter {
         );
     }
 
-    fn is_full(&self) -> bool {
-        self.counts.get("wide") > self.committed.get("wide")
+    fn condition(&self) -> Condition {
+        Condition {
+            is_full: self.counts.get("wide") > self.committed.get("wide"),
+            ..Condition::default()
+        }
     }
 
     async fn process(
@@ -104,7 +83,7 @@ impl StatefulOperator for Counter {
         if wide > 2 {
             return Err(Rejection::Batch("too wide".into()));
         }
-        assert!(!self.is_full());
+        assert!(!self.condition().is_full);
         values
             .into_iter()
             .for_each(|value| *self.counts.entry(value).or_default() += self.step);
@@ -143,6 +122,40 @@ impl StatefulOperator for Counter {
 
     fn state_bytes(&self) -> usize {
         self.counts.len()
+    }
+
+    fn disk(&mut self) -> Option<&mut dyn DiskOperator> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl DiskOperator for Counter {
+    fn needs_disk(&self) -> bool {
+        self.copy.is_none() && self.counts.contains_key("large")
+    }
+
+    async fn open_copy(&mut self, folder: &Path) -> Result<(), Error> {
+        let copy = LocalCopy::open(folder, Limits::default())?;
+        for entry in copy.prefix(&[]) {
+            let (key, value) = entry?;
+            self.restore(&key, Some(&value[..]))?;
+        }
+        self.copy = Some(copy);
+        Ok(())
+    }
+
+    fn advance_copy(&mut self, position: Position) {
+        let copy = self.copy.as_mut().unwrap();
+        for (key, count) in &self.committed {
+            copy.put(key.as_bytes(), Some(count.to_string().as_bytes()));
+        }
+        // The files of a deleted copy can't be written.
+        let _ = copy.advance(position);
+    }
+
+    async fn close(&mut self) {
+        let _ = self.copy.take().map(|mut copy| copy.sync());
     }
 }
 

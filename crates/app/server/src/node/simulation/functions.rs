@@ -19,7 +19,8 @@ use millstream_task::object::Footprint;
 use millstream_task::{
     ColumnNames, Deployment, DeploymentKind, Error, InputPartition, InputTime, Kind, MergedBatch,
     MergedResult, Operator, OperatorError, Outcome, Output, Plan, Rejection, StartAt, StateSink,
-    StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan, Work,
+    StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan, TimerOperator,
+    Work,
 };
 use millstream_types::TimestampMs;
 use serde_json::Value;
@@ -165,18 +166,6 @@ impl StatefulOperator for Counter {
         unreachable!("the function has no tables")
     }
 
-    async fn process_merged(&mut self, batch: &MergedBatch, _: TimestampMs) -> MergedResult {
-        let outcome = map_values(&batch.records, |value| {
-            value["seen"] = self.seen.into();
-            self.seen += 1;
-        });
-        MergedResult {
-            taken: batch.records.len(),
-            outcome,
-            ..MergedResult::default()
-        }
-    }
-
     async fn flush(&mut self, _: TimestampMs, state: &mut StateSink<'_>) -> Result<Columns, Error> {
         if self.seen != self.committed {
             state(b"seen", Some(&self.seen.to_be_bytes()));
@@ -194,5 +183,24 @@ impl StatefulOperator for Counter {
 
     fn state_bytes(&self) -> usize {
         size_of::<Self>()
+    }
+
+    fn timers(&mut self) -> Option<&mut dyn TimerOperator> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl TimerOperator for Counter {
+    async fn process_merged(&mut self, batch: &MergedBatch, _: TimestampMs) -> MergedResult {
+        let outcome = map_values(&batch.records, |value| {
+            value["seen"] = self.seen.into();
+            self.seen += 1;
+        });
+        MergedResult {
+            taken: batch.records.len(),
+            outcome,
+            ..MergedResult::default()
+        }
     }
 }

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use millstream_local_copy::Position;
 use millstream_record::Columns;
 use millstream_task::{
-    DiskUsage, Error as TaskError, Horizon, InputPartition, Origins, Outcome, QueryStatus,
-    Rejection, StateSink, StatefulOperator, StatefulPlan,
+    Condition, DiskOperator, DiskUsage, Error as TaskError, InputPartition, Outcome, QueryStatus,
+    Rejection, StateSink, StatefulOperator, StatefulPlan, TimeChange,
 };
 use millstream_types::{ErrorKind, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -31,10 +31,7 @@ const REJECTED_MAX: usize = 4_096;
 
 #[derive(Serialize, Deserialize)]
 enum Call {
-    SetIdle(InputPartition, bool),
-    SetOrigins(Origins),
-    NoteTimes,
-    PassHorizon(Horizon),
+    Time(TimeChange),
     Commit,
     Abort,
     Restore,
@@ -75,12 +72,14 @@ struct Usage {
 }
 
 impl Usage {
-    fn of(operator: &dyn StatefulOperator) -> Self {
-        Self {
-            state_bytes: operator.state_bytes(),
-            needs_disk: operator.needs_disk(),
-            disk: operator.disk_usage(),
-        }
+    fn of(operator: &mut dyn StatefulOperator) -> Result<Self, Error> {
+        let state_bytes = operator.state_bytes();
+        let disk = disk(operator)?;
+        Ok(Self {
+            state_bytes,
+            needs_disk: disk.needs_disk(),
+            disk: disk.disk_usage(),
+        })
     }
 }
 
@@ -153,6 +152,10 @@ impl RemoteOperator {
         answer
     }
 
+    fn is_lost(&self) -> bool {
+        self.was_opened && self.connection.open.is_none()
+    }
+
     fn set_usage(&mut self, usage: Usage) {
         self.flushed.usage = usage;
         self.connection.supervisor.memory.lock().bytes = usage.state_bytes;
@@ -192,77 +195,21 @@ impl StatefulOperator for RemoteOperator {
         Ok(())
     }
 
-    fn needs_disk(&self) -> bool {
-        self.flushed.usage.needs_disk || self.connection.supervisor.memory.lock().is_reduced
-    }
-
-    async fn open_copy(&mut self, folder: &Path) -> Result<(), TaskError> {
-        self.has_copy = true;
-        // The worker can reach the common limit while it loads this much.
-        let state_bytes = self.connection.supervisor.memory.lock().bytes_max / 2;
-        self.set_usage(Usage {
-            state_bytes,
-            ..Usage::default()
-        });
-        let answer = self
-            .ask(Call::OpenCopy(folder.to_owned()), Bytes::new())
-            .await?;
-        self.set_usage(answer.head()?);
-        Ok(())
-    }
-
-    fn advance_copy(&mut self, position: Position) {
-        self.deferred.push(Call::AdvanceCopy(position));
-    }
-
-    /// Ends the worker, so that the next operator has a fresh heap.
-    async fn close(&mut self) {
-        if !self.was_opened {
-            return;
+    fn condition(&self) -> Condition {
+        Condition {
+            records_max: self.records_max,
+            is_full: self.is_full,
+            is_flushing: self.flushed.has_more,
+            is_lost: self.is_lost(),
         }
-        self.connection.supervisor.current.lock().await.take();
-        if self.has_copy {
-            self.failure = None;
-            // After an error, the next start reads more of the changelog.
-            let _ = self.ask(Call::Close, Bytes::new()).await;
-        }
-        self.connection.open = None;
     }
 
-    fn disk_usage(&self) -> DiskUsage {
-        self.flushed.usage.disk
-    }
-
-    fn is_full(&self) -> bool {
-        self.is_full
-    }
-
-    fn is_lost(&self) -> bool {
-        self.was_opened && self.connection.open.is_none()
-    }
-
-    fn set_idle(&mut self, partition: InputPartition, is_idle: bool) {
-        self.deferred.push(Call::SetIdle(partition, is_idle));
-    }
-
-    fn set_origins(&mut self, origins: Origins) {
-        self.deferred.push(Call::SetOrigins(origins));
-    }
-
-    fn note_times(&mut self) {
-        self.deferred.push(Call::NoteTimes);
-    }
-
-    fn pass_horizon(&mut self, horizon: &Horizon) {
-        self.deferred.push(Call::PassHorizon(horizon.clone()));
+    fn follow_time(&mut self, change: TimeChange) {
+        self.deferred.push(Call::Time(change));
     }
 
     fn event_time(&self, of: InputPartition) -> Option<i64> {
         *self.event_times.get(&(of.input, of.partition))?
-    }
-
-    fn records_max(&self) -> Option<usize> {
-        self.records_max
     }
 
     async fn process(
@@ -321,10 +268,6 @@ impl StatefulOperator for RemoteOperator {
         Ok(decode_columns(answer.into_part()?)?)
     }
 
-    fn is_flushing(&self) -> bool {
-        self.flushed.has_more
-    }
-
     fn commit(&mut self) {
         self.deferred.push(Call::Commit);
         self.connection.recover(self.has_processed);
@@ -343,16 +286,64 @@ impl StatefulOperator for RemoteOperator {
         self.flushed.usage.state_bytes
     }
 
+    fn query_status(&self) -> Option<QueryStatus> {
+        self.flushed.status.clone()
+    }
+
+    fn disk(&mut self) -> Option<&mut dyn DiskOperator> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl DiskOperator for RemoteOperator {
+    fn needs_disk(&self) -> bool {
+        self.flushed.usage.needs_disk || self.connection.supervisor.memory.lock().is_reduced
+    }
+
+    async fn open_copy(&mut self, folder: &Path) -> Result<(), TaskError> {
+        self.has_copy = true;
+        // The worker can reach the common limit while it loads this much.
+        let state_bytes = self.connection.supervisor.memory.lock().bytes_max / 2;
+        self.set_usage(Usage {
+            state_bytes,
+            ..Usage::default()
+        });
+        let answer = self
+            .ask(Call::OpenCopy(folder.to_owned()), Bytes::new())
+            .await?;
+        self.set_usage(answer.head()?);
+        Ok(())
+    }
+
+    fn advance_copy(&mut self, position: Position) {
+        self.deferred.push(Call::AdvanceCopy(position));
+    }
+
+    /// Ends the worker, so that the next operator has a fresh heap.
+    async fn close(&mut self) {
+        if !self.was_opened {
+            return;
+        }
+        self.connection.supervisor.current.lock().await.take();
+        if self.has_copy {
+            self.failure = None;
+            // After an error, the next start reads more of the changelog.
+            let _ = self.ask(Call::Close, Bytes::new()).await;
+        }
+        self.connection.open = None;
+    }
+
+    fn disk_usage(&self) -> DiskUsage {
+        self.flushed.usage.disk
+    }
+
     /// The index of the view's rows has the same limit.
     fn results_bytes_max(&self) -> usize {
         let supervisor = &self.connection.supervisor;
         supervisor
             .state_bytes
             .max(supervisor.engine.context().limits.memory_bytes_max)
-    }
-
-    fn query_status(&self) -> Option<QueryStatus> {
-        self.flushed.status.clone()
     }
 }
 
@@ -374,7 +365,7 @@ pub(in crate::worker) async fn serve(request: Message, channel: &Channel) -> Res
         return Err(Error::Invalid { reason });
     }
     let mut operator = (plan.operator)()?;
-    operator.limit_memory(memory_bytes_max);
+    disk(operator.as_mut())?.limit_memory(memory_bytes_max);
     let mut pending = PendingFlush::default();
     while let Some(request) = channel.recv().await? {
         let calls: Vec<Call> = request.head()?;
@@ -382,10 +373,7 @@ pub(in crate::worker) async fn serve(request: Message, channel: &Channel) -> Res
         let mut answer = Message::default();
         for call in calls {
             match call {
-                Call::SetIdle(partition, is_idle) => operator.set_idle(partition, is_idle),
-                Call::SetOrigins(origins) => operator.set_origins(origins),
-                Call::NoteTimes => operator.note_times(),
-                Call::PassHorizon(horizon) => operator.pass_horizon(&horizon),
+                Call::Time(change) => operator.follow_time(change),
                 Call::Commit => operator.commit(),
                 Call::Abort => {
                     pending = PendingFlush::default();
@@ -396,18 +384,19 @@ pub(in crate::worker) async fn serve(request: Message, channel: &Channel) -> Res
                     while !rest.is_empty() {
                         operator.restore(take(&mut rest)?.unwrap_or_default(), take(&mut rest)?)?;
                     }
-                    answer = Message::new(&Usage::of(operator.as_ref()));
+                    answer = Message::new(&Usage::of(operator.as_mut())?);
                 }
                 Call::OpenCopy(folder) => {
-                    operator.open_copy(&folder).await?;
-                    answer = Message::new(&Usage::of(operator.as_ref()));
+                    disk(operator.as_mut())?.open_copy(&folder).await?;
+                    answer = Message::new(&Usage::of(operator.as_mut())?);
                 }
-                Call::AdvanceCopy(position) => operator.advance_copy(position),
-                Call::Close => operator.close().await,
+                Call::AdvanceCopy(position) => disk(operator.as_mut())?.advance_copy(position),
+                Call::Close => disk(operator.as_mut())?.close().await,
                 Call::Process(from, now) => {
                     let records = decode_columns(mem::take(&mut part))?;
                     let result = operator.process(from, &records, now).await;
-                    answer = processed(result, operator.event_time(from), operator.is_full());
+                    let is_full = operator.condition().is_full;
+                    answer = processed(result, operator.event_time(from), is_full);
                 }
                 Call::Flush(now) => answer = pending.next(operator.as_mut(), now).await?,
             }
@@ -415,6 +404,11 @@ pub(in crate::worker) async fn serve(request: Message, channel: &Channel) -> Res
         channel.send(answer).await?;
     }
     Ok(())
+}
+
+fn disk(operator: &mut dyn StatefulOperator) -> Result<&mut dyn DiskOperator, Error> {
+    let disk = operator.disk();
+    disk.ok_or_else(|| malformed("the operator can't keep its state on disk"))
 }
 
 fn processed(
@@ -499,8 +493,8 @@ impl PendingFlush {
             *self = Self::default();
         }
         let head = Flushed {
-            has_more: self.has_more() || operator.is_flushing(),
-            usage: Usage::of(operator),
+            has_more: self.has_more() || operator.condition().is_flushing,
+            usage: Usage::of(operator)?,
             status: operator.query_status(),
         };
         Ok(Message::new(&head).with(parts))

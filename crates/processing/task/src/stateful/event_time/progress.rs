@@ -22,6 +22,10 @@ impl EventTime {
         self.activity.accepts_joins
     }
 
+    pub fn has_time(&self) -> bool {
+        self.settings.has_time()
+    }
+
     /// Returns false if the task must look up its origins although nothing has changed.
     pub const fn has_graph(&self) -> bool {
         self.activity.has_graph

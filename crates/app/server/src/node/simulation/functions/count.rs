@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_task::function_spec::FunctionSpec;
 use millstream_task::{
-    Error, Horizon, InputPartition, InputTime, Origins, Outcome, Rejection, StateSink,
-    StatefulMode, StatefulOperator, StatefulPlan,
+    Error, InputPartition, InputTime, Origins, Outcome, Rejection, StateSink, StatefulMode,
+    StatefulOperator, StatefulPlan, TimeChange,
 };
 use millstream_types::TimestampMs;
 use serde_json::json;
@@ -41,21 +41,22 @@ impl StatefulOperator for Count {
         Ok(())
     }
 
-    fn set_origins(&mut self, origins: Origins) {
-        self.origins = origins;
-    }
-
-    fn note_times(&mut self) {
-        self.noted.clone_from(&self.entries.current);
-        self.noted.retain(|name, _| name.starts_with(TIME));
-    }
-
-    fn pass_horizon(&mut self, horizon: &Horizon) {
-        let active = horizon.active.iter();
-        let times = active.map(|origin| self.noted.get(&format!("{TIME}{origin:?}")));
-        // If all origins are idle, the fastest one counts.
-        if let Some(time) = times.min().unwrap_or_else(|| self.noted.values().max()) {
-            self.entries.raise("watermark", *time);
+    fn follow_time(&mut self, change: TimeChange) {
+        match change {
+            TimeChange::Idle(..) => {}
+            TimeChange::Origins(origins) => self.origins = origins,
+            TimeChange::Note => {
+                self.noted.clone_from(&self.entries.current);
+                self.noted.retain(|name, _| name.starts_with(TIME));
+            }
+            TimeChange::Pass(horizon) => {
+                let active = horizon.active.iter();
+                let times = active.map(|origin| self.noted.get(&format!("{TIME}{origin:?}")));
+                // If all origins are idle, the fastest one counts.
+                if let Some(time) = times.min().unwrap_or_else(|| self.noted.values().max()) {
+                    self.entries.raise("watermark", *time);
+                }
+            }
         }
     }
 

@@ -1,26 +1,66 @@
-//! Reads the inputs, and finds the offsets of the tables that [`super::merge`] needs for the
-//! records of the streams.
+//! The inputs of a stateful task: reads their partitions, and finds the offsets of the tables that
+//! [`super::merge`] needs for the records of the streams.
 
+use super::StatefulPlan;
 use super::cursors::{Cursor, fronts};
-use super::merge::CutRequest;
-use super::task::StatefulTask;
-use crate::Error;
-use crate::source::cuts::TableOffsets;
+use super::horizon::OpenHorizon;
+use super::merge::{Choice, CutRequest, Join, Merge};
+use super::shards::Assignment;
+use crate::runner::Runner;
+use crate::source::cuts::{Cuts, TableOffsets};
+use crate::{Error, TopicView};
 use futures::future::try_join_all;
 use millstream_types::Offset;
 
-impl StatefulTask<'_> {
+pub(super) struct Inputs {
+    /// Topic of each input of the plan.
+    pub topics: Vec<TopicView>,
+    pub assignment: Assignment,
+    /// Cursors of the shard's partitions. Those of one input are in the order of their partitions.
+    pub cursors: Vec<Cursor>,
+    /// It knows each cursor by its index.
+    pub merge: Merge,
+    /// Horizon up to which new tables are read before the first lookup.
+    pub table_horizon: Option<OpenHorizon>,
+}
+
+impl Inputs {
+    pub const fn new(topics: Vec<TopicView>, assignment: Assignment, join: Join) -> Self {
+        Self {
+            topics,
+            assignment,
+            cursors: Vec::new(),
+            merge: Merge::new(join),
+            table_horizon: None,
+        }
+    }
+
+    /// `is_new` is set if no record was joined with the cursor's input yet.
+    pub fn add(&mut self, cursor: Cursor, is_new: bool) {
+        self.merge.add(cursor.is_table, is_new);
+        self.cursors.push(cursor);
+    }
+
+    pub fn choose(&self) -> Option<Choice> {
+        self.merge.next(fronts(&self.cursors))
+    }
+
+    /// Returns whether an input that is not a table has records that are not processed.
+    pub fn has_backlog(&self) -> bool {
+        self.cursors.iter().any(|it| !it.is_table && it.is_behind())
+    }
+
     /// Fills the empty buffers. Tables are read last, so that a record finds every change that was
     /// written before it.
-    pub(super) async fn read_inputs(&mut self) -> Result<(), Error> {
+    pub async fn fill(&mut self, runner: &Runner, plan: &StatefulPlan) -> Result<(), Error> {
         self.merge.lift_limits();
         self.read(|cursor| !cursor.is_table).await?;
         if let Some(request) = self.merge.request_cuts(fronts(&self.cursors)) {
-            self.require_cuts(request).await?;
+            self.require_cuts(&runner.context.cuts, request).await?;
         }
         let has_records = self.cursors.iter().any(Cursor::has_stream_records);
         if has_records && self.merge.needs_horizon() {
-            self.require_new_tables().await?;
+            self.require_new_tables(runner, plan).await?;
         }
         self.read(|cursor| cursor.is_table).await?;
         self.check_times().await?;
@@ -29,14 +69,14 @@ impl StatefulTask<'_> {
     }
 
     /// Returns whether the buffers must be filled after a batch of this cursor.
-    pub(super) fn needs_fill(&self, at: usize) -> bool {
+    pub fn needs_fill(&self, at: usize) -> bool {
         let cursor = &self.cursors[at];
         let is_outdated = || cursor.is_older_than(&self.cursors);
         self.merge.needs_fill(at, cursor.front(), is_outdated)
     }
 
     /// Returns the cursors that the merge does not hold back.
-    pub(super) fn free_cursors(&self) -> impl Iterator<Item = &Cursor> {
+    pub fn free_cursors(&self) -> impl Iterator<Item = &Cursor> {
         let all = self.cursors.iter().enumerate();
         let free = all.filter(|(at, it)| self.merge.wait(*at, it.position.offset).is_none());
         free.map(|(_, cursor)| cursor)
@@ -52,10 +92,9 @@ impl StatefulTask<'_> {
         try_join_all(reads).await.map(drop)
     }
 
-    async fn require_cuts(&mut self, request: CutRequest) -> Result<(), Error> {
+    async fn require_cuts(&mut self, cuts: &Cuts, request: CutRequest) -> Result<(), Error> {
         let tables = self.cursors.iter().enumerate();
         let tables = Vec::from_iter(tables.filter(|(_, cursor)| cursor.is_table));
-        let cuts = &self.job.context.cuts;
         let ends = tables
             .iter()
             .map(|(_, it)| (it.handle.input.partition, it.end));
@@ -80,9 +119,13 @@ impl StatefulTask<'_> {
     }
 
     /// Opens a horizon for the tables when the first record needs them.
-    async fn require_new_tables(&mut self) -> Result<(), Error> {
-        let sources = self.job.context.cuts.sources().await;
-        let streams = self.plan.streams(&self.inputs);
+    async fn require_new_tables(
+        &mut self,
+        runner: &Runner,
+        plan: &StatefulPlan,
+    ) -> Result<(), Error> {
+        let sources = runner.context.cuts.sources().await;
+        let streams = plan.streams(&self.topics);
         // The topics of one database source keep the order of its commits.
         let is_wanted = |cursor: &Cursor| {
             let source = sources.get(&cursor.handle.input.partition.topic);
@@ -95,14 +138,10 @@ impl StatefulTask<'_> {
             let mut tables = Vec::from_iter(tables.map(|it| it.handle.input.topic.clone()));
             tables.dedup();
             // The writers in a cycle can wait for this task.
-            let is_cycle = self
-                .job
-                .repeats
-                .all
-                .pipeline()
-                .feeds(&self.job.key, &tables);
+            let pipeline = runner.repeats.all.pipeline();
+            let is_cycle = pipeline.feeds(&runner.deployment.key, &tables);
             self.table_horizon =
-                Some(self.open_horizon(Some(tables).filter(|it| !is_cycle && !it.is_empty())));
+                Some(runner.open_horizon(Some(tables).filter(|it| !is_cycle && !it.is_empty())));
         }
         let Some(horizon) = &mut self.table_horizon else {
             return Ok(());
