@@ -61,11 +61,9 @@ pub async fn open_bucket(
             wants_backup: config.wants_backup,
         };
         match quorum.ask(open).await {
-            Err(
-                QuorumError::NoLeader { .. }
-                | QuorumError::NoMajority { .. }
-                | QuorumError::Unknown,
-            ) => runtime.clock.sleep(RETRY_DELAY).await,
+            Err(error) if error.is_controller_unavailable() => {
+                runtime.clock.sleep(RETRY_DELAY).await
+            }
             opened => opened.map_err(|error| Error::new(error.kind(), error.to_string()))?,
         }
     };

@@ -108,6 +108,19 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns whether the controller is missing or can't store a decision for now. A start waits
+    /// and repeats its idempotent command, because the cause is not on this node.
+    #[must_use]
+    pub const fn is_controller_unavailable(&self) -> bool {
+        matches!(
+            self,
+            Self::NoLeader { .. }
+                | Self::NoMajority { .. }
+                | Self::Unknown
+                | Self::ControllerFull { .. }
+        )
+    }
+
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {

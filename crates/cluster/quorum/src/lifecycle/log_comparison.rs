@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 impl Handle {
     /// Unfences the registered broker. It first waits up to 30 seconds until all running replicas,
     /// including its own, have reported their logs of the partitions that it would lead. In a
-    /// cluster it also waits for a missing majority.
+    /// cluster it also waits for an unavailable controller.
     ///
     /// # Errors
     /// As [`Handle::heartbeat`].
@@ -29,14 +29,16 @@ impl Handle {
         loop {
             self.wait_for_log_reports().await;
             match self.heartbeat(false).await {
-                Err(
-                    error @ (Error::NoLeader { .. } | Error::NoMajority { .. } | Error::Unknown),
-                ) if self.state().voters.len() > 1 => {
-                    tracing::info!(%error, "waiting for the cluster's controller; a majority of the voters must run");
+                Err(error) if error.is_controller_unavailable() && !self.is_only_voter() => {
+                    self.wait_for_controller(&error).await;
                 }
                 outcome => return outcome.map(drop),
             }
         }
+    }
+
+    fn is_only_voter(&self) -> bool {
+        self.state().voters == [self.node_id()]
     }
 
     async fn wait_for_log_reports(&self) {

@@ -16,6 +16,8 @@ use uuid::Builder;
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause before another attempt to register.
 const REGISTER_RETRY: Duration = Duration::from_millis(200);
+/// The same if the controller's disk is full. Each attempt is logged.
+const CONTROLLER_FULL_RETRY: Duration = Duration::from_secs(1);
 
 impl Handle {
     /// Forms the cluster if this node has to, or waits for the controller, and registers the
@@ -146,11 +148,12 @@ impl Handle {
             stored.disk_context("write", &shared.config.data_dir)?;
         }
         // A killed predecessor counts as alive until its session expires, so wait longer than that.
-        let session_deadline = clock.elapsed() + shared.config.session_timeout * 2;
+        let session_wait = shared.config.session_timeout * 2;
         // A controller that has just regained its majority can need much longer to fence the
         // predecessor of a new folder.
-        let fencing_deadline = session_deadline + shared.config.leader_wait;
         let leader_wait = shared.config.leader_wait;
+        let fencing_wait = session_wait + leader_wait;
+        let mut since = clock.elapsed();
         let limit = if waits { REPORT_INTERVAL } else { leader_wait };
         loop {
             match self.ask_within(request.clone(), limit).await {
@@ -170,24 +173,35 @@ impl Handle {
                     return Ok(());
                 }
                 // The same incarnation can register again, so an unknown outcome does no harm.
-                Err(Error::NoLeader { .. } | Error::NoMajority { .. } | Error::Unknown)
-                    if waits =>
-                {
-                    self.report_waiting();
-                    clock.sleep(REGISTER_RETRY).await;
+                Err(error) if waits && error.is_controller_unavailable() => {
+                    self.wait_for_controller(&error).await;
+                    // An unavailable controller has not fenced the predecessor either.
+                    since = clock.elapsed();
                 }
                 Err(Error::Refused(Refusal::DirectoryChanged { .. }))
-                    if clock.elapsed() < fencing_deadline =>
+                    if clock.elapsed() < since + fencing_wait =>
                 {
                     clock.sleep(REGISTER_RETRY).await;
                 }
                 Err(Error::Refused(Refusal::DuplicateBroker { .. }))
-                    if clock.elapsed() < session_deadline =>
+                    if clock.elapsed() < since + session_wait =>
                 {
                     clock.sleep(REGISTER_RETRY).await;
                 }
                 Err(error) => return Err(error),
             }
+        }
+    }
+
+    /// Logs why the start waits, and pauses before its next attempt.
+    pub(crate) async fn wait_for_controller(&self, error: &Error) {
+        let clock = &*self.shared().runtime.clock;
+        if matches!(error, Error::ControllerFull { .. }) {
+            tracing::warn!(%error, "waiting until the controller's disk has room, or another node is the controller");
+            clock.sleep(CONTROLLER_FULL_RETRY).await;
+        } else {
+            self.report_waiting();
+            clock.sleep(REGISTER_RETRY).await;
         }
     }
 
