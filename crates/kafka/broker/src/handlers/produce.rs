@@ -34,7 +34,7 @@ use millstream_replica::Acks;
 use millstream_telemetry::catalogue::INVALID_BATCHES;
 use millstream_txn::Guard;
 use millstream_types::internal_topics::is_coordinator_topic;
-use millstream_types::{Offset, ProducerId, TimestampMs, TopicId};
+use millstream_types::{Offset, PartitionIndex, ProducerId, TimestampMs, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
@@ -152,6 +152,9 @@ impl Broker {
             return without_response(&responses);
         }
         let mut response = ProduceResponse::default().with_responses(responses);
+        if response.responses.iter().any(has_out_of_order) {
+            Box::pin(self.confirm_sequence_errors(call, &image, &mut response)).await;
+        }
         if call.version >= CURRENT_LEADER_SINCE {
             self.add_leader_hints(call, &mut response);
         }
@@ -247,21 +250,49 @@ impl Broker {
             .map_err(|error| refuse(&handle, error.into()))
     }
 
+    /// Turns OUT_OF_ORDER_SEQUENCE_NUMBER into NOT_LEADER_OR_FOLLOWER, unless a majority confirms
+    /// that the leader is still that of `before`. A deposed leader lacks the batches that its
+    /// successor has acknowledged, and its error would make the producer fail or write duplicates.
+    async fn confirm_sequence_errors(
+        &self,
+        call: &Call<'_>,
+        before: &Image,
+        response: &mut ProduceResponse,
+    ) {
+        let is_current = self.quorum.catch_up().await.is_ok();
+        let now = self.image();
+        for topic in &mut response.responses {
+            let states = [before, &*now].map(|image| topic_of(call, image, topic));
+            for partition in topic
+                .partition_responses
+                .iter_mut()
+                .filter(|it| is_out_of_order(it))
+            {
+                let index = PartitionIndex(partition.index);
+                let [before, now] = states.map(|topic| {
+                    let state = topic?.partition(index)?;
+                    (state.leader == self.quorum.node_id()).then_some(state.leader_epoch)
+                });
+                if !(is_current && now.is_some() && now == before) {
+                    let message = "the batch is out of sequence here, but another node may lead the partition by now; send it again";
+                    let failure = Failure::new(ResponseError::NotLeaderOrFollower, message);
+                    *partition = answer(partition.index, Err(failure.into()));
+                }
+            }
+        }
+    }
+
     /// Adds the current leader for a producer that sent to the wrong broker (KIP-951).
     fn add_leader_hints(&self, call: &Call<'_>, response: &mut ProduceResponse) {
         let image = self.image();
         let mut endpoints = BTreeMap::new();
         for topic in &mut response.responses {
-            let known = if call.version >= TOPIC_IDS_SINCE {
-                image.topic(TopicId(topic.topic_id))
-            } else {
-                image.topic_named(&topic.name)
-            };
+            let known = topic_of(call, &image, topic);
             for partition in &mut topic.partition_responses {
                 if partition.error_code != ResponseError::NotLeaderOrFollower.code() {
                     continue;
                 }
-                let index = millstream_types::PartitionIndex(partition.index);
+                let index = PartitionIndex(partition.index);
                 let Some(state) = known.and_then(|topic| topic.partition(index)) else {
                     continue;
                 };
@@ -282,6 +313,26 @@ impl Broker {
         });
         response.node_endpoints = entries.collect();
     }
+}
+
+fn topic_of<'a>(
+    call: &Call<'_>,
+    image: &'a Image,
+    topic: &TopicProduceResponse,
+) -> Option<&'a Arc<Topic>> {
+    if call.version >= TOPIC_IDS_SINCE {
+        image.topic(TopicId(topic.topic_id))
+    } else {
+        image.topic_named(&topic.name)
+    }
+}
+
+fn has_out_of_order(topic: &TopicProduceResponse) -> bool {
+    topic.partition_responses.iter().any(is_out_of_order)
+}
+
+fn is_out_of_order(partition: &PartitionProduceResponse) -> bool {
+    partition.error_code == ResponseError::OutOfOrderSequenceNumber.code()
 }
 
 /// Yields once to the executor, so that requests that arrived together start their appends and
