@@ -13,7 +13,7 @@ use std::path::Path;
 
 /// A check: its name, and its command line as a shell would get it, with environment variables in
 /// front. Words are separated by spaces; there are no quotes. The names in [`SERVERS`] and
-/// [`JAVA_PROGRAMS`] stand for their folders.
+/// [`JAVA_PROGRAMS`] stand for their folders, and `{commit}` for a number from the commit's hash.
 struct Check(&'static str, &'static str);
 
 /// Servers and tools from conda-forge, which are installed for the checks that name them, as in
@@ -131,7 +131,8 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-clusters",
-        "MILLSTREAM_SEEDS=300 cargo test --workspace --lib node::simulation::",
+        "MILLSTREAM_SEEDS=300 MILLSTREAM_FIRST_SEED={commit} \
+         cargo test --workspace --lib node::simulation::",
     ),
     Check(
         "all-consumer",
@@ -558,6 +559,20 @@ impl Check {
             let binary = target_folder(root).join("debug/millstream");
             *word = binary.to_string_lossy().into_owned();
         }
+        for word in words.iter_mut().filter(|word| word.contains("{commit}")) {
+            *word = word.replace("{commit}", &commit_number(root)?.to_string());
+        }
         Ok(words)
     }
+}
+
+/// Returns the first eight digits of the commit's hash as a number. As a first seed, it makes each
+/// commit explore other cases, and a second run repeat them.
+fn commit_number(root: &Path) -> Result<u32, String> {
+    let mut git = plain("git");
+    git.args(["rev-parse", "HEAD"]).current_dir(root);
+    let output = git.output().map_err(|error| format!("git: {error}"))?;
+    let hash = String::from_utf8_lossy(&output.stdout);
+    u32::from_str_radix(hash.get(..8).unwrap_or_default(), 16)
+        .map_err(|_| format!("git finds no commit in {}", root.display()))
 }
