@@ -45,6 +45,8 @@ pub struct Cluster {
     pub bucket: Bucket,
     pub had_fault: AtomicBool,
     pub had_wrong_clock: AtomicBool,
+    /// Set while faults overlap, so that a workload may restart a node.
+    pub takes_faults: AtomicBool,
     servers: Vec<Mutex<Server>>,
 }
 
@@ -70,6 +72,7 @@ impl Cluster {
             shape,
             bucket,
             had_fault: AtomicBool::new(false),
+            takes_faults: AtomicBool::new(false),
             had_wrong_clock: AtomicBool::new(false),
             servers: (0..shape.nodes).map(|_| Mutex::default()).collect(),
         }));

@@ -97,6 +97,15 @@ impl Fault {
     }
 }
 
+/// The last fault of a seed, which the other nodes must outlast.
+#[derive(Debug, Clone, Copy)]
+pub struct Lasting {
+    pub fault: Fault,
+    pub host: Host,
+    /// Set if replicas can still be out of sync from the earlier faults.
+    pub is_amid_recovery: bool,
+}
+
 pub struct Faults {
     cluster: &'static Cluster,
     /// The faults of this seed. With only some kinds, each occurs more often.
@@ -131,14 +140,15 @@ impl Faults {
     }
 
     /// Ends all faults, and begins one that leaves a majority connected.
-    pub async fn begin_lasting(&mut self, seed: u64) -> (Fault, Host) {
+    pub async fn begin_lasting(&mut self, seed: u64) -> Lasting {
         let kinds = LASTING.len() as u64;
         // The quotient lets each fault meet each shape of a cluster.
         let fault = match LASTING[((seed + seed / kinds) % kinds) as usize] {
             Fault::PowerFailureOfAll if !self.cluster.shape.is_durable => Fault::KillAll,
             fault => fault,
         };
-        if self.damaged.is_some() || !one_in(3) {
+        let is_amid_recovery = self.damaged.is_none() && one_in(3);
+        if !is_amid_recovery {
             self.recover().await;
             if fault != Fault::PowerFailureOfAll {
                 // While all replicas are in sync, a failover must not need `min.insync.replicas=2`.
@@ -156,7 +166,11 @@ impl Faults {
         world::count(&format!("lasting {fault:?}"));
         tracing::warn!("the next fault lasts");
         self.begin(fault, host).await;
-        (fault, host)
+        Lasting {
+            fault,
+            host,
+            is_amid_recovery,
+        }
     }
 
     /// Ends all faults, and waits until all replicas are in sync.
@@ -243,7 +257,7 @@ impl Faults {
         }
     }
 
-    async fn begin(&mut self, fault: Fault, host: Host) {
+    pub async fn begin(&mut self, fault: Fault, host: Host) {
         tracing::warn!("FAULT {fault:?} of node {host}");
         world::count(&format!("{fault:?}"));
         let cluster = self.cluster;

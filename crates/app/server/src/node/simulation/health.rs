@@ -33,6 +33,17 @@ impl Cluster {
         Ok(())
     }
 
+    /// Returns the only fenced node, if a partition is offline because no other replica is known to
+    /// have all its records.
+    pub fn missing_last_replica(&self) -> Option<Host> {
+        let image = self.image();
+        let fenced = Vec::from_iter(self.hosts().filter(|host| !image.is_alive(node_id(*host))));
+        let [host] = fenced[..] else { return None };
+        let mut partitions = image.topics().flat_map(|topic| topic.partitions());
+        let is_last = partitions.any(|(_, it)| it.isr == [node_id(host)] && it.elr.is_empty());
+        is_last.then_some(host)
+    }
+
     /// Checks that all nodes are in sync.
     pub fn is_whole(&self) -> Result<(), String> {
         self.is_served_by(&Vec::from_iter(self.hosts()))

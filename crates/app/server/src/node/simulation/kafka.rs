@@ -227,6 +227,12 @@ impl Producer {
         }
     }
 
+    /// Sends the next request to this node, as a client with old or new metadata would.
+    pub async fn connect_to(&mut self, host: Host) {
+        self.client.host = host;
+        self.client.socket = Some(connect(host).await.unwrap());
+    }
+
     pub async fn send(&mut self, header: Option<(&str, &str)>) {
         let n = self.acknowledged;
         let batch = record(n, header).producer(self.id, ProducerEpoch(0), self.sequence);

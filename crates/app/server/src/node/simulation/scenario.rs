@@ -2,13 +2,14 @@
 
 use super::bucket::Bucket;
 use super::cluster::{Cluster, Shape};
-use super::faults::{Fault, Faults, RECOVERY_SECONDS};
+use super::faults::{Fault, Faults, Lasting, RECOVERY_SECONDS};
 use super::workloads::{self, NOISE, Workload};
 use super::world::{self, Host, eventually, one_in, pause, within};
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use millstream_runtime::Publish;
 use serde_json::{Value, json};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -20,7 +21,7 @@ const FAILOVER_SECONDS: u64 = 15;
 const SERVICE_SECONDS: u64 = 30;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Phase {
+pub enum Phase {
     Faults,
     /// One fault lasts. The clients begin nothing, because traffic hides a missed wake-up.
     Failover,
@@ -125,9 +126,11 @@ async fn disturb(
     phase: &watch::Sender<Phase>,
 ) -> (Bucket, bool) {
     let end = world::elapsed() + FAULTS_DURATION;
+    cluster.takes_faults.store(true, Relaxed);
     while world::elapsed() < end {
         faults.round().await;
     }
+    cluster.takes_faults.store(false, Relaxed);
     let bucket = cluster.bucket.copy();
     let lasting = if cluster.shape.nodes > 1 {
         Some(faults.begin_lasting(seed).await)
@@ -135,16 +138,54 @@ async fn disturb(
         faults.recover().await;
         None
     };
+    let lasts = outlast(cluster, faults, lasting, phase).await;
+    let has_lost_node = lasts && lasting.is_some_and(|it| !it.fault.is_partial_cut());
+    (bucket, has_lost_node)
+}
+
+/// Waits until all workloads have been served, and ends the fault only if the fault model asks an
+/// operator to. Returns whether the fault still lasts.
+pub async fn outlast(
+    cluster: &'static Cluster,
+    faults: &mut Faults,
+    lasting: Option<Lasting>,
+    phase: &watch::Sender<Phase>,
+) -> bool {
     phase.publish(Phase::Failover);
+    tokio::select! {
+        biased;
+        () = serve(cluster, lasting, phase) => return true,
+        () = until_operator_is_needed(cluster, lasting) => {}
+    }
+    tracing::warn!("the last in-sync replica is missing, so the operator starts it");
+    faults.recover().await;
+    serve(cluster, None, phase).await;
+    false
+}
+
+/// Returns if the fault has taken the only replica that is known to be complete. After a restart,
+/// the longest log is that replica until the others have caught up. The cluster promises no service
+/// then, because a shorter log may have lost acknowledged records.
+async fn until_operator_is_needed(cluster: &Cluster, lasting: Option<Lasting>) {
+    let Some(Lasting { fault, host, .. }) = lasting.filter(|it| it.is_amid_recovery) else {
+        return std::future::pending().await;
+    };
+    let is_victim = |missing| missing == host || fault.is_partial_cut();
+    while !cluster.missing_last_replica().is_some_and(is_victim) {
+        pause(1_000).await;
+    }
+}
+
+async fn serve(cluster: &'static Cluster, lasting: Option<Lasting>, phase: &watch::Sender<Phase>) {
     let served = async {
-        let isolated = lasting.filter(|(fault, _)| *fault == Fault::Isolation);
-        let log_starts = || isolated.and_then(|(_, host)| cluster.log_starts(host, NOISE));
+        let isolated = lasting.filter(|it| it.fault == Fault::Isolation);
+        let log_starts = || isolated.and_then(|it| cluster.log_starts(it.host, NOISE));
         if isolated.is_some() {
             // A deletion that a majority has confirmed can still be on its way.
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
         let before = log_starts();
-        if let Some((fault, host)) = lasting {
+        if let Some(Lasting { fault, host, .. }) = lasting {
             fail_over(cluster, fault, host).await;
         }
         phase.publish(Phase::Service);
@@ -162,8 +203,6 @@ async fn disturb(
         served,
     )
     .await;
-    let has_lost_node = lasting.is_some_and(|(fault, _)| !fault.is_partial_cut());
-    (bucket, has_lost_node)
 }
 
 async fn fail_over(cluster: &'static Cluster, fault: Fault, host: Host) {

@@ -1,5 +1,6 @@
 //! A user who creates, resets and deletes deployments. A command that a fault interrupts must
-//! happen wholly or not at all, even if the user does not repeat it.
+//! happen wholly or not at all, even if the user does not repeat it. It must happen once its owner
+//! has stored it.
 
 use super::Workload;
 use super::{function, rule};
@@ -9,13 +10,17 @@ use crate::node::simulation::world::{self, Host, eventually, one_in};
 use async_trait::async_trait;
 use millstream_metadata::DeploymentKey;
 use serde_json::{Value, json};
+use std::sync::atomic::Ordering::Relaxed;
 
 const INPUT: &str = "ticks";
+/// Number of commands whose owner restarts between their steps. Other faults seldom hit that time.
+const RESTARTS: u32 = 2;
 
 pub struct Commands {
     cluster: &'static Cluster,
     producer: Producer,
     current: Option<Deployed>,
+    restarts_left: u32,
 }
 
 /// A deployment that copies the input. Its output has one *pass* over the input, and one more for
@@ -27,6 +32,7 @@ struct Deployed {
     passes_min: usize,
     passes_max: usize,
     may_be_deleted: bool,
+    must_be_deleted: bool,
 }
 
 impl Commands {
@@ -37,6 +43,7 @@ impl Commands {
             cluster,
             producer,
             current: None,
+            restarts_left: RESTARTS,
         };
         commands.step().await;
         commands
@@ -64,13 +71,14 @@ impl Commands {
             passes_min: 1,
             passes_max: 1,
             may_be_deleted: false,
+            must_be_deleted: false,
         }
     }
 }
 
 impl Deployed {
     /// Sends one command, and does not repeat it.
-    async fn command(&mut self, cluster: &Cluster) {
+    async fn command(&mut self, cluster: &'static Cluster, restarts_left: &mut u32) {
         let owner = cluster.image().owner(&self.key);
         let owner = owner.map_or(1, |owner| owner.node.0 as Host);
         self.may_be_deleted |= one_in(3);
@@ -85,14 +93,49 @@ impl Deployed {
         };
         tracing::info!("COMMAND {line}");
         world::announce(name, owner);
-        let outcome = cluster.request(&line, &body).await;
+        let mut is_stored = false;
+        let watch = async {
+            self.until_stored(cluster, owner).await;
+            is_stored = true;
+            if *restarts_left > 0 && cluster.takes_faults.load(Relaxed) {
+                *restarts_left -= 1;
+                tracing::warn!("FAULT Restart of node {owner}, amid the command");
+                cluster.had_fault.store(true, Relaxed);
+                cluster.kill(owner);
+                cluster.run(owner);
+            }
+            std::future::pending().await
+        };
+        let outcome = tokio::select! {
+            biased;
+            outcome = cluster.request(&line, &body) => outcome,
+            never = watch => never,
+        };
         tracing::info!("COMMAND {line}: {outcome:?}");
         if outcome.is_err() {
             world::count(&format!("interrupted {name}"));
         }
-        if !self.may_be_deleted {
+        let must_happen = is_stored || outcome.is_ok();
+        if self.may_be_deleted {
+            self.must_be_deleted |= must_happen;
+        } else {
             self.passes_max += 1;
-            self.passes_min += usize::from(outcome.is_ok());
+            self.passes_min += usize::from(must_happen);
+        }
+    }
+
+    /// Returns when the owner has stored the steps of the command.
+    async fn until_stored(&self, cluster: &Cluster, owner: Host) {
+        let key = json!({"kind": self.key.kind, "name": self.key.name});
+        let key = serde_json::from_value(key).unwrap();
+        let is_stored = || {
+            let stored = cluster.server(owner).parts.as_ref()?.1.deployment(&key)?;
+            // An earlier reset can arrive late.
+            let is_this = stored.is_deleting() == self.may_be_deleted;
+            Some(is_this && json!(stored.pending?)["steps"] != json!([]))
+        };
+        while is_stored() != Some(true) {
+            world::pause(4).await;
         }
     }
 
@@ -121,6 +164,9 @@ impl Deployed {
         {
             return Ok(false);
         }
+        if self.must_be_deleted {
+            return Err(format!("{name} is not deleted"));
+        }
         let is_done = passes.len() >= self.passes_min && numbers.last() == Some(&(ticks - 1));
         is_done
             .then_some(true)
@@ -132,7 +178,7 @@ impl Deployed {
 impl Workload for Commands {
     async fn step(&mut self) {
         match &mut self.current {
-            Some(current) => current.command(self.cluster).await,
+            Some(current) => current.command(self.cluster, &mut self.restarts_left).await,
             None => self.current = Some(self.create().await),
         }
         self.producer.send(None).await;
