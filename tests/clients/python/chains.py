@@ -336,6 +336,10 @@ class Chain(contextlib.ExitStack):
         eventually("all rows are in t0", lambda: self.node.sql("SELECT count(*) AS n FROM t0") == [{"n": len(self.rows)}])
         self.node.run(f"wait --timeout {TIMEOUT_SECONDS}")
 
+    def finish(self):
+        self.close_windows()
+        self.check()
+
     def result(self, query):
         return collections.Counter(map(compact, self.node.sql(f"SELECT * FROM ({query}) result WHERE who >= 0")))
 
@@ -372,6 +376,7 @@ def link_code(source, target, link):
 def generated(chain):
     chain.build()
     chain.disturb()
+    chain.finish()
 
 
 def start_scripted(chain, reader, partitions):
@@ -402,6 +407,11 @@ def sticky_backlog(chain, shards=1):
     resume()
 
 
+def sharded_backlog(chain):
+    sticky_backlog(chain, shards=2)
+    chain.finish()
+
+
 def skipped_record(chain):
     """The function stops among sorted records, and must give up the one that has failed."""
     sticky_backlog(chain)
@@ -410,6 +420,42 @@ def skipped_record(chain):
     chain.node.run(f"function reset reader --partition t1:{failed['_partition']} --to skip")
     chain.node.attempt("function resume reader")
     next(row for row in chain.rows if row["note"])["class"] = None
+    chain.finish()
+
+
+def sorted_lookups(chain):
+    """Each record of a backlog above the sorter's memory comes in order, and sees the table as of its timestamp."""
+    start_scripted(chain, "timer", 2)
+    chain.node.run("topic create versions")
+    chain.execute(f"CREATE STREAM by_who WITH (topic = 't1') AS {select('t0', CLASSES)} PARTITION BY who")
+    for index in range(900):
+        if index % 7 == 0:
+            chain.producer.produce("versions", compact({"from": index}), "0", timestamp=START_MS + index)
+        chain.send(index // 10 % 3, {"who": 0, "class": 0, "ms": START_MS + index, "note": "x" * 80_000})
+    chain.flush()
+    chain.node.run(f"wait --timeout {TIMEOUT_SECONDS}")
+    settings = compact({"mode": "lookup", "field": "who"})
+    chain.deploy_function("reader", f"--input t1 --to reader --table versions --key-by who --event-time --from-earliest --settings {settings}")
+    chain.node.run(f"wait --timeout {TIMEOUT_SECONDS}")
+    found = chain.node.sql("SELECT (_value->>'id')::bigint AS id, (_value->'found'->>'from')::bigint AS version FROM reader ORDER BY _offset")
+    wrong = [row for index, row in enumerate(found) if row != {"id": index, "version": index // 7 * 7}]
+    assert len(found) == 900 and not wrong, f"{len(wrong)} of {len(found)} rows are wrong, first {wrong[:1]}"
+
+
+def timer_results(chain):
+    """A function writes a row at once for each record, and one for its timer when the watermark is three hours further."""
+    start_scripted(chain, "timer", 1)
+    settings = compact({"mode": "quiet", "gap_ms": GAP_MS})
+    chain.deploy_function("quiet", f"--input t0 --to t1 --key-by id --event-time --watermark-delay-ms {3 * HOUR_MS} --settings {settings}")
+    chain.execute("CREATE MATERIALIZED VIEW reader WITH (lateness = '1 second', emit = 'final', idle_timeout = '200 milliseconds') AS "
+                  "SELECT date_bin(INTERVAL '1 minute', _timestamp) AS minute, count(*) AS n FROM t1 GROUP BY 1")
+    for hours in [0, 1, 2, 3, 4, 5, 1000]:
+        for partition in range(3):
+            chain.send(partition, {"ms": START_MS + hours * HOUR_MS})
+        chain.flush()
+        chain.node.run(f"wait --timeout {TIMEOUT_SECONDS}")
+    assert not chain.node.sql('SELECT reason FROM "reader-late"'), "the results of timers are late"
+    eventually("the windows close", lambda: chain.node.sql("SELECT n FROM reader") == [{"n": 3}] * 12)
 
 
 def later_join(chain):
@@ -426,9 +472,10 @@ def later_join(chain):
             chain.send(index % 3, fields, index % 2 * MARK_SLICES_MAX)
         chain.end_slice()
         chain.node.run(f"wait --timeout {TIMEOUT_SECONDS}")
+    chain.finish()
 
 
-SCRIPTS = {"generated": generated, "sharded_backlog": lambda chain: sticky_backlog(chain, 2), "skipped_record": skipped_record, "later_join": later_join}
+SCRIPTS = {script.__name__: script for script in [generated, sharded_backlog, skipped_record, sorted_lookups, timer_results, later_join]}
 
 
 def run_seed(seed, setup, root):
@@ -437,8 +484,6 @@ def run_seed(seed, setup, root):
     try:
         with chain:
             SCRIPTS[setup["script"]](chain)
-            chain.close_windows()
-            chain.check()
     except Exception as error:
         reason = error if isinstance(error, AssertionError) else traceback.format_exc()
         print(f"MILLSTREAM_SEEDS={seed}..{seed + 1} has failed in {chain.folder}, with {list(chain.counts)}:\n{reason}\n", file=sys.stderr, flush=True)

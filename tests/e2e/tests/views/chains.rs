@@ -34,6 +34,16 @@ fn a_skip_gives_up_the_sorted_record_that_has_failed() {
 }
 
 #[test]
+fn a_large_sorted_backlog_sees_the_table_as_of_each_record() {
+    run("sorted_lookups", &[0]);
+}
+
+#[test]
+fn the_results_of_timers_are_not_late() {
+    run("timer_results", &[0]);
+}
+
+#[test]
 fn a_later_join_passes_its_delay_through_a_function() {
     run("later_join", &[0]);
 }
