@@ -9,6 +9,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use millstream_peer::Api;
 use millstream_runtime::Publish;
+use millstream_types::BrokerEpoch;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,11 +84,16 @@ impl Handle {
     async fn send_probes(&self) {
         let shared = self.shared();
         let mut calls = FuturesUnordered::new();
+        let now = shared.runtime.clock.now();
+        shared
+            .reports
+            .lock()
+            .skip_to(u64::try_from(now.0).unwrap_or(0));
         loop {
             let peers = shared.config.peers.separate();
             for _ in 0..CONNECTION_ROUNDS {
                 // A node that can't store metadata must not count for a serving set.
-                let epoch = self.broker_epoch().filter(|_| !self.wants_fence());
+                let epoch = self.reporting_epoch().filter(|_| !self.wants_fence());
                 shared.reports.lock().begin_round(epoch);
                 for broker in self.image().brokers() {
                     let address = cluster_address(broker).filter(|_| broker.id != self.node_id());
@@ -105,6 +111,13 @@ impl Handle {
                 }
             }
         }
+    }
+
+    /// A starting node reports under the epoch of its last process, because a broken link to the
+    /// controller can be what keeps it from registering.
+    fn reporting_epoch(&self) -> Option<BrokerEpoch> {
+        self.broker_epoch()
+            .or_else(|| Some(self.image().broker(self.node_id())?.epoch))
     }
 
     async fn probe(&self, peers: Arc<dyn Peers>, address: String) -> Option<Probe> {

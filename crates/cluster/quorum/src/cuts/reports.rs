@@ -67,6 +67,12 @@ impl Reports {
         }
     }
 
+    /// Counts the rounds from the start time of this process, so that its reports replace those of
+    /// the last process in the same epoch. After a clock went back, they count from the registration.
+    pub(crate) fn skip_to(&mut self, start_ms: u64) {
+        self.round = self.round.max(start_ms);
+    }
+
     /// Judges the links by the answers so far. This node reports them if it has an `epoch`.
     pub(crate) fn begin_round(&mut self, epoch: Option<BrokerEpoch>) {
         self.round += 1;

@@ -98,6 +98,20 @@ fn a_partition_waits_for_the_replica_that_had_the_longest_log_at_a_restart() {
     });
 }
 
+#[test]
+fn starting_nodes_replace_a_controller_that_they_cannot_call() {
+    run_script(0..1, async |_| {
+        let (cluster, mut faults) = start().await;
+        let controller = cluster.controller();
+        let others = cluster.others(controller);
+        others.iter().for_each(|host| cluster.kill(*host));
+        faults.begin(Fault::Firewall, controller).await;
+        others.iter().for_each(|host| cluster.run(*host));
+        let served = eventually(async || cluster.is_served_by(&others));
+        within(30, "the failover", served).await;
+    });
+}
+
 /// Starts three nodes with one topic.
 async fn start() -> (&'static Cluster, Faults) {
     let shape = Shape {
