@@ -67,6 +67,11 @@ impl Turn<'_> {
         local.set_size(log.size());
         local.take_all(waiting(closed, local_start));
         let verified = self.verified_manifest();
+        if !is_local && verified.iter().any(|it| it.log_start >= local_start) {
+            // A former leader has deleted all cold records, but this replica has missed its log
+            // start. Readers and new replicas would wait for these records forever.
+            return (local_start.max(local.end), false);
+        }
         // A manifest that may be that of another log says nothing about local records.
         let cold_end = verified.as_ref().and_then(|manifest| manifest.end());
         let border = cold_end.unwrap_or(local_start).max(local_start);

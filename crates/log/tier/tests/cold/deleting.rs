@@ -71,6 +71,24 @@ async fn retention_covers_the_store_and_moves_the_log_start() {
 }
 
 #[tokio::test]
+async fn a_new_leader_takes_the_log_start_of_an_emptied_store() {
+    let former = Harness::new(&[]).await;
+    former.segments(2, 10).await;
+    former.offload().await;
+    former.source.start_at(Offset(60)).await.unwrap();
+    former.tier.maintain(&former.source).await.unwrap();
+    let next = Harness::over(former.store.clone(), &[]).await;
+    next.segments(2, 10).await;
+    next.source.delete_local_before(Offset(60)).await.unwrap();
+    assert_eq!(next.source.log.log_start(), Offset(0));
+    // The first turn loads the manifest.
+    for _ in 0..2 {
+        next.tier.maintain(&next.source).await.unwrap();
+    }
+    assert_eq!(next.source.log.log_start(), Offset(60));
+}
+
+#[tokio::test]
 async fn a_reader_reloads_a_stale_manifest() {
     let harness = Harness::new(&[("retention.ms", "1000")]).await;
     harness.segments(2, 10).await;
