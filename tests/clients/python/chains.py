@@ -475,7 +475,34 @@ def later_join(chain):
     chain.finish()
 
 
-SCRIPTS = {script.__name__: script for script in [generated, sharded_backlog, skipped_record, sorted_lookups, timer_results, later_join]}
+def window_results(chain):
+    """The result of a window has the time of its commit, so a function gets it at once, also through a stream. A result with
+    the start of its session as its time can come behind the watermark, and is then counted."""
+    start_scripted(chain, "timer", 1)
+    options = "lateness = '1 second', idle_timeout = '200 milliseconds'"
+    chain.execute(f"CREATE STREAM hourly WITH ({options}) AS SELECT who, date_bin(INTERVAL '1 hour', t) AS hour, count(*) AS n "
+                  f"FROM {events('t0')} e GROUP BY who, hour")
+    chain.execute("CREATE STREAM busy AS SELECT who, n FROM hourly WHERE n > 0")
+    chain.execute(f"CREATE STREAM visits WITH (partitions = 1, {options}) AS SELECT who, window_end, window_start AS _timestamp "
+                  f"FROM session({events('t0')}, t, INTERVAL '20 minutes', who) GROUP BY who, window_start, window_end")
+    settings = compact({"mode": "quiet", "gap_ms": GAP_MS})
+    for topic in ["busy", "visits"]:
+        chain.deploy_function(f"of_{topic}", f"--input {topic} --to of_{topic} --key-by who --event-time --settings {settings}")
+    now_ms = int(time.time() * 1000)
+    # The session of 0 spans that of 1.
+    for rows in [[(0, 180), (1, 170), (0, 165), (0, 150), (0, 135), (0, 120), (0, 105)], [(2, 0)]]:
+        for (who, minutes), partition in itertools.product(rows, range(3)):
+            chain.send(partition, {"who": who, "class": 0, "ms": now_ms - minutes * 60_000})
+        chain.flush()
+        chain.node.run(f"wait --timeout {TIMEOUT_SECONDS}")
+    status = lambda name: chain.node.request(f"functions/{name}")[0]["status"]
+    assert status("of_busy")["records_in"] == len(chain.node.records("busy")) > 0, "the function holds the results of the window"
+    assert status("of_busy")["records_late"] == 0
+    eventually("the long session is counted as late", lambda: status("of_visits")["records_late"] == 1)
+
+
+SCRIPTS = {script.__name__: script
+           for script in [generated, sharded_backlog, skipped_record, sorted_lookups, timer_results, later_join, window_results]}
 
 
 def run_seed(seed, setup, root):

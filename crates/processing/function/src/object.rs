@@ -31,6 +31,7 @@ impl ObjectKind for FunctionObjects {
             inputs: [spec.inputs.as_slice(), &spec.tables].concat(),
             by_key: spec.tables.clone(),
             origin_inputs: spec.inputs.clone(),
+            sets_timestamps: true,
             repeats: repeats.unless_processed(spec.repeats),
             outputs: spec.outputs.clone(),
             addresses: Vec::from_iter(has_http.then(|| "/http".to_owned())),

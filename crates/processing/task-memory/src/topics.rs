@@ -54,6 +54,7 @@ pub(super) struct State {
     faults: HashMap<Operation, VecDeque<Error>>,
     record_bytes_max: Option<usize>,
     delays_acks: bool,
+    read_delays: HashMap<TopicId, Duration>,
     tombstone_retention: Option<Duration>,
     reads: u64,
 }
@@ -148,6 +149,11 @@ impl MemoryTopics {
     #[must_use]
     pub fn reads(&self) -> u64 {
         self.state.lock().reads
+    }
+
+    /// Makes each read of a topic wait before it looks at the log.
+    pub fn delay_reads(&self, topic: TopicId, delay: Duration) {
+        self.state.lock().read_delays.insert(topic, delay);
     }
 
     /// Makes each append wait between its write and its result, like a log that waits for its
@@ -406,6 +412,10 @@ impl Topics for MemoryTopics {
         from: Offset,
         max_bytes: usize,
     ) -> Result<Fetched, Error> {
+        let delay = self.state.lock().read_delays.get(&partition.topic).copied();
+        if let Some(delay) = delay {
+            tokio::time::sleep(delay).await;
+        }
         let mut state = self.state.lock();
         state.fault(Operation::Read)?;
         state.reads += 1;

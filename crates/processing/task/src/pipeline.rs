@@ -85,6 +85,20 @@ impl Pipeline {
         found.is_some_and(|(_, it)| !it.timed_inputs.is_empty())
     }
 
+    /// Returns those of `steps` that set timestamps, or are upstream of one that does. The delay
+    /// of the others shows only in columns: the result of a window has the time of its commit.
+    pub fn up_to_new_timestamps(&self, steps: &[DeploymentKey]) -> Vec<DeploymentKey> {
+        let mut setting = BTreeSet::from_iter(steps.iter().cloned());
+        setting.retain(|key| {
+            self.footprints
+                .get(key)
+                .is_some_and(|it| it.1.sets_timestamps)
+        });
+        let all = self.steps.iter().filter(|step| steps.contains(&step.key));
+        let found = upstream(all, &setting, &[]);
+        found.into_iter().map(|step| step.key.clone()).collect()
+    }
+
     /// Returns whether a topic belongs to a materialized view.
     pub fn is_view(&self, topic: &str) -> bool {
         let mut views = self.footprints().filter(|it| it.behavior.replaces);

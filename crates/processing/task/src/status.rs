@@ -127,6 +127,9 @@ pub struct Counts {
     pub split_commits: u64,
     /// Lookups of a function that found no row in their table.
     pub lookups_missed: u64,
+    /// Records that a function with event-time timers has got behind its watermark.
+    #[serde(default)]
+    pub records_late: u64,
     /// Rows of snapshots that were left out, because they are no new events.
     #[serde(default)]
     pub repeats_skipped: u64,
@@ -143,6 +146,7 @@ impl Counts {
         self.retries += other.retries;
         self.split_commits += other.split_commits;
         self.lookups_missed += other.lookups_missed;
+        self.records_late += other.records_late;
         self.repeats_skipped += other.repeats_skipped;
     }
 }
@@ -678,6 +682,8 @@ impl StatusBoard {
             .tasks
             .extend(tasks.values().map(|task| task.status()));
         drop(tasks);
+        // A frontier that is older than the offsets would let a reader's time pass held rows.
+        status.frontiers.clone_from(&self.head.lock().frontiers);
         for task in &status.tasks {
             status.counts.add(&task.counts);
             status.error = [status.error.take(), task.error.clone()]

@@ -47,3 +47,8 @@ fn the_results_of_timers_are_not_late() {
 fn a_later_join_passes_its_delay_through_a_function() {
     run("later_join", &[0]);
 }
+
+#[test]
+fn a_function_gets_window_results_at_once_and_counts_late_ones() {
+    run("window_results", &[0]);
+}

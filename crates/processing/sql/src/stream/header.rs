@@ -157,6 +157,7 @@ impl Header {
             shards: self.shards,
             repeats: self.repeats,
             partition_by: self.partition_by.clone(),
+            sets_timestamps: rows.num_columns() < columns.fields().len(),
             ..StreamSpec::default()
         })
     }

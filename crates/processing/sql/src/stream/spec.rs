@@ -63,6 +63,9 @@ pub struct StreamSpec {
     /// Columns of the new record key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partition_by: Vec<String>,
+    /// Set if the result has `AS _timestamp`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sets_timestamps: bool,
     /// Topic for rows that arrive after the allowed lateness.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub late_topic: Option<String>,

@@ -29,6 +29,8 @@ pub struct Footprint {
     pub state_inputs: Vec<String>,
     /// Set if it moves records to new keys, which a tombstone can lack the columns for.
     pub changes_keys: bool,
+    /// Set if it can give its results timestamps of its own choice, such as a time in the record.
+    pub sets_timestamps: bool,
     /// Topics that get its results.
     pub outputs: Vec<String>,
     /// Patterns of the outputs that a source chooses while it runs.

@@ -134,10 +134,11 @@ impl Cursor {
         self.position.offset < self.end
     }
 
-    /// Returns whether a stream's cursor has read records since the last read of this cursor.
-    pub fn is_older_than(&self, others: &[Self]) -> bool {
-        let mut streams = others.iter().filter(|other| !other.is_table);
-        streams.any(|stream| stream.active_at > self.read_at)
+    /// Returns whether the other side of the join, a stream for a table and a table for a stream, has
+    /// read records since the last read of this cursor.
+    pub fn is_older_than(&self, all: &[Self]) -> bool {
+        let mut others = all.iter().filter(|other| other.is_table != self.is_table);
+        others.any(|other| other.active_at > self.read_at)
     }
 
     pub fn has_stream_records(&self) -> bool {

@@ -54,6 +54,27 @@ impl Inputs {
     /// written before it.
     pub async fn fill(&mut self, runner: &Runner, plan: &StatefulPlan) -> Result<(), Error> {
         self.merge.lift_limits();
+        self.read_all(runner, plan).await?;
+        // Only a table with an empty buffer can cause another pass.
+        while self.free_cursors().any(|it| self.may_lack_records(it)) {
+            self.read_all(runner, plan).await?;
+        }
+        self.check_times().await?;
+        let has_records = self.cursors.iter().any(Cursor::has_stream_records);
+        self.merge.set_limits(fronts(&self.cursors), has_records);
+        Ok(())
+    }
+
+    /// Returns whether a stream must be read before the buffered changes of tables are applied. A
+    /// record that was written during a slow read of a table would otherwise see later changes.
+    fn may_lack_records(&self, cursor: &Cursor) -> bool {
+        self.merge.join().is_by_time()
+            && !cursor.is_table
+            && cursor.front().head.is_none()
+            && cursor.is_older_than(&self.cursors)
+    }
+
+    async fn read_all(&mut self, runner: &Runner, plan: &StatefulPlan) -> Result<(), Error> {
         self.read(|cursor| !cursor.is_table).await?;
         if let Some(request) = self.merge.request_cuts(fronts(&self.cursors)) {
             self.require_cuts(&runner.context.cuts, request).await?;
@@ -62,17 +83,14 @@ impl Inputs {
         if has_records && self.merge.needs_horizon() {
             self.require_new_tables(runner, plan).await?;
         }
-        self.read(|cursor| cursor.is_table).await?;
-        self.check_times().await?;
-        self.merge.set_limits(fronts(&self.cursors), has_records);
-        Ok(())
+        self.read(|cursor| cursor.is_table).await
     }
 
     /// Returns whether the buffers must be filled after a batch of this cursor.
     pub fn needs_fill(&self, at: usize) -> bool {
         let cursor = &self.cursors[at];
         let is_outdated = || cursor.is_older_than(&self.cursors);
-        self.merge.needs_fill(at, cursor.front(), is_outdated)
+        self.merge.needs_fill(at, cursor.front(), is_outdated) || self.may_lack_records(cursor)
     }
 
     /// Returns the cursors that the merge does not hold back.

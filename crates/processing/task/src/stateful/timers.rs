@@ -80,7 +80,7 @@ impl<T: TimerMode> Mode for T {
         // The timestamp of a view's record is the time of its commit.
         let steps = task.find_steps(pipeline, |topic| !pipeline.is_view(topic));
         origins.is_mixed = !steps.is_empty();
-        steps
+        pipeline.up_to_new_timestamps(&steps)
     }
 
     async fn process_buffers(task: &mut StatefulTask<'_, Self>) -> Result<bool, Halt> {
@@ -187,6 +187,7 @@ impl<T: TimerMode> StatefulTask<'_, T> {
         let started = clock.elapsed();
         let (mut result, batch) = self.store.process_merged(batch, clock.now()).await?;
         let stop = result.stop.take();
+        self.report_late(&batch, parts, result.taken);
         self.time.frontier = result.frontier;
         let taken = result.taken;
         let has_fired = result.with_timers.is_some();
@@ -204,6 +205,25 @@ impl<T: TimerMode> StatefulTask<'_, T> {
             has_fired,
             rest: (taken < len).then(|| batch.slice(taken..len)),
         })
+    }
+
+    /// Counts the taken records that are behind the frontier from before their call.
+    fn report_late(&self, batch: &MergedBatch, parts: &[Part], taken: usize) {
+        let Some(frontier) = self.time.frontier else {
+            return;
+        };
+        let mut late = (0..taken).filter(|at| batch.records.timestamps[*at] < frontier.oldest_ms);
+        let Some(first) = late.next() else {
+            return;
+        };
+        let handle = &self.inputs.cursors[parts[batch.origins[first] as usize].0].handle;
+        let count = 1 + late.count() as u64;
+        handle
+            .progress
+            .update(|task| task.counts.records_late += count);
+        let message = "records came behind the watermark, so timers of their keys can have fired before them. The status counts them as records_late; a longer --watermark-delay-ms waits for them";
+        let now = self.job.context.runtime.clock.now();
+        handle.progress.notice_once(message.to_owned(), now);
     }
 
     fn move_cursors(&mut self, batch: &MergedBatch, parts: &[Part], taken: usize) {

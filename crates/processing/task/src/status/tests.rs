@@ -84,3 +84,29 @@ fn lags_add_up_in_one_unit_only() {
     );
     assert_eq!(total_lag(std::iter::empty()), None);
 }
+
+#[test]
+fn the_frontiers_are_at_least_as_new_as_the_offsets() {
+    let deployment = serde_json::json!({
+        "key": {"kind": "stream", "name": "s"},
+        "generation": 1, "restarts": 0, "state": "running", "spec": {}, "history": [],
+    });
+    let deployment = serde_json::from_value(deployment).unwrap();
+    let board = Arc::new(StatusBoard::new(
+        &deployment,
+        State::Running,
+        Arc::default(),
+    ));
+    let frontier = crate::Frontier {
+        oldest_ms: 1,
+        newest_ms: 2,
+    };
+    let committing = board.clone();
+    // The task commits while its status is read.
+    board.task("orders-0").refresh_with(Box::new(move |task| {
+        committing.update(|head| head.frontiers = vec![frontier]);
+        task.commit(Offset(3));
+        None
+    }));
+    assert_eq!(board.status().frontiers, [frontier]);
+}

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 type Counts = BTreeMap<String, u32>;
@@ -25,7 +25,8 @@ fn text(bytes: Option<&[u8]>) -> String {
 }
 
 /// Rejects "bad" by its index and "poison" without one. The value "large" needs the disk.
-/// It takes at most two "wide" in a call, and is then full until the commit.
+/// It takes at most two "wide" in a call, and is then full until the commit. An "early" after a
+/// "later" counts as "overtaken".
 #[derive(Default)]
 struct Counter {
     step: u32,
@@ -84,6 +85,9 @@ impl StatefulOperator for Counter {
             return Err(Rejection::Batch("too wide".into()));
         }
         assert!(!self.condition().is_full);
+        if values.iter().any(|value| value == "early") && self.counts.contains_key("later") {
+            self.counts.insert("overtaken".into(), 1);
+        }
         values
             .into_iter()
             .for_each(|value| *self.counts.entry(value).or_default() += self.step);
@@ -166,6 +170,7 @@ pub struct Counters {
     idle: Arc<AtomicU32>,
     /// Part of the fingerprint that is not part of the definition.
     version: AtomicU32,
+    is_stream: AtomicBool,
 }
 
 #[async_trait]
@@ -200,8 +205,12 @@ impl Kind for Counters {
                 partitions: 1,
                 configs,
             }],
-            mode: StatefulMode::View {
-                has_lateness: false,
+            mode: if self.is_stream.load(Ordering::SeqCst) {
+                StatefulMode::Stream(millstream_task::StartAt::Earliest)
+            } else {
+                StatefulMode::View {
+                    has_lateness: false,
+                }
             },
             policy,
             dead_letter_topic: Some("dead".into()),
@@ -288,6 +297,33 @@ async fn a_full_operator_gets_the_rest_of_a_batch_after_a_commit() {
         counts().records_failed == 20
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_read_of_a_table_shows_a_record_no_later_change() {
+    for is_busy in [false, true] {
+        let (node, host, kind) = start().await;
+        kind.is_stream.store(true, Ordering::SeqCst);
+        host.deploy(key(), json!([1, "skip"])).await.unwrap();
+        node.produce("in", 0, &["a"]).await;
+        expect(&node, json!({"a": 1})).await;
+        let table = node.topics.topic("more").unwrap();
+        node.topics.delay_reads(table.id, Duration::from_secs(10));
+        if is_busy {
+            node.produce("in", 0, &["a"]).await;
+        }
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        node.produce("in", 0, &["early"]).await;
+        let mut change = Columns::default();
+        change.push(2, None, Some(b"later".as_slice()), []);
+        let partition = table.topic_partitions().next().unwrap();
+        node.topics.append(partition, &change).await.unwrap();
+        expect(
+            &node,
+            json!({"a": 1 + u32::from(is_busy), "early": 1, "later": 1}),
+        )
+        .await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
