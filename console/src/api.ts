@@ -324,6 +324,10 @@ export interface Broker {
   out_of_sync: number
   /** Loss to the cluster if the node died now. */
   at_risk: string
+  /** By use, with `limit` and `available`. Empty if the node does not answer. */
+  memory_bytes: Record<string, number | undefined>
+  /** Null means no limit. Only `replicas` is for this node alone. */
+  room: { views: number | null; functions: number | null; replicas: number | null }
 }
 
 /** Rates over the last hour, and the current rate of each topic that has any. */

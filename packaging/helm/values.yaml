@@ -21,5 +21,8 @@ resources:
   requests:
     cpu: 500m
     memory: 2Gi
+  # A node sizes itself by this limit. Keep it equal to the request, and at least 512Mi.
+  limits:
+    memory: 2Gi
 nodeSelector: {}
 tolerations: []

@@ -1,4 +1,4 @@
-// Nodes, tiered storage and disks.
+// Nodes, memory, tiered storage and disks.
 
 import { Badge, Group, Stack, Text } from '@mantine/core'
 import { useApi, type Broker, type Traffic } from '../api'
@@ -55,6 +55,49 @@ interface Move {
   bytes_left: number | null
   seconds_left: number | null
   state: string
+}
+
+function Memory({ nodes }: { nodes: Broker[] }) {
+  const room = nodes[0]?.room
+  if (!room) return null
+  const column = (title: string, name: string, optional = true) => ({
+    title,
+    cell: ({ memory_bytes: { [name]: value } }: Broker) => (value === undefined ? '' : bytes(value)),
+    by: (one: Broker) => one.memory_bytes[name] ?? 0,
+    right: true,
+    optional,
+  })
+  return (
+    <Card title="Memory" p={0}>
+      <DataTable
+        rows={nodes}
+        id={(one) => String(one.node)}
+        empty={null}
+        columns={[
+          { title: 'Node', cell: (one) => one.node, by: (one) => one.node },
+          column('Limit', 'limit', false),
+          column('Base', 'base'),
+          column('Queries', 'queries'),
+          column('Views', 'views'),
+          column('Functions', 'functions'),
+          column('Caches', 'caches'),
+          column('Available', 'available', false),
+          {
+            title: 'Room for',
+            cell: (one) => (one.room.replicas === null ? '' : many(one.room.replicas, 'replica')),
+            right: true,
+            optional: true,
+          },
+        ]}
+      />
+      {room.views !== null && room.functions !== null && (
+        <Text size="sm" c="dimmed" p="sm">
+          The cluster has room for {count(room.views)} more views or streams, or {count(room.functions)} more functions
+          or connectors.
+        </Text>
+      )}
+    </Card>
+  )
 }
 
 function Moves() {
@@ -278,6 +321,7 @@ export default function Cluster() {
               ),
           )}
         </Card>
+        <Memory nodes={brokers.data ?? []} />
         <Moves />
         <Backup />
         <TieredStorage />

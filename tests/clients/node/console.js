@@ -422,7 +422,7 @@ async function main() {
     ]
     await page.route('**/v1/tier', (route) => route.fulfill({ json }))
     await open('cluster')
-    for (const text of ['Uploads fail (partition 0 on node 2, and 1 more)', 'refused the read', 'refused the follow', 'refused the delete', 'gone (deleted)', one.error]) await see(text)
+    for (const text of ['The cluster has room for', 'Uploads fail (partition 0 on node 2, and 1 more)', 'refused the read', 'refused the follow', 'refused the delete', 'gone (deleted)', one.error]) await see(text)
     assert.match(await row('orders').innerText(), /600 B\s+200 B\s+800 B/)
   })
   await job('read it on a phone', async () => {

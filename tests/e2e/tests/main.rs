@@ -37,6 +37,7 @@ mod link_clients;
 mod listeners;
 mod migration;
 mod mqtt;
+mod node_size;
 mod numbers;
 mod object_source;
 mod opentofu;

@@ -181,6 +181,22 @@ pub struct NodeStatus {
     pub leaving: bool,
     /// On the controller, the work of the balancer or its reason to wait. Empty if it has none.
     pub balancer: String,
+    /// Memory by its use: `queries`, `views` (with streams), `functions`, `caches`, and `base` for
+    /// the rest of the node's process. `limit` is `node.memory.bytes`, and queries and deployments
+    /// can still get the `available` bytes. Empty if the node does not answer.
+    pub memory_bytes: BTreeMap<String, u64>,
+    pub room: RoomLeft,
+}
+
+/// Further objects that the controller would accept. Null means no limit.
+#[derive(Debug, Clone, Copy, Default, Serialize, ToSchema)]
+pub struct RoomLeft {
+    /// Views or streams with one worker, in the whole cluster.
+    pub views: Option<u64>,
+    /// Functions or connectors instead of those views.
+    pub functions: Option<u64>,
+    /// Replicas on this node.
+    pub replicas: Option<u64>,
 }
 
 /// Topics and brokers of the cluster.

@@ -23,7 +23,7 @@ mod tier;
 
 pub use cluster::{
     AlterTopic, BrokerRow, Cluster, ComputedGauges, MoveStatus, NewTopic, NodeStatus,
-    PartitionDetail, TopicDetail, TopicLink, TopicRow, TopicTotals, UncleanElection,
+    PartitionDetail, RoomLeft, TopicDetail, TopicLink, TopicRow, TopicTotals, UncleanElection,
 };
 pub use deployments::{Buses, Components, CpuUsage, DryRun, FunctionState};
 pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupOptions, GroupRow, Groups};

@@ -101,6 +101,7 @@ kinds! {
     ClockWrong "clock_wrong" Warning "synchronize the clocks, for example with NTP",
     TimeInFuture "time_in_future" Warning "if the clock is behind, set it. Otherwise it was ahead: `accept-loss` lets a schedule, function or delay go on with its state, and `millstream stream reset` deletes the state of a view or stream and computes it again",
     DiskAlmostFull "disk_almost_full" Warning "free space, lower the retention of large topics, or add a node",
+    MemoryShort "memory_short" Warning "raise node.memory.bytes, add a node, or lower the memory of the largest holders; it starts again by itself",
     CertificateExpiry "certificate_expiry" Warning "replace the file, which the node reads without a restart; first give a certificate that is its own authority to the clients",
     BucketFailing "bucket_failing" Warning "see `millstream tier status`",
     BackupBehind "backup_behind" Warning "see `millstream tier status`; `millstream tier backup` tries now",
@@ -131,7 +132,10 @@ impl ProblemKind {
     /// Returns whether the message can quote the records that its subject reads.
     #[must_use]
     pub const fn quotes_records(self) -> bool {
-        matches!(self, Self::DeploymentBlocked | Self::FailedRows)
+        matches!(
+            self,
+            Self::DeploymentBlocked | Self::MemoryShort | Self::FailedRows
+        )
     }
 }
 

@@ -83,7 +83,10 @@ impl Reader {
             source,
             mirror,
             tasks: links.router.runtime.tasks.child(),
-            state: Mutex::new(State::new(self.position.clone())),
+            state: Mutex::new(State::new(
+                self.position.clone(),
+                links.router.runtime.memory.size(),
+            )),
             signals: Signals::default(),
         });
         link.start(self.handle.committed());

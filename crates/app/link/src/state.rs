@@ -11,6 +11,7 @@ use millstream_kafka_client::{Cursor, Leader, ListedTopic, POLL_BYTES_MAX, Polle
 use millstream_metadata::{Image, Topic, links};
 use millstream_operations::LinkGroup;
 use millstream_record::Batch;
+use millstream_runtime::MemorySize;
 use millstream_task::{Error, TombstoneWatch};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,7 @@ const SINCE_STEP_MIN_MS: i64 = 2_000;
 
 #[derive(Default)]
 pub struct State {
+    size: MemorySize,
     pub topics: BTreeMap<Arc<str>, TopicCopy>,
     /// Selected topics without a copy.
     pub refusals: BTreeMap<String, Refusal>,
@@ -169,8 +171,9 @@ impl TopicCopy {
 }
 
 impl State {
-    pub fn new(position: Position) -> Self {
+    pub fn new(position: Position, size: MemorySize) -> Self {
         Self {
+            size,
             revision: position.revision,
             stored_revision: position.revision,
             restored: position.topics,
@@ -341,7 +344,7 @@ impl State {
             self.fetchers.remove(&broker);
             return None;
         }
-        if held_bytes < HELD_BYTES_MAX {
+        if held_bytes < self.size.scale(HELD_BYTES_MAX) {
             fetches.sort_by_key(|(served_at, _)| *served_at);
             work.fetches = fetches.into_iter().map(|(_, cursor)| cursor).collect();
         }

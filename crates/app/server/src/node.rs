@@ -38,7 +38,7 @@ use millstream_metadata::CLUSTER_LISTENER;
 use millstream_net::{
     Budget, ConnectionQuota, ExternalConnections, Listener, ListenerConfig, Serving, Tls,
 };
-use millstream_runtime::Runtime;
+use millstream_runtime::{Memory, MemorySize, Runtime};
 use millstream_telemetry::Metrics;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -92,7 +92,17 @@ impl Node {
         testing: Option<Testing>,
     ) -> Result<Self, Error> {
         millstream_os::keep_freed_buffers();
-        let runtime = Runtime::real();
+        let mut runtime = Runtime::real();
+        runtime.memory = Memory::new(settings.memory, runtime.clock.clone());
+        if settings.memory < MemorySize::SUPPORTED_MIN {
+            tracing::warn!(
+                "the node has {} MiB of memory, but the smallest supported size is {} MiB, so the kernel may kill it; raise node.memory.bytes, or the limit of its container",
+                settings.memory.0 >> 20,
+                MemorySize::SUPPORTED_MIN.0 >> 20
+            );
+        }
+        let round = runtime.memory.clone().keep_measuring();
+        runtime.tasks.spawn_until_stopped("measure memory", round);
         let machine = Machine {
             environment,
             testing,

@@ -25,6 +25,7 @@ pub use sources::{Sources, toml_problem};
 pub use users::Secrets;
 
 use millstream_broker::NodeOption;
+use millstream_runtime::MemorySize;
 use millstream_types::{BrokerId, ConfigDef, ConfigError, ErrorKind, LISTENER_PREFIX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -38,6 +39,15 @@ pub enum SettingsError {
         /// Source of the value: a flag, a variable or a file.
         source_name: String,
         error: ConfigError,
+    },
+    /// An earlier version had this option.
+    #[error(
+        "{source_name}: the option {name} no longer exists; remove it, and see {successor}, which replaces it"
+    )]
+    Removed {
+        source_name: String,
+        name: &'static str,
+        successor: &'static str,
     },
     /// The file cannot be read or is not valid TOML.
     #[error("{path}: {reason}")]
@@ -116,10 +126,10 @@ pub struct Settings {
     /// Time for which the table of a deleted topic stays.
     pub lake_delete_delay: Duration,
     pub backup: millstream_backup::Config,
+    /// `node.memory.bytes`.
+    pub memory: MemorySize,
     /// Memory limit of one query.
     pub sql_memory_bytes: usize,
-    /// Memory limit of all queries together.
-    pub sql_total_memory_bytes: usize,
     /// `sql.spill.bytes`.
     pub sql_spill_bytes: u64,
     /// Time limit of one query.
@@ -132,8 +142,6 @@ pub struct Settings {
     pub task_commit_interval: Duration,
     /// Size limit of a Wasm component.
     pub component_bytes_max: usize,
-    /// `function.memory.bytes`.
-    pub function_memory_bytes: usize,
     /// Set by `serve --dev`, whose node starts its coordinators at once, and can change its
     /// advertised address while it runs.
     pub is_dev: bool,
@@ -255,13 +263,12 @@ impl Settings {
             tier_interval: Duration::from_millis(values.number("tier.interval.ms")?),
             lake_delete_delay: Duration::from_millis(values.number("lake.delete.delay.ms")?),
             sql_memory_bytes: values.number("sql.memory.bytes")?,
-            sql_total_memory_bytes: values.number("sql.memory.total.bytes")?,
+            memory: MemorySize(values.number("node.memory.bytes")?),
             sql_distributed_records: values.number("sql.distributed.min.records")?,
             sql_spill_bytes: values.number("sql.spill.bytes")?,
             sql_time: Duration::from_millis(values.number("sql.time.ms")?),
             sql_concurrency: values.number("sql.concurrency")?,
             task_commit_interval: Duration::from_millis(values.number("task.commit.interval.ms")?),
-            function_memory_bytes: values.number("function.memory.bytes")?,
             component_bytes_max: values.number("function.component.bytes")?,
             is_dev: false,
             data_dir,

@@ -59,6 +59,16 @@ pub fn keep_freed_buffers() {
     }
 }
 
+/// Returns the freed memory that glibc's allocator keeps to the kernel.
+pub fn trim_memory() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[expect(unsafe_code, reason = "no library has this call")]
+    // SAFETY: the call takes no pointers, and locks each arena that it changes.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
+
 /// Returns whether the other end of a pipe or socket is closed. Returns false for a file.
 pub fn is_reader_gone(output: impl AsFd) -> bool {
     // macOS reports a hang-up only if an event is requested, and answers NVAL for terminals.

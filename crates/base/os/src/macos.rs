@@ -24,7 +24,7 @@ pub fn boot_id() -> Option<String> {
 pub fn memory_bytes() -> Option<usize> {
     // SAFETY: the call takes no pointer.
     let value = |name| usize::try_from(unsafe { libc::sysconf(name) }).ok();
-    value(libc::_SC_PHYS_PAGES)?.checked_mul(value(libc::_SC_PAGESIZE)?)
+    value(libc::_SC_PHYS_PAGES)?.checked_mul(value(libc::_SC_PAGESIZE)? / 4 * 3)
 }
 
 pub fn path_of(file: &File) -> io::Result<PathBuf> {

@@ -13,7 +13,8 @@ pub fn boot_id() -> Option<String> {
     Some(id.trim().to_owned())
 }
 
-/// Returns the memory of the machine, or the lower limit of this process's container or service.
+/// Returns the memory that this process and its children should use: the limit of their container
+/// or service, or else three quarters of the machine.
 pub fn memory_bytes() -> Option<usize> {
     memory_below(Path::new("/"))
 }
@@ -21,7 +22,8 @@ pub fn memory_bytes() -> Option<usize> {
 /// Reads the files below `root`. The limit of a cgroup also applies to the groups in it.
 pub(crate) fn memory_below(root: &Path) -> Option<usize> {
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
-    let mut limits = vec![number(&root.join("proc/meminfo"), "MemTotal:").map(|kib| kib << 10)];
+    let machine = number(&root.join("proc/meminfo"), "MemTotal:").map(|kib| kib << 10);
+    let mut limits = Vec::new();
     for line in groups.lines() {
         let (mount, file, group) = match line
             .split_once(':')
@@ -34,7 +36,10 @@ pub(crate) fn memory_below(root: &Path) -> Option<usize> {
         let limit = |group: &Path| number(&root.join(mount).join(group).join(file), "");
         limits.extend(Path::new(group).ancestors().map(limit));
     }
-    limits.into_iter().flatten().min()
+    // A group without a limit can show a huge number.
+    let limits = limits.into_iter().flatten();
+    let limit = limits.filter(|limit| machine.is_none_or(|machine| *limit <= machine));
+    limit.min().or(machine.map(|bytes| bytes / 4 * 3))
 }
 
 /// Returns the real path of an open file, even if a link has changed since it was opened.

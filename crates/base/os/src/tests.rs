@@ -62,12 +62,14 @@ fn memory_is_the_lowest_limit_of_machine_and_cgroups() {
         std::fs::write(root.join(file), text).unwrap();
         crate::procfs::memory_below(&root).unwrap()
     };
-    assert_eq!(after("proc/meminfo", "MemTotal:   8 kB\n"), 8192);
+    assert_eq!(after("proc/meminfo", "MemTotal:   8 kB\n"), 6144);
     assert_eq!(
         after("proc/self/cgroup", "4:memory:/hidden\n0::/a/b\n"),
-        8192
+        6144
     );
-    assert_eq!(after("sys/fs/cgroup/a/b/memory.max", "max\n"), 8192);
+    assert_eq!(after("sys/fs/cgroup/a/b/memory.max", "max\n"), 6144);
+    assert_eq!(after("sys/fs/cgroup/a/memory.max", "9000\n"), 6144);
+    assert_eq!(after("sys/fs/cgroup/a/memory.max", "8000\n"), 8000);
     assert_eq!(after("sys/fs/cgroup/a/memory.max", "4000\n"), 4000);
     assert_eq!(
         after("sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n"),

@@ -9,6 +9,7 @@ mod clock;
 mod compute;
 mod disk;
 mod folder_lock;
+mod memory;
 mod pause;
 mod process;
 mod publish;
@@ -25,6 +26,9 @@ pub use clock::{CLOCK_OFFSET_VARIABLE, Clock, SimClock, SystemClock};
 pub use compute::{Compute, ComputeError};
 pub use disk::{Disk, DiskFile, DiskWork, EntryKind, FileRange, OpenMode};
 pub use folder_lock::{LOCK_FILE, lock_folder};
+pub use memory::{
+    Holder, Lease, MEMORY_WAIT_MAX, Memory, MemorySize, MemoryUsage, MemoryUse, Shortage,
+};
 pub use pause::Pause;
 pub use process::{SimProcess, current_process, in_current_process, switch_process};
 pub use publish::Publish;
@@ -51,14 +55,18 @@ pub struct Runtime {
     pub tasks: Tasks,
     /// Threads with lower priority for guests and query plans.
     pub compute: Compute,
+    /// Pool for queries, deployments and caches. It is unlimited, except in a real node.
+    pub memory: Memory,
 }
 
 impl Runtime {
     /// Creates the interfaces to the real machine. Must be called within a tokio runtime.
     #[must_use]
     pub fn real() -> Self {
+        let clock = Arc::new(SystemClock::new());
         Self {
-            clock: Arc::new(SystemClock::new()),
+            memory: Memory::new(MemorySize::UNLIMITED, clock.clone()),
+            clock,
             random: Arc::new(SystemRandom::new()),
             disk: Arc::new(RealDisk::new()),
             tasks: Tasks::new(),
@@ -70,8 +78,10 @@ impl Runtime {
     /// called within a current-thread tokio runtime with paused time.
     #[must_use]
     pub fn simulated(seed: u64, disk: Arc<SimDisk>) -> Self {
+        let clock = Arc::new(SimClock::new());
         Self {
-            clock: Arc::new(SimClock::new()),
+            memory: Memory::new(MemorySize::UNLIMITED, clock.clone()),
+            clock,
             random: Arc::new(SeededRandom::new(seed)),
             disk,
             tasks: Tasks::new(),

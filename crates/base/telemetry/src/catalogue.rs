@@ -60,6 +60,10 @@ catalogue! {
     GaugeDef REPLICA_LAG_TIME = "millstream_replica_lag_ms", Milliseconds, ["topic", "partition", "follower"], "Time since a follower had all records of its leader.";
     GaugeDef OFFLINE_FOLDERS = "kafka_log_logmanager_offlinelogdirectorycount", Count, [], "Data folders that the node cannot use.";
     GaugeDef REFUSING_FOLDERS = "millstream_log_folders_refusing_writes", Count, [], "Data folders whose disk refuses writes, mostly because it is full.";
+    GaugeDef MEMORY_LIMIT = "millstream_memory_limit_bytes", Bytes, [], "The option node.memory.bytes.";
+    GaugeDef MEMORY_USED = "millstream_memory_used_bytes", Bytes, ["use"], "Memory by its use: queries, views (with streams), functions, caches, and base for the rest of the node's process.";
+    GaugeDef MEMORY_AVAILABLE = "millstream_memory_available_bytes", Bytes, [], "Memory that queries and deployments can still get, including that of idle workers, idle instances and caches.";
+    GaugeDef ROOM = "millstream_room", Count, ["objects"], "Further objects that the controller would accept: views or functions in the cluster, and replicas on this node.";
     GaugeDef FOLDER_FREE_BYTES = "millstream_log_folder_free_bytes", Bytes, ["folder"], "Free bytes on the disk of a data folder.";
     GaugeDef OFFLINE_REPLICAS = "kafka_server_replicamanager_offlinereplicacount", Count, [], "Replicas on this node that cannot be served.";
 

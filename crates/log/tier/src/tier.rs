@@ -1,7 +1,7 @@
 //! Handle of cold storage and its shared state.
 
 use crate::blocks::Blocks;
-use crate::config::{Config, TOTAL_UPLOAD_BYTES_MAX};
+use crate::config::{Config, TOTAL_UPLOAD_BYTES_MAX, UPLOAD_BYTES_MAX};
 use crate::entry::Entry;
 use crate::error::Error;
 use crate::fetch::Index;
@@ -55,6 +55,7 @@ impl Tier {
         let disk = runtime.disk.clone();
         let ownership = Arc::new(Ownership::new(runtime.clock.clone()));
         let guard: Arc<dyn Guard> = ownership.clone();
+        let upload_bytes = runtime.memory.size().scale(TOTAL_UPLOAD_BYTES_MAX);
         Self(Arc::new(Shared {
             cache: Arc::new(Cache::new(
                 disk.clone(),
@@ -65,7 +66,7 @@ impl Tier {
             partitions: Mutex::default(),
             topics: Mutex::default(),
             kept_tables: Mutex::default(),
-            uploads: Semaphore::new(TOTAL_UPLOAD_BYTES_MAX),
+            uploads: Semaphore::new(upload_bytes.max(UPLOAD_BYTES_MAX as usize)),
             reads: Semaphore::new(config.reads_max.max(1)),
             reads_ahead: Semaphore::new(config.reads_max.max(1)),
             blocks: Mutex::new(Blocks::new(config.chunk_cache_bytes_max)),

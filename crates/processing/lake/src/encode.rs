@@ -11,6 +11,7 @@ use iceberg::spec::{
     DataContentType, DataFile, DataFileBuilder, DataFileFormat, Datum, PrimitiveType, Schema,
     Struct,
 };
+use millstream_runtime::MemorySize;
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::arrow::{ArrowSchemaConverter, ArrowWriter};
 use parquet::basic::{Compression, Type as PhysicalType, ZstdLevel};
@@ -119,8 +120,8 @@ impl Encoder {
     }
 
     #[must_use]
-    pub fn is_full(&self) -> bool {
-        self.writer.bytes_written() + self.writer.in_progress_size() >= FILE_BYTES
+    pub fn is_full(&self, size: MemorySize) -> bool {
+        self.writer.bytes_written() + self.writer.in_progress_size() >= size.scale(FILE_BYTES)
     }
 
     /// Completes the file.

@@ -30,7 +30,7 @@ use tokio::sync::Mutex;
 
 /// Time after which a reader notices a commit, such as an erasure.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(1);
-const GROUPS_BYTES_MAX: u64 = 96 << 20;
+const GROUPS_BYTES_MAX: usize = 96 << 20;
 /// Total size of the buffers of a topic. Each one has room for one read at least.
 const BUFFERS_BYTES: usize = 32 << 20;
 /// Offsets that a buffer can need. Files beyond them are not opened yet.
@@ -50,10 +50,14 @@ impl Lake {
             lake: self.clone(),
             snapshots: BTreeMap::new(),
             spans: Lru::new(SPANS_MAX),
-            groups: Lru::new(GROUPS_BYTES_MAX),
+            groups: Lru::new(self.groups_bytes_max()),
             buffers: BTreeMap::new(),
         };
         Box::new(Tables(self.clone(), Mutex::new(reader)))
+    }
+
+    fn groups_bytes_max(&self) -> u64 {
+        self.0.runtime.memory.size().scale(GROUPS_BYTES_MAX) as u64
     }
 }
 
@@ -96,7 +100,7 @@ impl History for Tables {
             read = reader.read(of, from, bytes_max).await;
         }
         if reader.buffers.is_empty() {
-            reader.groups = Lru::new(GROUPS_BYTES_MAX);
+            reader.groups = Lru::new(self.0.groups_bytes_max());
         }
         Ok(read?)
     }
@@ -173,7 +177,8 @@ impl Reader {
             let sources = self
                 .find(of, &snapshot, skipped, &mut buffer.offsets)
                 .await?;
-            let share = bytes_max.max(BUFFERS_BYTES / of.topic.partitions.unsigned_abs() as usize);
+            let buffers_bytes = self.lake.0.runtime.memory.size().scale(BUFFERS_BYTES);
+            let share = bytes_max.max(buffers_bytes / of.topic.partitions.unsigned_abs() as usize);
             buffer = self
                 .fill(
                     Fill {
@@ -331,7 +336,7 @@ impl Reader {
         let mut records = decoded.await?.1;
         records.values_mut().for_each(sort);
         let records = Arc::new(records);
-        let bytes = GROUPS_BYTES_MAX.min(group_bytes(&records) as u64);
+        let bytes = (group_bytes(&records) as u64).min(self.lake.groups_bytes_max());
         self.groups.insert(key, records.clone(), bytes);
         Ok(records)
     }

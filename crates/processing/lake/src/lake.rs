@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
 
-const TAILS_BYTES_MAX: u64 = 32 << 20;
-const MANIFESTS_BYTES_MAX: u64 = 32 << 20;
+const TAILS_BYTES_MAX: usize = 32 << 20;
+const MANIFESTS_BYTES_MAX: usize = 32 << 20;
 /// Files in all cached snapshots.
 const SNAPSHOT_FILES_MAX: u64 = 50_000;
 /// Number of files that a snapshot counts as without any.
@@ -49,12 +49,13 @@ pub(crate) struct Shared {
 impl Lake {
     #[must_use]
     pub fn new(runtime: Runtime, store: Arc<CountingStore>, cache: Arc<Cache>) -> Self {
+        let size = runtime.memory.size();
         Self(Arc::new(Shared {
             runtime,
             store,
             cache,
-            tails: Mutex::new(Lru::new(TAILS_BYTES_MAX)),
-            manifests: Mutex::new(Lru::new(MANIFESTS_BYTES_MAX)),
+            tails: Mutex::new(Lru::new(size.scale(TAILS_BYTES_MAX) as u64)),
+            manifests: Mutex::new(Lru::new(size.scale(MANIFESTS_BYTES_MAX) as u64)),
             snapshots: Mutex::new(Lru::new(SNAPSHOT_FILES_MAX)),
             rewriting: tokio::sync::Mutex::new(()),
         }))

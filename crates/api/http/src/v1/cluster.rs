@@ -16,7 +16,9 @@ use std::sync::Arc;
 pub fn routes() -> Api {
     let row = json!({"node": 1, "address": "127.0.0.1:9092", "epoch": 1, "controller": true, "fenced": false,
         "voter": true, "topics": 4, "leaders": 4, "deployments": 2, "replicas": 12, "out_of_sync": 0, "at_risk": "",
-        "cluster_address": "127.0.0.1:9093", "answers": true, "safe_to_stop": true, "leaving": false, "balancer": ""});
+        "cluster_address": "127.0.0.1:9093", "answers": true, "safe_to_stop": true, "leaving": false, "balancer": "",
+        "memory_bytes": {"limit": 1_073_741_824, "base": 52_428_800, "queries": 0, "views": 8_388_608, "functions": 0, "caches": 0, "available": 662_700_032},
+        "room": {"views": 78, "functions": 624, "replicas": 16_372}});
     let token = RouteDoc::new(
         "Get the token with which nodes on other machines join. Only a node whose HTTP listener is on localhost answers.",
     );

@@ -33,6 +33,17 @@ const COLUMNS: [&str; 13] = [
     "safe_to_stop",
     "at_risk",
 ];
+const MEMORY_COLUMNS: [&str; 9] = [
+    "node",
+    "limit",
+    "base",
+    "queries",
+    "views",
+    "functions",
+    "caches",
+    "available",
+    "room_for_replicas",
+];
 
 /// The cluster: status, init, join-token, remove, mark-restored, accept-copy, accept-loss,
 /// recover-quorum.
@@ -47,7 +58,8 @@ pub struct Cluster {
 #[derive(Subcommand)]
 enum Verb {
     /// Show the nodes: their leaders and deployments, the controller, replicas that are not in
-    /// sync, and whether each node is safe to stop now. Then list the problems of the cluster.
+    /// sync, and whether each node is safe to stop now. Then show each node's memory by its use, the
+    /// room for more, and the problems of the cluster.
     /// Without --wait, exits with 1 if one of them is critical.
     Status {
         /// Wait until this many nodes run with all replicas in sync, 3 by default. If NODES is 3 or
@@ -337,6 +349,7 @@ async fn print_status(node: &Node, client: &Client) -> Result<(), Error> {
     let lines = describe_problems(&problems);
     if node.output == Format::Table {
         report_balancer(&nodes);
+        print_memory(&nodes)?;
         print_moves(node, client).await?;
         if !lines.is_empty() {
             print_result(node.output, &format!("\nProblems:{lines}"), &Value::Null)?;
@@ -351,6 +364,27 @@ async fn print_status(node: &Node, client: &Client) -> Result<(), Error> {
         ))),
         None => Ok(()),
     }
+}
+
+fn print_memory(nodes: &[Value]) -> Result<(), Error> {
+    let rows = Vec::from_iter(nodes.iter().map(|node| {
+        let mut row = json!({"node": node["node"], "room_for_replicas": node["room"]["replicas"]});
+        for (name, bytes) in node["memory_bytes"].as_object().into_iter().flatten() {
+            row[name] = json!(bytes.as_u64().map(|bytes| bytes >> 20));
+        }
+        row
+    }));
+    print_result(Format::Table, "\nMemory in MiB:", &Value::Null)?;
+    print(Format::Table, &MEMORY_COLUMNS, &rows)?;
+    let room = nodes.first().map_or(&Value::Null, |node| &node["room"]);
+    let (Some(views), Some(functions)) = (room["views"].as_u64(), room["functions"].as_u64())
+    else {
+        return Ok(());
+    };
+    let text = format!(
+        "The cluster has room for {views} more views or streams, or {functions} more functions or connectors."
+    );
+    print_result(Format::Table, &text, &Value::Null)
 }
 
 async fn print_moves(node: &Node, client: &Client) -> Result<(), Error> {

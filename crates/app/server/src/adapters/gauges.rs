@@ -1,12 +1,13 @@
 //! Gauges that are computed when `/metrics` is read: problems, consumer groups and their lag, and
 //! the counts of the metadata.
 
+use super::nodes::rooms_left;
 use super::problems::{NodeProblems, Survey};
 use async_trait::async_trait;
 use millstream_operations::{ComputedGauges, GroupDetail, Problem};
 use millstream_quorum::Handle as Quorum;
 use millstream_router::Router;
-use millstream_runtime::Publish;
+use millstream_runtime::{Memory, Publish};
 use millstream_telemetry::{GaugeDef, Metrics, Readings, catalogue};
 use millstream_types::BrokerId;
 use std::collections::BTreeMap;
@@ -42,6 +43,7 @@ impl NodeGauges {
         let (found, latest) = watch::channel((Vec::<Problem>::new(), Survey::default()));
         let (exported, series) = watch::channel(Vec::<Series>::new());
         let (waiting, by_topic) = watch::channel(BTreeMap::<String, u64>::new());
+        let memory = log.runtime.memory.clone();
         metrics.read_at_export(move |readings| {
             for (gauge, labels, value) in series.borrow().iter() {
                 let labels = Vec::from_iter(labels.iter().map(String::as_str));
@@ -51,6 +53,7 @@ impl NodeGauges {
                 readings.gauge(&catalogue::TIER_LAG, &[topic], bytes.cast_signed());
             }
             read_metadata(&quorum, readings);
+            read_memory(&memory, readings);
             let (local, survey) = &*latest.borrow();
             read_backlogs(survey, readings);
             for one in local.iter().chain(&survey.problems()) {
@@ -181,6 +184,26 @@ fn read_metadata(quorum: &Quorum, readings: &mut Readings) {
         (&catalogue::OFFLINE_PARTITIONS, of_controller(offline)),
     ] {
         readings.gauge(gauge, &[], count(value));
+    }
+    let room = rooms_left(&image).remove(&local).unwrap_or_default();
+    for (objects, left) in [
+        ("views", room.views),
+        ("functions", room.functions),
+        ("replicas", room.replicas),
+    ] {
+        if let Some(left) = left {
+            readings.gauge(&catalogue::ROOM, &[objects], left.cast_signed());
+        }
+    }
+}
+
+fn read_memory(memory: &Memory, readings: &mut Readings) {
+    let usage = memory.usage();
+    let available = count(usage.available_bytes);
+    readings.gauge(&catalogue::MEMORY_LIMIT, &[], count(memory.size().0));
+    readings.gauge(&catalogue::MEMORY_AVAILABLE, &[], available);
+    for (purpose, bytes) in usage.by_use() {
+        readings.gauge(&catalogue::MEMORY_USED, &[purpose], count(bytes));
     }
 }
 

@@ -2,14 +2,17 @@
 
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
+use millstream_metadata::admission::Room;
 use millstream_metadata::leaders::Elect;
 use millstream_metadata::owners::shards;
 use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Partition, Topic, automatic_factor};
-use millstream_operations::{BrokerRow, NodeStatus, UncleanElection};
+use millstream_operations::{BrokerRow, NodeStatus, RoomLeft, UncleanElection};
 use millstream_quorum::{
     Error as QuorumError, Handle as Quorum, Link, NodeHealth, QuorumState, node_address,
 };
+use millstream_task::DeploymentKind;
 use millstream_types::{BrokerId, TopicPartition};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Number of elections that wait for the controller together.
@@ -35,10 +38,15 @@ pub fn rows(quorum: &Quorum) -> Vec<BrokerRow> {
 
 /// Calls and describes every registered node.
 pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
+    let rooms = rooms_left(&quorum.image());
     let status = async |mut row: BrokerRow| {
         let health = quorum.health_of(BrokerId(row.node)).await;
         let answers = health.is_some();
-        let NodeHealth { disks, balancer } = health.unwrap_or_default();
+        let NodeHealth {
+            disks,
+            balancer,
+            memory,
+        } = health.unwrap_or_default();
         if answers && row.fenced && ![NO_MAJORITY, ""].contains(&row.at_risk.as_str()) {
             "some partitions are offline until this node has finished its start and reaches the others"
                 .clone_into(&mut row.at_risk);
@@ -49,6 +57,8 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
         NodeStatus {
             leaving: quorum.image().is_removed(BrokerId(row.node)),
             balancer,
+            memory_bytes: memory,
+            room: rooms.get(&BrokerId(row.node)).copied().unwrap_or_default(),
             row,
             cluster_address,
             answers,
@@ -58,6 +68,22 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
     let mut nodes = join_all(rows(quorum).into_iter().map(status)).await;
     add_risk_of_silent_node(&mut nodes);
     nodes
+}
+
+/// Returns the room that admission leaves, as each registered node shows it.
+pub fn rooms_left(image: &Image) -> BTreeMap<BrokerId, RoomLeft> {
+    let left = |room: Room| room.max.map(|max| max.saturating_sub(room.used));
+    let bytes = left(image.deployment_room());
+    let count = |kind: DeploymentKind| bytes?.checked_div(kind.counted_bytes());
+    let rooms = image.rooms().into_iter().map(|(node, room)| {
+        let room = RoomLeft {
+            views: count(DeploymentKind::Stream),
+            functions: count(DeploymentKind::Function),
+            replicas: left(room.replicas),
+        };
+        (node, room)
+    });
+    rooms.collect()
 }
 
 /// The metadata count a node as running until it is fenced. While such a node does not answer, they

@@ -23,6 +23,7 @@ use millstream_operations::{
 };
 use millstream_peer::{Api, Call, Service};
 use millstream_router::{Failure, partitions_of};
+use millstream_runtime::Shortage;
 use millstream_task::Host;
 use millstream_task::object::{
     Finding, FindingKind, Graph, Object, ObjectId, STORED_TIME_AHEAD_MS_MAX,
@@ -402,6 +403,7 @@ fn of_dropped_deletes(stream: &Object, count: u64, graph: &Graph) -> Option<Prob
 
 fn of_finding(object: &Object, finding: &Finding) -> Problem {
     let kind = match finding.kind {
+        FindingKind::Blocked if Shortage::is_cause_of(&finding.text) => Kind::MemoryShort,
         FindingKind::Blocked => Kind::DeploymentBlocked,
         FindingKind::CopyDiffers => Kind::TopicDiffers,
         FindingKind::LogRetained => Kind::LogRetained,

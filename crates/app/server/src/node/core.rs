@@ -349,8 +349,9 @@ fn open_tier(
     }
     let mut config = TierConfig::new(settings.data_dir.join("cold-cache"));
     config.cache_bytes_max = settings.tier_cache_bytes;
-    let memory = millstream_os::memory_bytes().map_or(u64::MAX, |bytes| bytes as u64);
-    config.chunk_cache_bytes_max = config.chunk_cache_bytes_max.min(memory / 16);
+    let size = runtime.memory.size();
+    config.chunk_cache_bytes_max = size.cold_chunks_bytes() as u64;
+    config.index_bytes_max = config.index_bytes_max.min(config.chunk_cache_bytes_max / 4);
     config.table_delay = settings.lake_delete_delay;
     let tier = Tier::new(runtime.clone(), metrics, store, config);
     if is_rehearsal {

@@ -43,14 +43,19 @@ impl Settings {
     pub(crate) fn request_memory(&self) -> Result<usize, SettingsError> {
         let bytes: i64 = self.broker_number(REQUEST_MEMORY)?;
         let largest: i64 = self.broker_number(REQUEST_BYTES_MAX)?;
-        let Some(text) = self.broker.get(REQUEST_MEMORY) else {
+        let default = self.memory.requests_bytes();
+        if usize::try_from(bytes) == Ok(default) {
+            // A single request passes even if it is larger than the limit.
+            if !self.broker.contains_key(REQUEST_BYTES_MAX) {
+                return Ok(default);
+            }
             return Ok(usize::try_from(bytes.max(largest)).unwrap_or(usize::MAX));
-        };
+        }
         if bytes > 0 && bytes < largest {
             let expected = format!("-1, or at least {REQUEST_BYTES_MAX}, which is {largest}");
             return Err(SettingsError::Value {
                 name: REQUEST_MEMORY,
-                value: text.clone(),
+                value: bytes.to_string(),
                 expected,
             });
         }
@@ -134,7 +139,11 @@ mod tests {
     #[test]
     fn memory_for_requests_has_room_for_the_largest() {
         let memory = |set: &[&str]| load(set).request_memory();
-        assert_eq!(memory(&[]).unwrap(), 256 << 20);
+        assert_eq!(
+            memory(&["node.memory.bytes=4294967296"]).unwrap(),
+            256 << 20
+        );
+        assert_eq!(memory(&["node.memory.bytes=536870912"]).unwrap(), 64 << 20);
         assert_eq!(
             memory(&["socket.request.max.bytes=1000000000"]).unwrap(),
             1_000_000_000

@@ -72,13 +72,6 @@ const NODE_CONFIGS: &[ConfigDef] = &[
     )
     .min(0),
     ConfigDef::new("data.dir", Text, "./millstream-data", "Data folder of the node. It holds the metadata and, unless log.dirs names more folders, all partitions."),
-    ConfigDef::new(
-        "function.memory.bytes",
-        Long,
-        "2147483648",
-        "Maximum memory in bytes of all functions together. When it is used up, batches wait, and the function that holds the most gets new instances. On a machine or in a container with less than 8 GiB, the default is a quarter of the memory, and at least 256 MiB.",
-    )
-    .min(64 << 20),
     ConfigDef::new("function.component.bytes", Long, "67108864", "Maximum size of a Wasm component in bytes.")
         .min(1),
     ConfigDef::new(
@@ -113,6 +106,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "Listeners for Kafka's protocol: NAME://HOST:PORT, separated by commas.",
     ),
     ConfigDef::new("node.id", Int, "1", "Id of this node in its cluster.").min(0),
+    ConfigDef::new("node.memory.bytes", Long, "0", "Memory in bytes of the node and its worker processes together. Queries, views, streams, functions and caches share what the log leaves, and other limits follow it. With a higher value, more deployments and queries fit. 0 is the limit of the container, or else 75 % of the machine. The smallest supported size is 512 MiB.").min(0),
     ConfigDef::new(
         "sasl.enabled.mechanisms",
         List,
@@ -139,10 +133,9 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "sql.memory.bytes",
         Long,
         "1073741824",
-        "Maximum memory of one query in bytes; its worker process may allocate 1.5 times as much plus 128 MiB. With a higher value, fewer joins, sorts and groups need the disk. On a machine or in a container with less than 8 GiB, the default is an eighth of the memory, and at least 128 MiB.",
+        "Maximum memory of one query in bytes; its worker process may allocate 1.5 times as much plus 128 MiB. With a higher value, fewer joins, sorts and groups need the disk. Below 8 GiB of node.memory.bytes, the default is an eighth of that, and at least 64 MiB.",
     )
     .min(1_048_576),
-    ConfigDef::new("sql.memory.total.bytes", Long, "2147483648", "Maximum memory of all queries together in bytes, without the first 96 MiB of each; at least sql.memory.bytes. Beyond it, large queries fail. All streams and materialized views of a node together get the same amount again. On a machine or in a container with less than 8 GiB, the default is a quarter of the memory, and at least 256 MiB.").min(1_048_576),
     ConfigDef::new("sql.spill.bytes", Long, "10737418240", "Maximum disk space of one query in bytes. A query that is too large for sql.memory.bytes runs again with temporary files in the data folder. With 0 it fails instead.").min(0),
     ConfigDef::new("sql.time.ms", Long, "300000", "Queries are cancelled after this many milliseconds. A stream or materialized view gets as much CPU time for each batch.").min(1),
     ConfigDef::new(

@@ -2,15 +2,16 @@
 
 use super::definitions::definition;
 use super::{SettingsError, all_definitions};
+use millstream_runtime::MemorySize;
 use millstream_types::{ConfigDef, ConfigError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// Options whose default follows the memory: name, divisor of the memory, and least value.
-const MEMORY_SHARES: [(&str, usize, usize); 3] = [
-    ("function.memory.bytes", 4, 256 << 20),
-    ("sql.memory.bytes", 8, 128 << 20),
-    ("sql.memory.total.bytes", 4, 256 << 20),
+const NODE_MEMORY: &str = "node.memory.bytes";
+/// Options of earlier versions, each with its successor.
+const REMOVED: [(&str, &str); 2] = [
+    ("function.memory.bytes", NODE_MEMORY),
+    ("sql.memory.total.bytes", NODE_MEMORY),
 ];
 
 /// Command line and environment of the process. Only the binary reads them; no other code accesses
@@ -37,11 +38,6 @@ impl Sources {
     ) -> Result<(BTreeMap<String, String>, BTreeSet<String>), SettingsError> {
         let definitions = all_definitions();
         let mut given = BTreeMap::new();
-        let memory = millstream_os::memory_bytes().unwrap_or(usize::MAX);
-        let defaults: BTreeMap<String, String> = definitions
-            .iter()
-            .map(|(name, def)| ((*name).to_owned(), default_of(def, memory)))
-            .collect();
         for (name, value) in self.defaults.iter().filter_map(|text| text.split_once('=')) {
             validate_and_insert(&mut given, &definitions, "default", name, value.to_owned())?;
         }
@@ -53,6 +49,7 @@ impl Sources {
                 continue;
             };
             let name = name.to_lowercase().replace('_', ".");
+            refuse_removed(variable, &name)?;
             // Variables that are not options are ignored, because other programs use the prefix
             // too: the CLI reads MILLSTREAM_HTTP.
             if definition(&definitions, &name).is_some() {
@@ -79,7 +76,14 @@ impl Sources {
             )?;
         }
         let names = given.keys().cloned().collect();
-        let mut values = defaults;
+        let defaults = definitions.iter().map(|(name, def)| (*name, def.default));
+        let mut values: BTreeMap<_, _> = defaults
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect();
+        let memory = given.remove(NODE_MEMORY).and_then(|text| text.parse().ok());
+        let memory = memory.filter(|bytes| *bytes > 0);
+        let size = memory.or_else(millstream_os::memory_bytes);
+        values.extend(sized_values(size.map_or(MemorySize::UNLIMITED, MemorySize)));
         values.extend(given);
         Ok((values, names))
     }
@@ -107,12 +111,25 @@ impl Sources {
     }
 }
 
-/// Returns the default of an option on a machine with this many bytes of memory.
-fn default_of(def: &ConfigDef, memory: usize) -> String {
-    let share = MEMORY_SHARES.iter().find(|(name, ..)| *name == def.name);
-    match share.zip(def.default.parse().ok()) {
-        Some(((_, divisor, least), most)) => (memory / divisor).clamp(*least, most).to_string(),
-        None => def.default.to_owned(),
+/// Returns the size of the node, and the defaults that follow it.
+fn sized_values(size: MemorySize) -> [(String, String); 4] {
+    [
+        (NODE_MEMORY, size.0),
+        ("log.cleaner.dedupe.buffer.size", size.cleaner_bytes()),
+        ("queued.max.request.bytes", size.requests_bytes()),
+        ("sql.memory.bytes", size.query_bytes()),
+    ]
+    .map(|(name, bytes)| (name.to_owned(), bytes.to_string()))
+}
+
+fn refuse_removed(source: &str, option: &str) -> Result<(), SettingsError> {
+    match REMOVED.into_iter().find(|(name, _)| *name == option) {
+        Some((name, successor)) => Err(SettingsError::Removed {
+            source_name: source.to_owned(),
+            name,
+            successor,
+        }),
+        None => Ok(()),
     }
 }
 
@@ -171,6 +188,7 @@ fn validate_and_insert(
     name: &str,
     value: String,
 ) -> Result<(), SettingsError> {
+    refuse_removed(source, name)?;
     let refused = |error| SettingsError::Config {
         source_name: source.to_owned(),
         error,
@@ -206,17 +224,49 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_limits_follow_the_machine() {
-        let definitions = all_definitions();
-        let mebibytes = |memory: usize| {
-            MEMORY_SHARES.map(|(name, ..)| {
-                let default = default_of(definition(&definitions, name).unwrap(), memory << 20);
-                default.parse::<usize>().unwrap() >> 20
-            })
-        };
-        assert_eq!(mebibytes(512), [256, 128, 256]);
-        assert_eq!(mebibytes(2048), [512, 256, 512]);
-        assert_eq!(mebibytes(65_536), [2048, 1024, 2048]);
+    fn defaults_follow_the_memory() {
+        for (set, expected) in [
+            (vec!["node.memory.bytes=268435456"], [256, 16, 32, 64]),
+            (vec!["node.memory.bytes=1073741824"], [1024, 64, 128, 128]),
+            (
+                vec!["node.memory.bytes=68719476736"],
+                [65_536, 128, 256, 1024],
+            ),
+            (
+                vec!["sql.memory.bytes=3145728", "node.memory.bytes=536870912"],
+                [512, 32, 64, 3],
+            ),
+        ] {
+            let sources = Sources {
+                set: set.into_iter().map(str::to_owned).collect(),
+                ..Sources::default()
+            };
+            let (values, _) = sources.resolve().unwrap();
+            let mebibytes = sized_values(MemorySize::UNLIMITED)
+                .map(|(name, _)| values[&name].parse::<usize>().unwrap() >> 20);
+            assert_eq!(mebibytes, expected);
+        }
+        let (values, _) = Sources::default().resolve().unwrap();
+        let machine = millstream_os::memory_bytes().unwrap();
+        assert_eq!(values[NODE_MEMORY], machine.to_string());
+    }
+
+    #[test]
+    fn every_source_refuses_a_removed_option_with_its_successor() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("millstream.toml");
+        for (name, successor) in REMOVED {
+            std::fs::write(&path, format!("{name} = 1")).unwrap();
+            let variable = format!("MILLSTREAM_{}", name.to_uppercase().replace('.', "_"));
+            let mut all = [(); 3].map(|()| Sources::default());
+            all[0].set.push(format!("{name}=1"));
+            all[1].variables.push((variable, "1".into()));
+            all[2].file = Some(path.clone());
+            for sources in all {
+                let error = sources.resolve().unwrap_err().to_string();
+                assert!(error.contains(name) && error.contains(successor), "{error}");
+            }
+        }
     }
 
     #[test]

@@ -6,10 +6,12 @@ use crate::{DiskHealth, Handle, QuorumState};
 use bytes::Bytes;
 use millstream_metadata::features::LEVEL_SUPPORTED;
 use millstream_peer::{Api, Error as CallError};
+use millstream_runtime::Memory;
 use millstream_types::{BrokerEpoch, BrokerId, TimestampMs};
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Time that the controller has to answer.
@@ -47,12 +49,14 @@ pub struct QuorumDescription {
     time: TimestampMs,
 }
 
-/// Problems that a running node reports of itself.
+/// State that a running node reports of itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeHealth {
     pub disks: DiskHealth,
     /// [`crate::BalancerState::activity`].
     pub balancer: String,
+    /// Bytes by their use, with the `limit` and the `available` ones.
+    pub memory: BTreeMap<String, u64>,
 }
 
 impl QuorumDescription {
@@ -245,7 +249,19 @@ impl Handle {
             health: NodeHealth {
                 disks: self.disk_health(),
                 balancer: self.shared().balancer.lock().activity.clone(),
+                memory: describe_memory(&self.shared().runtime.memory),
             },
         }
     }
+}
+
+fn describe_memory(memory: &Memory) -> BTreeMap<String, u64> {
+    let usage = memory.usage();
+    let totals = [
+        ("limit", memory.size().0),
+        ("available", usage.available_bytes),
+    ];
+    let all = usage.by_use().into_iter().chain(totals);
+    all.map(|(name, bytes)| (name.to_owned(), bytes as u64))
+        .collect()
 }

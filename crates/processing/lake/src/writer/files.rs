@@ -10,6 +10,7 @@ use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
 use arrow::datatypes::SchemaRef;
 use iceberg::spec::{Schema, Struct};
+use millstream_runtime::MemorySize;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -32,6 +33,7 @@ pub(super) struct Files {
     held: Vec<RecordBatch>,
     parts: HashMap<Struct, Parts>,
     held_bytes: usize,
+    pub size: MemorySize,
 }
 
 impl Files {
@@ -44,6 +46,7 @@ impl Files {
             held: Vec::new(),
             parts: HashMap::new(),
             held_bytes: 0,
+            size: table.runtime.memory.size(),
         })
     }
 
@@ -52,7 +55,7 @@ impl Files {
     }
 
     pub fn is_full(&self) -> bool {
-        self.main.is_full() || self.held_bytes >= HELD_BYTES_MAX
+        self.main.is_full(self.size) || self.held_bytes >= self.size.scale(HELD_BYTES_MAX)
     }
 
     pub fn write(&mut self, batch: &RecordBatch) -> Result<(), Error> {

@@ -201,7 +201,7 @@ impl Pass {
     fn is_full(&self) -> bool {
         self.tally.bytes >= PASS_BYTES
             || self.files.is_full()
-            || self.keys.as_ref().is_some_and(Keys::is_full)
+            || (self.keys.as_ref()).is_some_and(|keys| keys.is_full(self.files.size))
     }
 
     fn write(&mut self, rows: &RecordBatch) -> Result<(), crate::Error> {

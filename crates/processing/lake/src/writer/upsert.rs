@@ -8,6 +8,7 @@ use arrow::array::{AsArray, BooleanArray, RecordBatch};
 use arrow::compute::{cast, filter_record_batch};
 use arrow::datatypes::{DataType, Int64Type, TimestampMillisecondType};
 use arrow::error::ArrowError;
+use millstream_runtime::MemorySize;
 use millstream_schema::key_identity::KeyIdentity;
 use millstream_schema::layout::{HEADERS, KEY, OFFSET, PARTITION, TIMESTAMP};
 use millstream_types::TimestampMs;
@@ -64,8 +65,8 @@ impl Keys {
         self.lasts.is_empty()
     }
 
-    pub const fn is_full(&self) -> bool {
-        self.bytes >= BYTES_MAX
+    pub const fn is_full(&self, size: MemorySize) -> bool {
+        self.bytes >= size.scale(BYTES_MAX)
     }
 
     /// Returns the greatest timestamp of the tombstones, and of the records that have lost to one of

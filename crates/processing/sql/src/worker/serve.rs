@@ -7,7 +7,9 @@ use super::process::{OUT_OF_MEMORY, OUT_OF_STACK, STACK_BYTES, Setup};
 use super::{Channel, Link, Message, Proxy, continuous, follow, statement};
 use crate::engine::threads_max;
 use crate::{Engine, EngineConfig, Error, LoadFrontend, Session};
-use millstream_runtime::{Compute, RealDisk, Runtime, SystemClock, SystemRandom, Tasks};
+use millstream_runtime::{
+    Compute, Memory, MemorySize, RealDisk, Runtime, SystemClock, SystemRandom, Tasks,
+};
 use millstream_sql_dialect::QueryBudget;
 use parking_lot::Mutex;
 use std::io;
@@ -93,8 +95,10 @@ async fn serve(setup: Setup, load_frontend: LoadFrontend, compute: &Handle) -> i
     let socket = UnixStream::from_std(io::stdin().as_fd().try_clone_to_owned()?.into())?;
     let link = Link::new(Side::Worker);
     let proxy = Arc::new(Proxy::new(link.clone(), load_frontend));
+    let clock = Arc::new(SystemClock::new());
     let runtime = Runtime {
-        clock: Arc::new(SystemClock::new()),
+        memory: Memory::new(MemorySize::UNLIMITED, clock.clone()),
+        clock,
         random: Arc::new(SystemRandom::new()),
         disk: Arc::new(RealDisk::new()),
         tasks: Tasks::new(),

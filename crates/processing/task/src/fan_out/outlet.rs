@@ -10,6 +10,7 @@ use crate::context::{Context, Halt};
 use crate::output::writer::Write;
 use crate::{Error, Failure, Outcome};
 use millstream_record::Columns;
+use millstream_runtime::MemorySize;
 use millstream_types::{ErrorKind, Offset};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, OnceCell, Semaphore, SemaphorePermit, oneshot};
 
 /// Size of the input records that the cursors of an outlet process at the same time.
-const BYTES_MAX: u32 = 64 << 20;
+const BYTES_MAX: usize = 64 << 20;
 /// Maximum number of times that the transaction timeout doubles.
 const DOUBLINGS_MAX: u32 = 5;
 
@@ -37,6 +38,8 @@ pub(super) struct Outlet {
     topic: String,
     recovered: OnceCell<()>,
     memory: Semaphore,
+    /// All permits of `memory`.
+    bytes_max: usize,
     waiting: Mutex<Vec<Submission>>,
     /// Ends the wait for the commit interval.
     pub hurry: Notify,
@@ -52,12 +55,14 @@ struct Committer {
 }
 
 impl Outlet {
-    pub fn new(id: String, topic: String) -> Self {
+    pub fn new(id: String, topic: String, size: MemorySize) -> Self {
+        let bytes_max = size.scale(BYTES_MAX);
         Self {
             id,
             topic,
             recovered: OnceCell::new(),
-            memory: Semaphore::new(BYTES_MAX as usize),
+            memory: Semaphore::new(bytes_max),
+            bytes_max,
             waiting: Mutex::default(),
             hurry: Notify::new(),
             committer: tokio::sync::Mutex::default(),
@@ -72,7 +77,7 @@ impl Outlet {
 
     /// Waits until a cursor may copy records of this size.
     pub async fn reserve(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(BYTES_MAX);
+        let bytes = u32::try_from(bytes.min(self.bytes_max)).ok()?;
         self.memory.acquire_many(bytes).await.ok()
     }
 

@@ -187,9 +187,10 @@ impl Runner {
                 "millstream-{kind}-{}/{output}/{}",
                 owner.node, plan.dead_letter_topic
             );
+            let size = self.context.runtime.memory.size();
             shared
                 .outlets
-                .get(id.clone(), || Outlet::new(id, output.clone()))
+                .get(id.clone(), || Outlet::new(id, output.clone(), size))
         });
         RunningLane {
             id: filters.add(plan.filter.clone(), self.context.clone()),

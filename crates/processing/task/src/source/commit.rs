@@ -157,10 +157,16 @@ impl SourceCommit {
         let bytes = before.map_or(0, |before| before.bytes) + added.sum::<usize>();
         let inside_since = (batch.boundary == Boundary::InsideTransaction)
             .then(|| before.and_then(|before| before.inside_since).unwrap_or(now));
+        let bytes_max = self
+            .job
+            .context
+            .runtime
+            .memory
+            .size()
+            .scale(WHOLE_BYTES_MAX);
         // Only new records end a transaction early, so a database that hangs never does.
         let is_split = adds_records
-            && inside_since
-                .is_some_and(|since| bytes > WHOLE_BYTES_MAX || now > since + WHOLE_TIME_MAX);
+            && inside_since.is_some_and(|since| bytes > bytes_max || now > since + WHOLE_TIME_MAX);
         self.uncommitted = is_new.then_some(Uncommitted {
             position,
             has_records,

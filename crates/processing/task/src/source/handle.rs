@@ -238,7 +238,7 @@ impl SourceHandle {
                     topic,
                     prefix: b"",
                     purpose: "snapshot",
-                    memory_bytes: COPY_MEMORY_BYTES,
+                    memory_bytes: context.runtime.memory.size().scale(COPY_MEMORY_BYTES),
                 };
                 TopicCopy::open(&Copies::new(&context), &source).await?
             }

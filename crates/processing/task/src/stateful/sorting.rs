@@ -12,6 +12,7 @@ use super::timers::TimerMode;
 use super::{Frontier, Horizon, MergedBatch};
 use crate::Error;
 use crate::context::Halt;
+use millstream_runtime::MemorySize;
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -44,9 +45,9 @@ impl Sorted {
 }
 
 impl Sorting {
-    pub fn new() -> Self {
+    pub fn new(size: MemorySize) -> Self {
         Self {
-            sorter: Sorter::new(BYTES_MAX),
+            sorter: Sorter::new(size.scale(BYTES_MAX)),
             admitted_at: TimestampMs(0),
         }
     }

@@ -203,11 +203,12 @@ impl StatefulTask<'_, View> {
     ) -> Result<Rows, Error> {
         let limit = self.store.call(|it| Some(it.disk()?.results_bytes_max()));
         let limit = limit.await?.unwrap_or(usize::MAX);
+        let size = self.job.context.runtime.memory.size();
         let source = TopicSource {
             topic,
             prefix,
             purpose: "replacement",
-            memory_bytes: (limit / 32).min(SMALL_BYTES_MAX),
+            memory_bytes: (limit / 32).min(size.scale(SMALL_BYTES_MAX)),
         };
         let copies = Copies::new(&self.job.context);
         if !copies.has_room().await {

@@ -169,7 +169,8 @@ impl<M: Mode> StatefulTask<'_, M> {
                 }
                 (None, _) => Vec::new(),
             };
-            let share = (BUFFERS_BYTES / partitions.len()).max(READ_BYTES_MIN);
+            let buffers_bytes = context.runtime.memory.size().scale(BUFFERS_BYTES);
+            let share = (buffers_bytes / partitions.len()).max(READ_BYTES_MIN);
             let bytes_max = share.min(reading.bytes_max);
             for (index, partition) in partitions.into_iter().enumerate().skip(known) {
                 let offset = match stored.get(index) {

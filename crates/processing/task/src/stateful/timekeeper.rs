@@ -43,7 +43,7 @@ impl Timekeeper {
             lookup: None,
             upstream: Vec::new(),
             frontier: None,
-            sorting: Sorting::new(),
+            sorting: Sorting::new(context.runtime.memory.size()),
         }
     }
 }

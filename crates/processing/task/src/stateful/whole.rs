@@ -50,7 +50,8 @@ impl StatefulTask<'_, View> {
             .is_at_targets(fronts(&self.inputs.cursors))
         {
             let bytes: usize = self.inputs.cursors.iter().map(|one| one.taken_bytes).sum();
-            if is_blocked || bytes > WHOLE_BYTES_MAX || worked > WHOLE_TIME_MAX {
+            let size = self.job.context.runtime.memory.size();
+            if is_blocked || bytes > size.scale(WHOLE_BYTES_MAX) || worked > WHOLE_TIME_MAX {
                 let board = &self.runner.board;
                 board.update(|head| head.counts.split_commits += 1);
                 break;
