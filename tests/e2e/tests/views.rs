@@ -9,6 +9,7 @@ mod hostile;
 mod kills;
 mod large_reads;
 mod lost_copies;
+mod memory;
 mod on_disk;
 mod reads;
 mod results;

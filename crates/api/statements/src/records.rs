@@ -153,7 +153,8 @@ impl RecordMemory {
     async fn move_to_spool(&self, records: &mut Records) -> Result<(), Error> {
         let usage = &mut records.usage;
         if usage.spool.is_none() {
-            usage.spool = Spool::start(&self.engine, self.bytes_max)?.map(Arc::new);
+            let spool = Spool::start(&self.engine, self.bytes_max).await?;
+            usage.spool = spool.map(Arc::new);
         }
         let Some(spool) = usage.spool.clone() else {
             return Ok(());

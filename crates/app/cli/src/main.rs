@@ -16,6 +16,7 @@ mod target;
 
 use args::{Args, Command};
 use clap::FromArgMatches;
+use millstream_allocator as _;
 use millstream_command::Error;
 use millstream_os::use_short_time_slice;
 use std::process::ExitCode;

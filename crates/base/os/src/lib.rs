@@ -7,6 +7,7 @@
 //! POSIX has no call for the boot id, the path of an open file, or the usage of another process.
 //! `procfs.rs` reads them on Linux, with or without the feature, and `macos.rs` on macOS.
 
+mod allocator;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
 #[cfg(target_os = "macos")]
@@ -18,6 +19,7 @@ mod procfs;
 #[cfg(test)]
 mod tests;
 
+pub use allocator::{CountingAllocator, HeapUsage, heap_usage, shrink_lease, start_leasing};
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub use linux::*;
 #[cfg(target_os = "macos")]

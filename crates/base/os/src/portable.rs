@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 /// Weaknesses of this build, for `millstream doctor`.
 pub const LIMITATIONS: &[&str] = &[
-    "SQL workers have no hard memory limit, so a query can exhaust the machine",
+    "the memory limit of an SQL worker does not cover its libraries in C",
     "queries and functions run at the priority of requests, and can delay them",
     "fetches copy their records, and a group commit syncs each file: both are slower",
     "segments are not preallocated",

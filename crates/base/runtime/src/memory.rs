@@ -140,6 +140,7 @@ impl Memory {
             let has_grown = bytes > trimmed_bytes + TRIM_GROWTH_BYTES;
             if has_evicted || has_grown && self.0.ledger.lock().is_too_large(bytes) {
                 // The allocator keeps freed memory, for which no work should have to give way.
+                #[allow(clippy::disallowed_methods, reason = "the round awaits it")]
                 drop(tokio::task::spawn_blocking(millstream_os::trim_memory).await);
                 bytes = measure();
                 trimmed_bytes = bytes;
@@ -276,6 +277,12 @@ impl Lease {
     pub fn set_at_rest(&self, is_at_rest: bool) {
         self.memory
             .change(|ledger| ledger.set_at_rest(self.id, is_at_rest));
+    }
+
+    /// Makes the running query older than all for which this was not called. It is for a query that
+    /// cannot start again.
+    pub fn make_old(&self) {
+        self.memory.change(|ledger| ledger.make_old(self.id));
     }
 
     fn ask(&self, bytes: usize, wait: Duration) -> Asking<'_> {

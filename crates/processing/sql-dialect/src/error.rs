@@ -180,11 +180,6 @@ pub enum Error {
         /// Operator that needed more memory.
         reason: String,
     },
-    /// The running queries together exceeded their memory limit.
-    #[error(
-        "the running queries together need more than {limit} bytes of memory; run this one later, or raise sql.memory.total.bytes"
-    )]
-    TotalMemoryLimit { limit: usize },
     /// The state that a continuous query must keep in memory exceeded its limit.
     #[error(
         "the failed rows of {view:?} need more than its limit of {limit} bytes, and they can't move to disk; correct the query, or raise the limit: WITH (state_bytes = ...)"
@@ -232,9 +227,7 @@ impl Error {
                 ErrorKind::Conflict
             }
             Self::UnknownTable { .. } => ErrorKind::NotFound,
-            Self::MemoryLimit { .. } | Self::TotalMemoryLimit { .. } | Self::StateLimit { .. } => {
-                ErrorKind::Exhausted
-            }
+            Self::MemoryLimit { .. } | Self::StateLimit { .. } => ErrorKind::Exhausted,
             Self::TimeLimit { .. } => ErrorKind::Timeout,
             Self::Service { kind, .. } => *kind,
             Self::Aborted { .. } | Self::Stopping => ErrorKind::Unavailable,

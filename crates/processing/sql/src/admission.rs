@@ -1,10 +1,10 @@
 //! Admission of queries: limits their number and the share of each user, lets further ones wait,
-//! and evicts queries whose client has stopped reading.
+//! also in a shortage of memory, and evicts queries whose client has stopped reading.
 
 use crate::Error;
 use crate::limits::WAITING_MAX;
 use futures::future::BoxFuture;
-use millstream_runtime::{Claimant, Clock, NoSlot, Publish, Slot, Slots};
+use millstream_runtime::{Claimant, Clock, Memory, NoSlot, Publish, Slot, Slots};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -19,6 +19,7 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct Admission {
     clock: Arc<dyn Clock>,
     slots: Slots,
+    memory: Option<Memory>,
     idle_max: Duration,
     running: Mutex<Vec<Weak<Permit>>>,
     waiting: Slots,
@@ -45,12 +46,19 @@ impl Admission {
         Self {
             clock,
             slots: Slots::new(queries_max, "running queries"),
+            memory: None,
             idle_max,
             running: Mutex::default(),
             waiting: Slots::new(WAITING_MAX, "queries that wait for their turn"),
             queues: Mutex::default(),
             freed: Arc::default(),
         }
+    }
+
+    /// Makes new queries wait while `memory` is short.
+    pub(crate) fn with_memory(self, memory: Memory) -> Self {
+        let memory = Some(memory);
+        Self { memory, ..self }
     }
 
     /// Waits until a query gets a slot, or until `end` interrupts it.
@@ -64,7 +72,7 @@ impl Admission {
         let queue = self.queue(claimant);
         let admitted = async {
             let _first = queue.lock().await;
-            loop {
+            let permit = loop {
                 let freed = self.freed.notified();
                 if let Ok(permit) = self.try_admit(claimant) {
                     break permit;
@@ -73,7 +81,12 @@ impl Admission {
                     () = freed => {}
                     () = self.clock.sleep(EVICTION_INTERVAL) => {}
                 }
+            };
+            // The slot comes first, because an eviction for it also frees memory.
+            if let Some(memory) = &self.memory {
+                memory.room_for_query().await;
             }
+            permit
         };
         tokio::select! {
             biased;
@@ -180,7 +193,7 @@ fn while_waiting(error: Error) -> Error {
     Error::Service {
         kind: ErrorKind::Timeout,
         message: format!(
-            "the query waited for its turn for {limit_ms} ms, which is sql.time.ms; stop others with SHOW QUERIES and CANCEL QUERY, or raise sql.concurrency"
+            "the query waited for its turn for {limit_ms} ms, which is sql.time.ms; stop others with SHOW QUERIES and CANCEL QUERY, or raise sql.concurrency or node.memory.bytes"
         ),
     }
 }

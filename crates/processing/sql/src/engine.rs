@@ -65,7 +65,7 @@ pub struct Engine {
     materialized: Arc<MaterializedViews>,
     /// Calls [`States::take`]. The closure hides its type: the compiler would walk the whole syntax
     /// tree for each future that holds an engine, to prove that it is `Send`.
-    new_state: Box<dyn Fn(Option<String>) -> Result<SessionState, Error> + Send + Sync>,
+    new_state: Box<dyn Fn() -> Result<SessionState, Error> + Send + Sync>,
     pub(crate) admission: Admission,
     /// Slots of `SHOW QUERIES`, which must answer while all others are taken.
     pub(crate) listings: Admission,
@@ -82,17 +82,18 @@ impl Engine {
     /// # Errors
     /// DataFusion cannot be set up, which is a bug.
     pub fn new(config: EngineConfig) -> Result<Self, Error> {
-        let states = States::new(config.limits.clone())?;
+        let states = States::new(config.limits.memory_bytes_max)?;
         let [admission, listings] = [config.limits.queries_max, LISTINGS_MAX].map(|count| {
             Admission::new(config.runtime.clock.clone(), count, config.limits.idle_max)
         });
+        let admission = admission.with_memory(config.runtime.memory.clone());
         let materialized = Arc::new(MaterializedViews::new(&config));
         let stores = Stores::new(config.topics.clone(), config.runtime.clock.clone());
         Ok(Self {
             config,
             stores: Arc::new(stores),
             materialized,
-            new_state: Box::new(move |user| states.take(user)),
+            new_state: Box::new(move || states.take()),
             admission,
             listings,
             distribution: Distribution::default(),
@@ -398,7 +399,7 @@ impl Engine {
 
     /// Creates the session of one query, with its own memory pool and catalog.
     pub(crate) fn session(&self, context: &Arc<Context>) -> Result<SessionState, Error> {
-        let mut state = (self.new_state)(context.log.claimant().map(|claimant| claimant.user))?;
+        let mut state = (self.new_state)()?;
         let catalogs = MemoryCatalogProviderList::new();
         catalogs.register_catalog(CATALOG.to_owned(), Arc::new(Catalog(context.clone())));
         state.register_catalog_list(Arc::new(catalogs));

@@ -1,5 +1,6 @@
 //! Limits of running queries.
 
+use millstream_runtime::Runtime;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,8 +14,6 @@ pub struct Limits {
     pub spill_folder: PathBuf,
     /// Set by tests to skip the attempts in memory.
     pub spills_at_once: bool,
-    /// Memory limit of all queries together. It is never below that of one query.
-    pub total_memory_bytes_max: usize,
     /// A query whose client has not read for this long loses its slot if another query needs it.
     pub idle_max: Duration,
     /// Time limit of one query.
@@ -34,13 +33,21 @@ impl Default for Limits {
             spill_bytes_max: 0,
             spill_folder: PathBuf::new(),
             spills_at_once: false,
-            total_memory_bytes_max: 2 << 30,
             idle_max: Duration::from_secs(3),
             time_max: Duration::from_secs(300),
             queries_max: 16,
             read_bytes_max: 1 << 20,
             distributed_records_min: u64::MAX,
         }
+    }
+}
+
+/// Returns the option `state_bytes` of a view on this node, whose memory lowers the default.
+pub(crate) fn state_bytes_on(runtime: &Runtime, option: usize) -> usize {
+    if option == crate::dataflow::Options::default().state_bytes_max {
+        option.min(runtime.memory.size().view_state_bytes())
+    } else {
+        option
     }
 }
 

@@ -40,6 +40,7 @@ use self::access::VisibleRows;
 pub(crate) use self::parameters::index as parameter_index;
 pub(crate) use self::planner::Goal;
 use self::planner::Planner;
+pub(crate) use self::show::lists_queries;
 pub(crate) use self::words::topic_of;
 use crate::query::Context;
 use crate::uncommitted::Overlay;
@@ -262,7 +263,7 @@ impl Session {
     ) -> BoxFuture<'_, Result<QueryStream, Error>> {
         Box::pin(async move {
             let context = self.context_in(request.time_zone.clone(), &request.tails);
-            let admission = if show::lists_queries(&request.sql) {
+            let admission = if lists_queries(&request.sql) {
                 &self.engine.listings
             } else {
                 &self.engine.admission

@@ -3,13 +3,13 @@
 
 use crate::bad_input::harness::{deployment, file, resident_bytes};
 use crate::views::shop::Shop;
-use crate::views::workers::{ROWS, failure};
+use crate::views::workers::ROWS;
 use millstream_e2e::{Bystander, Node};
 
 /// Each error must have one of these texts.
 const LIMITS: [&str; 7] = [
     "sql.memory.bytes",
-    "sql.memory.total.bytes",
+    "node.memory.bytes",
     "sql.time.ms",
     "state_bytes",
     "nested too deeply",
@@ -31,10 +31,7 @@ fn deep_and_endless_statements_harm_only_themselves() {
 }
 
 fn run(statements: &[String], time_limit: &str) {
-    let mut node = Node::start(&[
-        "sql.memory.bytes=32000000",
-        "sql.memory.total.bytes=128000000",
-    ]);
+    let mut node = Node::start(&["sql.memory.bytes=32000000", "node.memory.bytes=536870912"]);
     Shop::create(&node).sql(&format!(
         "CREATE TABLE t AS {ROWS}; CREATE TABLE sink (s text)"
     ));
@@ -82,9 +79,22 @@ fn error_of(node: &Node, statement: &str, name: &str) -> String {
     let output = node.run(&args);
     let error = String::from_utf8_lossy(&output.stderr);
     if named != statement && (output.status.success() || error.contains("was created")) {
-        return failure(node, name);
+        let row = deployment(node, "stream", name, |row| {
+            row["state"] == "failed" || row["error"].to_string().contains("node.memory.bytes")
+        });
+        // One that lacks memory would retry without end.
+        Shop(node).sql(&format!("DROP {} {name}", kind_of(statement)));
+        return row["error"].to_string();
     }
     error.into()
+}
+
+fn kind_of(statement: &str) -> &'static str {
+    if statement.starts_with("CREATE STREAM") {
+        "STREAM"
+    } else {
+        "MATERIALIZED VIEW"
+    }
 }
 
 fn peak_bytes(node: &Node) -> u64 {

@@ -71,13 +71,10 @@ fn views_and_streams_move_to_disk_and_stay_exact() {
 
 #[test]
 fn default_state_limit_follows_the_memory_of_the_node() {
-    let node = Node::start(&[
-        "sql.memory.bytes=32000000",
-        "sql.memory.total.bytes=200000000",
-    ]);
+    let node = Node::start(&["sql.memory.bytes=32000000", "node.memory.bytes=536870912"]);
     let shop = Shop(&node);
     shop.sql("CREATE TABLE t (n bigint); CREATE MATERIALIZED VIEW v AS SELECT count(DISTINCT repeat('x', 1048576) || n) AS n FROM t");
-    for last in (4..=104).step_by(4) {
+    for last in (4..=72).step_by(4) {
         shop.sql(&format!(
             "INSERT INTO t SELECT {last} - value FROM generate_series(1, 4)"
         ));
@@ -88,11 +85,8 @@ fn default_state_limit_follows_the_memory_of_the_node() {
 }
 
 #[test]
-fn the_common_limit_moves_the_largest_view_to_disk() {
-    let node = Node::start(&[
-        "sql.memory.bytes=32000000",
-        "sql.memory.total.bytes=100000000",
-    ]);
+fn a_shortage_moves_the_largest_view_to_disk() {
+    let node = Node::start(&["sql.memory.bytes=32000000", "node.memory.bytes=220000000"]);
     let shop = Shop(&node);
     shop.sql("CREATE TABLE t (n bigint); CREATE MATERIALIZED VIEW v WITH (state_bytes = 2000000000) AS SELECT count(DISTINCT repeat('x', 1048576) || n) AS n FROM t");
     // Each row has a mebibyte, and the last round repeats the first.

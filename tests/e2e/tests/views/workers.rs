@@ -13,20 +13,26 @@ pub fn failure(node: &Node, name: &str) -> String {
     deployment(node, "stream", name, |row| row["state"] == "failed")["error"].to_string()
 }
 
-/// Returns the process ids of the workers of streams and views.
-fn workers(node: &Node) -> Vec<String> {
+/// Returns a file of a process, or nothing if the process has ended.
+pub fn process_file(id: &str, file: &str) -> String {
+    std::fs::read_to_string(format!("/proc/{id}/{file}")).unwrap_or_default()
+}
+
+/// Returns the process ids of all workers.
+pub fn children(node: &Node) -> Vec<String> {
     let parent = format!("PPid:\t{}\n", node.pid());
-    let read = |id: &str, file: &str| {
-        std::fs::read_to_string(format!("/proc/{id}/{file}")).unwrap_or_default()
-    };
     let entries = std::fs::read_dir("/proc").unwrap().flatten();
     entries
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
-        .filter(|id| {
-            read(id, "status").contains(&parent)
-                && read(id, "cmdline").contains("\"is_pooled\":false")
-        })
+        .filter(|id| process_file(id, "status").contains(&parent))
         .collect()
+}
+
+/// Returns the process ids of the workers of streams and views.
+pub fn workers(node: &Node) -> Vec<String> {
+    let mut ids = children(node);
+    ids.retain(|id| process_file(id, "cmdline").contains("\"is_pooled\":false"));
+    ids
 }
 
 /// Kills the workers of streams and views.
@@ -89,51 +95,6 @@ fn a_view_that_kills_its_worker_stays_failed() {
         "SELECT * FROM v",
         &shop.rows("SELECT sum(octet_length(s)) * 5000 FROM t"),
     );
-}
-
-#[test]
-fn the_largest_view_fails_at_the_common_limit() {
-    let node = Node::start(&[
-        "sql.memory.bytes=16000000",
-        "sql.memory.total.bytes=60000000",
-    ]);
-    let shop = Shop(&node);
-    shop.sql(&format!(
-        "CREATE TABLE t AS {ROWS}; CREATE MATERIALIZED VIEW small AS SELECT count(*) AS n FROM t"
-    ));
-    // The arguments fit the limit of a single worker, and stay in memory for minutes.
-    let large = "CREATE MATERIALIZED VIEW large AS SELECT levenshtein(repeat(s, 700), repeat(s, 701)) AS x FROM t";
-    let _ = node.run(&["sql", "-c", large]);
-    assert_contains(&failure(&node, "large"), &["sql.memory.total.bytes"]);
-    let huge = "CREATE MATERIALIZED VIEW huge AS SELECT repeat(s, 20000) AS x FROM t";
-    shop.refuses(huge, "raise sql.memory.total.bytes");
-    shop.sql(&format!("INSERT INTO t (s, n) {ROWS}"));
-    shop.expect("SELECT * FROM small", &["8000"]);
-}
-
-#[test]
-fn indexes_share_a_limit() {
-    let mut node = Node::start(&["sql.memory.bytes=4000000"]);
-    let shop = Shop(&node);
-    shop.sql("CREATE TABLE t AS SELECT value AS id FROM generate_series(1, 100)");
-    for (name, bytes) in [("a", 30_000), ("b", 30_000), ("large", 50_000)] {
-        shop.sql(&format!("CREATE MATERIALIZED VIEW {name} WITH (format = 'avro') AS SELECT id, repeat('x', {bytes}) || count(*) AS s FROM t GROUP BY id"));
-        shop.expect(&format!("SELECT id FROM {name} WHERE id = 1"), &["1"]);
-        // The low limit has no room for workers.
-        node.ok(&["stream", "pause", name]);
-    }
-    node.kill();
-    node.restart_with("sql.memory.total.bytes=8000000");
-    let shop = Shop(&node);
-    for name in ["large", "a", "b", "a"] {
-        assert_eq!(
-            shop.rows(&format!("SELECT id FROM {name} WHERE id = 1")),
-            ["1"]
-        );
-    }
-    // Only the index that does not fit alone has moved to disk.
-    let copies = std::fs::read_dir(node.data().join("local-copies")).unwrap();
-    assert_eq!(copies.count(), 1);
 }
 
 #[test]

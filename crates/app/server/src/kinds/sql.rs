@@ -26,7 +26,6 @@ pub fn start(settings: &Settings, ports: Ports) -> Result<Arc<Statements>, Error
         spill_bytes_max: settings.sql_spill_bytes,
         spills_at_once: cfg!(debug_assertions) && std::env::var_os("MILLSTREAM_SPILL").is_some(),
         memory_bytes_max: settings.sql_memory_bytes,
-        total_memory_bytes_max: settings.sql_total_memory_bytes,
         time_max: settings.sql_time,
         distributed_records_min: settings.sql_distributed_records,
         queries_max: settings.sql_concurrency,

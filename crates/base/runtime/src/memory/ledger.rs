@@ -17,6 +17,8 @@ use std::time::Duration;
 const GIVE_WAY_TIME: Duration = Duration::from_secs(2);
 /// First lease of a worker.
 const WORKER_BYTES: usize = 4 << 20;
+/// The numbers below this one are for [`Ledger::make_old`].
+const SEQUENCE_START: u64 = 1 << 62;
 const NAMED_HOLDERS_MAX: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -146,7 +148,7 @@ impl Ledger {
         Self {
             size,
             accounts: BTreeMap::new(),
-            sequence: 0,
+            sequence: SEQUENCE_START,
             unleased_bytes: 0,
             queries_ended: 0,
             has_evicted: false,
@@ -204,6 +206,10 @@ impl Ledger {
             account.is_at_rest = is_at_rest;
             account.notice = None;
         }
+    }
+
+    pub fn make_old(&mut self, id: LeaseId) {
+        self.update(id, |account| account.since %= SEQUENCE_START);
     }
 
     pub fn measure(&mut self, id: LeaseId, bytes: usize) {

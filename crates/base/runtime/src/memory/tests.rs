@@ -62,16 +62,20 @@ fn pool() -> Memory {
 }
 
 /// Creates leases, oldest first, from words such as `q1:50`. The first letter is the use, and the
-/// number is the size in MiB. A lease with `z` is at rest, and one with `!` never gives way.
+/// number is the size in MiB. A lease with `z` is at rest, one with `!` never gives way, and one
+/// with `o` is made old.
 fn fill<'a>(memory: &Memory, words: &'a str) -> Vec<(&'a str, Arc<Work>)> {
     let lease = |word: &'a str| {
         let (name, size) = word.split_once(':').unwrap();
         let purposes = [('q', Query), ('v', View), ('f', Function), ('c', Cache)];
         let purpose = purposes.iter().find(|one| name.starts_with(one.0));
         let work = Work::new(memory, purpose.unwrap().1, name);
-        let mebibytes: usize = size.trim_end_matches(['z', '!']).parse().unwrap();
+        let mebibytes: usize = size.trim_end_matches(['z', '!', 'o']).parse().unwrap();
         work.lease.try_grow(mebibytes * MIB).unwrap();
         work.lease.set_at_rest(size.contains('z'));
+        if size.contains('o') {
+            work.lease.make_old();
+        }
         work.declines.store(size.contains('!'), Ordering::Relaxed);
         (name, work)
     };
@@ -119,6 +123,8 @@ async fn a_shortage_takes_its_steps_in_order() {
         ("q1:100 c:20z q2:100 q3:100", "q1", 50, "c q3", "granted"),
         ("q1:100 q2:100 q3:100", "q1", 150, "q2 q3", "granted"),
         ("q1:100 q2:100 q3:100", "q3", 50, "q3", "stopped"),
+        ("q1:100 q2:100 q3:100o", "q1", 50, "q2", "granted"),
+        ("q1:150 q2:150o", "q1", 50, "q1", "stopped"),
         ("q1:200 q2:100 q3:10", "q2", 50, "q2", "stopped"),
         ("q1:100 q2:100! q3:100!", "q1", 50, "", "gave up"),
         // A query never makes a deployment give way, and stops no query in vain.

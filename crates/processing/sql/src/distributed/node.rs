@@ -3,7 +3,7 @@
 use super::OnDrop;
 use super::planner::Placement;
 use super::wire::{BUFFER_BYTES, Hello, Purpose, read_frame, relay, unavailable, write_frame};
-use crate::worker::{Channel, Message};
+use crate::worker::{Channel, Demand, Message};
 use crate::{Engine, Error};
 use async_trait::async_trait;
 use millstream_types::{BrokerId, TopicPartition};
@@ -96,7 +96,8 @@ impl Engine {
         self.nodes()?.catch_up().await.map_err(unavailable)?;
         let workers = self.workers().ok_or(Error::Stopping)?;
         let _slot = workers.parts.try_acquire().map_err(unavailable)?;
-        let worker = workers.lease_for(self, None, user)?;
+        let worker = workers.take(self, Demand::of_part(user)).await?;
+        let worker = worker.map_err(|refusal| refusal.error())?;
         let parts = &self.distribution.parts;
         parts.lock().insert(query, worker.link().clone());
         let _registered = OnDrop(|| drop(parts.lock().remove(&query)));

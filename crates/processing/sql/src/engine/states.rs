@@ -2,8 +2,8 @@
 //! which registers all functions again. So a query takes over the pool of one that has ended.
 
 use super::base_session;
-use crate::memory_pool::{Policy, QueryPool, SharedMemory};
-use crate::{Error, Limits};
+use crate::Error;
+use crate::memory_pool::{Policy, QueryPool};
 use datafusion::error::DataFusionError;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
@@ -14,37 +14,33 @@ use std::sync::Arc;
 pub(super) struct States {
     /// The functions, rules and options that all queries share.
     base: SessionState,
-    /// The last state that was built, and the user whose share of the memory its pool uses.
-    last: Mutex<(SessionState, Option<String>)>,
-    limits: Limits,
-    memory: SharedMemory,
+    /// The last state that was built.
+    last: Mutex<SessionState>,
+    memory_bytes_max: usize,
 }
 
 impl States {
-    pub(super) fn new(limits: Limits) -> Result<Self, Error> {
+    pub(super) fn new(memory_bytes_max: usize) -> Result<Self, Error> {
         let base = base_session().map_err(internal)?;
         Ok(Self {
-            last: Mutex::new((base.clone(), None)),
+            last: Mutex::new(base.clone()),
             base,
-            limits,
-            memory: SharedMemory::default(),
+            memory_bytes_max,
         })
     }
 
     /// Returns a state with a memory pool that no other query uses.
-    pub(super) fn take(&self, user: Option<String>) -> Result<SessionState, Error> {
-        let mut last = self.last.lock();
-        let (state, last_user) = &mut *last;
+    pub(super) fn take(&self) -> Result<SessionState, Error> {
+        let mut state = self.last.lock();
         let env = state.runtime_env();
-        if *last_user == user
-            && Arc::strong_count(env) == 1
+        if Arc::strong_count(env) == 1
             && Arc::strong_count(&env.memory_pool) == 1
             && let Some(pool) = env.memory_pool.downcast_ref::<QueryPool>()
         {
             *pool.policy.lock() = Policy::Greedy;
             return Ok(state.clone());
         }
-        let pool = QueryPool::new(&self.limits, &self.memory, user.clone());
+        let pool = QueryPool::new(self.memory_bytes_max);
         let disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
         let env = RuntimeEnvBuilder::new()
             .with_memory_pool(Arc::new(pool))
@@ -53,7 +49,6 @@ impl States {
             .map_err(internal)?;
         let builder = SessionStateBuilder::new_from_existing(self.base.clone());
         *state = builder.with_runtime_env(env).build();
-        *last_user = user;
         Ok(state.clone())
     }
 }

@@ -1,5 +1,5 @@
-//! The indexes of a node. They share a memory limit, at which the least recently used ones are
-//! dropped.
+//! The indexes of a node. They lease their memory, and the least recently used ones are dropped in a
+//! shortage.
 
 use super::entries::{Converter, Shape};
 use super::reader::{Page, Pages, Reader, Visible};
@@ -8,7 +8,7 @@ use super::{Selection, internal};
 use crate::uncommitted::Tail;
 use crate::{EngineConfig, Error, Limits, Uncommitted};
 use futures::{StreamExt, stream};
-use millstream_runtime::Runtime;
+use millstream_runtime::{Holder, Lease, MemoryUse, Runtime, Shortage};
 use millstream_schema::SchemaLookup;
 use millstream_task::{Bounds, Copies, TopicCopy, TopicView, Topics};
 use millstream_types::{ErrorKind, Offset, TopicId};
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, oneshot};
 
@@ -47,11 +47,17 @@ pub(crate) struct Indexes {
 struct CachedIndex {
     topic: String,
     used_at: Duration,
-    bytes: usize,
+    memory: Arc<IndexLease>,
     /// See [`Update::progress`].
     progress: Arc<AtomicI64>,
     /// A query or a reader of files holds a clone, which keeps the index in the cache.
     index: Arc<AsyncMutex<Index>>,
+}
+
+struct IndexLease {
+    lease: Lease,
+    id: TopicId,
+    indexes: Weak<Indexes>,
 }
 
 /// The rows that a query needs of a table.
@@ -241,49 +247,48 @@ impl Indexes {
         copies.has_room().await.then_some(copies)
     }
 
-    pub(super) fn total_bytes_max(&self) -> usize {
-        (self.limits.total_memory_bytes_max / 2).max(self.limits.memory_bytes_max)
-    }
-
-    /// Sets the memory of an index, and drops idle ones to make room. Returns whether it fits. If
-    /// it does not, it counts as empty.
+    /// Sets the memory of an index. Returns whether it fits without a wait.
     pub(super) fn reserve(&self, id: TopicId, bytes: usize) -> bool {
-        // Declared first, so that the rows are freed after the lock is released.
-        let mut dropped = Vec::new();
-        let mut indexes = self.cached.lock();
-        let others = indexes.iter().filter(|(other, _)| **other != id);
-        let mut total = bytes + others.map(|(_, cached)| cached.bytes).sum::<usize>();
-        while total > self.total_bytes_max() {
-            let oldest = indexes
-                .iter()
-                .filter(|(other, cached)| **other != id && !cached.is_in_use())
-                .min_by_key(|(_, cached)| cached.used_at)
-                .map(|(other, _)| *other);
-            let Some(cached) = oldest.and_then(|other| indexes.remove(&other)) else {
-                break;
-            };
-            total -= cached.bytes;
-            dropped.push(cached);
+        let memory = self.cached.lock().get(&id).map(|one| one.memory.clone());
+        let Some(IndexLease { lease, .. }) = memory.as_deref() else {
+            return true;
+        };
+        if bytes > lease.bytes() {
+            return lease.try_grow(bytes - lease.bytes()).is_ok();
         }
-        let fits = total <= self.total_bytes_max();
-        if let Some(cached) = indexes.get_mut(&id) {
-            cached.bytes = if fits { bytes } else { 0 };
-        }
-        fits
+        lease.resize(bytes);
+        true
     }
 
-    fn entry(&self, topic: &TopicView) -> CachedIndex {
+    fn entry(self: &Arc<Self>, topic: &TopicView) -> CachedIndex {
         let used_at = self.runtime.clock.elapsed();
         let mut indexes = self.cached.lock();
         let cached = indexes.entry(topic.id).or_insert_with(|| CachedIndex {
             topic: topic.name.clone(),
             used_at,
-            bytes: 0,
+            memory: self.new_lease(topic),
             progress: Arc::default(),
             index: Arc::default(),
         });
         cached.used_at = used_at;
-        cached.clone()
+        let cached = cached.clone();
+        drop(indexes);
+        // This makes it the last to give way.
+        cached.memory.lease.set_at_rest(false);
+        cached.memory.lease.set_at_rest(true);
+        cached
+    }
+
+    fn new_lease(self: &Arc<Self>, topic: &TopicView) -> Arc<IndexLease> {
+        let name = format!("the index of {}", topic.name);
+        let memory = Arc::new(IndexLease {
+            lease: self.runtime.memory.lease(MemoryUse::Cache, &name),
+            id: topic.id,
+            indexes: Arc::downgrade(self),
+        });
+        let holder = Arc::<IndexLease>::downgrade(&memory);
+        memory.lease.set_holder(holder);
+        memory
     }
 
     /// Runs a task on the shared compute threads, because those of a query end with it.
@@ -330,7 +335,7 @@ impl Indexes {
     /// Deletes the files that have been closed for too long, also those from before a restart, and
     /// those with deleted records. Returns the time since which each of the others is closed.
     async fn remove_old_files(
-        &self,
+        self: &Arc<Self>,
         copies: &Copies,
         closed_since: &HashMap<TopicId, Duration>,
     ) -> HashMap<TopicId, Duration> {
@@ -369,6 +374,19 @@ impl Indexes {
 impl CachedIndex {
     fn is_in_use(&self) -> bool {
         Arc::strong_count(&self.index) > 1
+    }
+}
+
+impl Holder for IndexLease {
+    fn give_way(&self, _: &Shortage) -> bool {
+        let take = |indexes: Arc<Indexes>| {
+            let mut cached = indexes.cached.try_lock()?;
+            if cached.get(&self.id)?.is_in_use() {
+                return None;
+            }
+            cached.remove(&self.id)
+        };
+        self.indexes.upgrade().and_then(take).is_some()
     }
 }
 

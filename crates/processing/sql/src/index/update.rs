@@ -6,6 +6,7 @@ use super::entries::{Converter, VERSION};
 use super::reader::Visible;
 use super::undo::UndoLog;
 use crate::Error;
+use crate::limits::state_bytes_on;
 use millstream_local_copy::LocalCopy;
 use millstream_record::{Columns, Limits, split};
 use millstream_task::{Bounds, Copies, Fetched, PartitionCopy, TopicCopy, TopicSource, TopicView};
@@ -228,9 +229,7 @@ impl Update {
     /// Applies the records within the bounds.
     async fn apply(&mut self, index: &mut Index, started: Duration) -> Result<(), Error> {
         let indexes = self.indexes.clone();
-        let bytes_max = self
-            .request
-            .state_bytes
+        let bytes_max = state_bytes_on(&indexes.runtime, self.request.state_bytes)
             .max(indexes.limits.memory_bytes_max);
         let Some(copies) = indexes.disk().await else {
             if index
@@ -266,7 +265,7 @@ impl Update {
         Ok(())
     }
 
-    /// Returns false if the rows need more than `bytes_max` or than the other indexes leave. That,
+    /// Returns false if the rows need more than `bytes_max` or than the node has free. That,
     /// or an error, leaves no rows.
     async fn apply_in_memory(
         &mut self,
@@ -321,10 +320,9 @@ impl Update {
 
     fn too_large(&self, bytes_max: usize) -> Error {
         let message = format!(
-            "the index of the materialized view {:?} fits neither on the disk, whose free space the log needs, nor in memory, where it can have {bytes_max} bytes and all indexes together {}; \
-             free disk space, or raise its option state_bytes and sql.memory.total.bytes",
-            self.request.topic.name,
-            self.indexes.total_bytes_max()
+            "the index of the materialized view {:?} fits neither on the disk, whose free space the log needs, nor in memory, where it can have {bytes_max} bytes if the node has that much free; \
+             free disk space, or raise its option state_bytes and node.memory.bytes",
+            self.request.topic.name
         );
         let kind = ErrorKind::Exhausted;
         Error::Service { kind, message }

@@ -34,7 +34,7 @@ const DEFINITIONS: [(&str, SystemTable); 4] = [
 ];
 
 /// Returns whether a statement is `SHOW QUERIES`.
-pub(super) fn lists_queries(sql: &str) -> bool {
+pub(crate) fn lists_queries(sql: &str) -> bool {
     let words = sql.split_whitespace().take(3);
     words.map(str::to_ascii_lowercase).eq(["show", "queries"])
 }

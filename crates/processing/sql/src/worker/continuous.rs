@@ -5,8 +5,10 @@
 pub(super) mod stateful;
 pub(super) mod stateless;
 
+use super::lease::StateMemory;
 use super::message::malformed;
 use super::{Channel, Message, Worker, Workers};
+use crate::limits::state_bytes_on;
 use crate::{Engine, Error, Session, StreamKind, StreamSpec};
 use millstream_task::{Deployment, Error as TaskError, Kind, Plan, StatefulPlan, Work};
 use millstream_types::ErrorKind;
@@ -19,8 +21,6 @@ use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 
 /// An operator without input has recovered from a death after this time.
 const RECOVERY_TIME: Duration = Duration::from_secs(600);
-/// A smaller state does not explain the size of its worker, so the disk would not help.
-const MOVED_BYTES_MIN: usize = 8 << 20;
 
 /// In a worker, the plan of its only deployment.
 static PLANNED: OnceLock<Planned> = OnceLock::new();
@@ -37,37 +37,13 @@ struct Supervisor {
     engine: Arc<Engine>,
     workers: Arc<Workers>,
     deployment: Deployment,
-    state_bytes: usize,
-    memory: Mutex<StateMemory>,
+    memory: Arc<Mutex<StateMemory>>,
     /// The current worker, and its answer with the plan.
     current: AsyncMutex<Option<(Arc<Worker>, Message)>>,
     /// Time of the death from which an operator has not recovered, by [`Connection::partition`].
     deaths: Mutex<BTreeMap<Option<i32>, Duration>>,
     /// Limits the batches in the worker to its number of threads.
     calls: Semaphore,
-}
-
-/// Memory for the state of a run, which the node's common limit can reduce.
-struct StateMemory {
-    bytes_max: usize,
-    /// Size of the state in the current worker.
-    bytes: usize,
-    /// Set if the limit was reduced since the current operator was created.
-    is_reduced: bool,
-}
-
-impl StateMemory {
-    /// Halves the memory after a worker was killed at the common limit. Returns false if the state
-    /// is too small for that.
-    fn halve(&mut self) -> bool {
-        let bytes = std::mem::take(&mut self.bytes).min(self.bytes_max);
-        if bytes < MOVED_BYTES_MIN {
-            return false;
-        }
-        self.bytes_max = bytes / 2;
-        self.is_reduced = true;
-        true
-    }
 }
 
 /// The channel to one operator in the worker.
@@ -89,12 +65,7 @@ pub(crate) async fn work(
 ) -> Result<Work, TaskError> {
     let state = StreamSpec::from_value(&deployment.spec)?.state;
     let state_bytes = state.map_or(0, |state| state.options.state_bytes);
-    // The default follows the node's memory. A worker needs twice the size of its state.
-    let state_bytes = if state_bytes == crate::dataflow::Options::default().state_bytes_max {
-        state_bytes.min(workers.total_bytes_max() / 2)
-    } else {
-        state_bytes
-    };
+    let state_bytes = state_bytes_on(engine.runtime(), state_bytes);
     let supervisor = Arc::new(Supervisor {
         engine: engine.clone(),
         workers: workers.clone(),
@@ -102,12 +73,12 @@ pub(crate) async fn work(
             history: Vec::new(),
             ..deployment.clone()
         },
-        state_bytes,
-        memory: Mutex::new(StateMemory {
+        memory: Arc::new(Mutex::new(StateMemory {
+            configured_bytes: state_bytes,
             bytes_max: state_bytes,
             bytes: 0,
             is_reduced: false,
-        }),
+        })),
         current: AsyncMutex::default(),
         deaths: Mutex::default(),
         calls: Semaphore::new(crate::engine::threads_max()),
@@ -153,7 +124,11 @@ impl Supervisor {
         {
             return Ok(living.clone());
         }
-        let worker = Arc::new(self.workers.continuous(&self.engine, self.state_bytes)?);
+        let name = &self.deployment.key.name;
+        let worker = self
+            .workers
+            .continuous(&self.engine, name, self.memory.clone());
+        let worker = Arc::new(worker.await?);
         let planning = worker.link().call("plan", Message::new(&self.deployment));
         let planning = self.workers.within_cpu_time(&worker, planning);
         let plan = self.watch(&worker, partition, planning).await?;
@@ -161,7 +136,7 @@ impl Supervisor {
     }
 
     /// Awaits a call. A death is a temporary error, and the second in a row also makes the host stop
-    /// the deployment.
+    /// the deployment. A death for memory that others hold does not count.
     async fn watch(
         &self,
         worker: &Worker,
@@ -175,9 +150,13 @@ impl Supervisor {
         else {
             return Ok(answer?);
         };
-        if self.workers.is_common_limit(&death) && self.memory.lock().halve() {
+        if worker.refusal().is_some() {
             let name = &self.deployment.key.name;
-            tracing::warn!(name, %death, "a worker starts again with half of its state in memory");
+            if self.memory.lock().is_reduced {
+                tracing::warn!(name, %death, "a worker starts again with half of its state in memory");
+            } else {
+                tracing::warn!(name, %death, "a worker has got no memory, and starts again");
+            }
             return Err(TaskError::new(ErrorKind::Unavailable, death.to_string()));
         }
         let now = self.engine.runtime().clock.elapsed();

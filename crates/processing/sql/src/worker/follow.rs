@@ -1,4 +1,4 @@
-//! Both ends of a query that follows changes in a worker of the pool. The node asks for each chunk.
+//! Both ends of a query that follows changes in a worker of its own. The node asks for each chunk.
 
 use super::{Channel, Message, Workers};
 use crate::{Error, Follower, Session};
@@ -18,7 +18,7 @@ impl Workers {
         position: Option<&str>,
     ) -> Result<Follower, Error> {
         let slot = session.context().follower_slot()?;
-        let worker = self.lease(&session.engine, Some(session.clone()))?;
+        let worker = self.follower(session).await?;
         let channel = worker
             .link()
             .open("follow", Message::new(&(query, position)));

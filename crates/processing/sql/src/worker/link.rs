@@ -52,6 +52,7 @@ struct Shared {
     side: Side,
     state: Mutex<State>,
     has_frames: Notify,
+    has_written: Notify,
 }
 
 #[derive(Default)]
@@ -86,6 +87,7 @@ impl Link {
             side,
             state: Mutex::default(),
             has_frames: Notify::new(),
+            has_written: Notify::new(),
         }))
     }
 
@@ -116,6 +118,11 @@ impl Link {
     /// Returns the number of calls that this side has made.
     pub(super) fn calls(&self) -> u64 {
         self.0.state.lock().opened
+    }
+
+    /// Waits until this side has written a frame since the last such wait.
+    pub(super) async fn written(&self) {
+        self.0.has_written.notified().await;
     }
 
     pub(super) fn failure(&self) -> Option<Error> {
@@ -194,6 +201,7 @@ impl Link {
                 }
             }
             socket.flush().await?;
+            self.0.has_written.notify_one();
         }
     }
 

@@ -1,22 +1,20 @@
 //! The worker processes of a node. A worker runs one statement at a time, so a death has one cause.
 
 use super::files::QueryFiles;
-use super::process::{Process, Setup};
+use super::lease::{KillSwitch, LEASE_BYTES_MIN, Refusal, StateMemory, UserShares};
+use super::process::{Grant, Process, Setup};
 use super::services::Services;
 use super::{Link, Message};
 use crate::key_lookup::KeyLookups;
-use crate::memory_pool::{QueryPool, SharedMemory};
 use crate::{Engine, Error, Limits, Session};
-use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool};
 use millstream_os::{anonymous_bytes, cpu_time};
-use millstream_runtime::{Runtime, Tasks};
+use millstream_runtime::{Lease, MemoryUse, Runtime, Shortage, Tasks};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 /// A worker that has not stopped its statement after this time is killed.
 const CANCEL_TIME_MAX: Duration = Duration::from_secs(1);
@@ -24,9 +22,10 @@ const CANCEL_TIME_MAX: Duration = Duration::from_secs(1);
 const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
 /// A worker that keeps more memory than this after a statement ends, which returns the memory.
 const IDLE_BYTES_MAX: usize = 96 << 20;
-const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval of the checks of workers that run without end.
-const WATCH_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval at which the room on the disk is checked while a query spills.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Shortest time between two checks of the CPU time of a call.
+const CPU_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
 /// Starts workers on demand, and keeps the idle ones for a while.
 pub(crate) struct Workers {
@@ -34,11 +33,10 @@ pub(crate) struct Workers {
     /// The node's I/O threads, which serve the sockets.
     io: Handle,
     limits: Limits,
-    memory: SharedMemory,
+    shares: Arc<UserShares>,
     /// Idle workers with the end of their last statement, oldest first.
     idle: Mutex<Vec<(Duration, Arc<Process>)>>,
-    /// Workers of streams and views. A task watches them while there are any.
-    continuous: Mutex<Vec<Weak<Process>>>,
+    has_idle: Notify,
     /// Limits the calls that are not queries, and so have no slot.
     pub(super) calls: Semaphore,
     /// Limits the parts of distributed queries.
@@ -46,113 +44,156 @@ pub(crate) struct Workers {
     pub(super) lookups: KeyLookups,
 }
 
+/// The statement that needs a worker of the pool.
+#[derive(Clone)]
+pub(crate) struct Demand {
+    /// Its permissions, or `None` for those of the node.
+    pub(super) session: Option<Session>,
+    /// The user for whose share its memory counts.
+    user: Option<String>,
+    /// Set for `SHOW QUERIES`, which must also start in a shortage.
+    pub(super) is_urgent: bool,
+}
+
 /// Exclusive use of a worker. Dropping it cancels the worker's statement.
 pub(crate) struct Worker {
     process: Arc<Process>,
-    /// Tasks that serve this lease.
+    /// Tasks that serve this use.
     tasks: Tasks,
     /// `None` for a worker outside the pool.
     pool: Option<Arc<Workers>>,
 }
 
+impl Demand {
+    pub(super) fn of(session: Option<&Session>) -> Self {
+        let claimant = session.and_then(|one| one.access.claimant());
+        Self {
+            session: session.cloned(),
+            ..Self::of_part(claimant.map(|one| one.user))
+        }
+    }
+
+    pub(crate) const fn of_part(user: Option<String>) -> Self {
+        Self {
+            session: None,
+            user,
+            is_urgent: false,
+        }
+    }
+}
+
 impl Workers {
     pub(crate) fn new(runtime: Runtime, limits: Limits) -> Arc<Self> {
+        let pool_bytes = runtime.memory.size().pool_bytes();
+        let tasks = runtime.tasks.clone();
         let workers = Arc::new(Self {
-            runtime: runtime.clone(),
+            runtime,
             io: Handle::current(),
             parts: Semaphore::new(limits.queries_max),
             calls: Semaphore::new(limits.queries_max),
+            shares: UserShares::new(pool_bytes, limits.memory_bytes_max),
             limits,
-            memory: SharedMemory::default(),
             lookups: KeyLookups::default(),
             idle: Mutex::default(),
-            continuous: Mutex::default(),
+            has_idle: Notify::new(),
         });
-        let pool = workers.clone();
-        runtime
-            .tasks
-            .spawn_until_stopped("end idle SQL workers", async move {
-                loop {
-                    pool.runtime.clock.sleep(IDLE_TIME_MAX / 4).await;
-                    let now = pool.runtime.clock.elapsed();
-                    pool.idle
-                        .lock()
-                        .retain(|(since, _)| now < *since + IDLE_TIME_MAX);
-                }
-            });
+        tasks.spawn_until_stopped("end idle SQL workers", workers.clone().end_idle());
         workers
     }
 
-    /// Takes an idle worker or starts one. It has the permissions of `session`, or of the node.
-    pub(crate) fn lease(
+    /// Takes an idle worker, or starts one if it gets the memory.
+    pub(crate) async fn take(
         self: &Arc<Self>,
         engine: &Engine,
-        session: Option<Session>,
-    ) -> Result<Worker, Error> {
-        let user = session.as_ref().and_then(|one| one.access.claimant());
-        self.lease_for(engine, session, user.map(|one| one.user))
-    }
-
-    /// Like [`Self::lease`], and counts the worker's memory for `user`.
-    pub(crate) fn lease_for(
-        self: &Arc<Self>,
-        engine: &Engine,
-        session: Option<Session>,
-        user: Option<String>,
-    ) -> Result<Worker, Error> {
-        let _io = self.io.enter();
+        demand: Demand,
+    ) -> Result<Result<Worker, Refusal>, Error> {
         let idle = std::iter::from_fn(|| self.idle.lock().pop())
-            .find(|(_, process)| process.link.failure().is_none());
+            .find(|(_, process)| process.switch.link.failure().is_none());
         let process = match idle {
             Some((_, process)) => process,
-            None => self.start(self.limits.clone(), true)?,
+            None => {
+                let lease = self.runtime.memory.lease(MemoryUse::Query, "SQL workers");
+                if demand.is_urgent {
+                    lease.resize(LEASE_BYTES_MIN);
+                } else if let Err(shortage) = lease.grow(LEASE_BYTES_MIN).await {
+                    return Ok(Err(Refusal::Node(shortage)));
+                }
+                self.start(self.limits.clone(), true, Grant { lease, state: None })?
+            }
         };
-        let mut worker = Worker::new(process, engine, session)?;
+        if let Some(memory) = process.memory.upgrade() {
+            memory.lease.set_at_rest(false);
+            *memory.claim.lock() = demand.user.map(|user| self.shares.claim(user));
+        }
+        let mut worker = Worker::new(process, engine, demand.session)?;
         worker.pool = Some(self.clone());
-        let counted = self
-            .clone()
-            .count_memory(worker.process.clone(), user, engine.shared()?);
-        worker
-            .tasks
-            .spawn_until_stopped("count the memory of an SQL worker", counted);
-        Ok(worker)
+        if let Some(services) = worker.process.services.lock().clone() {
+            let _io = self.io.enter();
+            let guard = guard_disk(services, worker.process.switch.clone());
+            worker.tasks.spawn_until_stopped("guard the disk", guard);
+        }
+        Ok(Ok(worker))
     }
 
-    /// Starts a worker with its own memory limit, which ends with its lease.
-    pub(crate) fn dedicated(
-        &self,
-        engine: &Engine,
-        memory_bytes_max: usize,
-    ) -> Result<Worker, Error> {
-        let _io = self.io.enter();
-        let limits = Limits {
-            memory_bytes_max,
-            spill_bytes_max: 0,
-            ..self.limits.clone()
-        };
-        Worker::new(self.start(limits, false)?, engine, None)
-    }
-
-    /// Starts the worker of a stream or view, which ends with its lease. Beyond the memory of a
-    /// query, it gets room for the state and for its uncommitted changes.
-    pub(crate) fn continuous(
+    /// Like [`Self::take`], and waits for other queries to end while it is refused.
+    pub(super) async fn take_in_turn(
         self: &Arc<Self>,
         engine: &Engine,
-        state_bytes: usize,
+        demand: &Demand,
     ) -> Result<Worker, Error> {
-        let _io = self.io.enter();
-        let wanted = state_bytes
+        loop {
+            match self.take(engine, demand.clone()).await? {
+                Ok(worker) => return Ok(worker),
+                Err(refusal) => refusal.wait_for_restart(&self.runtime.memory).await?,
+            }
+        }
+    }
+
+    /// Waits until a statement that has failed before it returned anything can start again.
+    ///
+    /// # Errors
+    /// It was not stopped to make room for others.
+    pub(super) async fn wait_for_restart(&self, worker: Worker, error: Error) -> Result<(), Error> {
+        let refusal = worker.refusal().ok_or(error)?;
+        drop(worker);
+        tracing::info!(reason = %refusal.error(), "a query has stopped for lack of memory");
+        refusal.wait_for_restart(&self.runtime.memory).await
+    }
+
+    /// Starts the worker that keeps the rows of a transaction.
+    pub(super) async fn spool(&self, engine: &Engine, bytes_max: usize) -> Result<Worker, Error> {
+        let grant = self.lasting_grant("the rows of transactions").await?;
+        Worker::new(self.dedicated(bytes_max, grant)?, engine, None)
+    }
+
+    /// Starts the worker of a query that follows changes.
+    pub(super) async fn follower(&self, session: &Session) -> Result<Worker, Error> {
+        let grant = self.lasting_grant("queries that follow changes").await?;
+        let process = self.start(self.limits.clone(), true, grant)?;
+        Worker::new(process, &session.engine, Some(session.clone()))
+    }
+
+    /// Starts the worker of a stream or view. Beyond the memory of a query, it gets room for the
+    /// state and for its uncommitted changes.
+    pub(super) async fn continuous(
+        &self,
+        engine: &Engine,
+        name: &str,
+        state: Arc<Mutex<StateMemory>>,
+    ) -> Result<Worker, Error> {
+        let state_bytes = state.lock().configured_bytes;
+        let lease = self.first_lease(MemoryUse::View, name).await;
+        let grant = Grant {
+            lease: lease.map_err(|shortage| Error::Service {
+                kind: ErrorKind::Unavailable,
+                message: shortage.to_string(),
+            })?,
+            state: Some(state),
+        };
+        let bytes_max = state_bytes
             .saturating_mul(2)
             .saturating_add(self.limits.memory_bytes_max);
-        let worker = self.dedicated(engine, wanted.min(self.total_bytes_max()))?;
-        let mut continuous = self.continuous.lock();
-        if continuous.is_empty() {
-            self.runtime
-                .tasks
-                .spawn_until_stopped("limit the memory of views", self.clone().limit_continuous());
-        }
-        continuous.push(Arc::downgrade(&worker.process));
-        Ok(worker)
+        Worker::new(self.dedicated(bytes_max, grant)?, engine, None)
     }
 
     /// Awaits a call, and kills its worker at the time limit. Only CPU time counts, so that neither a
@@ -164,12 +205,18 @@ impl Workers {
     ) -> Result<Message, Error> {
         let overdue = async {
             let mut first = None;
+            let mut left = Duration::ZERO;
             loop {
-                self.runtime.clock.sleep(WATCH_INTERVAL).await;
-                if let Some(used) = cpu_time(worker.process.id)
-                    && used.saturating_sub(*first.get_or_insert(used)) > self.limits.time_max
-                {
-                    break;
+                // The call of a follower waits for changes, and must cost nothing meanwhile.
+                let pause = left.max(CPU_CHECK_INTERVAL_MIN);
+                self.runtime.clock.sleep(pause).await;
+                let Some(total) = cpu_time(worker.process.id) else {
+                    continue;
+                };
+                let used = total.saturating_sub(*first.get_or_insert(total));
+                match self.limits.time_max.checked_sub(used) {
+                    Some(rest) => left = rest,
+                    None => break,
                 }
             }
         };
@@ -178,90 +225,64 @@ impl Workers {
             answer = call => answer,
             () = overdue => {
                 let limit_ms = self.limits.time_max.as_millis();
-                Err(kill(&worker.process, format!(
-                    "the query computed for more than {limit_ms} ms on one batch; simplify it, or raise sql.time.ms"
-                )))
+                let error = Error::Service {
+                    kind: ErrorKind::Exhausted,
+                    message: format!(
+                        "the query computed for more than {limit_ms} ms on one batch; simplify it, or raise sql.time.ms"
+                    ),
+                };
+                worker.process.switch.kill(error.clone());
+                Err(error)
             }
         }
     }
 
-    pub(super) fn total_bytes_max(&self) -> usize {
-        self.limits
-            .total_memory_bytes_max
-            .max(self.limits.memory_bytes_max)
+    async fn first_lease(&self, purpose: MemoryUse, name: &str) -> Result<Lease, Shortage> {
+        let lease = self.runtime.memory.lease(purpose, name);
+        lease.grow(LEASE_BYTES_MIN).await?;
+        Ok(lease)
     }
 
-    /// Returns whether a worker was killed because all workers of streams and views were too large.
-    pub(super) fn is_common_limit(&self, death: &Error) -> bool {
-        matches!(death, Error::Service { message, .. } if *message == self.common_limit_message())
+    /// Leases for a worker that cannot start again, and lasts as long as its client likes. It counts
+    /// as a cache in use, because stopped queries would wait for the end of a query.
+    async fn lasting_grant(&self, name: &str) -> Result<Grant, Error> {
+        let lease = self.first_lease(MemoryUse::Cache, name).await;
+        let lease = lease.map_err(|shortage| Refusal::Node(shortage).error())?;
+        Ok(Grant { lease, state: None })
     }
 
-    fn common_limit_message(&self) -> String {
-        let limit = self.total_bytes_max();
-        format!(
-            "the streams and views of the node together need more than {limit} bytes of memory, and this one is the largest; raise sql.memory.total.bytes"
-        )
+    /// Starts a worker with its own memory limit.
+    fn dedicated(&self, memory_bytes_max: usize, grant: Grant) -> Result<Arc<Process>, Error> {
+        let limits = Limits {
+            memory_bytes_max,
+            spill_bytes_max: 0,
+            ..self.limits.clone()
+        };
+        self.start(limits, false, grant)
     }
 
-    /// Kills the largest workers of streams and views while all of them together exceed their limit.
-    async fn limit_continuous(self: Arc<Self>) {
-        let limit = self.total_bytes_max();
-        loop {
-            self.runtime.clock.sleep(WATCH_INTERVAL).await;
-            let mut continuous = self.continuous.lock();
-            continuous.retain(|one| {
-                one.upgrade()
-                    .is_some_and(|one| one.link.failure().is_none())
-            });
-            if continuous.is_empty() {
-                return;
-            }
-            let living = continuous.iter().filter_map(Weak::upgrade);
-            let mut sizes =
-                Vec::from_iter(living.map(|one| (anonymous_bytes(one.id).unwrap_or(0), one)));
-            sizes.sort_by_key(|(bytes, _)| *bytes);
-            let mut total = 0;
-            for (bytes, process) in sizes {
-                total += bytes;
-                if total > limit {
-                    kill(&process, self.common_limit_message());
-                }
-            }
-        }
-    }
-
-    fn start(&self, limits: Limits, is_pooled: bool) -> Result<Arc<Process>, Error> {
-        let started = Process::start(&Setup { limits, is_pooled }, self.runtime.tasks.child());
+    fn start(&self, limits: Limits, is_pooled: bool, grant: Grant) -> Result<Arc<Process>, Error> {
+        let _io = self.io.enter();
+        let setup = Setup { limits, is_pooled };
+        let started = Process::start(&setup, grant, self.runtime.tasks.child());
         started.map(Arc::new).map_err(|error| Error::Service {
             kind: ErrorKind::Unavailable,
             message: format!("a worker process for SQL can't be started: {error}; check the node's limits of processes, open files and memory"),
         })
     }
 
-    /// Counts a worker against the memory of all queries, and kills it if it grows beyond that, or
-    /// if it spills while the log needs the disk.
-    async fn count_memory(
-        self: Arc<Self>,
-        process: Arc<Process>,
-        user: Option<String>,
-        engine: Arc<Engine>,
-    ) {
-        let pool: Arc<dyn MemoryPool> = Arc::new(QueryPool::new(&self.limits, &self.memory, user));
-        let reservation = MemoryConsumer::new("worker").register(&pool);
+    async fn end_idle(self: Arc<Self>) {
+        let clock = &self.runtime.clock;
         loop {
-            self.runtime.clock.sleep(MEMORY_CHECK_INTERVAL).await;
-            let resident = anonymous_bytes(process.id).unwrap_or(0);
-            let bytes = resident.saturating_sub(IDLE_BYTES_MAX);
-            if let Err(error) = reservation.try_resize(bytes.min(self.limits.memory_bytes_max)) {
-                process.link.fail(engine.context().explain(error));
-                return process.tasks.stop();
-            }
-            let services = process.services.lock().clone();
-            if services.is_some_and(|one| one.spills.load(Ordering::Relaxed))
-                && let Err(error) = crate::spill::check_room(&engine).await
-            {
-                process.link.fail(error);
-                return process.tasks.stop();
+            let now = clock.elapsed();
+            let next_end = {
+                let mut idle = self.idle.lock();
+                idle.retain(|(since, _)| now < *since + IDLE_TIME_MAX);
+                idle.first().map(|(since, _)| *since + IDLE_TIME_MAX)
+            };
+            match next_end {
+                Some(end) => clock.sleep(end.saturating_sub(now)).await,
+                None => self.has_idle.notified().await,
             }
         }
     }
@@ -269,13 +290,17 @@ impl Workers {
     /// Keeps a worker if it stops its statement in time and is still small.
     async fn take_back(self: Arc<Self>, process: Arc<Process>) {
         let is_idle = tokio::select! {
-            answer = process.link.call("reset", Message::default()) => answer.is_ok(),
+            answer = process.switch.link.call("reset", Message::default()) => answer.is_ok(),
             () = self.runtime.clock.sleep(CANCEL_TIME_MAX) => false,
         };
-        if is_idle && anonymous_bytes(process.id).unwrap_or(0) <= IDLE_BYTES_MAX {
-            self.idle
-                .lock()
-                .push((self.runtime.clock.elapsed(), process));
+        if is_idle
+            && anonymous_bytes(process.id).unwrap_or(0) <= IDLE_BYTES_MAX
+            && let Some(memory) = process.memory.upgrade()
+        {
+            memory.lease.set_at_rest(true);
+            let now = self.runtime.clock.elapsed();
+            self.idle.lock().push((now, process));
+            self.has_idle.notify_one();
         }
     }
 }
@@ -286,13 +311,13 @@ impl Worker {
         engine: &Engine,
         session: Option<Session>,
     ) -> Result<Self, Error> {
-        let tasks = process.tasks.child();
+        let tasks = process.switch.tasks.child();
         *process.services.lock() = Some(Arc::new(Services {
             engine: engine.shared()?,
             files: QueryFiles::new(engine, session.as_ref()),
             session,
             tasks: tasks.clone(),
-            spills: false.into(),
+            spills: Notify::new(),
         }));
         Ok(Self {
             process,
@@ -302,12 +327,24 @@ impl Worker {
     }
 
     pub(crate) fn link(&self) -> &Link {
-        &self.process.link
+        &self.process.switch.link
     }
 
     /// Returns the cause of the worker's death, or `None` while it lives.
     pub(crate) fn death(&self) -> Option<Error> {
-        self.process.link.failure()
+        self.link().failure()
+    }
+
+    /// Makes a shortage prefer the queries that can still start again.
+    pub(super) fn stop_last(&self) {
+        if let Some(memory) = self.process.memory.upgrade() {
+            memory.lease.make_old();
+        }
+    }
+
+    /// Returns the refusal of memory that has ended the worker, if one has.
+    pub(super) fn refusal(&self) -> Option<Refusal> {
+        self.process.switch.refusal.get().cloned()
     }
 }
 
@@ -315,6 +352,9 @@ impl Drop for Worker {
     fn drop(&mut self) {
         self.process.services.lock().take();
         self.tasks.stop();
+        if let Some(memory) = self.process.memory.upgrade() {
+            memory.claim.lock().take();
+        }
         if let Some(pool) = self.pool.as_ref().filter(|_| self.death().is_none()) {
             let _io = pool.io.enter();
             let returned = pool.clone().take_back(self.process.clone());
@@ -325,13 +365,14 @@ impl Drop for Worker {
     }
 }
 
-/// Kills a worker that has exceeded a limit, and returns the error of its calls.
-fn kill(process: &Process, message: String) -> Error {
-    let error = Error::Service {
-        kind: ErrorKind::Exhausted,
-        message,
-    };
-    process.link.fail(error.clone());
-    process.tasks.stop();
-    error
+/// Kills a worker that spills while the log needs the disk.
+async fn guard_disk(services: Arc<Services>, switch: KillSwitch) {
+    services.spills.notified().await;
+    let engine = &services.engine;
+    loop {
+        engine.runtime().clock.sleep(DISK_CHECK_INTERVAL).await;
+        if let Err(error) = crate::spill::check_room(engine).await {
+            return switch.kill(error);
+        }
+    }
 }

@@ -1,17 +1,18 @@
 //! The node's handle to a worker process: its start, its end, and the cause of its death.
 
+use super::lease::{KillSwitch, StateMemory, WorkerLease};
 use super::link::Side;
 use super::services::Services;
 use super::{Channel, Link, Message};
 use crate::{Error, Limits};
-use millstream_runtime::{Shutdown, Tasks};
+use millstream_runtime::{Holder, Lease, Shutdown, Tasks};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::process::Stdio;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::process::{Child, ChildStderr, Command};
@@ -36,35 +37,25 @@ pub(super) struct Setup {
     pub(super) is_pooled: bool,
 }
 
-impl Setup {
-    /// Returns the error of a worker that runs out of memory, with the setting that limits it.
-    fn memory_error(&self) -> Error {
-        let limit = self.limits.memory_bytes_max;
-        if self.is_pooled || limit < self.limits.total_memory_bytes_max {
-            let reason = "its worker process reached the memory limit".to_owned();
-            return Error::MemoryLimit { limit, reason };
-        }
-        Error::Service {
-            kind: ErrorKind::Exhausted,
-            message: format!(
-                "the query needs more than the {limit} bytes of memory that all streams and views of the node may use; narrow it, or raise sql.memory.total.bytes"
-            ),
-        }
-    }
+/// The memory with which a worker starts.
+pub(super) struct Grant {
+    pub(super) lease: Lease,
+    /// Set for a view or stream.
+    pub(super) state: Option<Arc<Mutex<StateMemory>>>,
 }
 
 /// A running worker. Dropping it kills the process.
 pub(super) struct Process {
-    pub(super) link: Link,
+    pub(super) switch: KillSwitch,
     pub(super) id: u32,
-    /// Services of the current lease.
+    /// Gone once the process has ended.
+    pub(super) memory: Weak<WorkerLease>,
+    /// Services of the current user of the worker.
     pub(super) services: Arc<Mutex<Option<Arc<Services>>>>,
-    /// Stopping them kills the process.
-    pub(super) tasks: Tasks,
 }
 
 impl Process {
-    pub(super) fn start(setup: &Setup, tasks: Tasks) -> io::Result<Self> {
+    pub(super) fn start(setup: &Setup, grant: Grant, tasks: Tasks) -> io::Result<Self> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         for socket in [&ours, &theirs] {
             // A smaller buffer only costs more context switches.
@@ -72,6 +63,9 @@ impl Process {
             socket.set_nonblocking(true)?;
         }
         let socket = UnixStream::from_std(ours)?;
+        let (requests, their_requests) = std::os::unix::net::UnixStream::pair()?;
+        requests.set_nonblocking(true)?;
+        let mut requests = UnixStream::from_std(requests)?;
         let child = Command::new(millstream_os::own_program()?)
             .arg0("millstream")
             .args([WORKER_COMMAND, &serde_json::to_string(setup)?])
@@ -80,20 +74,36 @@ impl Process {
             .envs(std::env::vars_os().filter(|(name, _)| {
                 name == "LD_LIBRARY_PATH" || name == millstream_runtime::CLOCK_OFFSET_VARIABLE
             }))
+            // `malloc_trim` leaves up to 16 MiB at the end of each further arena, and an idle view must
+            // be small.
+            .envs((!setup.is_pooled).then_some(("MALLOC_ARENA_MAX", "1")))
             // Ctrl-C must reach only the node, which then stops in order.
             .process_group(0)
             .stdin(OwnedFd::from(theirs))
-            .stdout(Stdio::null())
+            .stdout(OwnedFd::from(their_requests))
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()?;
+        let link = Link::new(Side::Node);
+        let memory = Arc::new(WorkerLease {
+            lease: grant.lease,
+            switch: KillSwitch {
+                link: link.clone(),
+                tasks: tasks.clone(),
+                refusal: Arc::default(),
+            },
+            process_id: child.id().unwrap_or_default(),
+            state: grant.state,
+            claim: Mutex::default(),
+        });
         let process = Self {
-            link: Link::new(Side::Node),
-            id: child.id().unwrap_or_default(),
+            switch: memory.switch.clone(),
+            id: memory.process_id,
+            memory: Arc::downgrade(&memory),
             services: Arc::default(),
-            tasks,
         };
-        let link = process.link.clone();
+        let holder: Weak<dyn Holder> = process.memory.clone();
+        memory.lease.set_holder(holder);
         let services = process.services.clone();
         let accept = move |name: String, request: Message, channel: Channel| {
             let current = services.lock().clone();
@@ -101,10 +111,24 @@ impl Process {
                 services.accept(name, request, channel);
             }
         };
-        let stop = process.tasks.shutdown();
-        let memory_error = setup.memory_error();
-        process.tasks.spawn("SQL worker", async move {
-            link.fail(supervise(child, link.run(socket, accept), stop, memory_error).await);
+        let stop = tasks.shutdown();
+        let memory_error = Error::MemoryLimit {
+            limit: setup.limits.memory_bytes_max,
+            reason: "its worker process reached the memory limit".to_owned(),
+        };
+        tasks.spawn("SQL worker", async move {
+            let connection = async {
+                let answers = async {
+                    // The link ends too, after it has read the worker's last messages.
+                    let _ = memory.serve(&mut requests).await;
+                    std::future::pending::<()>().await;
+                };
+                tokio::select! {
+                    () = link.run(socket, accept) => {}
+                    () = answers => {}
+                }
+            };
+            link.fail(supervise(child, connection, stop, memory_error).await);
         });
         Ok(process)
     }
@@ -112,7 +136,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.tasks.stop();
+        self.switch.tasks.stop();
     }
 }
 

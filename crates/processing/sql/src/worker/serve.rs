@@ -1,6 +1,7 @@
 //! The main function of a worker. Its main thread serves only the socket, so the process ends with
 //! its node even while a statement never yields.
 
+use super::lease::{LEASE_BYTES_MIN, return_unused};
 use super::link::Side;
 use super::message::malformed;
 use super::process::{OUT_OF_MEMORY, OUT_OF_STACK, STACK_BYTES, Setup};
@@ -26,14 +27,15 @@ const NICENESS: i32 = 5;
 /// Text of a panic during the current statement.
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
-/// Serves the node at the socket that is standard input, until it closes. `setup` is the argument
-/// after [`crate::WORKER_COMMAND`].
+/// Serves the node at the socket that is standard input, until it closes. It asks for memory at the
+/// socket that is standard output. `setup` is the argument after [`crate::WORKER_COMMAND`].
 ///
 /// # Errors
 /// No node has started this process, or its limits cannot be set.
 pub fn run_worker(setup: &str, load_frontend: LoadFrontend) -> io::Result<()> {
     let setup: Setup = serde_json::from_str(setup)?;
     let memory_bytes = setup.limits.memory_bytes_max;
+    millstream_os::start_leasing(LEASE_BYTES_MIN, growth_bytes_max(memory_bytes))?;
     millstream_os::become_worker("millstream-sql");
     millstream_os::keep_freed_buffers();
     std::panic::set_hook(Box::new(report_panic));
@@ -120,8 +122,9 @@ async fn serve(setup: Setup, load_frontend: LoadFrontend, compute: &Handle) -> i
         views: proxy.clone(),
         uncommitted: Some(proxy.clone()),
     };
-    limit_memory(setup.limits.memory_bytes_max)?;
-    link.run(socket, |name, request, channel| {
+    // All threads have started by now.
+    millstream_os::limit_memory_growth(growth_bytes_max(setup.limits.memory_bytes_max))?;
+    let served = link.run(socket, |name, request, channel| {
         if name == "reset" {
             let done = reset(proxy.clone(), runtime.clone(), compute.clone(), channel);
             return runtime.tasks.spawn("reset", done);
@@ -133,8 +136,11 @@ async fn serve(setup: Setup, load_frontend: LoadFrontend, compute: &Handle) -> i
                 .serve(Box::pin(handle(&name, &session, request, &channel)))
                 .await;
         });
-    })
-    .await;
+    });
+    tokio::select! {
+        () = served => {}
+        () = return_unused(&link, runtime.clock.as_ref()) => {}
+    }
     Ok(())
 }
 
@@ -149,10 +155,10 @@ async fn reset(proxy: Arc<Proxy>, runtime: Runtime, compute: Handle, channel: Ch
     channel.serve(channel.send(Message::default())).await;
 }
 
-/// Limits further growth, after all threads have started. The system also counts the unused
-/// capacity of buffers, for which half of `bytes` is added.
-fn limit_memory(bytes: usize) -> io::Result<()> {
-    millstream_os::limit_memory_growth(bytes.saturating_add(bytes / 2 + OVERHEAD_BYTES))
+/// Returns the size at which allocations fail. They include the unused capacity of buffers, for
+/// which half of `bytes` is added.
+const fn growth_bytes_max(bytes: usize) -> usize {
+    bytes.saturating_add(bytes / 2 + OVERHEAD_BYTES)
 }
 
 /// Ends the process if a library panics for lack of memory. Other panics fail only their call.

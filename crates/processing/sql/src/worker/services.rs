@@ -12,8 +12,8 @@ use millstream_task::{Error as TaskError, TopicView};
 use millstream_types::{Offset, TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// Time that a failed query waits for the new topic of a view.
 const NEW_TOPIC_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -54,15 +54,15 @@ pub(super) enum Read {
     System(SystemTable),
 }
 
-/// Services for one lease of a worker.
+/// Services for one use of a worker.
 pub(super) struct Services {
     pub(super) engine: Arc<Engine>,
     /// The caller; `None` for the node itself.
     pub(super) session: Option<Session>,
     pub(super) files: QueryFiles,
     pub(super) tasks: Tasks,
-    /// Set once the query uses the disk.
-    pub(super) spills: AtomicBool,
+    /// Notified when the query starts to use the disk.
+    pub(super) spills: Notify,
 }
 
 impl Services {
@@ -94,7 +94,7 @@ impl Services {
             "files" => self.files.serve(request, channel).await,
             "spill" => {
                 crate::spill::check_room(&self.engine).await?;
-                self.spills.store(true, Ordering::Relaxed);
+                self.spills.notify_one();
                 channel.send(Message::default()).await
             }
             "view health" => {

@@ -15,11 +15,11 @@ pub struct Spool {
 
 impl Spool {
     /// Starts a worker that can hold `bytes_max`. Returns `None` if the engine has no workers.
-    pub fn start(engine: &Engine, bytes_max: usize) -> Result<Option<Self>, Error> {
+    pub async fn start(engine: &Engine, bytes_max: usize) -> Result<Option<Self>, Error> {
         let Some(workers) = engine.workers() else {
             return Ok(None);
         };
-        let worker = workers.dedicated(engine, bytes_max)?;
+        let worker = workers.spool(engine, bytes_max).await?;
         Ok(Some(Self { worker }))
     }
 

@@ -2,10 +2,10 @@
 
 use super::message::malformed;
 use super::prefetch::{answers, expected_lookups};
-use super::{Channel, Message, Proxy, Worker, Workers, batch, decode_columns};
+use super::{Channel, Demand, Message, Proxy, Worker, Workers, batch, decode_columns};
 use crate::key_lookup::{Definition, KeyLookup, LookupPlan, PlannedLookup, StatementKey};
 use crate::query::Context;
-use crate::session::Goal;
+use crate::session::{Goal, lists_queries};
 use crate::{Engine, Error, LeftOut, Request, Session, SqlFunction, Stats, StreamKind};
 use arrow::array::RecordBatch;
 use arrow::datatypes::{Schema, SchemaRef};
@@ -57,10 +57,27 @@ struct Progress {
     is_last: bool,
 }
 
-struct RemoteRows {
-    channel: Channel,
+/// A query that can start again in another worker, after it has stopped for lack of memory.
+struct RemoteQuery {
+    workers: Arc<Workers>,
+    session: Session,
     context: Arc<Context>,
-    _worker: Worker,
+    request: Request,
+    goal: Goal,
+}
+
+struct RemoteRows {
+    query: RemoteQuery,
+    run: Run,
+    /// Set with the first row, after which a second run would repeat rows.
+    has_rows: bool,
+}
+
+/// One run of a query that has been planned.
+struct Run {
+    schema: SchemaRef,
+    channel: Channel,
+    worker: Worker,
 }
 
 impl Workers {
@@ -74,11 +91,16 @@ impl Workers {
     ) -> Result<Message, Error> {
         let answer = async {
             let _permit = self.calls.acquire().await;
-            let worker = self.lease(engine, session.cloned())?;
-            worker
-                .link()
-                .call("statement", Message::new(&call).with(part))
-                .await
+            let request = Message::new(&call).with(part);
+            let demand = Demand::of(session);
+            loop {
+                let worker = self.take_in_turn(engine, &demand).await?;
+                let answer = worker.link().call("statement", request.clone()).await;
+                match answer {
+                    Ok(answer) => return Ok::<_, Error>(answer),
+                    Err(error) => self.wait_for_restart(worker, error).await?,
+                }
+            }
         };
         tokio::select! {
             answer = answer => answer,
@@ -113,24 +135,66 @@ impl Workers {
             Some(None) if goal == Goal::Rows => goal = Goal::RowsAndLookup,
             _ => {}
         }
-        Box::pin(self.query_in_worker(session, context, request, goal)).await
+        let query = RemoteQuery {
+            workers: self,
+            session,
+            context,
+            request,
+            goal,
+        };
+        let run = Box::pin(query.start()).await?;
+        let schema = run.schema.clone();
+        let rows = RemoteRows {
+            query,
+            run,
+            has_rows: false,
+        };
+        let batches = stream::try_unfold(rows, RemoteRows::next);
+        Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)))
+    }
+}
+
+impl RemoteQuery {
+    async fn start(&self) -> Result<Run, Error> {
+        let Self {
+            workers,
+            session,
+            request,
+            goal,
+            ..
+        } = self;
+        let mut demand = Demand::of(Some(session));
+        demand.is_urgent = lists_queries(&request.sql);
+        loop {
+            let worker = workers.take_in_turn(&session.engine, &demand).await?;
+            let frontend = request.frontend.as_ref().map(|frontend| frontend.save());
+            let lookups = expected_lookups(session, &request.sql);
+            let now_ms = session.engine.runtime().clock.now().0;
+            let message = Message::new(&(request, goal, frontend, now_ms));
+            let message = message.with(answers(session, lookups));
+            let channel = worker.link().open("query", message);
+            let answer = channel.next().await;
+            match answer {
+                Ok(answer) => {
+                    return Ok(Run {
+                        schema: self.accept_plan(answer).await?,
+                        channel,
+                        worker,
+                    });
+                }
+                Err(error) => workers.wait_for_restart(worker, error).await?,
+            }
+        }
     }
 
-    async fn query_in_worker(
-        self: Arc<Self>,
-        session: Session,
-        context: Arc<Context>,
-        request: Request,
-        goal: Goal,
-    ) -> Result<SendableRecordBatchStream, Error> {
-        let worker = self.lease(&session.engine, Some(session.clone()))?;
-        let frontend = request.frontend.as_ref().map(|frontend| frontend.save());
-        let lookups = expected_lookups(&session, &request.sql);
-        let now_ms = session.engine.runtime().clock.now().0;
-        let message = Message::new(&(&request, goal, frontend, now_ms));
-        let message = message.with(answers(&session, lookups));
-        let channel = worker.link().open("query", message);
-        let answer = channel.next().await?;
+    /// Takes over the results of planning, and returns the columns.
+    async fn accept_plan(&self, answer: Message) -> Result<SchemaRef, Error> {
+        let Self {
+            session,
+            context,
+            request,
+            ..
+        } = self;
         let planned: Planned = answer.head()?;
         if let Some((frontend, findings)) = request.frontend.as_ref().zip(planned.frontend.clone())
         {
@@ -140,7 +204,7 @@ impl Workers {
         context.log.require_readable()?;
         context.counters.warn(planned.warnings);
         let schema = batch::decode(&answer.part(0)?)?.schema();
-        if let Some(((plan, definition), key)) = planned.lookup.zip(StatementKey::of(&request)) {
+        if let Some(((plan, definition), key)) = planned.lookup.zip(StatementKey::of(request)) {
             let parameter_types = batch::decode(&answer.part(1)?)?.schema();
             let lookup = PlannedLookup {
                 plan,
@@ -150,34 +214,50 @@ impl Workers {
             let lookup =
                 KeyLookup::new(lookup, schema.clone(), planned.frontend, session.context());
             if let Some(lookup) = lookup.await {
-                self.lookups.keep(key, lookup);
+                self.workers.lookups.keep(key, lookup);
             }
         }
-        let rows = RemoteRows {
-            channel,
-            context,
-            _worker: worker,
-        };
-        let batches = stream::try_unfold(rows, RemoteRows::next);
-        Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)))
+        Ok(schema)
+    }
+
+    /// Starts the query again if `error` has stopped it to make room for others.
+    async fn restart(&self, stopped: Run, error: Error) -> Result<Run, Error> {
+        self.workers.wait_for_restart(stopped.worker, error).await?;
+        let run = self.start().await?;
+        if run.schema != stopped.schema {
+            let reason =
+                "a table got other columns while the query waited for memory; run it again";
+            return Err(Error::Aborted {
+                reason: reason.to_owned(),
+            });
+        }
+        Ok(run)
     }
 }
 
 impl RemoteRows {
-    async fn next(self) -> Result<Option<(RecordBatch, Self)>, DataFusionError> {
+    async fn next(mut self) -> Result<Option<(RecordBatch, Self)>, DataFusionError> {
         loop {
-            let message = self.channel.next().await?;
+            let received = self.run.channel.next().await;
+            let message = match received {
+                Ok(message) => message,
+                Err(error) if self.has_rows => return Err(error.into()),
+                Err(error) => {
+                    self.run = Box::pin(self.query.restart(self.run, error)).await?;
+                    continue;
+                }
+            };
             let progress: Progress = message.head()?;
-            self.context
-                .counters
-                .set(progress.stats, &progress.left_out);
-            self.context
-                .counters
-                .notices
-                .lock()
-                .extend(progress.notices);
+            let counters = &self.query.context.counters;
+            counters.set(progress.stats, &progress.left_out);
+            counters.notices.lock().extend(progress.notices);
             if let Some(part) = message.parts.first() {
-                return Ok(Some((batch::decode(part)?, self)));
+                let rows = batch::decode(part)?;
+                if !self.has_rows && rows.num_rows() > 0 {
+                    self.has_rows = true;
+                    self.run.worker.stop_last();
+                }
+                return Ok(Some((rows, self)));
             }
             if progress.is_last {
                 return Ok(None);

@@ -303,7 +303,7 @@ impl DiskOperator for RemoteOperator {
 
     async fn open_copy(&mut self, folder: &Path) -> Result<(), TaskError> {
         self.has_copy = true;
-        // The worker can reach the common limit while it loads this much.
+        // The worker can have to give way while it loads this much.
         let state_bytes = self.connection.supervisor.memory.lock().bytes_max / 2;
         self.set_usage(Usage {
             state_bytes,
@@ -341,9 +341,8 @@ impl DiskOperator for RemoteOperator {
     /// The index of the view's rows has the same limit.
     fn results_bytes_max(&self) -> usize {
         let supervisor = &self.connection.supervisor;
-        supervisor
-            .state_bytes
-            .max(supervisor.engine.context().limits.memory_bytes_max)
+        let state_bytes = supervisor.memory.lock().configured_bytes;
+        state_bytes.max(supervisor.engine.context().limits.memory_bytes_max)
     }
 }
 
