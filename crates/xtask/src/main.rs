@@ -1,6 +1,7 @@
 //! Build and test tasks of the project.
 //!
 //! - `cargo xtask test` installs what the tests need and runs them.
+//! - `cargo xtask lab` runs the tests that need root.
 //! - `cargo xtask slt` runs the files of SQL cases.
 //! - `cargo xtask lint` checks the format, and runs `tidy`, `deny` and clippy.
 //! - `cargo xtask tidy` checks the code rules.
@@ -51,6 +52,8 @@ enum Step {
     Test(test::Test),
     /// Runs some jobs, in the same way as `test`.
     Programs(test::Programs),
+    /// Runs the tests that need root and version 1 of cgroups: nodes with little memory.
+    Lab,
     /// Runs files of SQL cases, which `tests/sql/README.md` describes, against a node.
     Slt(slt::Slt),
     /// Runs one job for `test` and `programs`.
@@ -115,6 +118,7 @@ fn main() -> ExitCode {
     let outcome = match Args::parse().step {
         Step::Test(test) => test.run(&root()),
         Step::Programs(programs) => programs.run(&root()),
+        Step::Lab => test::lab(&root()),
         Step::Slt(slt) => slt.run(&root()),
         Step::Supervise(supervisor) => return supervisor.run(),
         Step::Lint { selection } => test::lint(&root(), &selection),

@@ -1,4 +1,4 @@
-//! `cargo xtask test` and `cargo xtask lint`: their named steps, in order.
+//! `cargo xtask test`, `lint` and `lab`: their named steps, in order.
 
 pub mod filters;
 mod selection;
@@ -7,7 +7,7 @@ mod sets;
 pub use selection::Selection;
 pub use sets::{Programs, Set, Test};
 
-use crate::command::{plain, target_folder};
+use crate::command::{passes, plain, target_folder};
 use crate::{clients, times};
 use std::path::Path;
 
@@ -64,6 +64,19 @@ const LINTS: &[Check] = &[
         "cargo clippy --workspace --all-targets -- -D warnings",
     ),
 ];
+
+/// The steps of `cargo xtask lab`.
+const LAB: &[Check] = &[
+    Check(
+        "lab-build",
+        "cargo build --workspace --bin=millstream --test=e2e",
+    ),
+    Check(
+        "lab",
+        "cargo test --workspace --test e2e lab:: -- --ignored --nocapture --test-threads=1",
+    ),
+];
+const MEMORY_CGROUPS: &str = "/sys/fs/cgroup/memory";
 
 /// Long checks: the same tests with more seeds, rounds and frames. A filter selects every test whose
 /// name contains it, so `clients::` also selects `link_clients::`.
@@ -478,6 +491,16 @@ const LONG: &[Check] = &[
 pub fn lint(root: &Path, selection: &Selection) -> Result<(), String> {
     let lints = selection.share(selection.apply(LINTS, |check| check.0)?);
     all_passed(lints.iter().map(|check| check.run(root)))
+}
+
+/// Runs the tests that need root. A machine that cannot run them is refused before the build.
+pub fn lab(root: &Path) -> Result<(), String> {
+    let mut is_writable = plain("test");
+    passes(is_writable.args(["-w", MEMORY_CGROUPS])).map_err(|_| {
+        format!("the lab needs root and version 1 of cgroups, but {MEMORY_CGROUPS} is missing or not writable")
+    })?;
+    clients::install_python(root, "python", "python")?;
+    LAB.iter().try_for_each(|check| check.run(root))
 }
 
 fn all_passed(outcomes: impl Iterator<Item = Result<(), String>>) -> Result<(), String> {

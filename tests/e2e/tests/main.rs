@@ -31,6 +31,7 @@ mod function_uses;
 mod kafka_cli;
 mod kafka_format;
 mod kcat;
+mod lab;
 mod lake;
 mod link;
 mod link_clients;
