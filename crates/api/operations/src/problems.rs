@@ -102,6 +102,7 @@ kinds! {
     TimeInFuture "time_in_future" Warning "if the clock is behind, set it. Otherwise it was ahead: `accept-loss` lets a schedule, function or delay go on with its state, and `millstream stream reset` deletes the state of a view or stream and computes it again",
     DiskAlmostFull "disk_almost_full" Warning "free space, lower the retention of large topics, or add a node",
     MemoryShort "memory_short" Warning "raise node.memory.bytes, add a node, or lower the memory of the largest holders; it starts again by itself",
+    FilesAlmostUsed "files_almost_used" Warning "raise the limit of open files (`ulimit -n`, LimitNOFILE=) and restart the node, or keep fewer segments with a higher segment.bytes or a lower retention",
     CertificateExpiry "certificate_expiry" Warning "replace the file, which the node reads without a restart; first give a certificate that is its own authority to the clients",
     BucketFailing "bucket_failing" Warning "see `millstream tier status`",
     BackupBehind "backup_behind" Warning "see `millstream tier status`; `millstream tier backup` tries now",

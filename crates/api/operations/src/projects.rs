@@ -18,6 +18,7 @@ pub const LEASE_MS: u64 = 30_000;
 pub struct Proposal {
     /// A kind of `GET /v1/objects` that `project.toml` has, or `sql`. A deletion has `stream`, `view`
     /// or `sql-function` instead of `sql`. `refill` checks the `snapshot` of a sink for `tables` and `key`.
+    /// `room` checks that `deployment_bytes` and `partitions` (pairs of count and replicas) still fit.
     pub kind: String,
     /// Name of the object. A statement has its own.
     #[serde(default)]

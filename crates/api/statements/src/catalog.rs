@@ -108,7 +108,7 @@ impl CatalogChange {
             kind: deployment.key.kind.as_str().to_owned(),
             name: deployment.key.name.clone(),
             generation: deployment.generation,
-            value: serde_json::json!(deployment).into(),
+            value: deployment.to_stored().into(),
         }));
     }
 

@@ -325,6 +325,7 @@ impl Streams {
             .host
             .next_generation(current.as_ref(), key.clone(), value);
         let next = next.await?.with_author(caller.author());
+        self.host.check_room(std::slice::from_ref(&next))?;
         let generation = next.generation;
         change.put(&next.after_deleting(&rollout.deleted_topics, rollout.starts_over));
         change.commit().await?;

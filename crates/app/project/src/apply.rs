@@ -255,6 +255,7 @@ async fn whole_plan(
         add_orphans(&mut plan.steps, stored);
         let refills = plan.add_effects(stored, members);
         needs::check_refills(survey, &mut plan, &refills).await?;
+        crate::room::check(survey, &mut plan).await?;
     }
     Ok(plan)
 }

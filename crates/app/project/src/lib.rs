@@ -18,6 +18,7 @@ mod needs;
 mod plan;
 mod preview;
 mod report;
+mod room;
 mod statements;
 mod survey;
 mod test;

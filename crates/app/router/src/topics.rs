@@ -13,7 +13,7 @@ use crate::reads::{
 use crate::report::partitions_of;
 use crate::{Failure, Router, retention};
 use async_trait::async_trait;
-use millstream_metadata::topics::{Create, Delete, Ensure, Layout, TopicRef};
+use millstream_metadata::topics::{Create, Created, Delete, Ensure, Layout, Renew, TopicRef};
 use millstream_metadata::{AUTOMATIC, Batch, Request, Topic};
 use millstream_partition::{CheckTarget, validation_rules};
 use millstream_peer::{Api, Call};
@@ -69,6 +69,16 @@ impl Router {
         let id = create.id;
         // `Ensure` waits until this node knows an existing topic. `Create` would fail without waiting.
         let created = self.quorum.ask(Ensure(create)).await;
+        self.await_own(name, id, created).await
+    }
+
+    /// Waits for the topic with the id `id`, unless the controller has answered with another one.
+    async fn await_own(
+        &self,
+        name: &str,
+        id: TopicId,
+        created: Result<Created, millstream_quorum::Error>,
+    ) -> Result<TopicView, Error> {
         let created = created.map_err(|error| Error::new(error.kind(), error.to_string()))?;
         if created.id != id {
             let name = name.to_owned();
@@ -188,6 +198,18 @@ impl Topics for Router {
         configs: &BTreeMap<String, String>,
     ) -> Result<TopicView, Error> {
         self.create_replicated(name, (partitions, AUTOMATIC), configs)
+            .await
+    }
+
+    async fn renew(
+        &self,
+        name: &str,
+        partitions: i32,
+        configs: &BTreeMap<String, String>,
+    ) -> Result<TopicView, Error> {
+        let create = self.creation(name, (partitions, AUTOMATIC), configs);
+        let id = create.id;
+        self.await_own(name, id, self.quorum.ask(Renew(create)).await)
             .await
     }
 

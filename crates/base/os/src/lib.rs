@@ -90,6 +90,17 @@ pub fn ignores_hangup() -> bool {
     }
 }
 
+/// Counts the entries of a folder of descriptors. A process at its limit cannot open that folder.
+fn count_open_files(folder: &str) -> Option<usize> {
+    match std::fs::read_dir(folder) {
+        Ok(entries) => Some(entries.count()),
+        Err(error) if error.raw_os_error() == Some(rustix::io::Errno::MFILE.raw_os_error()) => {
+            getrlimit(Resource::Nofile).current?.try_into().ok()
+        }
+        Err(_) => None,
+    }
+}
+
 /// Lowers the soft and the hard limit, so that the process cannot raise them again.
 fn lower_limit(resource: Resource, value: u64) -> io::Result<()> {
     let maximum = Some(getrlimit(resource).maximum.unwrap_or(value).min(value));

@@ -129,7 +129,7 @@ pub fn open_files_max() -> Option<u64> {
 
 /// Returns the number of open file descriptors of this process.
 pub fn open_files() -> Option<usize> {
-    Some(fs::read_dir("/proc/self/fd").ok()?.count())
+    crate::count_open_files("/proc/self/fd")
 }
 
 /// Returns a path that starts the running program, even after an upgrade has replaced its file.

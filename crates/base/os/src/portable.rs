@@ -90,7 +90,7 @@ pub fn open_files_max() -> Option<u64> {
 }
 
 pub fn open_files() -> Option<usize> {
-    Some(fs::read_dir("/dev/fd").ok()?.count())
+    crate::count_open_files("/dev/fd")
 }
 
 pub fn own_program() -> io::Result<PathBuf> {

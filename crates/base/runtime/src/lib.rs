@@ -8,6 +8,7 @@ mod backoff;
 mod clock;
 mod compute;
 mod disk;
+mod file_shortage;
 mod folder_lock;
 mod memory;
 mod pause;
@@ -25,6 +26,7 @@ pub use backoff::Backoff;
 pub use clock::{CLOCK_OFFSET_VARIABLE, Clock, SimClock, SystemClock};
 pub use compute::{Compute, ComputeError};
 pub use disk::{Disk, DiskFile, DiskWork, EntryKind, FileRange, OpenMode};
+pub use file_shortage::{is_file_shortage, waiting_for_files};
 pub use folder_lock::{LOCK_FILE, lock_folder};
 pub use memory::{
     Holder, Lease, MEMORY_WAIT_MAX, Memory, MemorySize, MemoryUsage, MemoryUse, Shortage,

@@ -2,6 +2,7 @@
 //! operations run on tokio's blocking threads.
 
 use crate::disk::{Disk, DiskFile, DiskWork, EntryKind, OpenMode};
+use crate::file_shortage::opening;
 use crate::pause::Pause;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -65,6 +66,13 @@ async fn blocking<T: Send + 'static>(
     }
 }
 
+/// Like [`blocking`], for an operation that opens a file.
+async fn blocking_open<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Clone + Send + Sync + 'static,
+) -> io::Result<T> {
+    opening(|| blocking(work.clone())).await
+}
+
 #[expect(
     clippy::disallowed_methods,
     reason = "this is the disk pool that others must use instead"
@@ -116,7 +124,7 @@ impl Disk for RealDisk {
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let path = path.to_owned();
-        blocking(move || {
+        blocking_open(move || {
             let mut options = OpenOptions::new();
             match mode {
                 OpenMode::Read => options.read(true),
@@ -138,7 +146,7 @@ impl Disk for RealDisk {
 
     async fn read_dir(&self, path: &Path) -> io::Result<Vec<(String, EntryKind)>> {
         let path = path.to_owned();
-        blocking(move || {
+        blocking_open(move || {
             let mut entries = Vec::new();
             for entry in std::fs::read_dir(path)? {
                 let entry = entry?;
@@ -175,7 +183,7 @@ impl Disk for RealDisk {
 
     async fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        blocking(move || std::fs::remove_dir_all(path)).await
+        blocking_open(move || std::fs::remove_dir_all(path)).await
     }
 
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
@@ -184,12 +192,12 @@ impl Disk for RealDisk {
         } else {
             path.to_owned()
         };
-        blocking(move || File::open(path)?.sync_all()).await
+        blocking_open(move || File::open(path)?.sync_all()).await
     }
 
     async fn sync_all(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        blocking(move || millstream_os::sync_tree(&path)).await
+        blocking_open(move || millstream_os::sync_tree(&path)).await
     }
 
     async fn exists(&self, path: &Path) -> io::Result<bool> {

@@ -12,6 +12,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tree::{Node, Tree, not_found};
 
 /// Error condition of a simulated disk.
@@ -112,6 +113,24 @@ impl SimDisk {
         }
     }
 
+    /// Makes the calls that open a file fail with `EMFILE` or `ENFILE`, if their number is in the
+    /// range. The next one has the number 0.
+    pub fn fail_opens(&self, numbers: Range<u64>) {
+        *self.properties.failing_opens.lock() = numbers;
+    }
+
+    /// Returns whether a call has failed since [`SimDisk::fail_opens`], or the next one will.
+    #[must_use]
+    pub fn has_reached_failing_opens(&self) -> bool {
+        self.properties.failing_opens.lock().start == 0
+    }
+
+    /// Returns the number of bytes that were appended to all files.
+    #[must_use]
+    pub fn appended_bytes(&self) -> u64 {
+        self.properties.appended_bytes.load(Ordering::Relaxed)
+    }
+
     /// Flips bits of a stored byte to simulate corruption. Returns false if the file has no such
     /// byte.
     pub fn flip(&self, path: &Path, position: usize, mask: u8) -> bool {
@@ -148,6 +167,7 @@ impl SimDisk {
 #[async_trait]
 impl Disk for SimDisk {
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        self.properties.open().await?;
         self.properties.check_present(path)?;
         let mut tree = self.tree.lock();
         match (tree.get(path), mode) {
@@ -171,6 +191,7 @@ impl Disk for SimDisk {
     }
 
     async fn read_dir(&self, path: &Path) -> io::Result<Vec<(String, EntryKind)>> {
+        self.properties.open().await?;
         self.properties.check_present(path)?;
         self.tree.lock().entries(path)
     }
@@ -191,17 +212,20 @@ impl Disk for SimDisk {
     }
 
     async fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.properties.open().await?;
         self.properties.check_present(path)?;
         self.tree.lock().remove_folder(path)
     }
 
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.properties.open().await?;
         self.properties.check_present(path)?;
         self.properties.wait().await;
         self.tree.lock().sync(path)
     }
 
     async fn sync_all(&self, path: &Path) -> io::Result<()> {
+        self.properties.open().await?;
         self.properties.check_present(path)?;
         match self.properties.fault_at(path) {
             Some(Fault::WriteError) => Err(io::Error::other("simulated input/output error")),

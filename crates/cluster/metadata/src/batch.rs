@@ -2,7 +2,7 @@
 
 use crate::deployments::Put;
 use crate::owners::Ownership;
-use crate::{Decision, Error, Image, Request};
+use crate::{Decision, Error, Image, Request, admission};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -18,7 +18,9 @@ pub(crate) fn decide(image: &Image, batch: &Batch) -> Result<Decision<bool>, Err
     if batch.sender.iter().any(|sender| !sender.is_current(image)) {
         return Ok(Decision::unchanged(false));
     }
-    let mut image = image.clone();
+    let before = image;
+    // Replicas are checked at the end, so that a full node can replace a topic.
+    let mut image = image.without_file_limits();
     let mut records = Vec::new();
     for mut request in batch.requests.iter().cloned() {
         if let Request::PutDeployment(Put(record)) = &mut request {
@@ -28,6 +30,7 @@ pub(crate) fn decide(image: &Image, batch: &Batch) -> Result<Decision<bool>, Err
         image.replay_all(&decided)?;
         records.extend(decided);
     }
+    admission::check_batch(before, &image)?;
     Ok(Decision::new(records, true))
 }
 

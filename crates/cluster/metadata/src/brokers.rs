@@ -1,5 +1,6 @@
 //! Registration, heartbeats and fencing of brokers.
 
+use crate::admission::Capacity;
 use crate::election::RecordLoss;
 use crate::leaders::with_partition_changes;
 use crate::record::{BrokerRecord, Listener};
@@ -22,6 +23,8 @@ pub struct Register {
     pub listeners: Vec<Listener>,
     /// `broker.rack`.
     pub rack: Option<String>,
+    #[serde(default)]
+    pub capacity: Capacity,
     /// Set if the controller has recently received a heartbeat from the process that is registered
     /// under this id.
     pub predecessor_alive: bool,
@@ -140,6 +143,7 @@ pub fn register(image: &Image, request: &Register) -> Result<Decision<BrokerEpoc
         epoch,
         listeners: request.listeners.clone(),
         rack: request.rack.clone(),
+        capacity: request.capacity,
         fenced: true,
     }));
     records.extend(log_reports::forget(image, request.broker));
@@ -315,6 +319,7 @@ pub(crate) mod tests {
                 port: 9092,
             }],
             rack,
+            capacity: Capacity::default(),
             predecessor_alive: false,
             feature_level: features::LEVEL_SUPPORTED,
             lost_writes: false,

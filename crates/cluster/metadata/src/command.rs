@@ -101,6 +101,7 @@ commands! {
     Unregister: brokers::Unregister => () = |image, it| brokers::unregister(image, it.broker);
     CreateTopic: topics::Create => topics::Created = topics::create;
     EnsureTopic: topics::Ensure => topics::Created = |image, it| topics::ensure(image, &it.0);
+    RenewTopic: topics::Renew => topics::Created = |image, it| topics::ensure(&image.without_file_limits(), &it.0);
     ChangeBucket: bucket::Change => () = bucket::change;
     BeginRestore: restore::Begin => () = restore::begin;
     FinishRestore: restore::Finish => () = restore::finish;

@@ -1,12 +1,12 @@
-//! Storage of deployments. This module only checks generations and references to functions. The
-//! content belongs to the kind of deployment.
+//! Storage of deployments. This module only checks generations, room and references to functions.
+//! The content belongs to the kind of deployment.
 
 mod content;
 
 pub use content::Content;
 
 use crate::record::DeploymentRecord;
-use crate::{Decision, DeploymentKey, Error, Image, Record, functions, links, owners};
+use crate::{Decision, DeploymentKey, Error, Image, Record, admission, functions, links, owners};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -49,7 +49,8 @@ pub struct Delete {
 ///
 /// # Errors
 /// [`Error::DeploymentConflict`] after a concurrent deploy, [`Error::InvalidRequest`] for an empty
-/// kind or name or a value larger than [`VALUE_LEN_MAX`] or deeper than [`DEPTH_MAX`].
+/// kind or name or a value larger than [`VALUE_LEN_MAX`] or deeper than [`DEPTH_MAX`],
+/// [`Error::NoRoom`] for a deploy that counts more bytes than are left.
 pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Error> {
     let value = record.value.to_value();
     check_limits(&record, &value).map_err(|reason| Error::InvalidRequest { reason })?;
@@ -87,6 +88,12 @@ pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Erro
         stored.generation == record.generation && stored.value == record.value
     }) {
         return Ok(Decision::unchanged(()));
+    }
+    if is_next {
+        let before = stored.map_or(0, |stored| stored.value.counted_bytes());
+        let added = record.value.counted_bytes().saturating_sub(before);
+        let subject = format!("{} {:?}", record.kind, record.name);
+        admission::check_deployment(image, &subject, added)?;
     }
     let key = DeploymentKey {
         kind: record.kind.clone(),

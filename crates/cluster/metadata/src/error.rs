@@ -112,6 +112,9 @@ pub enum Error {
     /// Kafka's UNKNOWN_SERVER_ERROR: all ids are used up.
     #[error("all {what} are used up")]
     IdsExhausted { what: Cow<'static, str> },
+    /// Kafka's POLICY_VIOLATION: see [`crate::admission`].
+    #[error("no room for {subject}: {reason}")]
+    NoRoom { subject: String, reason: String },
     /// The request does not fit the link of a topic.
     #[error("{reason}")]
     Linked { reason: String },
@@ -237,7 +240,7 @@ impl Error {
             Self::StaleBrokerEpoch { .. } => ErrorKind::Fenced,
             Self::WaitsForRestore(_) => ErrorKind::Unavailable,
             Self::QuotaExceeded { .. } => ErrorKind::Throttled,
-            Self::IdsExhausted { .. } => ErrorKind::Exhausted,
+            Self::IdsExhausted { .. } | Self::NoRoom { .. } => ErrorKind::Exhausted,
             Self::NewerRecord { .. } | Self::CorruptRecord { .. } | Self::Contradiction { .. } => {
                 ErrorKind::Corrupt
             }

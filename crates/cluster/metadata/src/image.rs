@@ -1,12 +1,14 @@
 //! The image: the state that results from all committed records. Readers share immutable clones,
 //! which have most of their memory in common.
 
+mod counts;
 mod replay;
 mod snapshot;
 
 pub(crate) use snapshot::broker_record;
 
 use crate::access::AccessState;
+use crate::admission::Capacity;
 use crate::bucket::{Bucket, Standing};
 use crate::deployments::has_tasks;
 use crate::links::Link;
@@ -57,6 +59,7 @@ pub struct Image {
     names: Map<Arc<str>, TopicId>,
     /// Topics by name with '.' replaced by '_'. Such a name must be unique.
     collisions: Map<Arc<str>, TopicId>,
+    counts: counts::Counts,
     next_producer_id: ProducerId,
     restore: Option<Restore>,
     bucket: Option<Bucket>,
@@ -96,6 +99,7 @@ impl Default for Image {
             topics: Map::default(),
             names: Map::default(),
             collisions: Map::default(),
+            counts: counts::Counts::default(),
             next_producer_id: ProducerId(0),
             restore: None,
             bucket: None,
@@ -128,6 +132,7 @@ pub struct Broker {
     pub listeners: Vec<Listener>,
     /// `broker.rack`.
     pub rack: Option<String>,
+    pub capacity: Capacity,
     /// A fenced broker must not lead partitions or serve reads.
     pub fenced: bool,
     /// Set if the broker is about to stop, and gives its work to the others.
@@ -698,6 +703,7 @@ impl From<BrokerRecord> for Broker {
             epoch: record.epoch,
             listeners: record.listeners,
             rack: record.rack,
+            capacity: record.capacity,
             fenced: record.fenced,
             draining: false,
         }

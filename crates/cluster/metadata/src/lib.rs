@@ -8,6 +8,7 @@
 //! the random start of replica placement are arguments.
 
 pub mod access;
+pub mod admission;
 pub mod balancer;
 mod batch;
 pub mod brokers;

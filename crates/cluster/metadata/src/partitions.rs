@@ -2,7 +2,7 @@
 
 use crate::placement::Placer;
 use crate::topics::{PARTITIONS_MAX, TopicRef, check_replicas, find, partition_records};
-use crate::{Decision, Error, Image, Record};
+use crate::{Decision, Error, Image, Record, admission};
 use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
 
@@ -64,7 +64,7 @@ pub fn added(image: &Image, request: &Grow) -> Result<i32, Error> {
 /// Adds partitions. Returns the new total.
 ///
 /// # Errors
-/// As [`added`], or the assignment is invalid.
+/// As [`added`], the assignment is invalid, or a node has no room.
 pub fn create_partitions(image: &Image, request: &Grow) -> Result<Decision<i32>, Error> {
     let added = added(image, request)?;
     let topic = find(image, &request.topic)?;
@@ -73,7 +73,7 @@ pub fn create_partitions(image: &Image, request: &Grow) -> Result<Decision<i32>,
         .partitions
         .first()
         .map_or(1, |partition| partition.target().len());
-    let placements = match &request.assignments {
+    let placements: Vec<_> = match &request.assignments {
         None => Placer::new(image, i16::try_from(factor).unwrap_or(i16::MAX))?.place(
             current,
             added,
@@ -84,6 +84,7 @@ pub fn create_partitions(image: &Image, request: &Grow) -> Result<Decision<i32>,
             .map(|replicas| check_replicas(image, &topic.name, replicas, factor))
             .collect::<Result<_, _>>()?,
     };
+    admission::check_placements(image, &topic.name, &placements)?;
     if request.validate_only {
         return Ok(Decision::unchanged(request.count));
     }

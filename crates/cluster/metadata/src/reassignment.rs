@@ -187,6 +187,7 @@ pub(crate) fn set_replicas(image: &Image, request: &SetReplicas) -> Result<Decis
     if !image.is_spread() {
         return Ok(Decision::unchanged(()));
     }
+    crate::admission::check_factor(image, topic, request.replicas)?;
     let record = Record::WantedReplicas {
         topic: topic.id,
         replicas: usize::try_from(request.replicas).ok(),
@@ -264,6 +265,8 @@ fn start_manual(
             ),
         });
     }
+    let added = target.iter().filter(|one| !current.replicas.contains(one));
+    crate::admission::check_replicas(image, &topic.name, added.copied())?;
     if image.is_spread() && !topic.manual_assignment {
         records.push(Record::FixedReplication { topic: topic.id });
         records.push(Record::ManualAssignment { topic: topic.id });

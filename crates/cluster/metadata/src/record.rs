@@ -8,6 +8,7 @@
 use crate::DeploymentKey;
 use crate::Error;
 use crate::access::{Acl, Role, Token};
+use crate::admission::Capacity;
 use crate::owners::Owner;
 use crate::quotas::Entity;
 use millstream_sasl::{Credential, Scram};
@@ -289,6 +290,8 @@ pub struct BrokerRecord {
     pub listeners: Vec<Listener>,
     /// `broker.rack`, used for replica placement.
     pub rack: Option<String>,
+    #[serde(default, skip_serializing_if = "Capacity::is_unlimited")]
+    pub capacity: Capacity,
     /// A fenced broker must not lead partitions or serve reads.
     pub fenced: bool,
 }

@@ -3,7 +3,7 @@
 use crate::placement::{Placement, Placer};
 use crate::record::{PartitionRecord, TopicConfigRecord, TopicRecord};
 use crate::replication::{AUTOMATIC, automatic_factor};
-use crate::{Decision, Error, Image, Record, Topic, configs};
+use crate::{Decision, Error, Image, Record, Topic, admission, configs};
 use millstream_types::internal_topics::METADATA_TOPIC;
 use millstream_types::{BrokerId, LeaderEpoch, PartitionIndex, TopicConfig, TopicId};
 use serde::{Deserialize, Serialize};
@@ -67,6 +67,10 @@ pub enum TopicRef {
 /// Request to create a topic unless it exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ensure(pub Create);
+
+/// Like [`Ensure`], in the place of a topic that was deleted for it. It is never refused for room.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Renew(pub Create);
 
 /// Request to create a topic from its copy in remote storage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -195,7 +199,8 @@ pub fn ensure(image: &Image, request: &Create) -> Result<Decision<Created>, Erro
 /// Creates a topic.
 ///
 /// # Errors
-/// The name, the counts, the assignment or an option is invalid, or the topic exists.
+/// The name, the counts, the assignment or an option is invalid, the topic exists, or a node has
+/// no room.
 pub fn create(image: &Image, request: &Create) -> Result<Decision<Created>, Error> {
     let overrides = check_new(image, &request.name, &request.configs)?;
     if image.topic(request.id).is_some() || request.id == TopicId::ZERO {
@@ -204,6 +209,7 @@ pub fn create(image: &Image, request: &Create) -> Result<Decision<Created>, Erro
         });
     }
     let placements = place(image, request)?;
+    admission::check_placements(image, &request.name, &placements)?;
     let replication_factor = placements
         .first()
         .map_or(0, |placement| placement.replicas.len());
@@ -260,7 +266,7 @@ pub fn create(image: &Image, request: &Create) -> Result<Decision<Created>, Erro
 /// # Errors
 /// Those of [`create`].
 pub fn recover(image: &Image, request: &Recover) -> Result<Decision<Created>, Error> {
-    let mut decision = create(image, &request.create)?;
+    let mut decision = create(&image.without_file_limits(), &request.create)?;
     for record in &mut decision.records {
         if let Record::Partition(partition) = record {
             let copied = request

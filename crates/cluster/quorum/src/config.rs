@@ -3,6 +3,7 @@
 use crate::EarlyCalls;
 use crate::rpc::network::{NoPeers, Peers};
 use millstream_metadata::Listener;
+use millstream_metadata::admission::Capacity;
 use millstream_types::{BrokerId, ClusterId, DirectoryId};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -30,6 +31,8 @@ pub struct Config {
     pub listeners: Vec<Listener>,
     /// Kafka's `broker.rack`.
     pub rack: Option<String>,
+    /// Resources of the node, from which the controller admits deployments and replicas.
+    pub capacity: Capacity,
     /// Id of the cluster that the node forms or belongs to. Without one, a new cluster gets a
     /// random id. An existing data folder keeps its id.
     pub cluster_id: Option<ClusterId>,
@@ -78,6 +81,7 @@ impl Config {
             node_id,
             listeners,
             rack: None,
+            capacity: Capacity::default(),
             cluster_id: None,
             directory: None,
             boot_id: None,

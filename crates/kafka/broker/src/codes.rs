@@ -119,6 +119,7 @@ impl From<millstream_metadata::Error> for Failure {
             E::UnknownCredential { .. } => ResponseError::ResourceNotFound,
             E::CredentialTwice { .. } => ResponseError::DuplicateResource,
             E::QuotaExceeded { .. } => ResponseError::ThrottlingQuotaExceeded,
+            E::NoRoom { .. } => ResponseError::PolicyViolation,
             E::WaitsForRestore(_) => ResponseError::LeaderNotAvailable,
             E::UnknownBroker { .. } => ResponseError::BrokerIdNotRegistered,
             E::StaleBrokerEpoch { .. } => ResponseError::StaleBrokerEpoch,

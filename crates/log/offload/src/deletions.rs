@@ -52,7 +52,8 @@ impl Deletions {
     /// Reads the list in the data folder. The list of another cluster is ignored.
     pub async fn load(runtime: &Runtime, tier: &Tier, quorum: &Quorum, data_dir: &Path) -> Self {
         let path = data_dir.join(FILE);
-        let content = runtime.disk.read(&path).await.unwrap_or_default();
+        let read = millstream_runtime::waiting_for_files(&runtime.clock, runtime.disk.read(&path));
+        let content = read.await.unwrap_or_default();
         let text = String::from_utf8_lossy(&content);
         let mut state = State::default();
         let lines = text.strip_prefix(&quorum.cluster_id().to_string());

@@ -7,6 +7,7 @@ use crate::producer_checkpoint;
 use crate::producers::{aborted, expiry_timestamp, marker, sequenced, snapshot};
 use bytes::Bytes;
 use millstream_record::Batch;
+use millstream_runtime::waiting_for_files;
 use millstream_storage::{AbortedTxn, Appended as Placed, Log};
 use millstream_txn::{Completed, Producers};
 use millstream_types::{Offset, TimestampMs};
@@ -74,7 +75,7 @@ impl Written<'_> {
 pub(crate) async fn sync_due(partition: &Partition) -> Result<(), millstream_storage::Error> {
     let is_due = partition.log.unflushed_records() >= partition.log.config().flush_messages;
     let synced = if is_due {
-        partition.log.flush().await
+        waiting_for_files(&partition.runtime.clock, partition.log.flush()).await
     } else {
         Ok(())
     };

@@ -67,7 +67,8 @@ impl Roles {
             .iter()
             .filter(|folder| folder.is_online())
         {
-            match scan::run(shared, &image, folder).await {
+            let scan = scan::run(shared, &image, folder);
+            match millstream_runtime::waiting_for_files(&shared.runtime.clock, scan).await {
                 Err(error) if folder.index == 0 => return Err(error),
                 Err(error) => drop(folder.fail(error.to_string())),
                 Ok(()) => {}

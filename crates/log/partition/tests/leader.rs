@@ -118,6 +118,7 @@ fn registration(broker: BrokerId) -> Record {
         epoch: BrokerEpoch(i64::from(broker.0)),
         listeners: Vec::new(),
         rack: None,
+        capacity: millstream_metadata::admission::Capacity::default(),
         fenced: false,
     })
 }

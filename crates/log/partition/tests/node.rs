@@ -42,6 +42,7 @@ pub fn image(overrides: &[(&str, &str)]) -> Image {
         epoch: BrokerEpoch(1),
         listeners: Vec::new(),
         rack: None,
+        capacity: millstream_metadata::admission::Capacity::default(),
         fenced: false,
     });
     image.replay(&broker).unwrap();

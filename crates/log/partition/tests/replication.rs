@@ -4,6 +4,7 @@
 mod cluster;
 mod cold_fetcher;
 mod compaction;
+mod files;
 mod healing;
 mod history;
 mod links;

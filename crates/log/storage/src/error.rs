@@ -1,5 +1,6 @@
 //! Errors of the storage layer.
 
+use millstream_runtime::is_file_shortage;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicId};
 use std::io;
 use std::ops::Range;
@@ -117,6 +118,12 @@ impl Error {
         }
     }
 
+    /// Returns whether no file could be opened, which says nothing about the disk.
+    #[must_use]
+    pub fn is_file_shortage(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if is_file_shortage(source))
+    }
+
     /// Converts an I/O error into an error that names the file.
     pub(crate) fn io<'a>(
         action: &'static str,
@@ -167,6 +174,9 @@ fn remedy(source: &io::Error) -> &'static str {
     match source.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             "; free some space on the disk, and try again"
+        }
+        _ if is_file_shortage(source) => {
+            "; try again, and raise the node's limit of open files (`ulimit -n`) if this lasts"
         }
         _ => "",
     }

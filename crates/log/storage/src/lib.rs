@@ -44,7 +44,7 @@ pub use error::Error;
 pub use hold::{Cleanup, Hold, Positions, Removal};
 pub use log::{
     Appended, ClosedSegment, CopyProgress, EncodedProducerState, LocalSegment, Log, LogCopy, LogId,
-    Recovery, RecoveryReport, Scrubbed, Slice, copy_folder, discard_copy, empty_moved,
+    Probe, Recovery, RecoveryReport, Scrubbed, Slice, copy_folder, discard_copy, empty_moved,
     is_complete_copy, probe_folder, promote_copy, remove_deleted,
 };
 pub use names::{

@@ -33,7 +33,7 @@ pub(crate) use listing::Listing;
 pub(crate) use missing::{
     ExpectedFiles, PROBLEM as MISSING, add as add_missing, find as find_missing,
 };
-pub use offline::probe_folder;
+pub use offline::{Probe, probe_folder};
 pub use open::{Recovery, RecoveryReport};
 pub use read::Slice;
 pub use scrub::Scrubbed;

@@ -310,6 +310,10 @@ impl ConnectorHost {
             tokio::fs::read_to_string(file).await
         };
         let text = read.await.map_err(|error| {
+            if millstream_runtime::is_file_shortage(&error) {
+                let message = format!("could not read the file {file:?}: {error}");
+                return Error::external(ErrorKind::Unavailable, message);
+            }
             let message = format!(
                 "the settings refer to the file {file:?}, which the node cannot read ({error}): provide it on every node and then resume"
             );

@@ -62,6 +62,22 @@ impl DeploymentKind {
         }
     }
 
+    /// Returns the memory that one shard counts for admission, whatever it uses at the moment.
+    #[must_use]
+    pub const fn counted_bytes(self) -> u64 {
+        match self {
+            // Each shard has a worker process.
+            Self::Stream => 4 << 20,
+            Self::Function | Self::Connector | Self::Schedule | Self::Alert | Self::Delay => {
+                512 << 10
+            }
+            // The rules of an input share one reader.
+            Self::Rule => 128 << 10,
+            // No request of a user waits for this deployment, so nobody would see its refusal.
+            Self::Lake => 0,
+        }
+    }
+
     /// Returns whether a topic's option creates it. It ends with that topic, and no object uses it.
     #[must_use]
     pub const fn is_part_of_topic(self) -> bool {
@@ -230,6 +246,18 @@ impl Deployment {
             revision: 0,
         }
     }
+
+    /// Returns the JSON for the metadata log. The controller reads `counted_bytes` by its name.
+    #[must_use]
+    pub fn to_stored(&self) -> serde_json::Value {
+        let mut value = serde_json::json!(self);
+        value["counted_bytes"] = self.counted_bytes().into();
+        value
+    }
+
+    pub(crate) fn counted_bytes(&self) -> u64 {
+        self.key.kind.counted_bytes() * u64::from(self.shards())
+    }
 }
 
 /// Port to the stored deployments, which are in the metadata log.
@@ -258,6 +286,13 @@ pub trait DeploymentStore: Send + Sync + 'static {
 
     /// Publishes at once the changes that this node has made without this port.
     fn refresh(&self) {}
+
+    /// Returns `Exhausted` unless the cluster has room for more counted bytes, and for new topics
+    /// with these numbers of partitions. `subject` names them in the error.
+    fn check_room(&self, subject: &str, bytes: u64, partitions: &[u32]) -> Result<(), Error> {
+        let _ = (subject, bytes, partitions);
+        Ok(())
+    }
 
     /// Returns the error with which [`Self::delete`] would refuse, before any state is removed.
     fn check_deletable(&self, key: &DeploymentKey) -> Result<(), Error> {

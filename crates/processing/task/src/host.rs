@@ -12,6 +12,7 @@ mod lifecycle;
 mod loss;
 mod positions;
 mod purge;
+mod room;
 mod sinks;
 mod standbys;
 mod stopped;

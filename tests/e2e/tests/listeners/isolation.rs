@@ -141,8 +141,8 @@ fn fill(node: &Node, user: &str, request: &str, body: &str) -> Vec<TcpStream> {
 
 #[test]
 fn http_connections_have_shares_and_health_checks_pass() {
-    // HTTP may use an eighth of the files, and users three quarters of that.
-    let limited = ["sh", "-c", "ulimit -n 512 && exec \"$@\"", "sh"];
+    // HTTP may use a sixteenth of the files, and users three quarters of that.
+    let limited = ["sh", "-c", "ulimit -n 1024 && exec \"$@\"", "sh"];
     let node = Node::start_with_runner(|_| limited.map(str::to_owned).to_vec(), &[USERS]);
     let [root, _, bob] = populate(&node);
     let tails = fill(&node, "ann", "GET /v1/topics/t/records?follow=true", "");

@@ -246,6 +246,11 @@ impl Call {
             }
         }
         let wanted = wanted.filter(|_| !rule.disabled);
+        let schedule = wanted.clone().map(|spec| (schedule_key.clone(), spec));
+        let both = [(key.clone(), spec.clone())].into_iter().chain(schedule);
+        let both = Vec::from_iter(both.map(|(key, spec)| Deployment::new(key, spec)));
+        host.check_room(&both)
+            .map_err(|error| AwsError::new("LimitExceededException", error.message))?;
         self.replace_deployment(key, stored, spec).await?;
         match (wanted, current) {
             (Some(wanted), current) => {

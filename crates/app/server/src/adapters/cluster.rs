@@ -15,7 +15,7 @@ use millstream_metadata::partitions::Grow;
 use millstream_metadata::reassignment::SetReplicas;
 use millstream_metadata::removal::RemoveNode;
 use millstream_metadata::topics::{Delete, TopicRef};
-use millstream_metadata::{AUTOMATIC, Topic, automatic_factor};
+use millstream_metadata::{AUTOMATIC, Command, Topic, automatic_factor};
 use millstream_operations::{
     AlterTopic, BrokerRow, Cluster, EffectiveOption, MoveStatus, NewTopic, NodeStatus,
     PartitionDetail, TopicDetail, TopicLink, TopicRow, TopicTotals, UncleanElection,
@@ -302,6 +302,19 @@ impl Cluster for QuorumCluster {
             return Err(Error::new(ErrorKind::Invalid, reason));
         }
         let topic_ref = TopicRef::Name(name.to_owned());
+        let grow = change.partitions.map(|count| Grow {
+            topic: topic_ref.clone(),
+            count,
+            assignments: None,
+            draw: self.log.runtime.random.next_u64(),
+            validate_only: false,
+        });
+        // A refusal of the partitions must come before the other changes.
+        if let Some(Err(error)) = grow.as_ref().map(|grow| grow.decide(&image))
+            && error.kind() == ErrorKind::Exhausted
+        {
+            return Err(Error::new(error.kind(), error.to_string()));
+        }
         if let Some(replicas) = change.replicas {
             let topic = topic_ref.clone();
             let set = self.log.quorum.ask(SetReplicas { topic, replicas }).await;
@@ -326,14 +339,7 @@ impl Cluster for QuorumCluster {
                 .await
                 .map_err(|error| quorum_error(&error))?;
         }
-        if let Some(count) = change.partitions {
-            let grow = Grow {
-                topic: topic_ref,
-                count,
-                assignments: None,
-                draw: self.log.runtime.random.next_u64(),
-                validate_only: false,
-            };
+        if let Some(grow) = grow {
             self.log
                 .quorum
                 .ask(grow)

@@ -1,9 +1,12 @@
 //! Storage of deployments in the metadata log.
 
 use async_trait::async_trait;
+use millstream_metadata::admission::Demand;
 use millstream_metadata::deployments::{Delete, Put, has_tasks};
 use millstream_metadata::owners::{self, Ownership};
-use millstream_metadata::{Batch, Command, DeploymentKey as StoredKey, DeploymentRecord, Image};
+use millstream_metadata::{
+    AUTOMATIC, Batch, Command, DeploymentKey as StoredKey, DeploymentRecord, Image,
+};
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::{Publish, Tasks};
 use millstream_task::{Deployment, DeploymentKey, DeploymentStore, Error, Owner};
@@ -95,7 +98,7 @@ fn put_request(deployment: &Deployment) -> Put {
         kind: deployment.key.kind.as_str().to_owned(),
         name: deployment.key.name.clone(),
         generation: deployment.generation,
-        value: serde_json::json!(deployment).into(),
+        value: deployment.to_stored().into(),
     })
 }
 
@@ -144,6 +147,15 @@ impl DeploymentStore for QuorumDeployments {
 
     fn refresh(&self) {
         Self::refresh(self);
+    }
+
+    fn check_room(&self, subject: &str, bytes: u64, partitions: &[u32]) -> Result<(), Error> {
+        let demand = Demand {
+            deployment_bytes: bytes,
+            partitions: partitions.iter().map(|count| (*count, AUTOMATIC)).collect(),
+        };
+        let checked = demand.check(&self.quorum.image(), subject);
+        checked.map_err(|error| Error::new(error.kind(), error.to_string()))
     }
 
     fn check_deletable(&self, key: &DeploymentKey) -> Result<(), Error> {

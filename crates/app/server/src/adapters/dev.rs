@@ -29,6 +29,7 @@ impl millstream_http::DevNode for QuorumDevNode {
                 epoch: own.epoch,
                 listeners,
                 rack: own.rack.clone(),
+                capacity: own.capacity,
                 fenced: own.fenced,
             });
             Ok(Decision::new(vec![record], ()))

@@ -37,6 +37,8 @@ use std::time::Duration;
 
 /// Share of free space below which a disk is almost full.
 const FREE_PERCENT_MIN: u64 = 10;
+/// Share of the limit of open files from which they are almost used.
+const FILES_PERCENT_MAX: u64 = 80;
 /// Age from which a backup is behind, unless three of its intervals are longer.
 const BACKUP_AGE_MAX: Duration = Duration::from_secs(900);
 /// Limit of the failed replicas that one node lists. Each is a series of the metric.
@@ -65,6 +67,7 @@ impl NodeProblems {
         let image = quorum.image();
         let mut problems = self.of_folders().await;
         problems.extend(self.of_certificates());
+        problems.extend(self.of_files(&image));
         if let Err(reason) = quorum.check_majority() {
             problems.push(Problem::new(Kind::NoMajority, CLUSTER.to_owned(), reason));
         } else if problems.iter().all(|one| one.kind != Kind::FolderFailed)
@@ -131,6 +134,16 @@ impl NodeProblems {
                 );
                 Problem::new(Kind::CertificateExpiry, subject, message)
             })
+    }
+
+    fn of_files(&self, image: &Image) -> Option<Problem> {
+        let own = image.broker(self.cluster.log.quorum.node_id())?;
+        let limit = own.capacity.files?;
+        let open = millstream_os::open_files()? as u64;
+        (open * 100 >= limit.saturating_mul(FILES_PERCENT_MAX)).then(|| {
+            let message = format!("{} has {open} of at most {limit} files open", self.node());
+            Problem::new(Kind::FilesAlmostUsed, self.node(), message)
+        })
     }
 
     fn of_clock(&self) -> Option<Problem> {

@@ -36,7 +36,7 @@ use millstream_quorum::{
     Unfence,
 };
 use millstream_router::{Deps as RouterDeps, Router};
-use millstream_runtime::{Runtime, fill_reserve, release_for_start};
+use millstream_runtime::{MemorySize, Runtime, fill_reserve, release_for_start};
 use millstream_sasl::jwt::Verifier;
 use millstream_telemetry::Metrics;
 use millstream_tier::{Config as TierConfig, Error as TierError, Tier, TierStore};
@@ -407,6 +407,11 @@ async fn start_quorum(
     listeners.push(links.advertised.clone());
     let mut config = QuorumConfig::new(settings.data_dir.clone(), settings.node_id, listeners);
     config.rack.clone_from(&settings.rack);
+    let size = runtime.memory.size();
+    config.capacity = millstream_metadata::admission::Capacity {
+        pool_bytes: (size != MemorySize::UNLIMITED).then(|| size.pool_bytes() as u64),
+        files: machine.files,
+    };
     config.unfence = Unfence::OnRequest;
     config.boot_id.clone_from(&machine.boot_id);
     config.static_configs.clone_from(&settings.broker);

@@ -181,7 +181,7 @@ impl HttpServing {
 }
 
 /// Serves the API until it is stopped. `files` is the limit of open files of the process; HTTP
-/// connections may use an eighth of it. Only probes are answered until the returned routers are
+/// connections may use a sixteenth of it. Only probes are answered until the returned routers are
 /// replaced.
 pub(super) fn serve(
     runtime: &Runtime,
@@ -190,7 +190,7 @@ pub(super) fn serve(
 ) -> (HttpServing, Routers) {
     let routers = Routers::starting();
     let files = files
-        .and_then(|files| usize::try_from(files / 8).ok())
+        .and_then(|files| usize::try_from(files / 16).ok())
         .unwrap_or(CONNECTIONS_MAX);
     let api = (listeners.api, listeners.tls);
     let connections_max = files.clamp(1, CONNECTIONS_MAX);

@@ -28,7 +28,7 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Returns `None` if the listener is off. Its connections may use an eighth of `files`, the
+    /// Returns `None` if the listener is off. Its connections may use a sixteenth of `files`, the
     /// limit of open files.
     pub async fn bind(
         runtime: &Runtime,
@@ -61,7 +61,7 @@ impl Listener {
             None => None,
         };
         let files = files
-            .and_then(|files| usize::try_from(files / 8).ok())
+            .and_then(|files| usize::try_from(files / 16).ok())
             .unwrap_or(usize::MAX);
         let connections_max = files.clamp(1, settings.postgres.connections_max + SPARE_CONNECTIONS);
         // An address gets the same share of the connections as of the sessions, so that it can

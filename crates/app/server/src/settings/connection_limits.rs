@@ -13,8 +13,8 @@ const REQUEST_MEMORY: &str = "queued.max.request.bytes";
 const REQUEST_BYTES_MAX: &str = "socket.request.max.bytes";
 
 impl Settings {
-    /// Returns the connection limits. `files` is the limit of open files of the process, a quarter
-    /// of which is reserved for logs.
+    /// Returns the connection limits. `files` is the limit of open files of the process, of which
+    /// they get three eighths.
     ///
     /// # Errors
     /// An override is not an address with a number.
@@ -23,7 +23,7 @@ impl Settings {
         files: Option<u64>,
     ) -> Result<ConnectionLimits, SettingsError> {
         let files = files
-            .and_then(|files| usize::try_from(files - files / 4).ok())
+            .and_then(|files| usize::try_from(files / 8 * 3).ok())
             .unwrap_or(usize::MAX);
         let max = self.broker_number::<usize>(CONNECTIONS_MAX)?.min(files);
         let overrides = overrides(self.broker.get(OVERRIDES).map_or("", String::as_str))?;
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn the_connection_limit_leaves_file_descriptors_for_logs() {
         let limits = load(&[]).connection_limits(Some(1_000)).unwrap();
-        assert_eq!((limits.max, limits.per_address), (750, 2_147_483_647));
+        assert_eq!((limits.max, limits.per_address), (375, 2_147_483_647));
         let limits = load(&[
             "max.connections=20",
             "max.connection.creation.rate=3",

@@ -4,15 +4,18 @@ use super::Fault;
 use super::content::Content;
 use super::tree::not_found;
 use crate::disk::DiskFile;
+use crate::file_shortage::opening;
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Path and range of a read.
 pub(super) type Read = (PathBuf, Range<u64>);
@@ -27,9 +30,24 @@ pub(super) struct DiskProperties {
     pub(super) slow: bool,
     /// Recorded reads, or `None` if recording is off.
     pub(super) reads: Mutex<Option<Vec<Read>>>,
+    /// See [`super::SimDisk::fail_opens`].
+    pub(super) failing_opens: Mutex<Range<u64>>,
+    pub(super) appended_bytes: AtomicU64,
 }
 
 impl DiskProperties {
+    /// Counts a call that opens a file on a real disk, and fails it if that was requested.
+    pub(super) async fn open(&self) -> io::Result<()> {
+        let attempt = || {
+            let mut numbers = self.failing_opens.lock();
+            let error = [Errno::MFILE, Errno::NFILE][usize::from(numbers.end.is_multiple_of(2))];
+            let fails = numbers.contains(&0);
+            *numbers = numbers.start.saturating_sub(1)..numbers.end.saturating_sub(1);
+            std::future::ready(if fails { Err(error.into()) } else { Ok(()) })
+        };
+        opening(attempt).await
+    }
+
     /// Returns the fault that applies to a path.
     pub(super) fn fault_at(&self, path: &Path) -> Option<Fault> {
         let everywhere = *self.fault.lock();
@@ -131,6 +149,9 @@ impl DiskFile for SimFile {
         for buffer in buffers {
             content.write(at, buffer);
             at += buffer.len();
+            self.properties
+                .appended_bytes
+                .fetch_add(buffer.len() as u64, Ordering::Relaxed);
         }
         Ok(())
     }

@@ -70,7 +70,7 @@ pub const BROKER_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new("log.scrub.interval.ms", Long, "86400000", "Interval in milliseconds at which closed segments are checked for damage; 0 disables the check. A damaged batch is named in the node's log and not served from this disk.").min(0),
     ConfigDef::new("log.scrub.max.bytes.per.second", Double, "8388608", "Maximum bytes per second that the check for damaged segments reads.").min(1),
     ConfigDef::new("max.connection.creation.rate", Int, "2147483647", "Maximum number of new connections per second; further ones wait. With the prefix `listener.name.NAME.` it applies to one listener.").min(0).dynamic(),
-    ConfigDef::new("max.connections", Int, "2147483647", "Maximum number of open connections, at most three quarters of the process's file limit; further ones wait until one closes. With the prefix `listener.name.NAME.` it applies to one listener.").min(0).dynamic(),
+    ConfigDef::new("max.connections", Int, "2147483647", "Maximum number of open connections, at most three eighths of the process's file limit; further ones wait until one closes. With the prefix `listener.name.NAME.` it applies to one listener.").min(0).dynamic(),
     ConfigDef::new("max.connections.per.ip", Int, "2147483647", "Maximum number of open connections from one IP address; further ones are closed.").min(0).dynamic(),
     ConfigDef::new("max.connections.per.ip.overrides", String, "", "Connection limits for single IP addresses or host names: ADDRESS:COUNT, separated by commas.").dynamic(),
     ConfigDef::new("max.incremental.fetch.session.cache.slots", Int, "1000", "Maximum number of cached fetch sessions. Clients above this number send complete fetch requests each time.").min(0),

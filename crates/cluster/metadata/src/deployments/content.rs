@@ -20,6 +20,7 @@ struct Shared {
     // The placement reads these two members of all deployments several times a second.
     input: Option<Box<str>>,
     preferred_node: Option<BrokerId>,
+    counted_bytes: u64,
 }
 
 impl Content {
@@ -42,6 +43,11 @@ impl Content {
         self.0.preferred_node
     }
 
+    /// Returns the member `counted_bytes`, which the kind of the deployment states for admission.
+    pub(crate) fn counted_bytes(&self) -> u64 {
+        self.0.counted_bytes
+    }
+
     fn parse(&self) -> Value {
         serde_json::from_str(self.text()).expect("content with an unreadable text keeps its tree")
     }
@@ -58,6 +64,7 @@ impl From<Value> for Content {
             text: text.as_str().into(),
             input: input.map(Box::from),
             preferred_node: BrokerId::deserialize(&value["preferred_node"]).ok(),
+            counted_bytes: value["counted_bytes"].as_u64().unwrap_or(0),
             tree: if is_readable {
                 OnceLock::new()
             } else {

@@ -256,6 +256,7 @@ impl Image {
             adding: Vec::new(),
             reassignment: None,
         });
+        self.counts.replace_replicas(&[], &record.replicas);
         Ok(())
     }
 
@@ -282,7 +283,8 @@ impl Image {
             partition.isr.clone_from(isr);
         }
         if let Some(replicas) = &change.replicas {
-            partition.replicas.clone_from(replicas);
+            let old = std::mem::replace(&mut partition.replicas, replicas.clone());
+            self.counts.replace_replicas(&old, replicas);
         }
         Ok(())
     }
@@ -409,6 +411,9 @@ impl Image {
             .topics
             .remove(&id)
             .ok_or_else(|| contradiction(format!("there is no topic {id}")))?;
+        for partition in &topic.partitions {
+            self.counts.replace_replicas(&partition.replicas, &[]);
+        }
         self.names.remove(&*topic.name);
         self.collisions.remove(&*collision_key(&topic.name));
         Ok(())
@@ -419,13 +424,15 @@ impl Image {
             kind: record.kind.clone(),
             name: record.name.clone(),
         };
-        self.deployments.insert(
+        let old = self.deployments.insert(
             key,
             Arc::new(Deployment {
                 generation: record.generation,
                 value: record.value.clone(),
             }),
         );
+        self.counts
+            .replace_deployment(old.as_deref(), record.value.counted_bytes());
     }
 
     fn remove_deployment(&mut self, kind: &str, name: &str) -> Result<(), Error> {
@@ -438,9 +445,9 @@ impl Image {
             self.owners.remove(&shard.key);
         }
         self.owners.remove(&key);
-        self.deployments
-            .remove(&key)
-            .map(|_| ())
+        let old = self.deployments.remove(&key);
+        self.counts.replace_deployment(old.as_deref(), 0);
+        old.map(|_| ())
             .ok_or_else(|| contradiction(format!("there is no {kind} {name:?}")))
     }
 

@@ -256,6 +256,7 @@ pub(crate) fn broker_record(broker: &Broker) -> BrokerRecord {
         epoch: broker.epoch,
         listeners: broker.listeners.clone(),
         rack: broker.rack.clone(),
+        capacity: broker.capacity,
         fenced: broker.fenced,
     }
 }

@@ -628,6 +628,7 @@ impl Simulation {
                 port: 1,
             }],
             rack: None,
+            capacity: millstream_metadata::admission::Capacity::default(),
             predecessor_alive: false,
             feature_level: millstream_metadata::features::LEVEL_SUPPORTED,
             lost_writes: std::mem::take(&mut self.nodes[node].lost_writes) || is_synced,

@@ -130,6 +130,7 @@ impl Handle {
             directory: self.directory_id(),
             listeners: shared.config.listeners.clone(),
             rack: shared.config.rack.clone(),
+            capacity: shared.config.capacity,
             // The controller overwrites this field. If this node is the controller, `false` is
             // correct: the lock on the data folder proves that no other process of this node is
             // alive.

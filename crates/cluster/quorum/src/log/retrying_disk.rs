@@ -1,12 +1,13 @@
 //! A disk that retries writes while it is full. The Raft library treats every storage error as
 //! fatal, but a full disk is a temporary condition. The reserve of the data folder is used first,
 //! so that topics can be deleted and retention lowered on a full disk. Without a reserve, new
-//! decisions are rejected until the write succeeds.
+//! decisions are rejected until the write succeeds. A file shortage is waited for as well.
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_runtime::{
-    Clock, Disk, DiskFile, DiskWork, EntryKind, OpenMode, Publish, release_reserve,
+    Clock, Disk, DiskFile, DiskWork, EntryKind, OpenMode, Publish, is_file_shortage,
+    release_reserve,
 };
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -54,6 +55,22 @@ impl FreeSpace {
     pub(crate) async fn until_full(&self) {
         // The sender lives as long as `self`.
         let _ = self.is_full.subscribe().wait_for(|is_full| *is_full).await;
+    }
+
+    /// Makes a call that opens a file.
+    async fn open<T, F>(&self, attempt: impl Fn() -> F) -> io::Result<T>
+    where
+        F: Future<Output = io::Result<T>>,
+    {
+        loop {
+            match attempt().await {
+                Err(error) if is_file_shortage(&error) && *self.waits.borrow() => {
+                    tracing::warn!(%error, "the metadata waits for a file; raise the limit of open files (`ulimit -n`) if this lasts");
+                }
+                outcome => return outcome,
+            }
+            self.clock.sleep(RETRY_DELAY).await;
+        }
     }
 
     async fn write<T, F>(&self, attempt: impl Fn() -> F) -> io::Result<T>
@@ -112,7 +129,8 @@ impl Disk for RetryingDisk {
     }
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let file = self.free_space.write(|| self.disk.open(path, mode)).await?;
+        let open = || self.free_space.open(|| self.disk.open(path, mode));
+        let file = self.free_space.write(open).await?;
         Ok(Arc::new(RetryingFile {
             file,
             free_space: self.free_space.clone(),
@@ -120,7 +138,7 @@ impl Disk for RetryingDisk {
     }
 
     async fn read_dir(&self, path: &Path) -> io::Result<Vec<(String, EntryKind)>> {
-        self.disk.read_dir(path).await
+        self.free_space.open(|| self.disk.read_dir(path)).await
     }
 
     async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -138,15 +156,17 @@ impl Disk for RetryingDisk {
     }
 
     async fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove_dir_all(path).await
+        self.free_space
+            .open(|| self.disk.remove_dir_all(path))
+            .await
     }
 
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.disk.sync_dir(path).await
+        self.free_space.open(|| self.disk.sync_dir(path)).await
     }
 
     async fn sync_all(&self, path: &Path) -> io::Result<()> {
-        self.disk.sync_all(path).await
+        self.free_space.open(|| self.disk.sync_all(path)).await
     }
 
     async fn exists(&self, path: &Path) -> io::Result<bool> {

@@ -313,3 +313,34 @@ fn a_joining_node_needs_a_cluster_id() {
         assert!(matches!(error, Error::NoClusterId { .. }), "{error}");
     });
 }
+
+#[test]
+fn the_metadata_log_waits_through_a_file_shortage_at_any_call() {
+    let names = Vec::from_iter((0..8).map(|at| format!("t{at}")));
+    for first in 0.. {
+        let disk = Arc::new(SimDisk::new());
+        run_process(1, &disk, async |runtime| {
+            let config = Config {
+                snapshot_entries: 3,
+                kept_entries: 1,
+                segment_bytes_max: 500,
+                ..config(DATA)
+            };
+            let handle = Service::start(&runtime, config).await.unwrap();
+            disk.fail_opens(first..first + 3);
+            for (id, name) in (1..).zip(&names) {
+                create(&handle, name, id).await.unwrap();
+            }
+            runtime.clock.sleep(std::time::Duration::from_secs(3)).await;
+            handle.health().unwrap();
+        });
+        if !disk.has_reached_failing_opens() {
+            assert!(first > 10, "{first}");
+            break;
+        }
+        disk.fail_opens(0..0);
+        run_process(2, &disk, async |runtime| {
+            assert_eq!(topic_names(&start(&runtime).await.image()), names);
+        });
+    }
+}

@@ -49,6 +49,7 @@ impl Pair {
                 listener(CLUSTER_LISTENER, 9093),
             ],
             rack: None,
+            capacity: millstream_metadata::admission::Capacity::default(),
             predecessor_alive: false,
             feature_level: millstream_metadata::features::LEVEL_SUPPORTED,
             lost_writes: false,

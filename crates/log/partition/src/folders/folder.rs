@@ -11,8 +11,8 @@
 
 use crate::Error;
 use bytes::Bytes;
-use millstream_runtime::{Disk, DiskFile, Runtime, lock_folder};
-use millstream_storage::{Recovery, probe_folder};
+use millstream_runtime::{Disk, DiskFile, Runtime, is_file_shortage, lock_folder};
+use millstream_storage::{Probe, Recovery, probe_folder};
 use millstream_types::{DirectoryId, FolderIdentity};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -213,6 +213,8 @@ impl Folder {
                 found: found.directory,
             }
             .to_string()),
+            // The next check reads it again.
+            Err(Error::Io { source, .. }) if is_file_shortage(&source) => Ok(()),
             Err(error) => Err(error.to_string()),
         }
     }
@@ -257,9 +259,9 @@ impl Folder {
     }
 
     /// Makes a test write.
-    pub(crate) async fn probe(&self, now: Duration) -> std::io::Result<()> {
+    pub(crate) async fn probe(&self, probe: Probe, now: Duration) -> std::io::Result<()> {
         self.state.lock().probing_since = Some(now);
-        let probed = probe_folder(&*self.disk, &self.path).await;
+        let probed = probe_folder(&*self.disk, &self.path, probe).await;
         self.state.lock().probing_since = None;
         probed
     }

@@ -1,7 +1,7 @@
 //! Health checks of data folders. Periodically tests whether each folder still exists and, after a
 //! failed write, whether it accepts writes. If not, all of its partitions are offline until it
-//! does. In a cluster every check writes, so that another node can take over from a disk that
-//! hangs.
+//! does. In a cluster every check writes one block, so that another node can take over from a
+//! disk that hangs. A file shortage is no fault of a disk, and changes nothing here.
 
 use crate::folders::ReplicaLocation;
 use crate::folders::folder::Folder;
@@ -11,8 +11,8 @@ use crate::open::{self, PartitionOperation};
 use crate::partition::Partition;
 use crate::roles::is_local;
 use crate::service::{Shared, Slot};
-use millstream_runtime::{RESERVE_FREE_BYTES_MIN, Runtime};
-use millstream_storage::{Error as LogError, Recovery, probe_folder};
+use millstream_runtime::{RESERVE_FREE_BYTES_MIN, Runtime, is_file_shortage};
+use millstream_storage::{Error as LogError, Probe, Recovery, probe_folder};
 use millstream_types::TopicPartition;
 use std::io;
 use std::sync::Arc;
@@ -27,6 +27,8 @@ pub(crate) enum HealthCheck {
     Full,
     /// The folder is unusable.
     Offline,
+    /// No file could be opened for the check.
+    Unknown,
 }
 
 /// Checks an online folder and marks it as offline if it is unusable. `is_suspect` is set after a
@@ -41,10 +43,14 @@ pub(crate) async fn check_folder(
         return HealthCheck::Offline;
     }
     let is_in_cluster = shared.image.borrow().has_several_brokers();
-    if !folder.is_suspect.swap(false, Ordering::AcqRel) && !is_suspect && !is_in_cluster {
+    let probe = if folder.is_suspect.swap(false, Ordering::AcqRel) || is_suspect {
+        Probe::Room
+    } else if is_in_cluster {
+        Probe::Routine
+    } else {
         return HealthCheck::Healthy;
-    }
-    match folder.probe(shared.runtime.clock.elapsed()).await {
+    };
+    match folder.probe(probe, shared.runtime.clock.elapsed()).await {
         Ok(()) => {
             // Without a margin, replicas would return and fail again and again, and each change
             // takes reserved space.
@@ -68,6 +74,12 @@ pub(crate) async fn check_folder(
             }
             HealthCheck::Healthy
         }
+        Err(error) if is_file_shortage(&error) => {
+            folder
+                .is_suspect
+                .fetch_or(probe == Probe::Room, Ordering::AcqRel);
+            HealthCheck::Unknown
+        }
         Err(error) if is_full(&error) => {
             folder.note_full();
             note_refusal(&shared.runtime, folder, error.to_string());
@@ -90,7 +102,9 @@ fn is_full(error: &io::Error) -> bool {
 
 /// Records an error of an append of `bytes` if it came from the disk.
 pub(crate) fn note_failed_write(partition: &Partition, error: &LogError, bytes: usize) {
-    if let LogError::Io { .. } | LogError::Failed { .. } = error {
+    if let LogError::Io { .. } | LogError::Failed { .. } = error
+        && !error.is_file_shortage()
+    {
         let Partition {
             runtime,
             folder,
@@ -155,7 +169,7 @@ pub(crate) async fn bring_online(shared: &Arc<Shared>, folder: &Arc<Folder>) -> 
     let image = shared.image.borrow().clone();
     let opened = async {
         shared.folders.reopen(folder).await?;
-        probe_folder(&*shared.runtime.disk, &folder.path)
+        probe_folder(&*shared.runtime.disk, &folder.path, Probe::Room)
             .await
             .map_err(|error| crate::Error::io(&folder.path, error))?;
         scan::run(shared, &image, folder).await

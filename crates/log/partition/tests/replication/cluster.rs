@@ -447,6 +447,7 @@ fn registration(broker: BrokerId) -> Record {
         epoch: BrokerEpoch(1),
         listeners: Vec::new(),
         rack: None,
+        capacity: millstream_metadata::admission::Capacity::default(),
         fenced: false,
     })
 }

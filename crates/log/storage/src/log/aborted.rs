@@ -48,10 +48,7 @@ impl Log {
     pub async fn add_aborted(&self, aborted: &[AbortedTxn]) -> Result<(), Error> {
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
-        self.0
-            .append_aborted(aborted)
-            .await
-            .inspect_err(|error| self.0.fail(error))
+        self.0.complete(self.0.append_aborted(aborted)).await
     }
 
     /// Returns the aborted transactions with records from `from` to `below` (exclusive), in the

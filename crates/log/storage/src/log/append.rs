@@ -181,10 +181,7 @@ impl Shared {
         if result.is_err() && self.state.lock().log_end() > before {
             // A part was written to an earlier segment. Remove it, so that a failed append leaves
             // nothing in the log.
-            if let Err(error) = Box::pin(self.truncate_segments_to(before)).await {
-                self.fail(&error);
-                return Err(error);
-            }
+            self.complete(self.truncate_segments_to(before)).await?;
         }
         result
     }

@@ -13,7 +13,8 @@ impl Log {
     ///
     /// # Errors
     /// I/O errors. After a failed sync the content of the disk is unknown, so the log accepts no
-    /// more writes. It stays writable if only a new leader epoch did not fit on the disk.
+    /// more writes. It stays writable if only a new leader epoch did not fit on the disk, or
+    /// no file could be opened.
     pub async fn flush(&self) -> Result<(), Error> {
         self.0.flush_below(self.log_end()).await
     }
@@ -132,7 +133,7 @@ impl Shared {
             // A full disk leaves the old epochs file intact. The log stays writable, so that
             // retention can make room.
             let lacks_room = is_synced && error.kind() == ErrorKind::Exhausted;
-            if !lacks_room && !matches!(error, Error::Deleted { .. }) {
+            if !lacks_room && !error.is_file_shortage() && !matches!(error, Error::Deleted { .. }) {
                 self.fail(&error);
             }
             return Err(error);

@@ -130,9 +130,14 @@ async fn sync(locked_logs: &mut [Result<LockedLog<'_>, Error>]) {
     };
     for locked in locked_logs {
         if let Ok(own) = locked {
-            let same = io::Error::new(error.kind(), error.to_string());
+            let same = match error.raw_os_error() {
+                Some(number) => io::Error::from_raw_os_error(number),
+                None => io::Error::new(error.kind(), error.to_string()),
+            };
             let error = Error::io("sync", &own.log.id.dir)(same);
-            own.log.fail(&error);
+            if !error.is_file_shortage() {
+                own.log.fail(&error);
+            }
             *locked = Err(error);
         }
     }

@@ -1,16 +1,33 @@
 //! Logs on a failed disk: report the failure, retire the log, and make sure that the disk has all
 //! data before the log is reopened.
 
-use super::Log;
+use super::{Log, Shared};
 use crate::error::Error;
 use crate::scan::RECOVERY_CHUNK_BYTES;
 use bytes::Bytes;
-use millstream_runtime::{Disk, OpenMode};
+use millstream_runtime::{Disk, OpenMode, waiting_for_files};
 use std::path::Path;
 
-/// Size of the test file that must be writable before a log is reopened.
-const PROBE_BYTES: usize = 256 << 10;
 const PROBE: &str = "probe.tmp";
+static ZEROS: [u8; Probe::Room.bytes()] = [0; Probe::Room.bytes()];
+
+/// Purpose of a test write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Probe {
+    /// Finds a disk that hangs or has failed. An idle node repeats it all day, so it is one block.
+    Routine,
+    /// Shows that a disk has room again, after a failure and before a log is reopened.
+    Room,
+}
+
+impl Probe {
+    const fn bytes(self) -> usize {
+        match self {
+            Self::Routine => 4 << 10,
+            Self::Room => 256 << 10,
+        }
+    }
+}
 
 impl Log {
     /// Returns the first failure, or `None` if the log accepts writes or was closed regularly.
@@ -45,7 +62,7 @@ impl Log {
 
     /// Returns whether the log's folder is writable again.
     pub async fn is_disk_writable(&self) -> bool {
-        probe_folder(&*self.0.runtime.disk, &self.0.folder)
+        probe_folder(&*self.0.runtime.disk, &self.0.folder, Probe::Room)
             .await
             .is_ok()
     }
@@ -95,17 +112,32 @@ impl Log {
     }
 }
 
+impl Shared {
+    /// Runs a change that cannot stop halfway, so it waits during a file shortage. After an error the
+    /// log accepts no writes. The change is boxed, to keep the future of every append small.
+    pub(super) fn complete<T>(
+        &self,
+        change: impl Future<Output = Result<T, Error>>,
+    ) -> impl Future<Output = Result<T, Error>> {
+        let change = Box::pin(waiting_for_files(&self.runtime.clock, change));
+        async move { change.await.inspect_err(|error| self.fail(error)) }
+    }
+}
+
 /// Checks that a folder is writable: writes, syncs and deletes a small file.
 ///
 /// # Errors
 /// I/O errors.
-pub async fn probe_folder(disk: &dyn Disk, folder: &Path) -> std::io::Result<()> {
+pub async fn probe_folder(disk: &dyn Disk, folder: &Path, probe: Probe) -> std::io::Result<()> {
     let path = folder.join(PROBE);
     if disk.exists(&path).await? {
         disk.remove_file(&path).await?;
     }
     let file = disk.open(&path, OpenMode::CreateNew).await?;
-    let written = match file.append(&[Bytes::from_static(&[0; PROBE_BYTES])]).await {
+    let written = match file
+        .append(&[Bytes::from_static(&ZEROS[..probe.bytes()])])
+        .await
+    {
         Ok(_) => file.sync().await,
         Err(error) => Err(error),
     };

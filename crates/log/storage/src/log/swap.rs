@@ -95,7 +95,7 @@ impl Shared {
             self.replace_segments(segment, old, &aborted);
             finish(disk, folder, &swap).await
         };
-        settled.await.inspect_err(|error| self.fail(error))?;
+        self.complete(settled).await?;
         self.state.lock().replaced = base..base;
         Ok(true)
     }

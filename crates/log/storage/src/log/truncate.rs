@@ -21,15 +21,9 @@ impl Log {
         self.0.writable()?;
         self.0.forget_missing_from(end);
         if end < self.local_start() {
-            self.0
-                .restart_at(end)
-                .await
-                .inspect_err(|error| self.0.fail(error))?;
+            self.0.complete(self.0.restart_at(end)).await?;
         } else if end < self.log_end() {
-            self.0
-                .truncate_segments_to(end)
-                .await
-                .inspect_err(|error| self.0.fail(error))?;
+            self.0.complete(self.0.truncate_segments_to(end)).await?;
         }
         // A leader that appended nothing in its epoch has started the epoch at the log end.
         let end = self.log_end();
@@ -51,10 +45,7 @@ impl Log {
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
         self.0.forget_missing_from(Offset::ZERO);
-        self.0
-            .restart_at(start)
-            .await
-            .inspect_err(|error| self.0.fail(error))?;
+        self.0.complete(self.0.restart_at(start)).await?;
         self.0.remove_producer_state().await?;
         self.remove_producer_snapshots(|_| true).await
     }
@@ -82,7 +73,7 @@ impl Log {
             self.0.restart_between(start, end).await?;
             self.0.replace_epochs(epochs, end).await
         };
-        restored.await.inspect_err(|error| self.0.fail(error))?;
+        self.0.complete(restored).await?;
         self.0.remove_producer_state().await?;
         self.remove_producer_snapshots(|_| true).await
     }
@@ -107,7 +98,7 @@ impl Log {
             self.0.recreate_segments(self.log_start(), end).await?;
             self.0.store_checkpoint().await
         };
-        skipped.await.inspect_err(|error| self.0.fail(error))
+        self.0.complete(skipped).await
     }
 }
 

@@ -591,6 +591,7 @@ impl Host {
         mut next: Deployment,
         author: Option<Author>,
     ) -> Result<Deployment, Error> {
+        self.check_room(std::slice::from_ref(&next))?;
         self.check(&next).await?;
         let here = self.inner.owners.get().map(|owners| owners.node());
         next.preferred_node = next

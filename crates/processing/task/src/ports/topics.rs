@@ -225,6 +225,17 @@ pub trait Topics: Send + Sync + 'static {
         configs: &BTreeMap<String, String>,
     ) -> Result<TopicView, Error>;
 
+    /// Like [`Self::create`], in the place of a topic that was deleted for it. It is never refused
+    /// because a node has too many replicas.
+    async fn renew(
+        &self,
+        name: &str,
+        partitions: i32,
+        configs: &BTreeMap<String, String>,
+    ) -> Result<TopicView, Error> {
+        self.create(name, partitions, configs).await
+    }
+
     /// Deletes a topic. A port for readers keeps the default, which refuses.
     async fn delete(&self, topic: &TopicView) -> Result<(), Error> {
         Err(Error::new(

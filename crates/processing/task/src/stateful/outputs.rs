@@ -6,6 +6,7 @@ use super::{StatefulOutput, StatefulPlan};
 use crate::context::Context;
 use crate::{DeploymentStatus, Error, TopicView, check_not_internal};
 use millstream_types::{ErrorKind, Offset, TopicId};
+use std::collections::BTreeMap;
 
 /// Content of the topic of a view.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,10 +48,12 @@ impl Results {
 }
 
 /// Makes the outputs of a view match the state of `checkpoint`. Returns the id of the first.
+/// `is_replacement` is set from the second generation on, whose deploy may have deleted the outputs.
 pub(super) async fn prepare_view(
     context: &Context,
     plan: &StatefulPlan,
     checkpoint: Option<&Checkpoint>,
+    is_replacement: bool,
 ) -> Result<Option<TopicId>, Error> {
     let mut ids = Vec::new();
     for output in &plan.outputs {
@@ -61,6 +64,14 @@ pub(super) async fn prepare_view(
             check_results(context, output, checkpoint.output).await?;
         }
         ids.push(match context.topics.topic(&output.topic) {
+            None if is_replacement => {
+                let configs = configs(context, output, &[])?;
+                let topics = &context.topics;
+                topics
+                    .renew(&output.topic, output.partitions, &configs)
+                    .await?
+                    .id
+            }
             None => create(context, output, &[]).await?,
             Some(topic) if checkpoint.is_none() => clear(context, output, &topic).await?,
             Some(topic) => topic.id,
@@ -131,12 +142,21 @@ async fn create(
     output: &StatefulOutput,
     inputs: &[TopicView],
 ) -> Result<TopicId, Error> {
-    let mut configs = context.output_configs(inputs)?;
-    configs.extend(output.configs.clone());
+    let configs = configs(context, output, inputs)?;
     let created = context
         .topics
         .create(&output.topic, output.partitions, &configs);
     Ok(created.await?.id)
+}
+
+fn configs(
+    context: &Context,
+    output: &StatefulOutput,
+    inputs: &[TopicView],
+) -> Result<BTreeMap<String, String>, Error> {
+    let mut configs = context.output_configs(inputs)?;
+    configs.extend(output.configs.clone());
+    Ok(configs)
 }
 
 /// Creates a used topic again, unless [`super::staging`] can replace its results by key.

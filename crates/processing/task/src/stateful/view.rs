@@ -42,7 +42,8 @@ impl View {
         // Queries must fail before they can see an empty topic.
         runner.board.update(|head| results.report(head));
         opening.check_inputs(store)?;
-        let output = outputs::prepare_view(&runner.context, plan, last).await;
+        let is_replacement = runner.deployment.generation > 1;
+        let output = outputs::prepare_view(&runner.context, plan, last, is_replacement).await;
         Ok(Self {
             has_lateness,
             output: output.map_err(halt)?,

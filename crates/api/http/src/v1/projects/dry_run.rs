@@ -19,6 +19,7 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Intent, Right};
 use millstream_connect::{FindingCause, Severity, Spec as ConnectorSpec};
 use millstream_events::{AlertSpec, BusSpec, Buses, Connection, Destination, QueueSpec, Webhook};
+use millstream_metadata::admission::Demand;
 use millstream_metadata::topics::PARTITIONS_MAX;
 use millstream_operations::{Action, Change, Proposal, RefillSpec};
 use millstream_secret as secret;
@@ -85,6 +86,15 @@ async fn dry_run(
         }
         None if proposal.kind == "refill" => {
             return Ok(Json(try_refill(&node, &caller, proposal).await?));
+        }
+        None if proposal.kind == "room" => {
+            let spec = proposal.spec.unwrap_or_default();
+            let demand: Demand = parse_spec(&spec).map_err(invalid)?;
+            let refusal = demand.check(&node.access.image(), "these changes").err();
+            return Ok(Json(Change {
+                error: refusal.map(|error| error.to_string()),
+                ..Change::default()
+            }));
         }
         None => try_sql(&node, &caller, &proposal).await?,
     };
