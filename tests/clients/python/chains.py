@@ -475,6 +475,32 @@ def later_join(chain):
     chain.finish()
 
 
+def held_records(chain):
+    """The function holds records for the frontier of a join. No wait may hang on them, also after a crash or a later marker."""
+    start_scripted(chain, "timer", 2)
+    chain.add_step("interval", 0, CLASSES)
+    chain.start_reader()
+    for is_killed in [False, False, True, False]:
+        for index in range(10):
+            fields = {"who": index % 2, "class": 0, "ms": START_MS + chain.slices * SLICE_MS + index * GAP_MS // 3}
+            chain.send(index % 3, fields, index % 3 * 2)
+        chain.end_slice()
+        chain.node.run(f"wait --timeout {TIMEOUT_SECONDS}")
+        if is_killed:
+            chain.node.kill()
+            chain.node.start()
+            chain.connect_producers()
+        producer = chain.connect(**{"transactional.id": "aborted"})
+        producer.init_transactions(TIMEOUT_SECONDS)
+        producer.begin_transaction()
+        for partition in range(2):
+            producer.produce("t1", "{}", partition=partition)
+        producer.flush(TIMEOUT_SECONDS)
+        producer.abort_transaction(TIMEOUT_SECONDS)
+        chain.node.run(f"wait --timeout {TIMEOUT_SECONDS}")
+    chain.finish()
+
+
 def window_results(chain):
     """The result of a window has the time of its commit, so a function gets it at once, also through a stream. A result with
     the start of its session as its time can come behind the watermark, and is then counted."""
@@ -502,7 +528,7 @@ def window_results(chain):
 
 
 SCRIPTS = {script.__name__: script
-           for script in [generated, sharded_backlog, skipped_record, sorted_lookups, timer_results, later_join, window_results]}
+           for script in [generated, sharded_backlog, skipped_record, sorted_lookups, timer_results, later_join, held_records, window_results]}
 
 
 def run_seed(seed, setup, root):

@@ -52,3 +52,8 @@ fn a_later_join_passes_its_delay_through_a_function() {
 fn a_function_gets_window_results_at_once_and_counts_late_ones() {
     run("window_results", &[0]);
 }
+
+#[test]
+fn a_wait_passes_the_markers_after_held_records() {
+    run("held_records", &[0]);
+}

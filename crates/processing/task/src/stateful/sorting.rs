@@ -12,6 +12,7 @@ use super::timers::TimerMode;
 use super::{Frontier, Horizon, MergedBatch};
 use crate::Error;
 use crate::context::Halt;
+use millstream_record::Columns;
 use millstream_runtime::MemorySize;
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -181,6 +182,9 @@ impl<T: TimerMode> StatefulTask<'_, T> {
             };
             if !cursor.has_stream_records() {
                 self.process_plain(all).await?;
+                // Otherwise a wait for this task would not get past the marker of a transaction.
+                let end = self.inputs.cursors[at].position.offset;
+                self.time.sorting.sorter.admit(at, &Columns::default(), end);
             } else if let Some(batch) = cursor.take(all, None) {
                 let sorting = &mut self.time.sorting;
                 sorting.sorter.admit(at, &batch.records, batch.next);
