@@ -3,7 +3,7 @@
 use crate::authenticator::{Access, expired};
 use crate::passwords;
 use millstream_metadata::access::{self, Operation, Permissions, Resource, ResourceType};
-use millstream_runtime::Claimant;
+use millstream_runtime::{Claimant, next_change};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use millstream_types::internal_topics::AUDIT_TOPIC;
@@ -321,14 +321,17 @@ impl Caller {
 
     /// Runs `check` now and at each change of the metadata, until it fails.
     async fn until_refused(&self, check: impl Fn() -> Result<(), Error>) -> Error {
+        self.until_found(|| check().err()).await
+    }
+
+    /// Runs `find` now and at each change of the metadata, until it has a result.
+    pub async fn until_found<T>(&self, find: impl Fn() -> Option<T>) -> T {
         let mut images = self.access.config.quorum.watch();
         loop {
-            if let Err(error) = check() {
-                return error;
+            if let Some(found) = find() {
+                return found;
             }
-            if images.changed().await.is_err() {
-                return std::future::pending().await;
-            }
+            next_change(&mut images).await;
         }
     }
 }

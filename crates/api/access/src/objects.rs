@@ -4,7 +4,7 @@
 use crate::{Access, Caller, Intent, Right};
 use millstream_events::Buses;
 use millstream_metadata::deployments::DOCUMENT_PREFIX;
-use millstream_metadata::{DeploymentKey as StoredKey, Image};
+use millstream_metadata::{DeploymentKey as StoredKey, Image, TopicFilter};
 use millstream_quorum::Handle as Quorum;
 use millstream_task::object::{Graph, Object, ObjectId, Registry, texts};
 use millstream_task::{Author, DeploymentKey, Held};
@@ -19,6 +19,7 @@ pub struct Objects {
     pub kinds: Registry,
     quorum: Quorum,
     cache: Mutex<Cache>,
+    buses: Mutex<TopicFilter>,
 }
 
 #[derive(Default)]
@@ -35,6 +36,9 @@ impl Objects {
             kinds,
             quorum,
             cache: Mutex::default(),
+            buses: Mutex::new(TopicFilter::new(|topic| {
+                Buses::bus_of(&topic.name).is_some()
+            })),
         }
     }
 
@@ -60,7 +64,8 @@ impl Objects {
         // Without tasks to create it again, an object ends with its own topic.
         let exists = |topic: &String| image.topic_named(topic).is_some();
         all.retain(|one| one.key.is_some() || one.footprint.own_input().is_none_or(exists));
-        all.extend(image.topics().filter_map(|topic| {
+        let buses = self.buses.lock().apply(&image);
+        all.extend(buses.iter().filter_map(|topic| {
             let key = StoredKey {
                 kind: String::new(),
                 name: Buses::bus_of(&topic.name)?.to_owned(),

@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use futures::future::BoxFuture;
 use millstream_record::Columns;
 use millstream_task::Error;
 use millstream_types::{Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
@@ -166,7 +167,19 @@ pub struct QueueCounts {
 #[async_trait]
 pub trait Queues: Send + Sync + 'static {
     /// Delivers committed records. While the call waits, it can be dropped without taking any.
-    async fn receive(&self, queue: &QueueRef, request: &Receive) -> Result<Received, Error>;
+    async fn receive(&self, queue: &QueueRef, request: &Receive) -> Result<Received, Error> {
+        let never = Box::pin(std::future::pending());
+        self.receive_until(queue, request, never).await
+    }
+
+    /// Like [`Self::receive`], but `interrupt` ends the wait. Dropping the call instead could drop
+    /// messages that it has just hidden.
+    async fn receive_until(
+        &self,
+        queue: &QueueRef,
+        request: &Receive,
+        interrupt: BoxFuture<'_, ()>,
+    ) -> Result<Received, Error>;
 
     /// Changes messages, also after their time has expired. Returns the outcomes in order.
     async fn settle(

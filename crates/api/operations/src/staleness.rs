@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
-use millstream_runtime::Clock;
+use millstream_runtime::{Clock, Deadline, idle, next_change};
 use millstream_task::{Error, Topics};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval of the checks while no lines come.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time of the first check if no lines come.
+const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// Chunks of whole lines.
 pub type JsonLines = BoxStream<'static, Result<Bytes, Error>>;
@@ -21,18 +21,23 @@ pub fn with_staleness_warnings(
     topics: Arc<dyn Topics>,
     clock: Arc<dyn Clock>,
 ) -> JsonLines {
-    // `None` stands for an idle interval, and for the end.
-    let steps = stream::unfold((chunks.fuse(), clock), |(mut chunks, clock)| async move {
-        if chunks.is_done() {
-            return None;
-        }
-        let chunk = tokio::select! {
-            biased;
-            chunk = chunks.next() => chunk,
-            () = clock.sleep(CHECK_INTERVAL) => None,
-        };
-        Some((chunk, (chunks, clock)))
-    });
+    let first_check = Deadline::at_elapsed(clock.elapsed() + FIRST_CHECK_DELAY);
+    // `None` stands for a change of the warning, and for the end.
+    let state = (chunks.fuse(), topics.watch_staleness(), clock, first_check);
+    let steps = stream::unfold(
+        state,
+        |(mut chunks, mut changes, clock, deadline)| async move {
+            if chunks.is_done() {
+                return None;
+            }
+            let chunk = tokio::select! {
+                biased;
+                chunk = chunks.next() => chunk,
+                _ = idle(&*clock, deadline, next_change(&mut changes)) => None,
+            };
+            Some((chunk, (chunks, changes, clock, Deadline::NONE)))
+        },
+    );
     let mut is_stale = false;
     let mut has_failed = false;
     let warned = steps.flat_map(move |chunk| {

@@ -196,6 +196,13 @@ impl Topics for Log {
             .cloned()
     }
 
+    /// Only a call of `readable` discovers new partitions.
+    async fn changed(&self, name: &str, known: Option<&TopicView>) {
+        while self.topic(name).as_ref() == known {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
     fn topics(&self) -> Vec<TopicView> {
         let mut topics: Vec<TopicView> = self.topics.lock().values().cloned().collect();
         topics.sort_by(|a, b| a.name.cmp(&b.name));

@@ -28,6 +28,7 @@ mod router;
 mod segments;
 mod serving;
 mod tiering;
+mod topic_changes;
 mod topics;
 mod waits;
 

@@ -1,34 +1,39 @@
 //! The port `Queues`: calls to the leaders of a queue's partitions, and long polling.
 //!
 //! One request per queue waits for messages on this node, and the others line up behind it. No call
-//! is open during the wait, so a request that is dropped takes no message.
+//! that takes messages is open during the wait, so a request that is dropped takes none.
 
 mod acquire;
 mod open;
 mod settle;
+mod wait;
 
 pub(crate) use self::acquire::Acquire;
 pub(crate) use self::open::OpenQueues;
 pub(crate) use self::settle::{CountMessages, DeleteQueue, PurgeMessages, SettleMessages};
+pub(crate) use self::wait::AwaitMessages;
 
+use self::wait::{AWAIT_TIME_MAX, Outlook};
 use crate::Router;
 use crate::report::partitions_of;
 use async_trait::async_trait;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use millstream_coordinator::group::share::{QUEUE_GROUP_PREFIX, ShareKey};
 use millstream_operations::{
     QueueCounts, QueueRef, Queues, Receipt, Receive, Received, Settle, Settled,
 };
+use millstream_runtime::{Deadline, idle, next_change};
 use millstream_task::Error;
-use millstream_types::{BrokerId, ErrorKind, Offset, TopicPartition};
+use millstream_types::{BrokerId, ErrorKind, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Longest wait between two attempts. It bounds the delay after a lock was shortened, a full queue
-/// got room, or the queue was deleted.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time after which a wait also watches the delivery state, for a lock that is shortened, a full
+/// queue that gets room, or a deletion. The waits on a busy queue end before they make these calls.
+const QUIET_TIME: Duration = Duration::from_millis(250);
 
 /// A partition of a queue.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -59,31 +64,40 @@ impl Part {
 /// Outcome of one attempt to get messages.
 struct Attempt {
     received: Received,
-    /// Next offsets of the partitions that had no messages and are not full.
-    ends: Vec<(TopicPartition, Offset)>,
-    /// Time after which the next attempt is due without new records.
-    pause: Duration,
+    /// All partitions of the queue with their leaders, from before the attempt.
+    leaders: Vec<(TopicPartition, Option<BrokerId>)>,
+    /// Partitions that had no messages.
+    outlooks: Vec<(TopicPartition, Outlook)>,
+    /// Elapsed time at which the next lock ends.
+    visible_at: Duration,
 }
 
 #[async_trait]
 impl Queues for Router {
-    async fn receive(&self, queue: &QueueRef, request: &Receive) -> Result<Received, Error> {
+    async fn receive_until(
+        &self,
+        queue: &QueueRef,
+        request: &Receive,
+        interrupt: BoxFuture<'_, ()>,
+    ) -> Result<Received, Error> {
         let mut attempt = self.attempt(queue, request, None).await?;
         if !attempt.received.deliveries.is_empty() || request.wait.is_zero() {
             return Ok(attempt.received);
         }
-        let mut deadline = std::pin::pin!(self.runtime.clock.sleep(request.wait));
+        let clock = &self.runtime.clock;
+        let end = clock.elapsed() + request.wait;
+        let mut ended = futures::future::select(interrupt, clock.sleep(request.wait));
         let line = self.0.queues.line(queue);
         let _turn = tokio::select! {
             biased;
-            () = &mut deadline => return Ok(attempt.received),
+            _ = &mut ended => return Ok(attempt.received),
             turn = line.lock() => turn,
         };
         while attempt.received.deliveries.is_empty() {
             let readable = tokio::select! {
                 biased;
-                () = &mut deadline => break,
-                readable = self.until_changed(&attempt) => readable?,
+                _ = &mut ended => break,
+                readable = self.until_changed(queue, &attempt, end) => readable?,
             };
             attempt = self.attempt(queue, request, readable).await?;
         }
@@ -166,6 +180,16 @@ impl Router {
         Ok(partitions)
     }
 
+    fn queue_leaders(
+        &self,
+        queue: &QueueRef,
+    ) -> Result<Vec<(TopicPartition, Option<BrokerId>)>, Error> {
+        let partitions = self.queue_partitions(queue)?.into_iter();
+        let image = self.quorum.image();
+        let with_leader = |one| (one, image.partition(one).map(|state| state.leader));
+        Ok(partitions.map(with_leader).collect())
+    }
+
     /// Asks one partition after the other until one has messages. It starts with `first`, or at
     /// random. Partitions that are offline or damaged do not stop the others.
     async fn attempt(
@@ -174,7 +198,8 @@ impl Router {
         request: &Receive,
         first: Option<TopicPartition>,
     ) -> Result<Attempt, Error> {
-        let mut partitions = self.queue_partitions(queue)?;
+        let leaders = self.queue_leaders(queue)?;
+        let mut partitions = Vec::from_iter(leaders.iter().map(|(partition, _)| *partition));
         if let Some((only, _)) = &request.within {
             partitions.retain(|one| one == only);
         }
@@ -188,8 +213,9 @@ impl Router {
         }
         let mut attempt = Attempt {
             received: Received::default(),
-            ends: Vec::new(),
-            pause: RECHECK_INTERVAL,
+            leaders,
+            outlooks: Vec::new(),
+            visible_at: Duration::MAX,
         };
         let mut damage = None;
         for partition in partitions {
@@ -204,30 +230,65 @@ impl Router {
                 }
                 acquired => acquired?,
             };
-            attempt.received.is_full |= acquired.end.is_none();
+            attempt.received.is_full |= acquired.outlook.end.is_none();
             if !acquired.deliveries.is_empty() {
                 attempt.received.records = acquired.records()?;
                 attempt.received.deliveries = acquired.deliveries;
                 return Ok(attempt);
             }
-            attempt
-                .ends
-                .extend(acquired.end.map(|end| (partition, end)));
-            attempt.pause = attempt.pause.min(acquired.visible_in);
+            attempt.outlooks.push((partition, acquired.outlook));
+            let visible_at = self.runtime.clock.elapsed() + acquired.visible_in;
+            attempt.visible_at = attempt.visible_at.min(visible_at);
         }
         damage.map_or(Ok(attempt), Err)
     }
 
-    /// Waits until another attempt may get messages. Returns the partition that has new records.
-    async fn until_changed(&self, attempt: &Attempt) -> Result<Option<TopicPartition>, Error> {
+    /// Waits until another attempt may get messages, for a request that ends at `end`. Returns the
+    /// partition that has new records.
+    async fn until_changed(
+        &self,
+        queue: &QueueRef,
+        attempt: &Attempt,
+        end: Duration,
+    ) -> Result<Option<TopicPartition>, Error> {
         let mut waits = FuturesUnordered::new();
-        for &position in &attempt.ends {
-            waits.push(async move { self.until_readable(position).await.map(|()| position.0) });
+        for &(partition, outlook) in &attempt.outlooks {
+            waits.extend(outlook.end.map(|from| async move {
+                let readable = self.until_readable((partition, from)).await;
+                readable.map(|()| partition)
+            }));
         }
+        let deadline = Deadline::at_elapsed(attempt.visible_at.min(end + QUIET_TIME));
+        let changed = self.until_state_changed(queue, attempt, end);
         tokio::select! {
             biased;
             Some(readable) = waits.next() => readable.map(Some),
-            () = self.runtime.clock.sleep(attempt.pause) => Ok(None),
+            _ = idle(&*self.runtime.clock, deadline, changed) => Ok(None),
+        }
+    }
+
+    /// Waits until the partitions, their leaders or their delivery state differ from `attempt`.
+    async fn until_state_changed(&self, queue: &QueueRef, attempt: &Attempt, end: Duration) {
+        let clock = &self.runtime.clock;
+        clock.sleep(QUIET_TIME).await;
+        let limit = (end.saturating_sub(clock.elapsed()) + QUIET_TIME).min(AWAIT_TIME_MAX);
+        let mut calls = FuturesUnordered::new();
+        for &(partition, known) in &attempt.outlooks {
+            let part = Part::new(queue, partition);
+            let call = AwaitMessages { part, known, limit };
+            calls.push(async move { self.at_leader(partition, &call).await });
+        }
+        let mut topics = self.watch_any_topic();
+        let moved = async {
+            while self.queue_leaders(queue).as_ref() == Ok(&attempt.leaders) {
+                next_change(&mut topics).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            // The next attempt reports an error.
+            Some(_) = calls.next() => {}
+            () = moved => {}
         }
     }
 }

@@ -4,6 +4,7 @@ use crate::Failure;
 use crate::conditional_appends::LastAppends;
 use crate::error::{partition_error, unavailable};
 use crate::queues::OpenQueues;
+use crate::topic_changes::TopicChanges;
 use crate::waits::Waits;
 use futures::future::BoxFuture;
 use millstream_coordinator::Handle as Coordinator;
@@ -49,6 +50,7 @@ pub(crate) struct Shared {
     deps: Deps,
     links: Arc<Links>,
     pub waits: Waits,
+    pub topic_changes: TopicChanges,
     pub last_appends: LastAppends,
     pub queues: OpenQueues,
 }
@@ -68,6 +70,7 @@ impl Router {
             Arc::new(Shared {
                 links,
                 waits: Waits::default(),
+                topic_changes: TopicChanges::new(deps.quorum.image()),
                 last_appends: LastAppends::default(),
                 queues: OpenQueues::default(),
                 deps,

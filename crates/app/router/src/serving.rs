@@ -9,7 +9,9 @@ use crate::healing::ReadIntact;
 use crate::links::{AppendAt, CopyOffsets, RaiseLogStart};
 use crate::moves::CatchUp;
 use crate::offsets::{Commit, Committed, DeleteOffsets};
-use crate::queues::{Acquire, CountMessages, DeleteQueue, PurgeMessages, SettleMessages};
+use crate::queues::{
+    Acquire, AwaitMessages, CountMessages, DeleteQueue, PurgeMessages, SettleMessages,
+};
 use crate::reads::{GetBounds, GetCompaction, GetEpochEnd, OffsetForTime, OffsetsAfter, Read};
 use crate::report::Batched;
 use crate::segments::ListSegments;
@@ -61,6 +63,7 @@ impl Router {
         handlers.add::<Offload>(node);
         handlers.add::<AcceptLoss>(node);
         handlers.add::<Acquire>(node);
+        handlers.add::<AwaitMessages>(node);
         handlers.add::<SettleMessages>(node);
         handlers.add::<CountMessages>(node);
         handlers.add::<PurgeMessages>(node);

@@ -31,6 +31,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use uuid::Builder;
 
 /// Time for scans to count the records of one partition. Callers of the port count many.
@@ -137,6 +138,19 @@ impl Topics for Router {
                 self.quorum.node_id()
             )
         })
+    }
+
+    fn watch_staleness(&self) -> watch::Receiver<u64> {
+        self.quorum.watch_standing()
+    }
+
+    async fn changed(&self, name: &str, known: Option<&TopicView>) {
+        let differs = |topic: Option<&Arc<Topic>>| topic.map(|topic| view(topic)).as_ref() != known;
+        self.until_topic(name, differs).await;
+    }
+
+    fn watch_topics(&self) -> watch::Receiver<()> {
+        self.watch_any_topic()
     }
 
     fn fenced_nodes(&self) -> usize {

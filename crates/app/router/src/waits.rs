@@ -8,9 +8,9 @@ use crate::reads::LeaderBounds;
 use crate::{Failure, Router};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use millstream_metadata::Image;
+use millstream_metadata::{Image, Topic};
 use millstream_peer::{Api, Call};
-use millstream_runtime::Publish;
+use millstream_runtime::{Deadline, Publish, idle};
 use millstream_task::Error;
 use millstream_types::{BrokerId, Offset, TopicPartition};
 use parking_lot::Mutex;
@@ -24,8 +24,8 @@ use tokio::sync::{Notify, watch};
 const CALL_MS_MAX: u32 = 1_000;
 /// Number of open calls to one node. Further positions share the next call.
 const CALLS_MAX: usize = 256;
-/// Time after which a wait looks up the leader again.
-const ROUND: Duration = Duration::from_secs(5);
+/// Duration of a wait after which a failure has nothing to do with the failures before it.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// A partition, and the offset that should become readable.
 type Position = (TopicPartition, Offset);
@@ -55,15 +55,40 @@ struct State {
 
 impl Router {
     pub(crate) async fn until_readable(&self, position: Position) -> Result<(), Error> {
+        let clock = &*self.runtime.clock;
+        let began = &Mutex::new(Duration::ZERO);
         let round = |leader| async move {
+            *began.lock() = clock.elapsed();
             tokio::select! {
                 biased;
                 outcome = self.wait_at(leader, position) => outcome.map(|()| true),
-                () = async { self.runtime.clock.sleep(ROUND).await } => Ok(false),
+                _ = idle(clock, Deadline::NONE, self.until_moved(position.0, leader)) => Ok(false),
             }
         };
-        while !self.route(position.0, true, round).await? {}
-        Ok(())
+        loop {
+            *began.lock() = Duration::MAX;
+            let outcome = self.route(position.0, true, round).await;
+            let has_settled = || clock.elapsed().saturating_sub(*began.lock()) >= SETTLE_TIME;
+            match outcome {
+                Ok(false) => {}
+                // `route` counts its time limit from its first failure.
+                Err(error) if error.kind.is_retriable() && has_settled() => {}
+                outcome => return outcome.map(drop),
+            }
+        }
+    }
+
+    /// Returns when `leader` does not lead the partition any more.
+    async fn until_moved(&self, partition: TopicPartition, leader: BrokerId) {
+        let Some(topic) = self.quorum.image().topic(partition.topic).cloned() else {
+            return;
+        };
+        let has_moved = |now: Option<&Arc<Topic>>| {
+            let same = now.filter(|now| now.id == partition.topic);
+            let state = same.and_then(|now| now.partition(partition.partition));
+            state.is_none_or(|state| state.leader != leader)
+        };
+        self.until_topic(&topic.name, has_moved).await;
     }
 
     async fn wait_at(&self, leader: BrokerId, position: Position) -> Result<(), Failure> {

@@ -1,5 +1,6 @@
 //! Wall-clock time, elapsed time and sleeping.
 
+use crate::{Jumps, SAFETY_TICK};
 use async_trait::async_trait;
 use millstream_types::TimestampMs;
 use std::ffi::OsString;
@@ -27,6 +28,17 @@ pub trait Clock: Send + Sync + 'static {
     /// time, so it also catches a later jump at once. A simulated clock ignores it.
     fn trust_up_to(&self, _latest: TimestampMs) {}
 
+    /// Returns the jumps of the wall clock, which end each [`crate::idle`]. A clock that wraps
+    /// another one must pass this on, and [`Self::safety_tick`] too.
+    fn jumps(&self) -> Option<&Jumps> {
+        None
+    }
+
+    /// Returns the longest [`crate::idle`]. A simulated clock has none.
+    fn safety_tick(&self) -> Option<Duration> {
+        None
+    }
+
     /// Returns the time since a fixed moment of this process. It never decreases.
     fn elapsed(&self) -> Duration;
 
@@ -39,6 +51,7 @@ pub struct SystemClock {
     start: Instant,
     /// Limit of [`Clock::trust_up_to`] at the moment `start`.
     trusted_at_start_ms: AtomicI64,
+    jumps: Jumps,
 }
 
 impl SystemClock {
@@ -48,6 +61,7 @@ impl SystemClock {
         Self {
             start: Instant::now(),
             trusted_at_start_ms: AtomicI64::new(i64::MAX),
+            jumps: Jumps::default(),
         }
     }
 
@@ -94,6 +108,14 @@ impl Clock for SystemClock {
         (self.at_start_ms(now) <= self.trusted_at_start_ms.load(Ordering::Relaxed)).then_some(now)
     }
 
+    fn jumps(&self) -> Option<&Jumps> {
+        Some(&self.jumps)
+    }
+
+    fn safety_tick(&self) -> Option<Duration> {
+        Some(SAFETY_TICK)
+    }
+
     fn trust_up_to(&self, latest: TimestampMs) {
         self.trusted_at_start_ms
             .store(self.at_start_ms(latest), Ordering::Relaxed);
@@ -114,6 +136,7 @@ pub struct SimClock {
     start: Instant,
     /// Difference between wall clock and elapsed time, in milliseconds.
     ahead_ms: AtomicI64,
+    jumps: Jumps,
 }
 
 /// 2026-01-01T00:00:00Z, the start time of every simulation.
@@ -126,6 +149,7 @@ impl SimClock {
         Self {
             start: Instant::now(),
             ahead_ms: AtomicI64::new(0),
+            jumps: Jumps::default(),
         }
     }
 
@@ -133,6 +157,7 @@ impl SimClock {
     /// change.
     pub fn jump(&self, by_ms: i64) {
         self.ahead_ms.fetch_add(by_ms, Ordering::Relaxed);
+        self.jumps.announce();
     }
 }
 
@@ -144,6 +169,10 @@ impl Default for SimClock {
 
 #[async_trait]
 impl Clock for SimClock {
+    fn jumps(&self) -> Option<&Jumps> {
+        Some(&self.jumps)
+    }
+
     fn now(&self) -> TimestampMs {
         let passed = i64::try_from(self.elapsed().as_millis()).unwrap_or(i64::MAX);
         TimestampMs(

@@ -10,6 +10,7 @@ mod compute;
 mod disk;
 mod file_shortage;
 mod folder_lock;
+mod idle;
 mod memory;
 mod pause;
 mod process;
@@ -28,6 +29,7 @@ pub use compute::{Compute, ComputeError};
 pub use disk::{Disk, DiskFile, DiskWork, EntryKind, FileRange, OpenMode};
 pub use file_shortage::{is_file_shortage, waiting_for_files};
 pub use folder_lock::{LOCK_FILE, lock_folder};
+pub use idle::{Deadline, Jumps, SAFETY_TICK, detect_jump, idle, next_change};
 pub use memory::{
     Holder, Lease, MEMORY_WAIT_MAX, Memory, MemorySize, MemoryUsage, MemoryUse, Shortage,
 };

@@ -1,10 +1,12 @@
 //! The image: the state that results from all committed records. Readers share immutable clones,
 //! which have most of their memory in common.
 
+mod changes;
 mod counts;
 mod replay;
 mod snapshot;
 
+pub use changes::{TopicChange, TopicFilter};
 pub(crate) use snapshot::broker_record;
 
 use crate::access::AccessState;

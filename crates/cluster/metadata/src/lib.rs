@@ -57,11 +57,12 @@ pub use decision::Decision;
 pub use error::Error;
 pub use image::{
     Broker, Deployment, DeploymentKey, Image, Partition, Schema, SchemaVersion, Subject, Topic,
+    TopicChange, TopicFilter,
 };
 pub use isr::{AlterIsr, IsrChange, IsrRefused};
 pub use join::{Join, Joined};
 pub use log_reports::{AwaitedBrokers, ReportLogs};
-pub use map::Map;
+pub use map::{Map, visited_entries};
 pub use min_isr::default_min_isr;
 pub use offline_replicas::{ReplicaHealth, ReportOffline};
 pub use pages::Pages;

@@ -4,9 +4,28 @@
 //! copy only the path to one entry, not the whole map.
 
 use std::borrow::Borrow;
+use std::cell::Cell;
 use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
+
+thread_local! {
+    static VISITED: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Returns the number of entries that this thread has visited in the iterations and comparisons of
+/// all maps. Tests find scans with it. An optimized build does not count.
+#[must_use]
+pub fn visited_entries() -> u64 {
+    VISITED.get()
+}
+
+#[inline]
+fn count_visit() {
+    if cfg!(debug_assertions) {
+        VISITED.set(VISITED.get() + 1);
+    }
+}
 
 /// A sorted map. A clone copies one pointer. A change copies at most the path to its entry.
 pub struct Map<K, V> {
@@ -114,6 +133,7 @@ impl<K: Ord, V> Map<K, V> {
         V: PartialEq,
     {
         let Some(node) = link else { return };
+        count_visit();
         match other.get(&node.key) {
             Some(value) if std::ptr::eq(value, &node.value) => return,
             Some(value) if *value == node.value => {}
@@ -237,6 +257,7 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let node = self.pending.pop()?;
+        count_visit();
         self.descend(&node.right);
         Some((&node.key, &node.value))
     }

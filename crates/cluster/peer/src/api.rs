@@ -17,6 +17,8 @@ pub(crate) enum LinkKind {
     Markers,
     Shares,
     Queues,
+    /// Apart from `Queues`, because there can be many and they stay open for long.
+    QueueWaits,
     Hosts,
 }
 
@@ -128,6 +130,7 @@ table! {
     CountMessages = 422 on Queues,
     PurgeMessages = 423 on Queues,
     DeleteQueue = 424 on Queues,
+    AwaitMessages = 425 on QueueWaits,
 
     // Task hosts and SQL engines.
     AskOwner = 500 on Hosts,

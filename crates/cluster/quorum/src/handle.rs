@@ -93,6 +93,8 @@ pub(crate) struct Shared {
     pub reports: Mutex<Reports>,
     /// See [`Handle::until_cut_off`].
     pub is_cut_off: watch::Sender<bool>,
+    /// See [`Handle::watch_standing`].
+    pub standing: watch::Sender<u64>,
     pub balancer: Mutex<BalancerState>,
     /// Median of the voters' clocks at their last comparison, with the clock's `elapsed` then.
     pub majority_time: Mutex<Option<(TimestampMs, Duration)>>,

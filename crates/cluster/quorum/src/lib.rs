@@ -15,6 +15,7 @@
 //! <data>/metadata/snapshot-<index>.snapshot  an image as records
 //! ```
 
+mod changes;
 mod config;
 mod controller;
 mod cuts;
@@ -29,6 +30,7 @@ mod rpc;
 #[cfg(test)]
 mod tests;
 
+pub use changes::Changes;
 pub use config::{Config, Unfence};
 pub use controller::reconfiguration::BalancerState;
 pub use cuts::graph::Link;

@@ -8,6 +8,7 @@
 
 use crate::turns::Turns;
 use crate::{Error, FailedDeletions, description};
+use millstream_metadata::{Image, TopicFilter};
 use millstream_partition::Partitions;
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
@@ -35,11 +36,15 @@ pub struct Deletions {
     runtime: Runtime,
     path: PathBuf,
     state: Arc<Mutex<State>>,
+    /// Topics with an append table.
+    tables: Arc<Mutex<TopicFilter>>,
 }
 
 #[derive(Default)]
 struct State {
     topics: BTreeMap<TopicId, Arc<str>>,
+    /// Image whose topics were added last.
+    known: Arc<Image>,
     /// Set if the file differs from `topics`.
     is_changed: bool,
     /// Topics that this process has marked as deleted in the store.
@@ -71,6 +76,9 @@ impl Deletions {
             runtime: runtime.clone(),
             path,
             state: Arc::new(Mutex::new(state)),
+            tables: Arc::new(Mutex::new(TopicFilter::new(|topic| {
+                topic.config.lake_enable && !topic.config.compact
+            }))),
         }
     }
 
@@ -139,11 +147,9 @@ impl Deletions {
     async fn describe_tables(&self) -> Result<(), Error> {
         let image = self.quorum.image();
         if self.quorum.controller() == Some(self.quorum.node_id()) && self.owns_bucket() {
-            let topics = Vec::from_iter(image.topics());
+            let topics = self.tables.lock().await.apply(&image);
             for topic in topics {
-                if topic.config.lake_enable && !topic.config.compact {
-                    self.tier.describe(&description(topic)).await?;
-                }
+                self.tier.describe(&description(&topic)).await?;
             }
         }
         Ok(())
@@ -199,8 +205,14 @@ impl Deletions {
         let mut state = self.state.lock().await;
         // A restore can bring a deleted topic back.
         state.marked.retain(|id| image.topic(*id).is_none());
-        let has_backup = image.has_backup() && !image.waits_for_restore();
-        for topic in image.topics() {
+        let saves_all = |image: &Image| image.has_backup() && !image.waits_for_restore();
+        let has_backup = saves_all(&image);
+        let mut known = std::mem::replace(&mut state.known, image.clone());
+        if has_backup && !saves_all(&known) {
+            known = Arc::default();
+        }
+        let changes = image.changed_topics(&known);
+        for topic in changes.iter().filter_map(|change| change.after) {
             if has_backup || topic.config.remote_storage_enable || topic.config.lake_enable {
                 let is_new = state.topics.insert(topic.id, topic.name.clone()).is_none();
                 state.is_changed |= is_new;
@@ -257,6 +269,8 @@ impl Deletions {
         let mut state = self.state.lock().await;
         state.topics.remove(&id);
         state.marked.remove(&id);
+        // A restore may have brought the topic back during its deletion.
+        state.known = Arc::default();
         state.is_changed = true;
     }
 }

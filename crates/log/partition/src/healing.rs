@@ -12,7 +12,7 @@
 
 use crate::folders::{reopen, scan};
 use crate::service::{Shared, Slot};
-use crate::{Error, PartitionHandle, Partitions, lost_records, maintenance, open};
+use crate::{Error, PartitionHandle, Partitions, lost_records, open};
 use async_trait::async_trait;
 use millstream_metadata::Partition as State;
 use millstream_runtime::Backoff;
@@ -424,7 +424,6 @@ impl Healer {
         };
         Box::pin(open::reopen(shared, &topic, id.partition, recovery)).await;
         lost_records::report_losses(shared).await;
-        maintenance::update_gauges(shared);
         shared.changed();
         changed
     }

@@ -9,7 +9,7 @@
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
 use crate::{roles, writer};
-use millstream_metadata::{Image, LogReport, ReportLogs, Topic};
+use millstream_metadata::{Image, LogReport, ReportLogs, Topic, TopicFilter};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,9 +83,15 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
 async fn report_for_elections(shared: Arc<Shared>) {
     let mut images = shared.image.clone();
     let mut opened = shared.changes.subscribe();
+    let mut electing = TopicFilter::new(|topic| {
+        topic
+            .partitions
+            .iter()
+            .any(|state| state.needs_log_reports())
+    });
     loop {
         let image = images.borrow_and_update().clone();
-        let (reports, is_complete) = pending_reports(&shared, &image);
+        let (reports, is_complete) = pending_reports(&shared, &image, &electing.apply(&image));
         if !send(&shared, reports).await {
             continue;
         }
@@ -100,10 +106,10 @@ async fn report_for_elections(shared: Arc<Shared>) {
 
 /// Returns the reports that the controller needs for an election and does not have, and whether no
 /// log had to be left out because it can still change.
-fn pending_reports(shared: &Shared, image: &Image) -> (Vec<Report>, bool) {
+fn pending_reports(shared: &Shared, image: &Image, topics: &[Arc<Topic>]) -> (Vec<Report>, bool) {
     let mut reports = Vec::new();
     let mut is_complete = true;
-    for topic in image.topics() {
+    for topic in topics {
         for (index, state) in topic
             .partitions()
             .filter(|(_, state)| state.needs_log_reports())

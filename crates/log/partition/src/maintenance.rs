@@ -19,6 +19,7 @@ use checkpoint_file::{
 };
 use millstream_runtime::{refill_reserve, release_for_deletion, restore_reserve};
 use millstream_storage::{Cleanup, Error as LogError, Hold, Log, Removal};
+use millstream_telemetry::Readings;
 use millstream_telemetry::catalogue::{
     LEADER_COUNT, LOG_FLUSH_TIME, OFFLINE_FOLDERS, OFFLINE_REPLICAS, PARTITION_COUNT,
     REFUSING_FOLDERS,
@@ -450,8 +451,8 @@ async fn write_checkpoints(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Result
     cleaner::write_checkpoint(shared, folder).await
 }
 
-/// Updates the gauges of the broker.
-pub(crate) fn update_gauges(shared: &Shared) {
+/// Reads the gauges of the broker.
+pub(crate) fn read_gauges(shared: &Shared, readings: &mut Readings) {
     let partitions = shared.partitions.read();
     let mut leaders = 0;
     let mut failed = 0;
@@ -489,7 +490,7 @@ pub(crate) fn update_gauges(shared: &Shared) {
             i64::try_from(folders_refusing).unwrap_or(i64::MAX),
         ),
     ] {
-        shared.metrics.gauge(gauge, &[]).set(value);
+        readings.gauge(gauge, &[], value);
     }
 }
 

@@ -12,12 +12,11 @@ use crate::folders::{health, log_dir_moves, scan};
 use crate::open::{self, PartitionOperation, ShutdownState};
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
-use crate::{Error, Meter, PartitionHandle, maintenance, synced_topics, writer};
-use millstream_metadata::{Image, Topic};
+use crate::{Error, Meter, PartitionHandle, synced_topics, writer};
+use millstream_metadata::{Image, Topic, TopicChange};
 use millstream_replica::{Assignment, Change};
-use millstream_types::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
+use millstream_types::{LeaderEpoch, PartitionIndex, TopicPartition};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::{Notify, watch};
@@ -41,8 +40,8 @@ pub(crate) struct PendingLogChanges {
 pub(crate) struct Roles {
     shared: Arc<Shared>,
     image: watch::Receiver<Arc<Image>>,
-    /// Topics as last applied. A topic that is still the same object is skipped.
-    applied: BTreeMap<TopicId, Arc<Topic>>,
+    /// Image that was applied last.
+    known: Arc<Image>,
 }
 
 impl Roles {
@@ -51,7 +50,7 @@ impl Roles {
         Self {
             shared,
             image,
-            applied: BTreeMap::new(),
+            known: Arc::default(),
         }
     }
 
@@ -133,42 +132,24 @@ impl Roles {
         let shared = self.shared.clone();
         let mut changes = LogChanges::default();
         let mut has_new_leaders = false;
-        let gone: Vec<TopicId> = self
-            .applied
-            .keys()
-            .copied()
-            .filter(|topic| image.topic(*topic).is_none())
-            .collect();
-        for topic in gone
-            .into_iter()
-            .filter_map(|topic| self.applied.remove(&topic))
-        {
-            changes.removed.extend(
-                local_partitions(&shared.config, &topic).map(|index| (topic.clone(), index)),
-            );
-        }
-        for topic in image.topics() {
-            if self
-                .applied
-                .get(&topic.id)
-                .is_some_and(|known| Arc::ptr_eq(known, topic))
-            {
+        let known = std::mem::replace(&mut self.known, image.clone());
+        for TopicChange { before, after, .. } in image.changed_topics(&known) {
+            let Some(topic) = after else {
+                changes.removed.extend(before.into_iter().flat_map(|topic| {
+                    local_partitions(&shared.config, topic).map(move |index| (topic.clone(), index))
+                }));
                 continue;
-            }
-            let before = self.applied.insert(topic.id, topic.clone());
+            };
             for index in local_partitions(&shared.config, topic) {
                 match open(&shared, TopicPartition::new(topic.id, index)) {
-                    Some(_)
-                        if before
-                            .as_ref()
-                            .is_some_and(|before| is_unchanged(before, topic, index)) => {}
+                    Some(_) if before.is_some_and(|before| is_unchanged(before, topic, index)) => {}
                     Some(replica) => has_new_leaders |= apply_assignment(&shared, &replica.0),
                     None => changes.assigned.push((topic.clone(), index)),
                 }
             }
             let before = before
                 .into_iter()
-                .flat_map(|before| local_partitions(&shared.config, &before).collect::<Vec<_>>());
+                .flat_map(|before| local_partitions(&shared.config, before));
             for index in before.filter(|index| !is_local(&shared.config, topic, *index)) {
                 if let Some(replica) = open(&shared, TopicPartition::new(topic.id, index)) {
                     apply_assignment(&shared, &replica.0);
@@ -177,7 +158,6 @@ impl Roles {
             }
         }
         if changes.is_empty() || has_new_leaders {
-            maintenance::update_gauges(&shared);
             shared.changed();
         }
         changes
@@ -235,7 +215,6 @@ async fn change_logs(shared: &Arc<Shared>, changes: LogChanges, shutdown_state: 
         )
         .await;
     open::run_in_batches(shared, assigned, PartitionOperation::Open(shutdown_state)).await;
-    maintenance::update_gauges(shared);
     shared.changed();
 }
 

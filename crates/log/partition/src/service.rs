@@ -149,6 +149,7 @@ impl Partitions {
         let known = Arc::downgrade(&shared);
         shared.metrics.read_at_export(move |readings| {
             known.upgrade().into_iter().for_each(|shared| {
+                maintenance::read_gauges(&shared, readings);
                 meter::read(&shared, readings);
                 status::read(&shared, readings);
             });

@@ -8,7 +8,7 @@
 
 use crate::service::Shared;
 use crate::{Controller, roles};
-use millstream_metadata::Topic;
+use millstream_metadata::{Topic, TopicFilter};
 use millstream_types::{TopicConfig, TopicId, TopicPartition};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,8 +46,10 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
     shared.tasks.spawn("synced topics", async move {
         let mut changes = owned.changes.subscribe();
         let mut stored = owned.synced_topics.lock().clone();
+        let mut filter = TopicFilter::new(needs_entry);
         loop {
-            update(&owned, &*controller, &mut stored).await;
+            let image = owned.image.borrow().clone();
+            update(&owned, &*controller, &filter.apply(&image), &mut stored).await;
             tokio::select! {
                 biased;
                 () = shutdown.requested() => return,
@@ -57,29 +59,27 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
     });
 }
 
-/// Brings the stored list in line with the latest image. After a failure, the next change of the
-/// partitions tries again.
-async fn update(shared: &Shared, controller: &dyn Controller, stored: &mut BTreeSet<TopicId>) {
-    let image = shared.image.borrow().clone();
-    // An only replica is always eligible.
-    let needs_entry = |topic: &&Arc<Topic>| {
-        topic.config.flush_messages == 1
-            && topic
-                .partitions
-                .iter()
-                .any(|partition| partition.replicas.len() > 1)
-    };
-    let wanted: BTreeSet<TopicId> = image
-        .topics()
-        .filter(needs_entry)
-        .map(|topic| topic.id)
-        .collect();
+/// An only replica is always eligible.
+fn needs_entry(topic: &Topic) -> bool {
+    let mut partitions = topic.partitions.iter();
+    topic.config.flush_messages == 1 && partitions.any(|partition| partition.replicas.len() > 1)
+}
+
+/// Brings the stored list in line with the `topics` that need an entry. After a failure, the next
+/// change of the partitions tries again.
+async fn update(
+    shared: &Shared,
+    controller: &dyn Controller,
+    topics: &[Arc<Topic>],
+    stored: &mut BTreeSet<TopicId>,
+) {
+    let wanted: BTreeSet<TopicId> = topics.iter().map(|topic| topic.id).collect();
     if wanted == *stored && wanted == *shared.synced_topics.lock() {
         return;
     }
     shared.synced_topics.lock().extend(&wanted);
     let mut next = BTreeSet::new();
-    for topic in image.topics().filter(needs_entry) {
+    for topic in topics {
         if stored.contains(&topic.id) || sync_logs(shared, topic).await {
             next.insert(topic.id);
         }

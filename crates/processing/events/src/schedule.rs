@@ -7,7 +7,7 @@ use crate::buses::{Buses, push_event};
 use crate::cloud_event::{CloudEvent, format_time};
 use crate::error::Error;
 use async_trait::async_trait;
-use millstream_runtime::Clock;
+use millstream_runtime::{Clock, Deadline, idle};
 use millstream_secret::Secrets;
 use millstream_task::object::parse_spec;
 use millstream_task::{
@@ -19,13 +19,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::sync::Arc;
-use std::time::Duration;
 use timetable::Timetable;
 
 /// Delay up to which each firing is made up, as after a failover. A longer delay is an outage.
 const DELAY_SECONDS_MAX: i64 = 60;
-/// Longest sleep. The wall clock can jump during it.
-const SLEEP_MS_MAX: i64 = 10_000;
 
 /// Spec of a schedule.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -258,8 +255,8 @@ impl SourceReader for Timer {
         };
         let due_ms = due.saturating_mul(1_000);
         while now_ms < due_ms {
-            let wait_ms = (due_ms - now_ms).min(SLEEP_MS_MAX).unsigned_abs();
-            self.clock.sleep(Duration::from_millis(wait_ms)).await;
+            let deadline = Deadline::at_wall(TimestampMs(due_ms));
+            idle(&*self.clock, deadline, std::future::pending::<()>()).await;
             now_ms = self.clock.now().0;
         }
         let now = now_ms / 1_000;

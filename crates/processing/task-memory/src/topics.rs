@@ -4,7 +4,7 @@ use crate::log::{Log, TxnState};
 use crate::producer::{MemoryProducer, ProducerState};
 use async_trait::async_trait;
 use millstream_record::Columns;
-use millstream_runtime::Publish;
+use millstream_runtime::{Publish, next_change};
 use millstream_task::{
     Bounds, CommittedOffset, Compaction, Error, Fetched, Producer, TopicView, Topics,
 };
@@ -40,6 +40,7 @@ pub struct MemoryTopics {
     state: Arc<Mutex<State>>,
     /// Incremented at every change that a reader may wait for.
     changed: watch::Sender<u64>,
+    topics_changed: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -66,6 +67,7 @@ impl MemoryTopics {
         Self {
             state: Arc::default(),
             changed: watch::Sender::new(0),
+            topics_changed: watch::Sender::new(()),
         }
     }
 
@@ -182,6 +184,7 @@ impl MemoryTopics {
                 .retain(|partition, _| partition.topic != topic.id);
         }
         drop(state);
+        self.topics_changed.publish(());
         self.tick();
     }
 
@@ -190,6 +193,7 @@ impl MemoryTopics {
         if let Some(topic) = self.state.lock().topics.get_mut(name) {
             topic.configs.insert("cleanup.policy".into(), policy.into());
         }
+        self.topics_changed.publish(());
     }
 
     /// Increases the number of partitions of a topic to `partitions`.
@@ -206,6 +210,7 @@ impl MemoryTopics {
             state.logs.entry(partition).or_default();
         }
         drop(state);
+        self.topics_changed.publish(());
         self.tick();
     }
 
@@ -315,6 +320,17 @@ impl Topics for MemoryTopics {
         self.state.lock().topics.get(name).cloned()
     }
 
+    async fn changed(&self, name: &str, known: Option<&TopicView>) {
+        let mut changes = self.watch_topics();
+        while self.topic(name).as_ref() == known {
+            next_change(&mut changes).await;
+        }
+    }
+
+    fn watch_topics(&self) -> watch::Receiver<()> {
+        self.topics_changed.subscribe()
+    }
+
     fn topics(&self) -> Vec<TopicView> {
         self.state.lock().topics.values().cloned().collect()
     }
@@ -345,6 +361,8 @@ impl Topics for MemoryTopics {
             state.logs.insert(partition, Log::default());
         }
         state.topics.insert(name.to_owned(), topic.clone());
+        drop(state);
+        self.topics_changed.publish(());
         Ok(topic)
     }
 

@@ -27,8 +27,6 @@ pub struct Config {
     /// Maximum size of keys, values and headers in one append, in bytes. A higher value makes
     /// larger batches; the log refuses batches above `max.message.bytes`.
     pub append_bytes_max: usize,
-    /// Interval at which a deployment checks its inputs for new partitions.
-    pub topology_interval: Duration,
     /// Limits on a decompressed batch.
     pub batch: Limits,
     /// Folder of the local copies, which is created on demand. Without one, state stays in memory.
@@ -47,7 +45,6 @@ impl Default for Config {
             retry_max: Duration::from_secs(30),
             stop_grace: Duration::from_secs(10),
             append_bytes_max: 512 << 10,
-            topology_interval: Duration::from_secs(1),
             batch: Limits::default(),
             copies: None,
             test_clock: None,

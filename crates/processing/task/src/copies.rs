@@ -116,10 +116,11 @@ impl Copies {
     }
 
     /// Deletes the copies of deleted topics and those with the folder names `unneeded`, and then
-    /// others while the disk is short of space. Copies that are open stay.
-    pub(crate) async fn sweep(&self, unneeded: BTreeSet<String>) {
+    /// others while the disk is short of space. Copies that are open stay. Returns false if there
+    /// was an unneeded copy, which may then need another sweep.
+    pub(crate) async fn sweep(&self, unneeded: BTreeSet<String>) -> bool {
         let Some(root) = self.root().ok().filter(|root| root.exists()).cloned() else {
-            return;
+            return true;
         };
         // The listing precedes that of the topics, so that it has no copy of a newer topic.
         let listing = self.blocking(move || {
@@ -128,8 +129,9 @@ impl Copies {
         });
         let folders = listing.await.unwrap_or_default();
         if folders.is_empty() {
-            return;
+            return true;
         }
+        let count = folders.len();
         let topics = self.context.topics.topics().into_iter();
         let ids: BTreeSet<_> = topics.map(|one| one.id.0.simple().to_string()).collect();
         let mut needed = Vec::new();
@@ -142,18 +144,20 @@ impl Copies {
                 needed.push((name.ends_with(STATE_PURPOSE), folder));
             }
         }
+        let is_clean = needed.len() == count;
         if self.has_room().await {
-            return;
+            return is_clean;
         }
         self.context.runtime.clock.sleep(CLOSE_WAIT).await;
         // State comes last, because its deployment waits while it is built again.
         needed.sort_unstable();
         for (_, folder) in needed {
             if self.has_room().await {
-                return;
+                break;
             }
             self.remove(folder).await;
         }
+        is_clean
     }
 
     /// Deletes a copy unless it is open. The next sweep tries again after an error.

@@ -40,16 +40,13 @@ use millstream_runtime::{Runtime, Tasks};
 use millstream_telemetry::Metrics;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
-/// Interval at which the gauges are updated from the status.
-const GAUGES_INTERVAL: Duration = Duration::from_secs(1);
-/// Extension of that interval for each deployment with gauges.
-const GAUGES_PAUSE: Duration = Duration::from_millis(1);
+/// Time for which readers of the gauges share one update.
+const GAUGES_LIFETIME: Duration = Duration::from_secs(1);
 /// Pause after a comparison of all deployments with the store, for each of them. Without it, a
 /// series of deploys would take quadratic time.
 const COMPARISON_PAUSE: Duration = Duration::from_micros(50);
@@ -87,6 +84,10 @@ struct Inner {
     owners: OnceLock<Arc<dyn Owners>>,
     /// Triggers a reconciliation.
     reconcile_needed: Arc<Notify>,
+    /// Changes with the owners, and with the node's membership.
+    owners_changed: watch::Sender<()>,
+    /// Time until which the gauges count as current. Its lock is held during an update.
+    gauges_valid_until: tokio::sync::Mutex<Duration>,
     tasks: Tasks,
 }
 
@@ -128,6 +129,8 @@ impl Host {
             entries: Mutex::default(),
             owners: OnceLock::new(),
             reconcile_needed: Arc::default(),
+            owners_changed: watch::Sender::new(()),
+            gauges_valid_until: tokio::sync::Mutex::default(),
             tasks,
         });
         Self { inner }
@@ -164,11 +167,9 @@ impl Host {
     pub fn start(&self) {
         let host = self.clone();
         self.inner.tasks.spawn("task-host", async move {
-            // Both run in one task, so that no gauge of a deleted deployment comes back.
             tokio::select! {
                 biased;
                 () = host.reconcile_loop() => {}
-                never = host.update_gauges() => match never {},
                 never = host.measure_stopped() => match never {},
                 never = host.follow_secrets() => match never {},
             }
@@ -212,7 +213,7 @@ impl Host {
 
     /// Returns a receiver of all stored deployments, which is updated at each change.
     #[must_use]
-    pub fn watch(&self) -> tokio::sync::watch::Receiver<Vec<Deployment>> {
+    pub fn watch(&self) -> watch::Receiver<Vec<Deployment>> {
         self.inner.store.watch()
     }
 
@@ -374,26 +375,28 @@ impl Host {
             .collect()
     }
 
-    async fn update_gauges(&self) -> Infallible {
-        let context = &self.inner.context;
-        let mut interval = GAUGES_INTERVAL;
-        loop {
-            context.runtime.clock.sleep(interval).await;
-            let mut own = self.gauged();
-            interval = GAUGES_INTERVAL + times(GAUGES_PAUSE, own.len());
-            self.count_lags(&mut own).await;
-            for status in DeploymentStatus::merge_shards(own) {
-                let shards = self.inner.shards_of(&status.key);
-                let entry = shards
-                    .iter()
-                    .find_map(|key| self.inner.entries.lock().get(key).cloned());
-                if let Some(entry) = entry {
-                    instruments::update_gauges(&context.metrics, &status);
-                    let mut gauges = entry.source_gauges.lock();
-                    gauges.update(&context.metrics, &status.key.name, status.progress.as_ref());
-                }
+    /// Updates the gauges of the deployments. A reader of the metrics calls it first.
+    pub async fn refresh_gauges(&self) {
+        let Context {
+            runtime, metrics, ..
+        } = self.context();
+        let mut valid_until = self.inner.gauges_valid_until.lock().await;
+        if runtime.clock.elapsed() < *valid_until {
+            return;
+        }
+        let mut own = self.gauged();
+        self.count_lags(&mut own).await;
+        for status in DeploymentStatus::merge_shards(own) {
+            let shards = self.inner.shards_of(&status.key);
+            // Without this lock, a gauge of a deleted deployment could come back.
+            let entries = self.inner.entries.lock();
+            if let Some(entry) = shards.iter().find_map(|key| entries.get(key)) {
+                instruments::update_gauges(metrics, &status);
+                let mut gauges = entry.source_gauges.lock();
+                gauges.update(metrics, &status.key.name, status.progress.as_ref());
             }
         }
+        *valid_until = runtime.clock.elapsed() + GAUGES_LIFETIME;
     }
 
     /// Starts, stops or removes a deployment to match the store, and returns its key.

@@ -24,17 +24,20 @@ use crate::status::{Progress, StatusBoard};
 use crate::supervisor::{Attempt, End, OnFailure, Once, Policy, catch_panic, panicked, supervise};
 use crate::task::Task;
 use crate::{Deployment, Error, Kind, Plan, SourcePlan, StartAt, State, TopicView, Work};
-use millstream_runtime::{Backoff, Shutdown, Tasks};
+use millstream_runtime::{Backoff, Deadline, Shutdown, Tasks, idle};
 use millstream_types::{LeaderEpoch, Offset, TopicPartition};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::future::Future;
+use std::future::{Future, pending};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Additional time for a task to stop, on top of its grace period.
 const STOP_SLACK: Duration = Duration::from_secs(1);
+
+/// Time after which a repeated attempt counts as running.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// Limit of a transaction timeout that grows.
 const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_secs(320);
@@ -379,8 +382,11 @@ impl Runner {
         if is_first {
             self.board.state(State::Running);
         }
+        // The first round also finds the partitions that were added before this attempt.
+        let mut changed = self.context.runtime.clock.sleep(SETTLE_TIME);
         loop {
-            let is_restart = self.watch(running_tasks).await?;
+            let is_restart = self.watch(running_tasks, changed).await?;
+            changed = subscription.watch(&self.context, &inputs);
             // A task that fails during a write breaks the transaction first, so its state is read
             // before that check.
             let failed = self.failed_tasks();
@@ -408,8 +414,8 @@ impl Runner {
                     .await?;
             }
             self.require_working_task()?;
-            self.board.state(State::Running);
             self.start_tasks(operation, &inputs, &mut started).await?;
+            self.board.state(State::Running);
         }
     }
 
@@ -604,7 +610,7 @@ impl Runner {
         job.plan.tasks.iter().cloned().for_each(start);
         self.board.state(State::Running);
         loop {
-            if self.watch(running_tasks).await? {
+            if self.watch(running_tasks, pending()).await? {
                 self.failed_tasks().into_iter().for_each(start);
             }
             self.require_working_task()?;
@@ -649,15 +655,19 @@ impl Runner {
         });
     }
 
-    /// Waits until a task has ended, it is time to check for new partitions, or a user restarts the
-    /// failed tasks. Returns whether it was the restart.
-    async fn watch(&self, running_tasks: &TaskGroup) -> Result<bool, Halt> {
+    /// Waits until a task has ended, the inputs have `changed`, or a user restarts the failed tasks.
+    /// Returns whether it was the restart.
+    async fn watch(
+        &self,
+        running_tasks: &TaskGroup,
+        changed: impl Future<Output = ()>,
+    ) -> Result<bool, Halt> {
         tokio::select! {
             biased;
             () = self.shutdown.requested() => Err(Halt::Stopped),
             () = running_tasks.ended.notified() => Ok(false),
             () = self.board.restart_failed.notified() => Ok(true),
-            () = self.context.runtime.clock.sleep(self.context.config.topology_interval) => Ok(false),
+            _ = idle(&*self.context.runtime.clock, Deadline::NONE, changed) => Ok(false),
         }
     }
 

@@ -3,7 +3,7 @@
 //! test can check the results for that time.
 
 use async_trait::async_trait;
-use millstream_runtime::{Clock, Publish, SystemClock};
+use millstream_runtime::{Clock, Jumps, Publish, SystemClock};
 use millstream_types::TimestampMs;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,6 +67,7 @@ impl TestClock {
     /// Moves the wall time.
     pub fn set(&self, now: TimestampMs) {
         self.shared.publish_with(|shared| shared.now = now);
+        self.jumps().into_iter().for_each(Jumps::announce);
     }
 
     /// Returns when every running stateful task has read its inputs to their end, fired its due
@@ -111,6 +112,14 @@ impl std::fmt::Debug for TestClock {
 impl Clock for TestClock {
     fn now(&self) -> TimestampMs {
         self.shared.borrow().now
+    }
+
+    fn jumps(&self) -> Option<&Jumps> {
+        self.real.jumps()
+    }
+
+    fn safety_tick(&self) -> Option<Duration> {
+        self.real.safety_tick()
     }
 
     fn elapsed(&self) -> Duration {

@@ -19,7 +19,7 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use millstream_access::{Access, Caller, Identity, SIGV4_SCHEME, SignatureError, SignedRequest};
-use millstream_runtime::Slot;
+use millstream_runtime::{Shutdown, Slot};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
@@ -50,8 +50,8 @@ pub trait ClientConnection: Send + Sync + 'static {
     /// Takes one of the slots for requests that wait long, unless the caller has its share.
     fn long_poll(&self, caller: &Caller) -> Option<Slot>;
 
-    /// Returns whether the server stops, and waits for the current response.
-    fn is_ending(&self) -> bool;
+    /// Returns the signal that the server stops, and waits for the current response.
+    fn shutdown(&self) -> &Shutdown;
 }
 
 /// Authenticates the request of a client. Public routes ignore wrong credentials, such as an

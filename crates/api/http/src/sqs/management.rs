@@ -343,10 +343,13 @@ impl Call {
 }
 
 /// Removes what interrupted deletions have left of their queues.
-pub async fn finish_queue_deletions(node: &Node) {
+/// Returns whether it has found any deletion.
+pub async fn finish_queue_deletions(node: &Node) -> bool {
+    let mut has_found = false;
     for name in node.access.document_names::<WorkQueue>() {
-        if let Some(queue) = Queue::stored(node, &name)
-            && queue.document.spec.is_deleted
+        let deleted = Queue::stored(node, &name).filter(|queue| queue.document.spec.is_deleted);
+        has_found |= deleted.is_some();
+        if let Some(queue) = deleted
             && node.access.now_ms() - queue.document.modified_ms >= DELETION_MS_MAX
             && let Err(error) = remove_queue(node, &queue).await
         {
@@ -357,6 +360,7 @@ pub async fn finish_queue_deletions(node: &Node) {
             );
         }
     }
+    has_found
 }
 
 async fn remove_delay(node: &Node, queue: &Queue) -> Answer<()> {

@@ -5,7 +5,7 @@ use super::settle::handle_of;
 use super::{Answer, AwsError, Call, VISIBILITY_SECONDS, WAIT_SECONDS, within};
 use crate::aws::Arn;
 use crate::v1::queues::Queue;
-use millstream_access::Transfer;
+use millstream_access::{Right, Transfer};
 use millstream_events::envelope::ACCOUNT;
 use millstream_operations::{Decode, Decoder, MESSAGE_SOURCE_HEADER, Receive, Received};
 use serde::Deserialize;
@@ -13,9 +13,8 @@ use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Longest single wait of a long poll. Between two waits it notices the node's shutdown and the
-/// end of its rights. Cancelling a wait instead could drop messages that it has just hidden.
-const WAIT_STEP: Duration = Duration::from_secs(1);
+/// Longest wait of a request without one of the slots for long polls.
+const SHORT_WAIT: Duration = Duration::from_secs(1);
 const MESSAGES_MAX: u32 = 10;
 
 #[derive(Default, Deserialize)]
@@ -43,11 +42,13 @@ impl Call {
         let mut slot = None;
         loop {
             let rest = deadline.saturating_sub(clock.elapsed());
-            let request = self.receive_request(&input, &queue, rest.min(WAIT_STEP))?;
+            let limit = if slot.is_some() { rest } else { SHORT_WAIT };
+            let request = self.receive_request(&input, &queue, rest.min(limit))?;
+            let interrupt = Box::pin(self.until_interrupted(&queue));
             let received = self
                 .node
                 .queues
-                .receive(&queue.reference(), &request)
+                .receive_until(&queue.reference(), &request, interrupt)
                 .await?;
             if !received.deliveries.is_empty() {
                 let bytes = received.records.payload_bytes();
@@ -60,7 +61,7 @@ impl Call {
                     "the queue has its maximum of messages in flight: delete those that are done";
                 return Err(AwsError::new("OverLimit", message));
             }
-            if rest <= WAIT_STEP || connection.is_ending() {
+            if clock.elapsed() >= deadline || connection.shutdown().is_requested() {
                 return Ok(json!({}));
             }
             if slot.is_none() {
@@ -72,6 +73,27 @@ impl Call {
             }
             self.caller.require_not_revoked()?;
             queue = self.queue_to_consume(&input.queue_url).await?;
+        }
+    }
+
+    /// Returns when the node stops, the caller loses its rights, or the queue changes.
+    async fn until_interrupted(&self, queue: &Queue) {
+        let Queue {
+            document, topic, ..
+        } = queue;
+        let group = queue.group();
+        let has_changed = || {
+            let is_same = |now: Queue| now.document.modified_ms == document.modified_ms;
+            let goes_on = self.caller.require_not_revoked().is_ok()
+                && self.caller.may(Right::Read(topic))
+                && self.caller.may(Right::ChangeGroup(&group))
+                && Queue::find(&self.node, &document.name).is_some_and(is_same);
+            (!goes_on).then_some(())
+        };
+        tokio::select! {
+            biased;
+            () = self.peer.connection.shutdown().requested() => {}
+            () = self.caller.until_found(has_changed) => {}
         }
     }
 

@@ -8,18 +8,15 @@ use super::resend::{Sent, SentRanges};
 use super::resume::ReadPosition;
 use super::select::{Chunk, Source};
 use bytes::Bytes;
-use millstream_runtime::Clock;
+use millstream_runtime::{Clock, Deadline, idle};
 use millstream_task::Error;
 use millstream_types::{Offset, TopicPartition};
 use serde::Serialize;
 use serde_json::json;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Size of one piece of the response.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Interval at which a waiting reader looks for new partitions.
-const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Position of the reader in one partition.
 pub struct Cursor {
@@ -262,18 +259,21 @@ impl Reader {
             let Some(clock) = &self.discovery else {
                 break readable.await.0.map(|()| Vec::new())?;
             };
-            let is_readable = tokio::select! {
-                (outcome, _, _) = &mut readable => outcome.map(|()| true)?,
-                () = clock.sleep(DISCOVERY_INTERVAL) => false,
-            };
-            let topic = topics.topic(&self.source.name);
+            let name = &self.source.name;
+            let topic = topics.topic(name);
             let added: Vec<TopicPartition> = topic
                 .iter()
                 .flat_map(|topic| topic.topic_partitions())
                 .skip(known)
                 .collect();
-            if is_readable || !added.is_empty() {
+            if !added.is_empty() {
                 break added;
+            }
+            let changed = topics.changed(name, topic.as_ref());
+            tokio::select! {
+                biased;
+                (outcome, _, _) = &mut readable => break outcome.map(|()| added)?,
+                _ = idle(clock.as_ref(), Deadline::NONE, changed) => {}
             }
         };
         self.cursors.extend(

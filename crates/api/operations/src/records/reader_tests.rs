@@ -156,13 +156,15 @@ async fn reader_continues_after_a_lone_transaction_marker() {
 #[tokio::test(start_paused = true)]
 async fn following_reader_discovers_new_partitions() {
     let topics = topic(&[&[]]).await;
-    let discovery = Some(millstream_runtime::Runtime::real().clock);
     let reader = Reader {
         follow: true,
-        discovery,
+        discovery: Some(Arc::new(millstream_runtime::SimClock::new())),
         remaining: 1,
         ..reader(&topics, Selection::default()).await
     };
+    let mut read = std::pin::pin!(lines(reader));
+    let minute = Duration::from_secs(60);
+    assert!(tokio::time::timeout(minute, &mut read).await.is_err());
     topics.grow("t", 2);
     let mut records = Columns::default();
     records.push(7, None, None, []);
@@ -178,6 +180,6 @@ async fn following_reader_discovers_new_partitions() {
         )
         .await
         .unwrap();
-    let read = tokio::time::timeout(Duration::from_secs(60), lines(reader)).await;
+    let read = tokio::time::timeout(minute, read).await;
     assert_eq!(times(&read.unwrap()), [7]);
 }

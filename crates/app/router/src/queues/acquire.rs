@@ -2,6 +2,7 @@
 
 use super::Part;
 use super::open::OpenQueue;
+use super::wait::Outlook;
 use crate::error::unavailable;
 use crate::{Failure, Router};
 use bytes::Bytes;
@@ -42,8 +43,7 @@ pub(crate) struct Acquired {
     #[serde(skip)]
     batches: Vec<Bytes>,
     pub deliveries: Vec<Delivery>,
-    /// First offset that was not read, or `None` if the partition is full.
-    pub end: Option<Offset>,
+    pub outlook: Outlook,
     /// Time until the next lock ends.
     pub visible_in: Duration,
 }
@@ -95,7 +95,7 @@ impl Call for Acquire {
         Ok(Acquired {
             batches,
             deliveries: taking.deliveries,
-            end: (!state.is_full()).then_some(Offset(state.end())),
+            outlook: Outlook::of(&state),
             visible_in: Duration::from_millis(visible_at.saturating_sub(node.now().elapsed_ms)),
         })
     }

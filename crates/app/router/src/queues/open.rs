@@ -13,6 +13,7 @@ use millstream_coordinator::group::share::{
 use millstream_operations::QueueRef;
 use millstream_partition::{PartitionHandle, TimeQuery};
 use millstream_peer::Call;
+use millstream_runtime::Publish;
 use millstream_task::Error;
 use millstream_telemetry::catalogue::QUEUE_EXPIRED;
 use millstream_types::{ErrorKind, LeaderEpoch, Now, Offset, TimestampMs};
@@ -21,7 +22,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::Mutex as AsyncMutex;
+use tokio::sync::{Mutex as AsyncMutex, watch};
 
 /// Time after which an unused partition is closed. It exceeds the longest wait of a request, which
 /// therefore learns that its queue was deleted.
@@ -64,11 +65,22 @@ pub(super) struct OpenQueue {
     /// Held during a write. The next write stores all changes that were made meanwhile.
     writer: AsyncMutex<()>,
     is_closed: AtomicBool,
+    /// Changes with `state` and `is_closed`.
+    pub changed: watch::Sender<()>,
     /// Number of recently expired messages, and the time of the last one.
     expired: Mutex<(u64, Duration)>,
 }
 
 impl OpenQueue {
+    pub fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        self.changed.publish(());
+    }
+
     /// Adds to the number of recently expired messages, and returns it.
     pub fn count_expired(&self, added: u64, now: Duration) -> u64 {
         let mut expired = self.expired.lock();
@@ -121,7 +133,7 @@ impl Slot {
     /// Returns after the last write of the open partition.
     async fn close(&mut self) {
         if let Some(open) = &self.open {
-            open.is_closed.store(true, Ordering::Release);
+            open.close();
             drop(open.writer.lock().await);
         }
         self.open = None;
@@ -143,9 +155,10 @@ impl Router {
         }
         let log = self.led(part.partition)?;
         let bounds = log.bounds();
-        let current = slot.open.clone().filter(|open| {
-            open.leader_epoch == bounds.leader_epoch && !open.is_closed.load(Ordering::Acquire)
-        });
+        let current = slot
+            .open
+            .clone()
+            .filter(|open| open.leader_epoch == bounds.leader_epoch && !open.is_closed());
         let open = match current {
             Some(open) => open,
             None => {
@@ -178,6 +191,7 @@ impl Router {
     /// Returns when all changes so far are stored. If the future is dropped, the next write repeats
     /// them.
     pub(super) async fn store_queue(&self, open: &OpenQueue) -> Result<(), Failure> {
+        open.changed.publish(());
         let needed = open.state.lock().version();
         let _writer = open.writer.lock().await;
         let (version, write) = {
@@ -187,14 +201,14 @@ impl Router {
         let Some(write) = write else {
             return Ok(());
         };
-        if open.is_closed.load(Ordering::Acquire) {
+        if open.is_closed() {
             let message = format!("the state {} is loaded again", open.key);
             return Err(Failure::Refused(unavailable(message)));
         }
         let written = self.write_queue(&open.key, open.leader_epoch, write).await;
         match written {
             Ok(()) => open.state.lock().stored(version),
-            Err(_) => open.is_closed.store(true, Ordering::Release),
+            Err(_) => open.close(),
         }
         written
     }
@@ -275,6 +289,7 @@ impl Router {
             reader: AsyncMutex::default(),
             writer: AsyncMutex::default(),
             is_closed: AtomicBool::new(false),
+            changed: watch::Sender::new(()),
             expired: Mutex::default(),
         })
     }

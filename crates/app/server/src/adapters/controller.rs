@@ -11,7 +11,7 @@ use millstream_quorum::{Error as QuorumError, Handle as Quorum};
 use millstream_router::new_topic_id;
 use millstream_runtime::Runtime;
 use millstream_types::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
-use millstream_types::{BrokerEpoch, LeaderEpoch, PartitionIndex, TopicId};
+use millstream_types::{BrokerEpoch, LeaderEpoch, PartitionIndex};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -130,7 +130,7 @@ pub async fn track_leadership(quorum: Quorum, partitions: Partitions, coordinato
     let mut led = BTreeMap::new();
     let mut led_txn = BTreeMap::new();
     let mut led_shares = BTreeMap::new();
-    let mut names: BTreeMap<TopicId, Arc<str>> = BTreeMap::new();
+    let mut known = quorum.image();
     loop {
         let image = images.borrow_and_update().clone();
         changes.borrow_and_update();
@@ -155,16 +155,11 @@ pub async fn track_leadership(quorum: Quorum, partitions: Partitions, coordinato
             led_partitions(&partitions, SHARE_STATE_TOPIC),
             &mut led_shares,
         );
-        let current: BTreeMap<TopicId, Arc<str>> = image
-            .topics()
-            .map(|topic| (topic.id, topic.name.clone()))
-            .collect();
-        let removed = names
-            .iter()
-            .filter(|(id, name)| !current.contains_key(id) && name.as_ref() != OFFSETS_TOPIC);
+        let changed = image.changed_topics(&known).into_iter();
+        let removed = changed.filter(|one| one.after.is_none() && **one.name != *OFFSETS_TOPIC);
         let deleted: Arc<BTreeSet<Arc<str>>> =
-            Arc::new(removed.map(|(_, name)| name.clone()).collect());
-        names = current;
+            Arc::new(removed.map(|one| one.name.clone()).collect());
+        known = image;
         // A new topic with the same name must not inherit the committed offsets of the deleted one.
         if !deleted.is_empty()
             && let Err(error) = coordinator.topics_deleted(&deleted).await

@@ -261,7 +261,11 @@ impl ComputedGauges for NodeGauges {
                 Survey::default()
             }
         };
-        let (survey, ()) = tokio::join!(survey, self.refresh_groups_and_topics());
+        let (survey, (), ()) = tokio::join!(
+            survey,
+            self.refresh_groups_and_topics(),
+            self.problems.host.refresh_gauges()
+        );
         let local = self.problems.local().await;
         self.found.publish((local, survey));
     }

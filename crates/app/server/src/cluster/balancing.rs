@@ -5,6 +5,7 @@ use millstream_metadata::balancer::{Goal, Schedule, start_moves};
 use millstream_metadata::{Image, removal};
 use millstream_quorum::{BalancerState, Error as QuorumError};
 use millstream_router::Router;
+use millstream_runtime::Deadline;
 use std::time::Duration;
 
 /// Pause before each round.
@@ -26,6 +27,7 @@ pub fn start_balancing(router: &Router, settings: &Settings) {
 async fn run(router: Router, goal: Goal) {
     let quorum = &router.quorum;
     let mut images = quorum.watch();
+    let mut changes = quorum.changes();
     let mut schedule = Schedule::default();
     // A single node needs no timer.
     while images
@@ -34,10 +36,14 @@ async fn run(router: Router, goal: Goal) {
         .is_ok()
     {
         router.runtime.clock.sleep(INTERVAL).await;
+        let mut next_round = None;
         if quorum.controller() != Some(quorum.node_id()) || !quorum.reaches_majority() {
             schedule = Schedule::default();
         } else if let Err(error) = round(&router, &mut schedule, goal).await {
             tracing::debug!(%error, "the balancer's decision was not made; it plans again");
+            next_round = Some(Duration::ZERO);
+        } else {
+            next_round = schedule.next_round(&quorum.image());
         }
         if !quorum.image().has_several_brokers() {
             schedule = Schedule::default();
@@ -46,6 +52,8 @@ async fn run(router: Router, goal: Goal) {
             activity: schedule.activity().to_owned(),
             lost_nodes: schedule.lost_nodes(&quorum.image()),
         });
+        let deadline = next_round.map_or(Deadline::NONE, Deadline::at_elapsed);
+        changes.wait(deadline).await;
     }
 }
 

@@ -1,8 +1,8 @@
 //! Keeps one deployment of the kind `lake` for each topic with `lake.enable`.
 
-use millstream_metadata::Image;
+use millstream_metadata::{DeploymentKey, Image, Topic, TopicFilter};
 use millstream_quorum::Handle as Quorum;
-use millstream_runtime::Tasks;
+use millstream_runtime::{Deadline, Tasks};
 use millstream_task::object::parse_spec;
 use millstream_task::{Deployment, DeploymentSpec, DeploymentStore, Error, LakeSpec};
 use millstream_types::TopicId;
@@ -10,44 +10,49 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
-/// Interval of the checks for which no metadata change: a new controller, and a failed request.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Pause after a failed request.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Follows the options of topics while this node is the controller.
 pub fn follow_lake_options(quorum: Quorum, store: Arc<dyn DeploymentStore>, tasks: &Tasks) {
     tasks.spawn_until_stopped("writers of tables", async move {
-        let mut images = quorum.watch();
+        let mut changes = quorum.changes();
+        let mut enabled = TopicFilter::new(|topic| topic.config.lake_enable);
         loop {
-            let image = images.borrow_and_update().clone();
+            let image = quorum.image();
+            let topics = enabled.apply(&image);
+            let mut has_failed = false;
             if quorum.controller() == Some(quorum.node_id()) {
-                for name in names(&image) {
+                for name in names(&image, &topics) {
                     if let Err(error) = follow(&image, name, store.as_ref()).await {
                         tracing::debug!(topic = name, %error, "lake.enable has no effect yet");
+                        has_failed = true;
                     }
                 }
             }
-            // The quorum keeps the sender alive.
-            let _ = timeout(CHECK_INTERVAL, images.changed()).await;
+            tokio::select! {
+                biased;
+                _ = changes.wait(Deadline::NONE) => {}
+                () = sleep(RETRY_PAUSE), if has_failed => {}
+            }
         }
     });
 }
 
-/// Returns the topics that have a writer or need one.
-fn names(image: &Image) -> BTreeSet<&str> {
-    let mut names: BTreeSet<&str> = BTreeSet::new();
-    for topic in image.topics() {
-        if topic.config.lake_enable {
-            names.insert(&topic.name);
-        }
-    }
-    for stored in image.deployments().keys() {
-        if stored.kind == LakeSpec::KIND.as_str() {
-            names.insert(&stored.name);
-        }
-    }
+/// Returns the `enabled` topics, and those that have a writer.
+fn names<'a>(image: &'a Image, enabled: &'a [Arc<Topic>]) -> BTreeSet<&'a str> {
+    let first = DeploymentKey {
+        kind: LakeSpec::KIND.as_str().to_owned(),
+        name: String::new(),
+    };
+    let later = image.deployments().iter_from(&first).map(|(key, _)| key);
+    let writers = later.take_while(|key| key.kind == first.kind);
+    let names = writers.map(|key| key.name.as_str());
     names
+        .chain(enabled.iter().map(|topic| &*topic.name))
+        .collect()
 }
 
 /// Returns the topic of a stored writer.

@@ -6,7 +6,7 @@ use millstream_metadata::balancer::{self, LeaderMove, MoveLeaders};
 use millstream_metadata::brokers::Drain;
 use millstream_partition::Partitions;
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
-use millstream_runtime::Runtime;
+use millstream_runtime::{Deadline, Runtime};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -50,7 +50,12 @@ impl Leadership {
         if images.wait_for(|image| image.is_spread()).await.is_err() {
             return;
         }
+        let mut changes = self.quorum.changes();
+        let mut has_moves = true;
         loop {
+            if !std::mem::take(&mut has_moves) {
+                changes.wait(Deadline::NONE).await;
+            }
             sleep(BALANCE_INTERVAL).await;
             let image = self.quorum.image();
             let is_stopping = image
@@ -67,6 +72,7 @@ impl Leadership {
                         .partition(planned.partition)
                         .is_some_and(|state| state.awaits_handover())
             });
+            has_moves = !moves.is_empty();
             moves.retain(|planned| self.successor_keeps_up(planned));
             moves.truncate(BALANCE_MOVES_MAX);
             self.hand_over(moves, BALANCE_CATCH_UP).await;

@@ -5,6 +5,7 @@ use async_trait::async_trait;
 use millstream_metadata::owners::{self, Ownership, shards};
 use millstream_metadata::{Decision, DeploymentKey as StoredKey, Image};
 use millstream_router::Router;
+use millstream_runtime::{Deadline, SAFETY_TICK};
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentStatus, Error, Host, Owner, OwnerRequest, Owners,
     ShardCounts, Topics,
@@ -15,8 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Interval of the checks for which no metadata change: a lost majority, and a new controller.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Pause after a search for deployments without an owner, unless a node is fenced or returns. It
+/// reads all deployments, so a series of deploys must not repeat it each time.
+const CHECK_PAUSE: Duration = Duration::from_millis(250);
 /// Pause before a node releases a deployment. It limits the rate of moves.
 const BALANCE_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -47,68 +49,79 @@ impl NodeOwners {
     }
 
     async fn follow(&self, host: &Host) {
-        let mut images = self.router.quorum.watch();
+        let quorum = &self.router.quorum;
+        let mut changes = quorum.changes();
+        let standing = quorum.watch_standing();
         let mut known = None;
         let mut is_member = false;
         loop {
-            let image = images.borrow_and_update().clone();
+            let image = quorum.image();
+            // The host can have seen a loss of the majority that is already over.
+            let standings = *standing.borrow();
             let membership = self.check_membership();
             let was_member = std::mem::replace(&mut is_member, membership.is_ok());
             if was_member && let Err(error) = &membership {
                 tracing::info!("{error}");
             }
-            let now = Some((image.owner_epoch(), is_member));
+            let now = Some((image.owner_epoch(), is_member, standings));
             if std::mem::replace(&mut known, now) != now {
                 host.check_owners();
             }
-            // The quorum keeps the sender alive.
-            let _ = timeout(CHECK_INTERVAL, images.changed()).await;
+            changes.wait(Deadline::NONE).await;
         }
     }
 
     /// On the controller, gives the deployments of fenced nodes to others.
     async fn replace_fenced(&self) {
         let quorum = &self.router.quorum;
+        let mut changes = quorum.changes();
         let mut images = quorum.watch();
-        let clock = &self.router.runtime.clock;
-        let mut known = Vec::new();
-        let mut next_check = Duration::ZERO;
+        let alive =
+            |image: &Image| Vec::from_iter(image.brokers().map(|node| (node.id, node.fenced)));
         loop {
-            let image = images.borrow_and_update().clone();
-            // A check reads all deployments, so a series of deploys must not repeat it each time.
-            let alive: Vec<_> = image
-                .brokers()
-                .map(|node| (node.id, image.is_alive(node.id)))
-                .collect();
-            let is_due =
-                std::mem::replace(&mut known, alive) != known || clock.elapsed() >= next_check;
-            if is_due {
-                next_check = clock.elapsed() + CHECK_INTERVAL;
-            }
-            if is_due
-                && quorum.controller() == Some(self.node())
-                && !owners::replace_fenced(&image).is_empty()
-            {
+            let image = quorum.image();
+            let has_orphans = quorum.controller() == Some(self.node())
+                && !owners::replace_fenced(&image).is_empty();
+            if has_orphans {
                 let replace = |image: &Image| Ok(Decision::new(owners::replace_fenced(image), ()));
                 if let Err(error) = quorum.decide(replace).await {
                     tracing::debug!(%error, "the deployments of a fenced node have no new owners yet");
                 }
             }
-            let _ = timeout(CHECK_INTERVAL, images.changed()).await;
+            let known = alive(&image);
+            // The quorum keeps the sender alive.
+            let _ = timeout(CHECK_PAUSE, images.wait_for(|now| alive(now) != known))
+                .await
+                .map(drop);
+            if !has_orphans {
+                changes.wait(Deadline::NONE).await;
+            }
         }
     }
 
     /// Releases the deployments that other nodes should run, one at a time.
     async fn balance(&self, host: &Host) {
         let quorum = &self.router.quorum;
+        let clock = &self.router.runtime.clock;
+        let mut changes = quorum.changes();
+        let mut changed_at = clock.elapsed();
+        let mut deadline = Deadline::at_elapsed(changed_at);
         loop {
+            if changes.wait(deadline).await {
+                changed_at = clock.elapsed();
+            }
             sleep(BALANCE_INTERVAL).await;
             let image = quorum.image();
             if !quorum.reaches_majority()
                 || owners::next_release(&image, self.node(), |_| true).is_none()
             {
+                deadline = Deadline::NONE;
                 continue;
             }
+            // A deployment becomes movable without an event, mostly soon after its start. One with
+            // state never does, so the pauses grow.
+            let pause = clock.elapsed().saturating_sub(changed_at) / 2;
+            deadline = Deadline::at_elapsed(clock.elapsed() + pause.min(SAFETY_TICK));
             let all = host.deployments().into_iter();
             let all: BTreeMap<_, _> = all.map(|one| (stored_key(&one.key), one)).collect();
             let find = |shard: &StoredKey| {

@@ -93,7 +93,7 @@ impl ClientConnection for HttpClient {
         self.shares.long_polls.take(caller.claimant().as_ref()).ok()
     }
 
-    fn is_ending(&self) -> bool {
-        self.shutdown.is_requested()
+    fn shutdown(&self) -> &Shutdown {
+        &self.shutdown
     }
 }

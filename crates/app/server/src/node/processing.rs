@@ -87,12 +87,10 @@ impl Parts {
                 .then(|| self.settings.data_dir.join(LOCAL_COPIES)),
             ..TaskConfig::default()
         };
-        let mut schedule_clock = runtime.clock.clone();
         if let Some(testing) = &self.testing {
             config.test_clock = Some(testing.clock.clone());
             // A test waits for the first position of each schedule.
             config.position_interval = config.commit_interval;
-            schedule_clock = testing.schedule_clock();
         }
         let ports = Ports {
             runtime: runtime.clone(),
@@ -101,7 +99,7 @@ impl Parts {
             metrics: self.metrics.clone(),
         };
         let host = Host::new(ports, config);
-        let schedules = millstream_events::Schedules::new(schedule_clock, topics.clone());
+        let schedules = millstream_events::Schedules::new(runtime.clock.clone(), topics.clone());
         host.register(Arc::new(schedules));
         host.register(Arc::new(millstream_events::Delays {
             topics: topics.clone(),
@@ -309,10 +307,14 @@ impl Parts {
         let quorum = self.core.quorum.clone();
         let tasks = api.runtime.tasks.clone();
         tasks.spawn_until_stopped("deleted queues", async move {
+            let mut changes = quorum.changes();
             loop {
                 api.runtime.clock.sleep(QUEUE_CHECK_INTERVAL).await;
-                if quorum.controller() == Some(quorum.node_id()) && quorum.reaches_majority() {
-                    millstream_http::finish_queue_deletions(&api).await;
+                let has_deletions = quorum.controller() == Some(quorum.node_id())
+                    && quorum.reaches_majority()
+                    && millstream_http::finish_queue_deletions(&api).await;
+                if !has_deletions {
+                    changes.wait(millstream_runtime::Deadline::NONE).await;
                 }
             }
         });

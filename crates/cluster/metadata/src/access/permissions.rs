@@ -83,28 +83,30 @@ impl Permissions {
         // The node's own topics hold copies of records, which a wildcard or the default would
         // reveal despite a denial.
         let is_own = resource.kind == ResourceType::Topic && is_reserved(resource.name);
-        let mut has_acls = false;
         let mut is_allowed = false;
-        for acl in self.state.acls_of(resource) {
-            has_acls = true;
+        for acl in self.acls_of(resource) {
             match acl.permission {
                 _ if !acl.applies(&self.caller, operation) => {}
                 Permission::Deny => return false,
                 Permission::Allow => is_allowed |= !is_own || acl.name != WILDCARD,
             }
         }
-        let is_open = !has_acls && !is_own && self.authorizer.policy.allows_without_acl;
+        let is_open = || {
+            !is_own
+                && self.authorizer.policy.allows_without_acl
+                && self.state.acls_of(resource).next().is_none()
+        };
         is_allowed
             || self
                 .role
-                .map_or(is_open, |role| role.allows(operation, resource))
+                .map_or_else(is_open, |role| role.allows(operation, resource))
     }
 
     /// Returns whether an ACL for this name or one of its prefixes allows the operation. Roles and
     /// ACLs for `*` do not count, because they cover every name.
     #[must_use]
     pub fn allows_by_name(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        let mut acls = self.state.acls_of(resource);
+        let mut acls = self.acls_of(resource);
         self.allows(operation, resource)
             && acls.any(|acl| acl.name != WILDCARD && acl.applies(&self.caller, operation))
     }
@@ -117,7 +119,7 @@ impl Permissions {
     pub fn check_share_group(&self, group: &str) -> Result<(), Denied> {
         let group = Resource::group(group);
         let applies = |acl: &Acl| acl.applies(&self.caller, Operation::Read);
-        if self.role == Some(Role::ReadOnly) && !self.state.acls_of(group).any(applies) {
+        if self.role == Some(Role::ReadOnly) && !self.acls_of(group).any(applies) {
             return Err(self.deny(Operation::Read, group));
         }
         self.check(Operation::Read, group)
@@ -159,7 +161,7 @@ impl Permissions {
         };
         let mut allowing = self
             .state
-            .acls()
+            .user_acls(&self.caller.user)
             .filter(|acl| acl.resource_type == kind && applies(acl, Permission::Allow));
         allowing.any(|allow| {
             // If a prefix is allowed, denying one literal name leaves the other names with that
@@ -169,7 +171,7 @@ impl Permissions {
                     || deny.pattern_type == PatternType::Prefixed
                     || deny.name == WILDCARD
             };
-            let mut others = self.state.acls_of(Resource {
+            let mut others = self.acls_of(Resource {
                 kind,
                 name: &allow.name,
             });
@@ -188,6 +190,11 @@ impl Permissions {
                 resource,
             });
         }
+    }
+
+    /// Returns the ACLs of a resource that can apply to the caller.
+    fn acls_of<'a>(&'a self, resource: Resource<'a>) -> impl Iterator<Item = &'a Acl> {
+        self.state.user_acls_of(&self.caller.user, resource)
     }
 }
 

@@ -32,26 +32,70 @@ impl Token {
 /// Sets of ACLs by resource name or prefix.
 type ByName = Map<Arc<str>, Map<Arc<Acl>, ()>>;
 
+/// ACLs by the resources that they apply to. Empty maps are dropped, so that equal indexes compare
+/// equal.
+#[derive(Debug, Clone, Default, PartialEq)]
+struct AclIndex(Map<(ResourceType, PatternType), ByName>);
+
 /// ACLs, roles and tokens. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AccessState {
     /// Set with the first ACL or role and never cleared, so that deleting the last one does not
     /// open the cluster.
     pub(crate) is_enforced: bool,
-    acls: Map<(ResourceType, PatternType), ByName>,
+    acls: AclIndex,
+    /// The same ACLs by user, so that a check does not read those of other users.
+    acls_by_user: Map<Arc<str>, AclIndex>,
     roles: Map<Arc<str>, Role>,
     /// Tokens by the hash of their secret.
     tokens: Map<Arc<str>, Arc<Token>>,
 }
 
+impl AclIndex {
+    fn all(&self) -> impl Iterator<Item = &Acl> {
+        let sets = self.0.values().flat_map(Map::values);
+        sets.flat_map(Map::keys).map(|acl| &**acl)
+    }
+
+    /// Costs one lookup per character of the resource's name.
+    fn of<'a>(&'a self, resource: Resource<'a>) -> impl Iterator<Item = &'a Acl> {
+        let Resource { kind, name } = resource;
+        let literal = self.0.get(&(kind, PatternType::Literal)).into_iter();
+        let literal = literal
+            .flat_map(move |by_name| [by_name.get(name), by_name.get(WILDCARD)])
+            .flatten();
+        let prefixed = self.0.get(&(kind, PatternType::Prefixed)).into_iter();
+        let prefixed = prefixed.flat_map(move |by_name| {
+            (1..=name.len()).filter_map(move |len| by_name.get(name.get(..len)?))
+        });
+        literal
+            .chain(prefixed)
+            .flat_map(Map::keys)
+            .map(|acl| &**acl)
+    }
+
+    fn set(&mut self, acl: &Arc<Acl>, is_present: bool) {
+        let key = (acl.resource_type, acl.pattern_type);
+        let mut by_name = self.0.remove(&key).unwrap_or_default();
+        let mut acls = by_name.remove(&*acl.name).unwrap_or_default();
+        if is_present {
+            acls.insert(acl.clone(), ());
+        } else {
+            acls.remove(acl);
+        }
+        if !acls.is_empty() {
+            by_name.insert(acl.name.as_str().into(), acls);
+        }
+        if !by_name.is_empty() {
+            self.0.insert(key, by_name);
+        }
+    }
+}
+
 impl AccessState {
     /// All ACLs in their sort order.
     pub fn acls(&self) -> impl Iterator<Item = &Acl> {
-        self.acls
-            .values()
-            .flat_map(Map::values)
-            .flat_map(Map::keys)
-            .map(|acl| &**acl)
+        self.acls.all()
     }
 
     /// Stored roles, sorted by user.
@@ -79,45 +123,50 @@ impl AccessState {
             .filter(|token| !token.is_expired(now_ms))
     }
 
-    /// ACLs of all principals that apply to a resource. Costs one lookup per character of its name.
+    /// ACLs of all principals that apply to a resource.
     pub(super) fn acls_of<'a>(&'a self, resource: Resource<'a>) -> impl Iterator<Item = &'a Acl> {
-        let Resource { kind, name } = resource;
-        let literal = self.acls.get(&(kind, PatternType::Literal)).into_iter();
-        let literal = literal
-            .flat_map(move |by_name| [by_name.get(name), by_name.get(WILDCARD)])
-            .flatten();
-        let prefixed = self.acls.get(&(kind, PatternType::Prefixed)).into_iter();
-        let prefixed = prefixed.flat_map(move |by_name| {
-            (1..=name.len()).filter_map(move |len| by_name.get(name.get(..len)?))
-        });
-        literal
-            .chain(prefixed)
-            .flat_map(Map::keys)
-            .map(|acl| &**acl)
+        self.acls.of(resource)
+    }
+
+    /// ACLs for this user or for all users.
+    pub(super) fn user_acls(&self, user: &str) -> impl Iterator<Item = &Acl> {
+        self.indexes_of(user).flat_map(AclIndex::all)
+    }
+
+    /// Those of [`Self::user_acls`] that apply to a resource.
+    pub(super) fn user_acls_of<'a>(
+        &'a self,
+        user: &str,
+        resource: Resource<'a>,
+    ) -> impl Iterator<Item = &'a Acl> {
+        self.indexes_of(user)
+            .flat_map(move |acls| acls.of(resource))
+    }
+
+    fn indexes_of(&self, user: &str) -> impl Iterator<Item = &AclIndex> {
+        let indexes = [user, WILDCARD].map(|user| self.acls_by_user.get(user));
+        indexes.into_iter().flatten()
     }
 
     pub(super) fn contains(&self, acl: &Acl) -> bool {
-        let by_name = self.acls.get(&(acl.resource_type, acl.pattern_type));
+        let by_name = self.acls.0.get(&(acl.resource_type, acl.pattern_type));
         by_name
             .and_then(|by_name| by_name.get(&*acl.name))
             .is_some_and(|acls| acls.contains_key(acl))
     }
 
-    /// Adds or removes an ACL. Empty maps are dropped, so that equal states compare equal.
+    /// Adds or removes an ACL.
     pub(crate) fn set_acl(&mut self, acl: &Acl, is_present: bool) {
-        let key = (acl.resource_type, acl.pattern_type);
-        let mut by_name = self.acls.remove(&key).unwrap_or_default();
-        let mut acls = by_name.remove(&*acl.name).unwrap_or_default();
-        if is_present {
-            acls.insert(Arc::new(acl.clone()), ());
-        } else {
-            acls.remove(acl);
-        }
-        if !acls.is_empty() {
-            by_name.insert(acl.name.as_str().into(), acls);
-        }
-        if !by_name.is_empty() {
-            self.acls.insert(key, by_name);
+        let shared = Arc::new(acl.clone());
+        self.acls.set(&shared, is_present);
+        // An ACL for another type of principal applies to no caller.
+        let Some(user) = acl.principal.strip_prefix("User:") else {
+            return;
+        };
+        let mut own = self.acls_by_user.remove(user).unwrap_or_default();
+        own.set(&shared, is_present);
+        if !own.0.is_empty() {
+            self.acls_by_user.insert(user.into(), own);
         }
     }
 

@@ -69,6 +69,10 @@ pub(super) type LostReplicas = BTreeSet<(TopicPartition, BrokerId)>;
 pub(super) struct ReplicaOutages(BTreeMap<(TopicPartition, BrokerId), Duration>);
 
 impl ReplicaOutages {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns the replicas that have been offline for `timeout`. A partition whose leader is
     /// offline too has no replica from which a new one is sure to get all records.
     pub(super) fn observe(

@@ -120,6 +120,23 @@ impl Schedule {
         next
     }
 
+    /// Returns the time of the next round if the image does not change. It is zero while something
+    /// moves, or while a node or a replica is down.
+    #[must_use]
+    pub fn next_round(&self, image: &Image) -> Option<Duration> {
+        let is_whole = self.states.values().all(|state| *state == State::Up)
+            && self.replica_outages.is_empty();
+        if is_whole && is_paused(image) {
+            return None;
+        }
+        let is_at_rest = is_whole && self.activity.is_empty() && self.running.is_empty();
+        Some(if is_at_rest {
+            self.next_balance
+        } else {
+            Duration::ZERO
+        })
+    }
+
     /// Describes what the balancer does or waits for. Empty if it has nothing to do.
     #[must_use]
     pub fn activity(&self) -> &str {

@@ -163,8 +163,13 @@ impl Handle {
 
     async fn watch_majority(&self) {
         let mut rounds = 0_u32;
+        let mut known = None;
         loop {
             self.shared().runtime.clock.sleep(ROUND).await;
+            let current = Some((self.reaches_majority(), self.check_majority().is_ok()));
+            if std::mem::replace(&mut known, current) != current {
+                self.announce_standing();
+            }
             rounds = if self.broker_epoch().is_none() || self.check_majority().is_ok() {
                 0
             } else if self.excluding_link().is_some() {

@@ -8,13 +8,15 @@
 use crate::Handle;
 use async_trait::async_trait;
 use futures::future::join_all;
-use millstream_runtime::Clock;
+use millstream_runtime::{Clock, Jumps};
 use millstream_types::{BrokerId, TimestampMs};
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
 
 const AHEAD_MS_MAX: i64 = 300_000;
+/// Smallest jump of the majority's time. Slow calls make smaller differences.
+const JUMP_MS_MIN: u64 = 1_000;
 const INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) async fn watch_clocks(quorum: Handle) {
@@ -86,7 +88,12 @@ impl Handle {
         if let Some(reached) = times.iter().rev().nth(minority) {
             clock.trust_up_to(TimestampMs(reached.0.saturating_add(AHEAD_MS_MAX)));
             // The later time wins a tie, because records with an early timestamp expire early.
-            *shared.majority_time.lock() = Some((times[times.len() / 2], clock.elapsed()));
+            let median = times[times.len() / 2];
+            let expected = self.majority_time();
+            *shared.majority_time.lock() = Some((median, clock.elapsed()));
+            if expected.is_none_or(|time| time.0.abs_diff(median.0) >= JUMP_MS_MIN) {
+                clock.jumps().into_iter().for_each(Jumps::announce);
+            }
         }
         true
     }
@@ -103,6 +110,14 @@ impl Clock for CorrectedClock {
 
     fn trusted_now(&self) -> Option<TimestampMs> {
         self.0.shared().runtime.clock.trusted_now()
+    }
+
+    fn jumps(&self) -> Option<&Jumps> {
+        self.0.shared().runtime.clock.jumps()
+    }
+
+    fn safety_tick(&self) -> Option<Duration> {
+        self.0.shared().runtime.clock.safety_tick()
     }
 
     fn elapsed(&self) -> Duration {

@@ -1,5 +1,6 @@
 //! Startup of a quorum node: data folder, log and Raft library.
 
+use crate::changes::announce_controllers;
 use crate::controller::fencing::watch_sessions;
 use crate::controller::proposals::{Controller, QUEUE_LEN, propose};
 use crate::controller::reconfiguration::reconcile_members;
@@ -97,6 +98,7 @@ impl Service {
                 tasks.spawn_until_stopped("metadata-heartbeats", send_heartbeats(handle.clone()));
                 tasks.spawn_until_stopped("metadata-return", unfence_when_fenced(handle.clone()));
                 tasks.spawn_until_stopped("metadata-sessions", watch_sessions(handle.clone()));
+                tasks.spawn_until_stopped("metadata-leader", announce_controllers(handle.clone()));
                 tasks.spawn_until_stopped("metadata-links", watch_links(handle.clone()));
                 tasks.spawn_until_stopped("metadata-members", reconcile_members(handle.clone()));
                 tasks.spawn_until_stopped("metadata-upgrade", raise_feature_level(handle.clone()));
@@ -153,6 +155,7 @@ async fn build(
         tasks: tasks.clone(),
         reports: Mutex::new(Reports::new(identity.node_id, config.session_timeout)),
         is_cut_off: watch::Sender::new(false),
+        standing: watch::Sender::new(0),
         config,
         identity,
         raft,

@@ -184,7 +184,12 @@ impl Handle {
 
     /// Notes that a controller has a majority now.
     pub(crate) fn note_majority(&self) {
-        *self.shared().confirmed_at.lock() = self.shared().runtime.clock.elapsed();
+        let now = self.shared().runtime.clock.elapsed();
+        let before = std::mem::replace(&mut *self.shared().confirmed_at.lock(), now);
+        // A task may have seen the loss, even if it was too short for an announcement.
+        if now.saturating_sub(before) >= self.shared().config.session_timeout {
+            self.announce_standing();
+        }
         self.set_cut_off(false);
     }
 

@@ -70,7 +70,6 @@ pub(crate) async fn check_folder(
             if folder.end_refusal() {
                 tracing::info!(folder = %folder.path.display(), "the data folder accepts writes again");
                 maintenance::refill(shared, folder).await;
-                maintenance::update_gauges(shared);
             }
             HealthCheck::Healthy
         }
@@ -83,7 +82,6 @@ pub(crate) async fn check_folder(
         Err(error) if is_full(&error) => {
             folder.note_full();
             note_refusal(&shared.runtime, folder, error.to_string());
-            maintenance::update_gauges(shared);
             HealthCheck::Full
         }
         Err(error) => {
@@ -158,7 +156,6 @@ fn take_offline(shared: &Arc<Shared>, folder: &Arc<Folder>, cause: String) {
         .for_each(|handle| handle.0.log.take_offline(&text));
     tracing::error!(folder = %folder.path.display(), partitions = open.len(), cause, "a data folder is offline, and the partitions in it");
     folder.fail(cause);
-    maintenance::update_gauges(shared);
 }
 
 /// Reopens an offline folder and its partitions. Returns the number of reopened partitions, or
@@ -206,7 +203,6 @@ pub(crate) async fn bring_online(shared: &Arc<Shared>, folder: &Arc<Folder>) -> 
         tracing::warn!(%error, "could not write the list of partitions per data folder; trying again");
     }
     tracing::info!(folder = %folder.path.display(), partitions = back, "a data folder that was offline is used again");
-    maintenance::update_gauges(shared);
     shared.changed();
     Some(back)
 }

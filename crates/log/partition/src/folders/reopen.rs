@@ -4,10 +4,10 @@
 use crate::folders::ReplicaLocation;
 use crate::folders::folder::Folder;
 use crate::folders::health::{self, HealthCheck};
+use crate::lost_records;
 use crate::open::{self, is_disk_error};
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
-use crate::{lost_records, maintenance};
 use millstream_storage::Recovery;
 use millstream_types::{Offset, TopicPartition};
 use std::sync::Arc;
@@ -28,9 +28,7 @@ pub(crate) async fn reopen(shared: &Arc<Shared>, folder: &Arc<Folder>) -> usize 
     }
     fail_unwritable_replicas(shared, folder);
     let offline = offline(shared, folder);
-    if folder.offline.swap(offline.len(), Ordering::Relaxed) != offline.len() {
-        maintenance::update_gauges(shared);
-    }
+    folder.offline.store(offline.len(), Ordering::Relaxed);
     if health::check_folder(shared, folder, !offline.is_empty()).await != HealthCheck::Healthy
         || offline.is_empty()
     {
@@ -48,7 +46,6 @@ pub(crate) async fn reopen(shared: &Arc<Shared>, folder: &Arc<Folder>) -> usize 
             back.min(folder.offline.load(Ordering::Relaxed)),
             Ordering::Relaxed,
         );
-        maintenance::update_gauges(shared);
         shared.changed();
     }
     back

@@ -9,7 +9,7 @@ use crate::cloud_event::{CloudEvent, format_time};
 use crate::error::Error;
 use async_trait::async_trait;
 use futures::TryStreamExt;
-use millstream_runtime::Backoff;
+use millstream_runtime::{Backoff, Deadline, idle};
 use millstream_task::{
     Error as TaskError, OperatorError, SourceBatch, SourceHandle, SourceOutput, SourceReader,
 };
@@ -27,8 +27,6 @@ pub const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from
 const OUTBOX_MAX: usize = 20;
 /// Maximum number of rows that a message names.
 const LINES_MAX: usize = 10;
-/// Longest sleep. The wall clock can jump during it.
-const SLEEP_MS_MAX: i64 = 10_000;
 
 /// Stored state of an alert.
 #[derive(Default, Serialize, Deserialize)]
@@ -206,9 +204,11 @@ impl SourceReader for Reader {
                 let has_events = !output.records.is_empty();
                 return Ok(self.batch(Vec::from_iter(has_events.then_some(output))));
             }
-            let wait = Duration::from_millis((due_ms - now_ms).min(SLEEP_MS_MAX).unsigned_abs());
-            let retry_in = to.map(|_| self.retry_at.saturating_sub(clock.elapsed()));
-            clock.sleep(wait.min(retry_in.unwrap_or(wait))).await;
+            let deadline = Deadline {
+                elapsed: to.map(|_| self.retry_at),
+                wall: Some(TimestampMs(due_ms)),
+            };
+            idle(clock.as_ref(), deadline, std::future::pending::<()>()).await;
         }
     }
 }

@@ -321,12 +321,10 @@ async fn a_bad_record_stops_a_function_with_state_and_the_metric_says_so() {
         let labels = ["function", "f", state.as_str()];
         node.metrics.gauge(&catalogue::TASKS, &labels).value()
     };
-    until("the metric has only failed tasks", || {
-        State::ALL
-            .into_iter()
-            .all(|state| (tasks(state) > 0) == (state == State::Failed))
-    })
-    .await;
+    node.host.refresh_gauges().await;
+    for state in State::ALL {
+        assert_eq!(tasks(state) > 0, state == State::Failed, "{state:?}");
+    }
 }
 
 /// Sent again, it could overwrite the effect of a later request whose response was kept.

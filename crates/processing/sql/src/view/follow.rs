@@ -21,18 +21,21 @@ use futures::future::select_all;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use millstream_record::{BinaryColumn, Columns};
-use millstream_runtime::{Runtime, Slot};
+use millstream_runtime::{Deadline, Runtime, Slot, idle};
 use millstream_schema::{Decoder, Encoder, SchemaType};
 use millstream_sql_dialect::unsupported;
 use millstream_task::{Output, TopicView, Topics};
 use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
 use serde_json::json;
 use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval at which a waiting follower looks for new partitions.
-const TOPOLOGY_INTERVAL: Duration = Duration::from_secs(1);
+/// Time without records after which a follower checks its view, and begins to watch its topic.
+const QUIET_TIME: Duration = Duration::from_secs(1);
+/// Longest pause between two checks of a view. No event tells other nodes that its task has failed.
+const HEALTH_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Estimated memory of a delivered key, besides its bytes.
 const KEY_BYTES: usize = 80;
 
@@ -61,6 +64,8 @@ struct Reader {
     reports_position: bool,
     /// Warnings of the last check of the view.
     warnings: Vec<String>,
+    /// Number of waits since the last records.
+    empty_reads: u32,
     _slot: Slot,
 }
 
@@ -151,6 +156,7 @@ impl Engine {
             program,
             reports_position: false,
             warnings: Vec::new(),
+            empty_reads: 0,
             _slot: slot,
         };
         if let Some(position) = position {
@@ -225,12 +231,12 @@ impl Reader {
     }
 
     async fn next_lines(&mut self) -> Result<Bytes, Error> {
-        self.add_partitions().await?;
+        let topic = self.add_partitions().await?;
         let (partition, records) = match &mut self.current {
             Some(current) => (0, current.try_next().await?.unwrap_or_default()),
             // The partitions of a deleted topic report only that they are closed.
             None => self
-                .read()
+                .read(&topic)
                 .await
                 .map_err(|error| self.current_topic().err().unwrap_or(error))?,
         };
@@ -293,7 +299,7 @@ impl Reader {
     }
 
     /// Starts a view with its snapshot, and any other partition at its first record.
-    async fn add_partitions(&mut self) -> Result<(), Error> {
+    async fn add_partitions(&mut self) -> Result<TopicView, Error> {
         let topic = self.current_topic()?;
         if self.positions.is_empty() && self.delivered.is_some() {
             let spec = self
@@ -317,11 +323,20 @@ impl Reader {
                 .skip(self.positions.len())
                 .map(|one| (one, Offset::ZERO)),
         );
-        Ok(())
+        Ok(topic)
     }
 
-    /// Returns the next records of any partition with its index, or no records after some time.
-    async fn read(&mut self) -> Result<(i32, Columns), Error> {
+    /// Returns the next records of any partition with its index, or no records if `topic` has
+    /// changed or a check of its view is due.
+    async fn read(&mut self, topic: &TopicView) -> Result<(i32, Columns), Error> {
+        let clock = &*self.runtime.clock;
+        let is_quiet = self.empty_reads > 0;
+        let mut deadline = Deadline::NONE;
+        if !is_quiet || self.context.materialized.spec(self.topic()).is_some() {
+            let pause = QUIET_TIME.saturating_mul(self.empty_reads.max(1));
+            deadline = Deadline::at_elapsed(clock.elapsed() + pause.min(HEALTH_PAUSE_MAX));
+        }
+        self.empty_reads = self.empty_reads.saturating_add(1);
         let waits: Vec<_> = self
             .positions
             .iter()
@@ -330,8 +345,13 @@ impl Reader {
         let at = tokio::select! {
             biased;
             (readable, at, _) = select_all(waits) => readable.map(|()| at)?,
-            () = self.runtime.clock.sleep(TOPOLOGY_INTERVAL) => return Ok((0, Columns::default())),
+            // In a worker this is a call, which a busy follower saves.
+            () = self.topics.changed(&topic.name, Some(topic)), if is_quiet => {
+                return Ok((0, Columns::default()));
+            }
+            _ = idle(clock, deadline, pending::<()>()) => return Ok((0, Columns::default())),
         };
+        self.empty_reads = 0;
         let (partition, from) = self.positions[at];
         let fetched = self
             .topics

@@ -196,6 +196,13 @@ impl Topics for Proxy {
         topics
     }
 
+    async fn changed(&self, name: &str, known: Option<&TopicView>) {
+        let changed = Read::Changed(name.to_owned(), known.cloned());
+        if self.ask::<()>(changed).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     fn retention_ms(&self, topic: &TopicView) -> Option<i64> {
         self.lookup(&Lookup::Retention(topic.clone())).ok()?
     }

@@ -49,6 +49,7 @@ pub(super) enum Read {
     Compaction(TopicPartition),
     Batches(TopicPartition, Offset, usize),
     Readable(TopicPartition, Offset),
+    Changed(String, Option<TopicView>),
     OffsetForTime(TopicPartition, TimestampMs),
     OffsetsAfter(TopicPartition, TimestampMs),
     System(SystemTable),
@@ -166,6 +167,10 @@ impl Services {
             }
             Read::Readable(partition, from) => {
                 Message::new(&topics.readable(partition, from).await)
+            }
+            Read::Changed(name, known) => {
+                topics.changed(&name, known.as_ref()).await;
+                Message::new(&Ok::<_, TaskError>(()))
             }
             Read::OffsetForTime(partition, time) => {
                 Message::new(&topics.offset_for_time(partition, time).await)

@@ -39,6 +39,10 @@ impl Topics for RecordingTopics {
         self.inner.topic(name)
     }
 
+    async fn changed(&self, name: &str, known: Option<&TopicView>) {
+        self.inner.changed(name, known).await;
+    }
+
     fn topics(&self) -> Vec<TopicView> {
         self.inner.topics()
     }

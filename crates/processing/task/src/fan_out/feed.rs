@@ -401,18 +401,16 @@ impl Feed {
         }
         let context = &self.context;
         loop {
-            context
-                .runtime
-                .clock
-                .sleep(context.config.topology_interval)
-                .await;
-            let topic = context.topics.topic(&self.input.topic);
-            if let Some(topic) = topic.filter(|topic| topic.id == self.input.partition.topic) {
+            let name = &self.input.topic;
+            let topic = context.topics.topic(name);
+            let own = topic.as_ref();
+            if let Some(topic) = own.filter(|topic| topic.id == self.input.partition.topic) {
                 let update = |known: &mut i32| {
                     std::mem::replace(known, topic.partitions) != topic.partitions
                 };
                 self.filters.partitions.publish_if(update);
             }
+            context.topics.changed(name, topic.as_ref()).await;
         }
     }
 }

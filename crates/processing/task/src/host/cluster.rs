@@ -9,6 +9,7 @@ use crate::{
     State,
 };
 use futures::future::join_all;
+use millstream_runtime::Publish;
 use millstream_types::{BrokerId, ErrorKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,10 +24,12 @@ impl Host {
     /// Makes the host run only the deployments that its node owns. Call it before [`Self::start`].
     pub fn set_owners(&self, owners: Arc<dyn Owners>) {
         self.inner.owners.get_or_init(|| owners);
+        self.inner.owners_changed.publish(());
     }
 
     /// Starts and stops deployments after their owners or the node's membership have changed.
     pub fn check_owners(&self) {
+        self.inner.owners_changed.publish(());
         self.inner.reconcile_needed.notify_one();
     }
 

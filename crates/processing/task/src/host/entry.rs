@@ -330,11 +330,11 @@ impl Inner {
         }
         let metrics = &self.context.metrics;
         let status = entry.board().status();
+        let mut entries = self.entries.lock();
         entry
             .source_gauges
             .lock()
             .update(metrics, &entry.key.name, None);
-        let mut entries = self.entries.lock();
         entries.remove(&entry.key);
         // The shards on a node share the metrics of their deployment, and follow it in key order.
         let next = entries.range(status.key.clone()..).next();

@@ -5,8 +5,11 @@
 
 use super::Host;
 use super::entry::Entry;
-use crate::{Deployment, DeploymentKind, DeploymentStatus, Kind, SourceProgress, State};
+use crate::{
+    Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, Kind, SourceProgress, State,
+};
 use futures::future::join_all;
+use millstream_runtime::next_change;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +44,7 @@ impl Entry {
 impl Host {
     pub(super) async fn measure_stopped(&self) -> Infallible {
         loop {
-            self.inner.context.runtime.clock.sleep(POLL_INTERVAL).await;
+            self.next_poll().await;
             if let Ok(kind) = self.kind(DeploymentKind::Connector) {
                 let entries = self.connectors();
                 join_all(
@@ -58,7 +61,7 @@ impl Host {
     /// that works keeps the old ones, because the other system may not know the new ones yet.
     pub(super) async fn follow_secrets(&self) -> Infallible {
         loop {
-            self.inner.context.runtime.clock.sleep(POLL_INTERVAL).await;
+            self.next_poll().await;
             let Ok(kind) = self.kind(DeploymentKind::Connector) else {
                 continue;
             };
@@ -102,10 +105,27 @@ impl Host {
         }
     }
 
+    /// Pauses, and then waits until there is a connector.
+    async fn next_poll(&self) {
+        self.inner.context.runtime.clock.sleep(POLL_INTERVAL).await;
+        let kind_order = |one: &Deployment| one.key.kind.cmp(&DeploymentKind::Connector);
+        let mut stored = self.watch();
+        while stored.borrow().binary_search_by(kind_order).is_err() {
+            next_change(&mut stored).await;
+        }
+    }
+
     fn connectors(&self) -> Vec<Arc<Entry>> {
+        let first = DeploymentKey {
+            kind: DeploymentKind::Connector,
+            name: String::new(),
+        };
         let entries = self.inner.entries.lock();
-        let is_connector = |entry: &&Arc<Entry>| entry.key.kind == DeploymentKind::Connector;
-        entries.values().filter(is_connector).cloned().collect()
+        let later = entries.range(&first..).map(|(_, entry)| entry);
+        later
+            .take_while(|entry| entry.key.kind == first.kind)
+            .cloned()
+            .collect()
     }
 }
 

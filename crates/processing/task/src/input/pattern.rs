@@ -1,8 +1,17 @@
 //! Inputs of a deployment: topics by name, and patterns in which `*` stands for any text.
 
+use crate::context::Context;
 use crate::input::start;
 use crate::{Error, Kind, Plan, TopicView, Topics};
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use millstream_runtime::next_change;
 use millstream_types::internal_topics::is_hidden;
+use std::time::Duration;
+
+/// Pause before a search for matching topics. It reads all topics, so a series of new ones shares it.
+const MATCH_PAUSE: Duration = Duration::from_millis(500);
 
 /// Returns whether an input is a pattern. The name of a topic cannot contain `*`.
 #[must_use]
@@ -82,6 +91,29 @@ impl Subscription {
         let mut all = start::inputs(topics, &self.names)?;
         all.extend(self.matching(topics));
         Ok(all)
+    }
+
+    /// Subscribes to the changes of `inputs`, and of the topics that match a pattern.
+    pub fn watch<'a>(&self, context: &'a Context, inputs: &[TopicView]) -> BoxFuture<'a, ()> {
+        let topics = context.topics.as_ref();
+        if self.has_patterns() {
+            let mut changes = topics.watch_topics();
+            return Box::pin(async move {
+                next_change(&mut changes).await;
+                context.runtime.clock.sleep(MATCH_PAUSE).await;
+            });
+        }
+        let changed = |input: &TopicView| {
+            let name = input.name.clone();
+            let known = topics.topic(&name);
+            async move { topics.changed(&name, known.as_ref()).await }
+        };
+        let mut changes = FuturesUnordered::from_iter(inputs.iter().map(changed));
+        Box::pin(async move {
+            if changes.next().await.is_none() {
+                std::future::pending::<()>().await;
+            }
+        })
     }
 
     /// Returns the topics that match a pattern and are not named in full.

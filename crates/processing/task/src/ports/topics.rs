@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::{AddAssign, Range};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// Refuses a topic that holds the node's own state. If users or deployments wrote to it or deleted
 /// it, committed offsets, transactions or the components of functions would be lost.
@@ -206,6 +207,21 @@ pub trait Topics: Send + Sync + 'static {
 
     /// Returns all topics by name, including internal ones.
     fn topics(&self) -> Vec<TopicView>;
+
+    /// Returns when [`Self::topic`] differs from `known`, which is an earlier answer: at once if it
+    /// already does. So the caller needs no subscription before its read. It is cancel safe.
+    async fn changed(&self, name: &str, known: Option<&TopicView>);
+
+    /// Subscribes to the changes of all topics, including those of their replicas. A port for
+    /// readers keeps the default, which has none.
+    fn watch_topics(&self) -> watch::Receiver<()> {
+        watch::channel(()).1
+    }
+
+    /// Subscribes to the changes of [`Self::staleness_warning`].
+    fn watch_staleness(&self) -> watch::Receiver<u64> {
+        watch::channel(0).1
+    }
 
     /// Returns a warning for readers while other nodes may have newer records than reads return.
     fn staleness_warning(&self) -> Option<String> {

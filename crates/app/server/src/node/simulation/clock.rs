@@ -2,7 +2,7 @@
 
 use super::world;
 use async_trait::async_trait;
-use millstream_runtime::Clock;
+use millstream_runtime::{Clock, Jumps};
 use millstream_types::TimestampMs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -13,6 +13,7 @@ pub struct ProcessClock {
     start: Instant,
     ahead_ms: Arc<AtomicI64>,
     trusted_ahead_ms: AtomicI64,
+    jumps: Jumps,
 }
 
 impl ProcessClock {
@@ -21,6 +22,7 @@ impl ProcessClock {
             start: Instant::now(),
             ahead_ms,
             trusted_ahead_ms: AtomicI64::new(i64::MAX),
+            jumps: Jumps::default(),
         }
     }
 }
@@ -38,6 +40,10 @@ impl Clock for ProcessClock {
     fn trust_up_to(&self, latest: TimestampMs) {
         let ahead_ms = latest.0.saturating_sub(world::now().0);
         self.trusted_ahead_ms.store(ahead_ms, Relaxed);
+    }
+
+    fn jumps(&self) -> Option<&Jumps> {
+        Some(&self.jumps)
     }
 
     fn elapsed(&self) -> Duration {

@@ -234,7 +234,6 @@ async fn swap(
         moved.0.log.mark_unchecked();
     }
     drop(paused);
-    maintenance::update_gauges(shared);
     shared.changed();
     Ok(Outcome::Moved(left))
 }
