@@ -278,6 +278,22 @@ impl Metrics {
         }
     }
 
+    /// Removes each series for whose metric and label values `is_kept` returns false. No series of
+    /// that metric is created meanwhile.
+    pub fn retain(&self, is_kept: impl Fn(&Definition, &[&str]) -> bool) {
+        for definition in catalogue::ALL {
+            let entry = self.entry(definition);
+            entry.series.lock().retain(|labels| {
+                let labels = Vec::from_iter(labels.iter().map(String::as_str));
+                let is_kept = is_kept(definition, &labels);
+                if !is_kept {
+                    entry.family.remove(&labels);
+                }
+                is_kept
+            });
+        }
+    }
+
     /// Exports all metrics, including those of the process, in Prometheus text format, sorted by
     /// name.
     #[must_use]

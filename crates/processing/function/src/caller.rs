@@ -212,11 +212,6 @@ impl Caller {
         self.records_max.load(Ordering::Relaxed)
     }
 
-    /// Frees unused instances. Call it about once a second.
-    pub fn tick(&self) {
-        self.pool.tick();
-    }
-
     /// Returns the CPU time of the guest in all calls.
     #[must_use]
     pub fn cpu(&self) -> Duration {

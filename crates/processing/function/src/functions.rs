@@ -132,17 +132,6 @@ impl Functions {
             spec.outputs.push(DECODER_OUTPUT.to_owned());
         }
         let (_, caller) = self.open_without_effects(name, &mut spec).await?;
-        let runtime = self.0.engine.runtime();
-        let clock = runtime.clock.clone();
-        let open = Arc::downgrade(&caller);
-        // A reader that waits for records or for its client must not keep an instance.
-        runtime
-            .tasks
-            .spawn_until_stopped("open decoder", async move {
-                while open.upgrade().inspect(|caller| caller.tick()).is_some() {
-                    clock.sleep(crate::runner::TICK).await;
-                }
-            });
         Ok(caller)
     }
 

@@ -59,9 +59,4 @@ impl Operator for FunctionOperator {
     fn outputs_written(&mut self) {
         self.retained.permit = None;
     }
-
-    async fn tick(&mut self) -> Result<(), OperatorError> {
-        self.caller.tick();
-        Ok(())
-    }
 }

@@ -6,7 +6,6 @@
 use crate::logs::{Label, MaskedSink};
 use crate::{FunctionSpec, Logs, Ports, Usage};
 use millstream_record::Columns;
-use millstream_runtime::Clock;
 use millstream_secret::Secrets;
 use millstream_task::SqlLog;
 use millstream_telemetry::{Counter, Gauge, catalogue};
@@ -15,17 +14,16 @@ use millstream_wasm::{
     Call, Compiled, Error, Instance, InstanceConfig, LogLevel, LogSink, Processed,
 };
 use parking_lot::Mutex;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Number of instances that may wait for HTTP responses, besides one per core.
 const WAITING_INSTANCES: usize = 14;
-/// Time after which an unused instance is freed.
-const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// Unused instances with the time of their last call, latest last.
-type Idle = Mutex<Vec<(PooledInstance, Duration)>>;
+/// Unused instances, the latest last. The engine frees their memory when it needs it, or after a
+/// minute.
+type Idle = Mutex<Vec<PooledInstance>>;
 
 /// Pool of instances.
 pub struct Pool {
@@ -33,11 +31,9 @@ pub struct Pool {
     config: InstanceConfig,
     secrets: Secrets,
     logs: Logs,
-    clock: Arc<dyn Clock>,
     /// Limits the instances in use.
     slots: Semaphore,
     idle: Idle,
-    private: Mutex<Vec<Weak<Private>>>,
     cpu: Mutex<Duration>,
     usage: Arc<Mutex<Usage>>,
     cpu_ms: Counter,
@@ -60,6 +56,13 @@ pub enum Mode<'a> {
 pub struct Private {
     idle: Idle,
     log: SqlLog,
+}
+
+impl Private {
+    pub fn new(log: SqlLog) -> Self {
+        let idle = Mutex::default();
+        Self { idle, log }
+    }
 }
 
 /// Resources that the task of a partition holds between calls.
@@ -92,10 +95,8 @@ impl Pool {
             config,
             secrets,
             logs: ports.logs.clone(),
-            clock: ports.engine.runtime().clock.clone(),
             slots: Semaphore::new(ports.engine.limits().calls_max + waiting),
             idle: Mutex::default(),
-            private: Mutex::default(),
             cpu: Mutex::default(),
         }
     }
@@ -104,16 +105,8 @@ impl Pool {
     pub async fn prepare(&self) -> Result<(), Error> {
         let mut pooled = self.take(&self.idle)?;
         pooled.instance.prepare().await?;
-        self.put_back(&self.idle, pooled);
+        self.idle.lock().push(pooled);
         Ok(())
-    }
-
-    /// Returns a new owner of private instances.
-    pub fn private(&self, log: SqlLog) -> Arc<Private> {
-        let idle = Mutex::default();
-        let private = Arc::new(Private { idle, log });
-        self.private.lock().push(Arc::downgrade(&private));
-        private
     }
 
     /// Processes one batch. Dropping the future discards the instance.
@@ -150,27 +143,12 @@ impl Pool {
             usage.cpu += used;
             usage.records += records.len() as u64;
         }
-        pooled.report_memory();
         let permit = pooled.instance.take_permit();
         if let Mode::Task(retained) = mode {
             retained.permit = permit;
         }
-        self.put_back(idle, pooled);
+        idle.lock().push(pooled);
         result
-    }
-
-    /// Frees the instances that are evicted or have not been used for long.
-    pub fn tick(&self) {
-        let now = self.clock.elapsed();
-        let tick = |idle: &Idle| {
-            idle.lock().retain_mut(|(pooled, since)| {
-                pooled.tick();
-                now.saturating_sub(*since) < IDLE_MAX
-            });
-        };
-        tick(&self.idle);
-        let mut private = self.private.lock();
-        private.retain(|owner| owner.upgrade().inspect(|it| tick(&it.idle)).is_some());
     }
 
     /// Returns the CPU time of all calls.
@@ -182,7 +160,7 @@ impl Pool {
     /// or none is, so a private call finds in `self.idle` only the instance of [`Self::prepare`].
     fn take(&self, idle: &Idle) -> Result<PooledInstance, Error> {
         let own = idle.lock().pop();
-        if let Some((pooled, _)) = own.or_else(|| self.idle.lock().pop()) {
+        if let Some(pooled) = own.or_else(|| self.idle.lock().pop()) {
             return Ok(pooled);
         }
         let log = Arc::new(InstanceLog {
@@ -190,25 +168,16 @@ impl Pool {
             function: self.config.function.clone(),
             label: Mutex::new(Some(Label::without_batch())),
         });
-        let instance = self.compiled.instance(InstanceConfig {
+        let mut instance = self.compiled.instance(InstanceConfig {
             log: Arc::new(MaskedSink {
                 sink: log.clone(),
                 secrets: self.secrets.clone(),
             }),
             ..self.config.clone()
         })?;
-        Ok(PooledInstance {
-            instance,
-            log,
-            memory: self.memory.clone(),
-            reported_bytes: 0,
-        })
-    }
-
-    fn put_back(&self, idle: &Idle, mut pooled: PooledInstance) {
-        // In a busy pool, no instance is idle at the time of a tick.
-        pooled.tick();
-        idle.lock().push((pooled, self.clock.elapsed()));
+        let memory = self.memory.clone();
+        instance.watch_memory(move |change| memory.add(change));
+        Ok(PooledInstance { instance, log })
     }
 
     fn count_cpu(&self, used: Duration) {
@@ -234,31 +203,9 @@ fn label(call: &Call<'_>, owner: Option<&Private>) -> Option<Label> {
     })
 }
 
-/// An instance with its share of the function's memory gauge.
 struct PooledInstance {
     instance: Instance,
     log: Arc<InstanceLog>,
-    memory: Gauge,
-    reported_bytes: i64,
-}
-
-impl PooledInstance {
-    fn tick(&mut self) {
-        self.instance.release_if_evicted();
-        self.report_memory();
-    }
-
-    fn report_memory(&mut self) {
-        let bytes = i64::try_from(self.instance.memory_bytes()).unwrap_or(i64::MAX);
-        self.memory.add(bytes - self.reported_bytes);
-        self.reported_bytes = bytes;
-    }
-}
-
-impl Drop for PooledInstance {
-    fn drop(&mut self) {
-        self.memory.add(-self.reported_bytes);
-    }
 }
 
 /// Labels log lines with the partition of the instance's current batch.

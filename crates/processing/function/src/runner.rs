@@ -5,7 +5,7 @@ use crate::spec::checked_spec;
 use crate::{Caller, ComponentStore, FunctionSpec, MemoryComponents, Ports};
 use async_trait::async_trait;
 use millstream_record::{Columns, Outcome};
-use millstream_runtime::Publish;
+use millstream_runtime::{Deadline, Publish, idle};
 use millstream_task::object::parse_spec;
 use millstream_task::{
     CallSite, Deployment, DeploymentSpec, Error, FunctionReference, FunctionRunner, FunctionUse,
@@ -22,8 +22,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-/// Interval at which an open function frees instances, and time for which a failure is remembered.
-pub(crate) const TICK: Duration = Duration::from_secs(1);
+/// Time for which a failure is remembered, and a caller that is not deployed outlives its last user.
+const LINGER: Duration = Duration::from_secs(1);
 /// Interval at which a blocked thread checks for its cancellation.
 const CANCEL_CHECK: Duration = Duration::from_millis(10);
 
@@ -33,7 +33,7 @@ const CANCEL_CHECK: Duration = Duration::from_millis(10);
 pub struct Runner {
     ports: Ports,
     deployments: watch::Receiver<Vec<Deployment>>,
-    callers: Arc<Mutex<HashMap<Key, watch::Receiver<Opening>>>>,
+    callers: Arc<Mutex<HashMap<Key, watch::Sender<Opening>>>>,
     /// The node's runtime. That of a query may be blocked or gone.
     io: Handle,
 }
@@ -49,6 +49,13 @@ struct Key {
 
 /// `None` until the function is compiled and configured.
 type Opening = Option<Result<Arc<Caller>, Error>>;
+
+/// An open caller, which the runner keeps at least as long as this exists.
+#[derive(Clone)]
+struct InUse {
+    caller: Arc<Caller>,
+    _subscription: watch::Receiver<Opening>,
+}
 
 impl Runner {
     /// Creates a runner for the stored deployments. Must be called within the node's runtime.
@@ -81,15 +88,21 @@ impl Runner {
 
     /// Returns the caller of the deployed spec if it is open. A check on produce asks for each
     /// batch, so the spec is neither copied nor hashed.
-    fn ready(&self, name: &str, used_for: FunctionUse) -> Option<(Arc<Value>, Arc<Caller>)> {
+    fn ready(&self, name: &str, used_for: FunctionUse) -> Option<(Arc<Value>, InUse)> {
         let callers = self.callers.lock();
         let (key, opening) = callers.iter().find(|(key, _)| {
-            key.function == name
-                && key.used_for == used_for
-                && self.with_deployment(name, |found| found.spec == *key.spec) == Ok(true)
+            key.function == name && key.used_for == used_for && self.is_deployed(key)
         })?;
         let caller = opening.borrow().clone()?.ok()?;
-        Some((key.spec.clone(), caller))
+        let in_use = InUse {
+            caller,
+            _subscription: opening.subscribe(),
+        };
+        Some((key.spec.clone(), in_use))
+    }
+
+    fn is_deployed(&self, key: &Key) -> bool {
+        self.with_deployment(&key.function, |found| found.spec == *key.spec) == Ok(true)
     }
 
     /// Waits for a caller. It is opened in a task of its own, so a user that gives up loses nothing.
@@ -98,24 +111,32 @@ impl Runner {
         function: &FunctionReference,
         spec: &Arc<Value>,
         used_for: FunctionUse,
-    ) -> Result<Arc<Caller>, Error> {
+    ) -> Result<InUse, Error> {
         let mut opening = self.start(Key {
             function: function.name.clone(),
             script: function.script.clone(),
             spec: spec.clone(),
             used_for,
         });
-        let opened = opening.wait_for(Option::is_some).await;
-        let opened = opened.ok().and_then(|opened| (*opened).clone());
-        opened.unwrap_or_else(|| Err(Error::new(ErrorKind::Unavailable, "the node is stopping")))
+        let shutdown = self.ports.engine.runtime().tasks.shutdown();
+        let opened = tokio::select! {
+            biased;
+            opened = opening.wait_for(Option::is_some) => opened.ok().and_then(|it| (*it).clone()),
+            () = shutdown.requested() => None,
+        };
+        let stopping = || Error::new(ErrorKind::Unavailable, "the node is stopping");
+        Ok(InUse {
+            caller: opened.ok_or_else(stopping)??,
+            _subscription: opening,
+        })
     }
 
     fn start(&self, key: Key) -> watch::Receiver<Opening> {
         let mut callers = self.callers.lock();
         let opening = callers.entry(key).or_insert_with_key(|key| {
-            let (opened, opening) = watch::channel(None);
+            let opening = watch::Sender::new(None);
             let _io = self.io.enter();
-            let work = self.clone().keep_open(key.clone(), opened);
+            let work = self.clone().keep_open(key.clone(), opening.clone());
             self.ports
                 .engine
                 .runtime()
@@ -123,25 +144,30 @@ impl Runner {
                 .spawn_until_stopped("open function", work);
             opening
         });
-        opening.clone()
+        opening.subscribe()
     }
 
     /// Opens a caller, and keeps it while it has users or its spec is the deployed one.
     async fn keep_open(self, key: Key, opened: watch::Sender<Opening>) {
-        let clock = &self.ports.engine.runtime().clock;
+        let clock = self.ports.engine.runtime().clock.as_ref();
         let result = self.prepare(&key).await;
-        opened.publish(Some(result.clone()));
+        let is_open = result.is_ok();
+        opened.publish(Some(result));
+        let mut deployments = self.deployments.clone();
         loop {
-            clock.sleep(TICK).await;
-            let Ok(caller) = &result else {
-                break;
-            };
-            caller.tick();
-            // This task and the channel have one reference each.
-            let is_used = Arc::strong_count(caller) > 2;
-            let is_deployed = self.with_deployment(&key.function, |found| found.spec == *key.spec);
-            if !is_used && is_deployed != Ok(true) {
-                break;
+            deployments.mark_unchanged();
+            if is_open && self.is_deployed(&key) {
+                let changed = idle(clock, Deadline::NONE, deployments.changed()).await;
+                if changed.is_some_and(|changed| changed.is_err()) {
+                    break;
+                }
+            } else if is_open && !opened.is_closed() {
+                idle(clock, Deadline::NONE, opened.closed()).await;
+            } else {
+                clock.sleep(LINGER).await;
+                if !is_open || (opened.is_closed() && !self.is_deployed(&key)) {
+                    break;
+                }
             }
         }
         self.callers.lock().remove(&key);
@@ -257,17 +283,17 @@ struct Opened {
 #[derive(Clone)]
 struct Generation {
     spec: Arc<Value>,
-    caller: Arc<Caller>,
+    in_use: InUse,
     /// Private instances, for SQL.
     private: Option<Arc<Private>>,
 }
 
 impl Generation {
-    fn new(spec: Arc<Value>, caller: Arc<Caller>, log: Option<&SqlLog>) -> Self {
+    fn new(spec: Arc<Value>, in_use: InUse, log: Option<&SqlLog>) -> Self {
         Self {
-            private: log.map(|log| caller.pool.private(log.clone())),
+            private: log.map(|log| Arc::new(Private::new(log.clone()))),
             spec,
-            caller,
+            in_use,
         }
     }
 }
@@ -301,8 +327,9 @@ impl Opened {
         records: &Columns,
     ) -> Result<Outcome, OperatorError> {
         let Generation {
-            caller, private, ..
+            in_use, private, ..
         } = self.generation().await?;
+        let caller = &in_use.caller;
         let is_inline = matches!(mode, Mode::Inline);
         let private = private.as_deref();
         let mode = private.map_or(mode, |owner| Mode::Private { owner, is_inline });

@@ -9,6 +9,7 @@
 
 mod clock;
 mod keys;
+mod memory;
 mod operator;
 mod results;
 mod schedule;
@@ -20,6 +21,7 @@ pub(crate) use operator::StatefulFunction;
 
 use crate::{Caller, FunctionSpec, Ports, Time};
 use clock::Clock;
+use memory::ShortageLimit;
 use millstream_task::keyed::unreadable;
 use millstream_task::{
     Deployment, DeploymentKey, Error, InputTime, StatefulInput, StatefulMode, StatefulOutput,
@@ -131,6 +133,7 @@ pub(crate) fn plan(
     let outputs = spec.outputs.iter().map(output).collect();
     let ports = ports.clone();
     let deployment = deployment.clone();
+    let limit = Arc::<ShortageLimit>::default();
     StatefulPlan {
         inputs,
         outputs,
@@ -150,12 +153,8 @@ pub(crate) fn plan(
         names: millstream_task::ColumnNames::default(),
         definition: String::new(),
         operator: Box::new(move || {
-            Ok(Box::new(StatefulFunction::new(
-                &ports,
-                &deployment,
-                spec.clone(),
-                caller.clone(),
-            )))
+            let made = StatefulFunction::new(&ports, &deployment, spec.clone(), caller.clone());
+            Ok(Box::new(made.with_lease(limit.clone())))
         }),
     }
 }

@@ -8,7 +8,7 @@ mod values;
 use bytes::Bytes;
 use millstream_function::{ComponentStore, Functions, Logs, Ports, TopicComponents};
 use millstream_record::{Columns, Outcome};
-use millstream_runtime::Runtime;
+use millstream_runtime::{Lease, Memory, MemorySize, MemoryUse, Runtime};
 use millstream_schema::{MemorySchemas, SchemaType};
 use millstream_task::{Config, Deployment, DeploymentKey, DeploymentKind, Host, State, Topics};
 use millstream_task_memory::{MemoryDeployments, MemoryTopics};
@@ -53,10 +53,15 @@ impl Node {
     }
 
     fn with(limits: EngineLimits) -> Self {
+        Self::with_memory(limits, MemorySize::UNLIMITED)
+    }
+
+    fn with_memory(limits: EngineLimits, size: MemorySize) -> Self {
         // With a cache only the upload compiles, so that no deadline of a test includes a
         // compilation.
         let cache = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("compiled-functions");
-        let runtime = Runtime::real();
+        let mut runtime = Runtime::real();
+        runtime.memory = Memory::new(size, runtime.clock.clone());
         let topics = Arc::new(MemoryTopics::new());
         let schemas = Arc::new(MemorySchemas::new());
         let logs = Logs::new(runtime.clock.clone());
@@ -98,6 +103,15 @@ impl Node {
             host,
             copies,
         }
+    }
+
+    /// Takes the memory of deployments but `left_bytes`, and does not give way.
+    fn crowd(&self, left_bytes: usize) -> Lease {
+        let memory = &self.ports.engine.runtime().memory;
+        let lease = memory.lease(MemoryUse::View, "crowd");
+        let others_bytes = memory.usage().functions_bytes + left_bytes;
+        lease.resize(memory.size().deployments_bytes() - others_bytes);
+        lease
     }
 
     async fn topic(&self, name: &str, partitions: i32) {
@@ -613,44 +627,39 @@ async fn a_partial_upload_is_absent_and_a_mismatch_is_corrupt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn functions_take_turns_when_memory_or_instances_are_short_and_lose_nothing() {
-    let roomy = EngineLimits {
-        instances_max: 16,
-        ..EngineLimits::default()
-    };
-    for limits in [
-        EngineLimits {
-            memory_bytes_total: 14 << 20,
-            ..roomy
-        },
-        EngineLimits {
-            instances_max: 2,
-            ..roomy
-        },
-    ] {
-        let node = Node::with(limits);
-        let component = node.upload("hostile/hostile.wasm").await;
-        let names = ["f", "g", "h"];
-        // Each instance keeps more than 5 MiB after its first batch.
-        for name in names {
-            node.topic(name, 1).await;
-            let spec = json!({
-                "component": component, "inputs": [name], "outputs": ["out"],
-                "settings": {"deed": "leak"}, "on_error": "skip",
-            });
-            node.host.deploy(key(name), spec).await.unwrap();
-        }
-        let status = |name: &str| node.host.deployment_status(&key(name)).unwrap();
+async fn functions_take_turns_when_memory_is_short_and_lose_nothing() {
+    let node = Node::with_memory(EngineLimits::default(), MemorySize::SUPPORTED_MIN);
+    let component = node.upload("hostile/hostile.wasm").await;
+    let names = ["f", "g", "h"];
+    for name in names {
+        node.topic(name, 1).await;
+        let spec = json!({
+            "component": component, "inputs": [name], "outputs": ["out"],
+            "settings": {"deed": "leak"}, "on_error": "skip",
+        });
+        node.host.deploy(key(name), spec).await.unwrap();
+    }
+    let status = |name: &str| node.host.deployment_status(&key(name)).unwrap();
+    let send_to_all = async || {
         for name in names {
             node.produce(name, 0, &["one"]).await;
-            until("the record is processed", || {
-                status(name).counts.records_in >= 1
-            })
-            .await;
-            assert_eq!(status(name).counts.records_failed, 0);
         }
-        assert_eq!(status("h").last_error.unwrap().kind, ErrorKind::Exhausted);
-    }
+    };
+    // An instance needs more than 5 MiB for a batch. At first none fits, and then one.
+    let crowd = node.crowd(2 << 20);
+    send_to_all().await;
+    until("all are refused", || {
+        let error = |name| status(name).last_error.map(|error| error.kind);
+        names.map(error) == [Some(ErrorKind::Exhausted); 3]
+    })
+    .await;
+    crowd.resize(crowd.bytes() - (6 << 20));
+    send_to_all().await;
+    until("all records are processed", || {
+        names.map(|name| status(name).counts.records_in) == [2; 3]
+    })
+    .await;
+    assert_eq!(names.map(|name| status(name).counts.records_failed), [0; 3]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,7 @@
 //! Validated and compiled component.
 
 use crate::Error;
+use crate::code::Code;
 use crate::engine::Shared;
 use crate::host::{Host, linker};
 use crate::imports;
@@ -9,7 +10,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
-use wasmtime::component::{Component, InstancePre};
+use wasmtime::component::InstancePre;
 
 /// SHA-256 of a component's bytes, which identifies the component.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -56,6 +57,7 @@ pub struct Compiled {
     pub(crate) wasi: bool,
     pub(crate) wants_odd_numbers: bool,
     pub(crate) pre: InstancePre<Host>,
+    pub(crate) code: Arc<Code>,
     pub(crate) engine: Arc<Shared>,
     /// Limits the concurrent batches of the instances, which belong to one deployment. The compute
     /// threads take turns between calls, so without it a function's share of the CPU would grow
@@ -67,9 +69,10 @@ impl Compiled {
     pub(crate) fn new(
         engine: Arc<Shared>,
         hash: ComponentHash,
-        component: &Component,
+        code: Arc<Code>,
         from_cache: bool,
     ) -> Result<Self, Error> {
+        let component = &code.component;
         imports::check_exports(component, &engine.wasmtime)?;
         let wasi = imports::check(component, &engine.wasmtime)?;
         let pre = linker(&engine, wasi)?
@@ -87,6 +90,7 @@ impl Compiled {
             wasi,
             wants_odd_numbers: marker.is_some(),
             pre,
+            code,
             engine,
             calls,
         })
@@ -103,7 +107,7 @@ impl Compiled {
         self.script.as_deref()
     }
 
-    /// Returns whether the code came from the disk cache.
+    /// Returns whether the code came from the disk cache, or was in memory already.
     #[must_use]
     pub fn from_cache(&self) -> bool {
         self.from_cache

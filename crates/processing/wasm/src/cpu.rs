@@ -1,6 +1,7 @@
 //! Measures the CPU time of a guest. Unlike wall time, it does not grow when other threads use the
 //! CPU.
 
+use crate::ticker::OpenCall;
 use rustix::time::{ClockId, clock_gettime};
 use std::future::Future;
 use std::pin::Pin;
@@ -16,7 +17,7 @@ pub struct Meter {
     used_ns: AtomicU64,
     since_ns: AtomicU64,
     limit_ns: AtomicU64,
-    /// Number of starts and ends of waits for HTTP responses, so it is odd during a wait.
+    /// Number of starts and ends of waits for HTTP responses or memory, so it is odd during a wait.
     wait_edges: AtomicU64,
 }
 
@@ -47,7 +48,7 @@ impl Meter {
         Duration::from_nanos(self.used_ns.load(Ordering::Relaxed))
     }
 
-    /// Marks the start or the end of a wait for HTTP responses.
+    /// Marks the start or the end of a wait for HTTP responses or memory.
     pub fn toggle_wait(&self) {
         self.wait_edges.fetch_add(1, Ordering::Relaxed);
     }
@@ -72,19 +73,21 @@ impl Meter {
     }
 }
 
-/// Future that measures the CPU time of its polls.
+/// Future that measures the CPU time of its polls, and keeps the ticker awake during them.
 pub struct Metered<F> {
     pub call: Pin<Box<F>>,
     pub meter: Arc<Meter>,
+    pub open: OpenCall,
 }
 
 impl<F: Future> Future for Metered<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        self.meter.begin_poll();
-        let polled = self.call.as_mut().poll(context);
-        self.meter.end_poll();
+        let Self { call, meter, open } = &mut *self;
+        meter.begin_poll();
+        let polled = open.run(|| call.as_mut().poll(context));
+        meter.end_poll();
         polled
     }
 }

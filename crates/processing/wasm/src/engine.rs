@@ -2,12 +2,13 @@
 
 use crate::Error;
 use crate::cache::Cache;
+use crate::code::{self, Code, LoadedCode};
 use crate::compiled::{Compiled, ComponentHash};
 use crate::limits::{CALL_STACK_BYTES, EngineLimits, GUEST_STACK_BYTES, TABLE_ELEMENTS};
 use crate::pool::Pool;
 use crate::ticker::Ticker;
 use bytes::Bytes;
-use millstream_runtime::Runtime;
+use millstream_runtime::{Lease, Runtime};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
@@ -28,11 +29,14 @@ pub(crate) struct Shared {
     pub(crate) ticker: Arc<Ticker>,
     pub(crate) pool: Arc<Pool>,
     cache: Option<Cache>,
+    loaded: LoadedCode,
+    /// Allows one read of the cache at a time, so that functions that start together share the code.
+    loading: tokio::sync::Mutex<()>,
     /// Allows one compilation at a time. Each uses all cores, and a second one for the same
     /// component finds the result in the cache.
     compiling: Arc<tokio::sync::Mutex<()>>,
     /// Code of [`SCRIPT_ENGINE`], from the first script on.
-    script_engine: OnceCell<Component>,
+    script_engine: OnceCell<Arc<Code>>,
 }
 
 impl Engine {
@@ -52,14 +56,17 @@ impl Engine {
         })?;
         let cache = cache_folder
             .map(|folder| Cache::new(runtime, folder, &wasmtime, limits.cached_components_max));
-        let ticker = Ticker::start(runtime, wasmtime.clone());
+        let ticked = wasmtime.clone();
+        let ticker = Ticker::start(runtime, move || ticked.increment_epoch());
         Ok(Self(Arc::new(Shared {
             wasmtime,
             runtime: runtime.clone(),
             limits,
             ticker,
-            pool: Pool::new(limits.memory_bytes_total),
+            pool: Pool::start(runtime, limits.instances_max as usize),
             cache,
+            loaded: LoadedCode::default(),
+            loading: tokio::sync::Mutex::default(),
             compiling: Arc::default(),
             script_engine: OnceCell::new(),
         })))
@@ -81,7 +88,8 @@ impl Engine {
     /// errors appear only when an instance starts.
     ///
     /// # Errors
-    /// Fails if the component is invalid or too large, or has unsupported imports or exports.
+    /// Fails if the component is invalid or too large, or has unsupported imports or exports. It
+    /// fails with `Exhausted` while the node has no memory for the compilation.
     pub async fn compile(&self, component: Bytes) -> Result<Compiled, Error> {
         let bytes = component.len();
         let max = self.0.limits.component_bytes_max;
@@ -98,11 +106,11 @@ impl Engine {
     async fn script(&self, text: &str) -> Result<Compiled, Error> {
         let load = || async {
             let engine = self.component(script_engine()?).await?;
-            Ok::<_, Error>(engine.pre.component().clone())
+            Ok::<_, Error>(engine.code)
         };
         let engine = self.0.script_engine.get_or_try_init(load).await?;
         let hash = ComponentHash::of(text.as_bytes());
-        let mut compiled = Compiled::new(self.0.clone(), hash, engine, false)?;
+        let mut compiled = Compiled::new(self.0.clone(), hash, engine.clone(), false)?;
         compiled.script = Some(text.into());
         Ok(compiled)
     }
@@ -117,13 +125,14 @@ impl Engine {
         if let Some(compiled) = self.cached(hash).await {
             return Ok(compiled);
         }
+        let lease = self.compilation_lease(hash, &component).await?;
         // A compilation neither yields nor ends when its caller leaves. So it gets its own thread,
-        // and holds the lock too.
+        // and holds the lock and the lease too.
         let shared = self.0.clone();
         let held = alone.clone();
         let job = async move {
             let _alone = held;
-            compile(shared, hash, &component)
+            compile(shared, hash, &component, lease)
         };
         let thread = self.0.runtime.compute.dedicated("compile", 1, || {});
         let (compiled, code) = thread.run(job).await.map_err(interrupted)??;
@@ -133,9 +142,32 @@ impl Engine {
         Ok(compiled)
     }
 
-    /// Returns the code from the disk cache if this engine can use it.
+    async fn compilation_lease(&self, hash: ComponentHash, bytes: &[u8]) -> Result<Lease, Error> {
+        let memory = &self.0.runtime.memory;
+        let needed = code::compilation_bytes(bytes);
+        let max = memory.size().deployments_bytes();
+        // Nobody must give way for a request that cannot succeed.
+        if needed > max {
+            let reason = format!(
+                "that needs about {needed} bytes of memory, and the deployments of this node have {max}; raise node.memory.bytes"
+            );
+            return Err(Error::CompilationMemory { reason });
+        }
+        let lease = code::lease(memory, hash);
+        let grown = lease.grow(needed).await;
+        grown.map_err(|shortage| Error::CompilationMemory {
+            reason: shortage.to_string(),
+        })?;
+        Ok(lease)
+    }
+
+    /// Returns the code from memory, or from the disk cache if this engine can use it.
     pub async fn cached(&self, hash: ComponentHash) -> Option<Compiled> {
-        let code = self.0.cache.as_ref()?.load(&hash).await?;
+        let _alone = self.0.loading.lock().await;
+        if let Some(code) = self.0.loaded.get(hash) {
+            return Compiled::new(self.0.clone(), hash, code, true).ok();
+        }
+        let stored = self.0.cache.as_ref()?.load(&hash).await?;
         let shared = self.0.clone();
         let load = async move {
             #[expect(
@@ -144,10 +176,10 @@ impl Engine {
             )]
             // SAFETY: see the reason above; `Cache` names files by wasmtime's own compatibility
             // hash.
-            let component = unsafe { Component::deserialize(&shared.wasmtime, &code) };
-            component
-                .ok()
-                .and_then(|component| Compiled::new(shared, hash, &component, true).ok())
+            let component = unsafe { Component::deserialize(&shared.wasmtime, &stored) };
+            let lease = code::lease(&shared.runtime.memory, hash);
+            let code = shared.loaded.insert(hash, component.ok()?, lease);
+            Compiled::new(shared, hash, code, true).ok()
         };
         self.0.runtime.compute.run(load).await.ok()?
     }
@@ -174,6 +206,7 @@ fn compile(
     shared: Arc<Shared>,
     hash: ComponentHash,
     bytes: &[u8],
+    lease: Lease,
 ) -> Result<(Compiled, Vec<u8>), Error> {
     if !bytes.starts_with(b"\0asm") {
         return Err(Error::UnknownFormat);
@@ -185,10 +218,11 @@ fn compile(
         reason: first_line(&format!("{error:#}")),
     };
     let component = Component::from_binary(&shared.wasmtime, bytes).map_err(not_component)?;
-    let code = component.serialize().map_err(|error| Error::Engine {
+    let serialized = component.serialize().map_err(|error| Error::Engine {
         reason: format!("{error:#}"),
     })?;
-    Ok((Compiled::new(shared, hash, &component, false)?, code))
+    let code = shared.loaded.insert(hash, component, lease);
+    Ok((Compiled::new(shared, hash, code, false)?, serialized))
 }
 
 fn first_line(text: &str) -> String {
@@ -234,8 +268,7 @@ fn config(pool: Option<&EngineLimits>) -> Config {
             .max_memory_size(limits.memory_bytes_max)
             .table_elements(TABLE_ELEMENTS)
             .max_core_instance_size(8 << 20)
-            .max_component_instance_size(8 << 20)
-            .linear_memory_keep_resident(1 << 20);
+            .max_component_instance_size(8 << 20);
         config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool));
     }
     config

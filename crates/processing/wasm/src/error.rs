@@ -152,16 +152,17 @@ pub enum Error {
         /// Size of the batch.
         bytes: usize,
     },
-    /// The engine has no room for another instance or for more memory.
-    #[error(
-        "function {function}: the node has no memory for it now: {reason}. Run fewer functions or partitions"
-    )]
+    /// The node has no room for another instance or for more memory.
+    #[error("function {function} cannot run now: {reason}")]
     PoolExhausted {
         /// Name of the function.
         function: String,
         /// Message of the pool.
         reason: String,
     },
+    /// The node has no memory for a compilation.
+    #[error("the component cannot be compiled now: {reason}")]
+    CompilationMemory { reason: String },
     /// The engine cannot start.
     #[error("the WebAssembly engine can't start: {reason}")]
     Engine { reason: String },
@@ -210,7 +211,7 @@ impl Error {
             | Self::Memory { .. }
             | Self::InvalidOutput { .. } => ErrorKind::Guest,
             Self::Http { .. } => ErrorKind::Unavailable,
-            Self::PoolExhausted { .. } => ErrorKind::Exhausted,
+            Self::PoolExhausted { .. } | Self::CompilationMemory { .. } => ErrorKind::Exhausted,
             Self::BatchTooLarge { .. } | Self::Engine { .. } => ErrorKind::Internal,
             Self::Interrupted { internal, .. } => {
                 if *internal {

@@ -6,14 +6,15 @@ use crate::imports::interface;
 use crate::limits::{REQUESTS_PER_CALL, REQUESTS_PER_RECORD};
 use crate::lines::{InstanceLog, LogLevel, StdioLog};
 use crate::packed::fields;
-use crate::pool::Lease;
 use crate::{Error, Http, InstanceConfig, Tables, http};
-use millstream_runtime::Clock;
+use async_trait::async_trait;
+use millstream_runtime::{Clock, Lease};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use wasmtime::component::{ComponentType, Lift, Linker, ResourceTable, WasmList, WasmStr};
-use wasmtime::{ResourceLimiter, StoreContextMut};
+use wasmtime::{ResourceLimiterAsync, StoreContextMut};
 use wasmtime_wasi::{HostWallClock, WasiCtx, WasiCtxView, WasiView};
 
 /// Host state of one instance.
@@ -97,8 +98,7 @@ impl Host {
     pub fn new(
         config: Arc<InstanceConfig>,
         lines: Arc<InstanceLog>,
-        meter: Arc<Meter>,
-        lease: Lease,
+        memory: Memory,
         clock: Arc<dyn Clock>,
     ) -> Self {
         let limits = config.limits;
@@ -120,11 +120,6 @@ impl Host {
             .saturating_add(limits.output_records.saturating_mul(32));
         let mut resources = ResourceTable::new();
         resources.set_max_capacity(RESOURCES_MAX);
-        let memory = Memory {
-            limit: limits.memory_bytes,
-            used: 0,
-            lease,
-        };
         Self {
             config,
             is_processing: false,
@@ -135,8 +130,8 @@ impl Host {
             emitted: Vec::new(),
             emitted_bytes: 0,
             output_bytes,
+            meter: memory.meter.clone(),
             memory,
-            meter,
             lines,
             wasi,
             resources,
@@ -199,15 +194,49 @@ impl WasiView for Host {
     }
 }
 
+/// Receiver of the changes of an instance's linear memory, in bytes.
+pub type MemoryWatcher = Arc<dyn Fn(i64) + Send + Sync>;
+
 /// Limit of the linear memory, counted over all memories of the instance.
 pub struct Memory {
-    limit: usize,
+    pub limit: usize,
     pub used: usize,
     pub lease: Lease,
+    pub meter: Arc<Meter>,
+    pub watcher: Option<MemoryWatcher>,
 }
 
-impl ResourceLimiter for Memory {
-    fn memory_growing(
+impl Memory {
+    fn set_used(&mut self, bytes: usize) {
+        if let Some(watcher) = &self.watcher {
+            watcher(bytes as i64 - self.used as i64);
+        }
+        self.used = bytes;
+    }
+
+    /// Asks the node for memory. A wait is not the fault of a record, so it is no wall time.
+    async fn ask(&self, bytes: usize) -> wasmtime::Result<()> {
+        let mut grow = std::pin::pin!(self.lease.grow(bytes));
+        let first = std::future::poll_fn(|context| Poll::Ready(grow.as_mut().poll(context)));
+        if let Poll::Ready(grown) = first.await {
+            return Ok(grown?);
+        }
+        self.meter.toggle_wait();
+        let grown = grow.await;
+        self.meter.toggle_wait();
+        Ok(grown?)
+    }
+}
+
+impl Drop for Memory {
+    fn drop(&mut self) {
+        self.set_used(0);
+    }
+}
+
+#[async_trait]
+impl ResourceLimiterAsync for Memory {
+    async fn memory_growing(
         &mut self,
         current: usize,
         desired: usize,
@@ -219,12 +248,12 @@ impl ResourceLimiter for Memory {
         if wanted > self.limit {
             return Err(LimitExceeded::Memory(wanted).into());
         }
-        self.lease.grow(wanted - self.used)?;
-        self.used = wanted;
+        self.ask(wanted - self.used).await?;
+        self.set_used(wanted);
         Ok(true)
     }
 
-    fn table_growing(
+    async fn table_growing(
         &mut self,
         _current: usize,
         desired: usize,

@@ -1,15 +1,16 @@
 //! Running instance of a function. It is created on first use and discarded after a failure.
 
 use crate::cpu::{Meter, Metered};
-use crate::host::{Host, LimitExceeded};
+use crate::host::{Host, LimitExceeded, Memory, MemoryWatcher};
 use crate::http::ServerUnavailable;
 use crate::imports::{TRANSFORM, interface};
 use crate::limits::{HOSTCALL_BYTES, LARGE_OUTPUT_BYTES, LARGE_OUTPUT_RECORDS, Limits};
 use crate::lines::{InstanceLog, LogSink};
 use crate::packed::{Assembler, OUTPUTS_MAX, pack_call};
-use crate::pool::MemoryShortage;
+use crate::pool::{Grant, Seat};
 use crate::{Call, Compiled, Context, Error, Processed};
 use millstream_record::{Columns, Outcome};
+use millstream_runtime::Shortage;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,13 +34,15 @@ pub struct InstanceConfig {
     pub context: Context,
 }
 
-/// Instance of a function. It instantiates the component on first use, after a trap, and after its
-/// memory exceeded `Limits::recycle_threshold_bytes`.
+/// Instance of a function. It instantiates the component on first use, after a trap, after its memory
+/// exceeded `Limits::recycle_threshold_bytes`, and after the engine has ended it between two calls.
 pub struct Instance {
     compiled: Compiled,
     config: Arc<InstanceConfig>,
     lines: Arc<InstanceLog>,
-    live: Option<LiveInstance>,
+    /// Key of the live instance in the engine's pool.
+    ticket: Option<u64>,
+    watcher: Option<MemoryWatcher>,
     permit: Option<OwnedSemaphorePermit>,
     started: u64,
     is_inline: bool,
@@ -50,9 +53,24 @@ type Configure<Arguments> = TypedFunc<Arguments, (Result<(), String>,)>;
 type Process = TypedFunc<(Vec<u8>,), (Result<(), String>,)>;
 
 /// Instantiated and configured component.
-struct LiveInstance {
+pub(crate) struct LiveInstance {
     store: Store<Host>,
     process: Process,
+    pub(crate) seat: Arc<Seat>,
+    /// It follows `store`, so that wasmtime has room when the next instance gets it.
+    _slot: OwnedSemaphorePermit,
+}
+
+/// The slot of a call, with or without an instance.
+enum Slot {
+    Live(LiveInstance),
+    Empty(Grant),
+}
+
+impl LiveInstance {
+    pub(crate) fn memory(&self) -> &Memory {
+        &self.store.data().memory
+    }
 }
 
 impl Compiled {
@@ -82,7 +100,8 @@ impl Compiled {
             compiled: self.clone(),
             config: Arc::new(config),
             lines,
-            live: None,
+            ticket: None,
+            watcher: None,
             permit: None,
             started: 0,
             is_inline: false,
@@ -98,17 +117,15 @@ impl Instance {
     /// # Errors
     /// Returns the error of `configure`, or the reason why the call failed.
     pub async fn prepare(&mut self) -> Result<(), Error> {
-        if self.live.is_none() {
-            let start = Start {
-                compiled: self.compiled.clone(),
-                config: self.config.clone(),
-                lines: self.lines.clone(),
-            };
-            self.started += 1;
-            let live = self.run(Box::pin(start.run())).await??;
-            self.live = Some(live);
-        }
+        let slot = self.slot().await?;
+        let live = self.instantiate(slot).await?;
+        self.rest(Some(live));
         Ok(())
+    }
+
+    /// Tells `watcher` by how many bytes the linear memory grows, or shrinks when the instance ends.
+    pub fn watch_memory(&mut self, watcher: impl Fn(i64) + Send + Sync + 'static) {
+        self.watcher = Some(Arc::new(watcher));
     }
 
     /// Chooses whether the guest runs on the thread that polls a call, without waiting for a turn,
@@ -131,18 +148,26 @@ impl Instance {
     /// Errors of kind `Guest` are caused by the guest. The whole batch failed then, and the
     /// instance was discarded unless `process` returned the error normally.
     pub async fn call(&mut self, records: &Columns, call: &Call<'_>) -> Result<Processed, Error> {
-        let may_have_leaked = self
-            .live
-            .as_ref()
-            .is_some_and(|live| live.store.data().is_processing);
-        match self.attempt(records, call).await {
+        let slot = self.slot().await?;
+        let may_have_leaked = matches!(&slot, Slot::Live(live) if live.store.data().is_processing);
+        match self.attempt(slot, records, call).await {
             // Python leaks what it emits, so the batch may fit into a new instance.
-            Err(Error::Memory { .. }) if may_have_leaked => self.attempt(records, call).await,
+            Err(Error::Memory { .. }) if may_have_leaked => {
+                let slot = self.slot().await?;
+                self.attempt(slot, records, call).await
+            }
             result => result,
         }
     }
 
-    async fn attempt(&mut self, records: &Columns, call: &Call<'_>) -> Result<Processed, Error> {
+    /// The slot comes before the turn, because a call that has a slot needs a turn after each HTTP
+    /// request.
+    async fn attempt(
+        &mut self,
+        slot: Slot,
+        records: &Columns,
+        call: &Call<'_>,
+    ) -> Result<Processed, Error> {
         self.release_permit();
         let permit = if self.is_inline {
             None
@@ -151,10 +176,7 @@ impl Instance {
             self.compiled.calls.clone().acquire_owned().await.ok()
         };
         let packed = self.pack(records, call)?;
-        self.prepare().await?;
-        let Some(mut live) = self.live.take() else {
-            return Err(self.interrupted("its instance has stopped"));
-        };
+        let mut live = self.instantiate(slot).await?;
         live.store.data_mut().permit = permit;
         live.store.data_mut().tables = call.tables.clone();
         live.store.data_mut().http = call.http.clone();
@@ -166,7 +188,7 @@ impl Instance {
             compiled: self.compiled.clone(),
         };
         let done = self.run(Box::pin(invocation.run())).await?;
-        self.live = done.live;
+        self.rest(done.live);
         self.cpu += done.cpu;
         let emitted = done.emitted?;
         let Limits {
@@ -183,7 +205,7 @@ impl Instance {
         let processed = assembler
             .assemble_with_states(&emitted, call.states.len())
             .map_err(|reason| {
-                self.live = None;
+                drop(self.take());
                 Error::InvalidOutput {
                     function: self.config.function.clone(),
                     reason,
@@ -191,6 +213,44 @@ impl Instance {
             })?;
         self.permit = done.permit.filter(|_| is_large(&processed.outcome));
         Ok(processed)
+    }
+
+    fn take(&mut self) -> Option<LiveInstance> {
+        self.compiled.engine.pool.take(self.ticket.take()?)
+    }
+
+    fn rest(&mut self, live: Option<LiveInstance>) {
+        self.ticket = live.and_then(|live| self.compiled.engine.pool.rest(live));
+    }
+
+    async fn slot(&mut self) -> Result<Slot, Error> {
+        if let Some(live) = self.take() {
+            return Ok(Slot::Live(live));
+        }
+        let engine = &self.compiled.engine;
+        let grant = engine.pool.grant(&self.config.function).await;
+        grant.map(Slot::Empty).ok_or_else(|| Error::PoolExhausted {
+            function: self.config.function.clone(),
+            reason: format!(
+                "the node already runs {} calls of functions, which is its limit",
+                engine.limits.instances_max
+            ),
+        })
+    }
+
+    async fn instantiate(&mut self, slot: Slot) -> Result<LiveInstance, Error> {
+        let grant = match slot {
+            Slot::Live(live) => return Ok(live),
+            Slot::Empty(grant) => grant,
+        };
+        let start = Start {
+            compiled: self.compiled.clone(),
+            config: self.config.clone(),
+            lines: self.lines.clone(),
+            watcher: self.watcher.clone(),
+        };
+        self.started += 1;
+        self.run(Box::pin(start.run(grant))).await?
     }
 
     fn pack(&self, records: &Columns, call: &Call<'_>) -> Result<Vec<u8>, Error> {
@@ -227,15 +287,7 @@ impl Instance {
         self.permit = None;
     }
 
-    /// Frees the instance if the pool has evicted it to make room for others. The next batch gets a
-    /// new instance.
-    pub fn release_if_evicted(&mut self) {
-        self.live
-            .take_if(|live| live.store.data().memory.lease.is_evicted());
-    }
-
-    /// Returns the number of instantiations. Each one after the first follows a trap or excessive
-    /// memory use.
+    /// Returns the number of instantiations.
     #[must_use]
     pub fn started(&self) -> u64 {
         self.started
@@ -250,9 +302,9 @@ impl Instance {
     /// Returns the current size of the linear memory.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.live
-            .as_ref()
-            .map_or(0, |live| live.store.data().memory.used)
+        let pool = &self.compiled.engine.pool;
+        let bytes = self.ticket.and_then(|ticket| pool.memory_bytes(ticket));
+        bytes.unwrap_or(0)
     }
 
     fn interrupted(&self, reason: &str) -> Error {
@@ -264,29 +316,43 @@ impl Instance {
     }
 }
 
+impl Drop for Instance {
+    fn drop(&mut self) {
+        drop(self.take());
+    }
+}
+
 /// Instantiation and configuration, which run on a compute thread.
 struct Start {
     compiled: Compiled,
     config: Arc<InstanceConfig>,
     lines: Arc<InstanceLog>,
+    watcher: Option<MemoryWatcher>,
 }
 
 impl Start {
-    async fn run(self) -> Result<LiveInstance, Error> {
+    async fn run(self, grant: Grant) -> Result<LiveInstance, Error> {
         let Self {
             compiled,
             config,
             lines,
+            watcher,
         } = self;
-        let _running = compiled.engine.ticker.running();
         let meter = Arc::new(Meter::default());
-        let lease = compiled.engine.pool.lease(&config.function);
+        let Grant { slot, lease, seat } = grant;
+        let memory = Memory {
+            limit: config.limits.memory_bytes,
+            used: 0,
+            lease,
+            meter: meter.clone(),
+            watcher,
+        };
         let clock = compiled.engine.runtime.clock.clone();
         let mut store = Store::new(
             &compiled.engine.wasmtime,
-            Host::new(config.clone(), lines, meter.clone(), lease, clock.clone()),
+            Host::new(config.clone(), lines, memory, clock),
         );
-        store.limiter(|host| &mut host.memory);
+        store.limiter_async(|host| &mut host.memory);
         store.set_hostcall_fuel(HOSTCALL_BYTES);
         store.epoch_deadline_callback(|store| {
             if store.data().meter.tick() {
@@ -297,15 +363,15 @@ impl Start {
         });
         store.set_epoch_deadline(1);
         meter.start(config.limits.cpu.max(Limits::default().cpu));
-        let started = with_wall_limit(
-            &clock,
-            &compiled,
-            &config,
-            metered(&meter, start(&mut store, &compiled, &config)),
-        )
-        .await;
+        let starting = start(&mut store, &compiled, &config);
+        let started = with_limits(&compiled, &config, &meter, starting).await;
         match started {
-            Ok(Ok((Ok(()), process))) => Ok(LiveInstance { store, process }),
+            Ok(Ok((Ok(()), process))) => Ok(LiveInstance {
+                store,
+                process,
+                seat,
+                _slot: slot,
+            }),
             Ok(Ok((Err(message), _))) if compiled.script.is_some() => Err(Error::Script {
                 function: config.function.clone(),
                 message,
@@ -319,6 +385,10 @@ impl Start {
                 reason,
             }),
             Ok(Err(StartError::Guest(error))) => {
+                if error.is::<PoolConcurrencyLimitError>() {
+                    // Some components have more than their share of wasmtime's tables.
+                    compiled.engine.pool.evict_oldest();
+                }
                 Err(guest_error(&config, &store, "configure", &error))
             }
             Err(WallTimeExceeded) => Err(Error::Wall {
@@ -398,20 +468,13 @@ impl Invocation {
             config,
             compiled,
         } = self;
-        let _running = compiled.engine.ticker.running();
         let meter = live.store.data().meter.clone();
         live.store.data_mut().begin(records);
         live.store.set_epoch_deadline(1);
         meter.start(config.limits.cpu);
-        let clock = compiled.engine.runtime.clock.clone();
-        let LiveInstance { mut store, process } = live;
-        let answer = with_wall_limit(
-            &clock,
-            &compiled,
-            &config,
-            metered(&meter, process.call_async(&mut store, (packed,))),
-        )
-        .await;
+        let store = &mut live.store;
+        let processing = live.process.call_async(&mut *store, (packed,));
+        let answer = with_limits(&compiled, &config, &meter, processing).await;
         let function = || config.function.clone();
         let (keep, emitted) = match answer {
             Ok(Ok((Ok(()),))) => (true, Ok(std::mem::take(&mut store.data_mut().emitted))),
@@ -423,7 +486,7 @@ impl Invocation {
                     message,
                 }),
             ),
-            Ok(Err(error)) => (false, Err(guest_error(&config, &store, "process", &error))),
+            Ok(Err(error)) => (false, Err(guest_error(&config, store, "process", &error))),
             Err(WallTimeExceeded) => (
                 false,
                 Err(Error::Wall {
@@ -438,7 +501,7 @@ impl Invocation {
         store.data_mut().http = None;
         CallResult {
             permit: store.data_mut().permit.take(),
-            live: (keep && !outgrown).then_some(LiveInstance { store, process }),
+            live: (keep && !outgrown).then_some(live),
             cpu: meter.used(),
             emitted,
         }
@@ -451,27 +514,25 @@ fn is_large(outcome: &Outcome) -> bool {
         || outputs.map(Columns::len).sum::<usize>() > LARGE_OUTPUT_RECORDS
 }
 
-fn metered<F: Future>(meter: &Arc<Meter>, call: F) -> Metered<F> {
-    Metered {
-        call: Box::pin(call),
-        meter: meter.clone(),
-    }
-}
-
 /// The call exceeded its wall time limit.
 struct WallTimeExceeded;
 
-/// Waits for a call. The wall time limit applies only to guests that can sleep.
-async fn with_wall_limit<F: Future>(
-    clock: &Arc<dyn millstream_runtime::Clock>,
+/// Runs a call with its meter. The wall time limit applies only to guests that can sleep.
+async fn with_limits<F: Future>(
     compiled: &Compiled,
     config: &InstanceConfig,
-    call: Metered<F>,
+    meter: &Arc<Meter>,
+    call: F,
 ) -> Result<F::Output, WallTimeExceeded> {
+    let call = Metered {
+        call: Box::pin(call),
+        meter: meter.clone(),
+        open: compiled.engine.ticker.call(),
+    };
     if !compiled.wasi {
         return Ok(call.await);
     }
-    let meter = call.meter.clone();
+    let clock = &compiled.engine.runtime.clock;
     // A slow server is not the fault of a record, so a period with HTTP requests does not count.
     let exceeded = async {
         loop {
@@ -502,14 +563,13 @@ fn guest_error(
         let reason = reason.clone();
         return Error::Http { function, reason };
     }
-    if let Some(shortage) = error.downcast_ref::<MemoryShortage>() {
+    if let Some(shortage) = error.downcast_ref::<Shortage>() {
         return Error::PoolExhausted {
             function,
             reason: shortage.to_string(),
         };
     }
     if error.is::<PoolConcurrencyLimitError>() {
-        store.data().memory.lease.evict_largest();
         return Error::PoolExhausted {
             function,
             reason: error.to_string(),

@@ -12,6 +12,7 @@
 
 mod cache;
 mod call;
+mod code;
 mod compiled;
 mod cpu;
 mod engine;

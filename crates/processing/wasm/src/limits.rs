@@ -8,13 +8,11 @@ pub struct EngineLimits {
     /// Maximum size of a component. A higher value allows larger language runtimes (Python: 18 MB)
     /// but makes the longest compilation longer.
     pub component_bytes_max: usize,
-    /// Maximum number of live instances of all functions. Each one reserves 16 GiB of address
-    /// space, but not memory.
+    /// Maximum number of live instances of all functions. Those at rest give way, so it limits
+    /// only concurrent calls. Each one reserves 16 GiB of address space, but not memory.
     pub instances_max: u32,
     /// Maximum memory limit that a function can have.
     pub memory_bytes_max: usize,
-    /// Maximum linear memory of all instances together.
-    pub memory_bytes_total: usize,
     /// Maximum number of batches that one function processes at a time.
     pub calls_max: usize,
     /// Number of compiled components in the disk cache.
@@ -27,7 +25,6 @@ impl Default for EngineLimits {
             component_bytes_max: 64 << 20,
             instances_max: 256,
             memory_bytes_max: 1 << 30,
-            memory_bytes_total: 2 << 30,
             calls_max: std::thread::available_parallelism().map_or(1, usize::from),
             cached_components_max: 64,
         }
@@ -74,6 +71,8 @@ impl Limits {
 
 /// Interval between checks of a running guest.
 pub(crate) const TICK: Duration = Duration::from_millis(10);
+/// Time without a call after which an instance ends.
+pub(crate) const REST_MAX: Duration = Duration::from_secs(60);
 /// Stack size of a guest.
 pub(crate) const GUEST_STACK_BYTES: usize = 1 << 20;
 /// Stack size of a call into a guest, including the host functions it calls.

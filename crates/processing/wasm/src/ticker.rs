@@ -1,5 +1,6 @@
 //! Increments wasmtime's epoch at each tick while guests run, which interrupts them for limit
-//! checks. The ticker sleeps if the engine was idle for a second.
+//! checks. The ticker sleeps after a tick without a running guest, also while calls wait for
+//! responses or for memory.
 
 use crate::limits::TICK;
 use millstream_runtime::{Runtime, Shutdown};
@@ -7,41 +8,38 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::Notify;
 
-/// Ticks between the end of the last guest and sleep, so that consecutive calls rarely have to wake
-/// the ticker.
-const IDLE_TICKS: u32 = 100;
-
-/// Ticker with the number of running guests.
 #[derive(Default)]
 pub struct Ticker {
+    /// Number of calls that have begun and not ended.
+    calls: AtomicUsize,
+    /// Number of guests that are on a thread now.
     running: AtomicUsize,
+    /// Set if a guest has run since the last tick, so that consecutive calls need not wake the ticker.
+    has_run: AtomicBool,
     /// Set while the ticker sleeps.
     parked: AtomicBool,
     wake: Notify,
 }
 
 impl Ticker {
-    /// Starts the ticker. It ends when the runtime stops and no guest is running, because a guest
+    /// Starts the ticker. It ends when the runtime stops and no call is left, because a guest
     /// without ticks might never end.
-    pub fn start(runtime: &Runtime, engine: wasmtime::Engine) -> Arc<Self> {
+    pub fn start(runtime: &Runtime, on_tick: impl Fn() + Send + 'static) -> Arc<Self> {
         let ticker = Arc::new(Self::default());
         let shared = ticker.clone();
         let clock = runtime.clock.clone();
         let shutdown = runtime.tasks.shutdown();
         runtime.tasks.spawn("wasm epoch", async move {
-            let mut idle = IDLE_TICKS;
             loop {
-                let busy = shared.running.load(Ordering::SeqCst) > 0;
-                idle = if busy { 0 } else { idle.saturating_add(1) };
-                if !busy && shutdown.is_requested() {
-                    return;
-                }
-                if idle > IDLE_TICKS {
+                if shutdown.is_requested() {
+                    if shared.calls.load(Ordering::SeqCst) == 0 {
+                        return;
+                    }
+                } else if !shared.has_run.swap(false, Ordering::SeqCst) {
                     shared.park(&shutdown).await;
-                    continue;
                 }
                 clock.sleep(TICK).await;
-                engine.increment_epoch();
+                on_tick();
             }
         });
         ticker
@@ -61,21 +59,55 @@ impl Ticker {
         self.parked.store(false, Ordering::SeqCst);
     }
 
-    /// Registers a running guest until the result is dropped.
-    pub fn running(self: &Arc<Self>) -> Running {
-        self.running.fetch_add(1, Ordering::SeqCst);
-        if self.parked.load(Ordering::SeqCst) {
-            self.wake.notify_one();
-        }
-        Running(self.clone())
+    /// Registers a call until the result is dropped.
+    pub fn call(self: &Arc<Self>) -> OpenCall {
+        self.calls.fetch_add(1, Ordering::SeqCst);
+        OpenCall(self.clone())
     }
 }
 
-/// Guard for a running guest.
-pub struct Running(Arc<Ticker>);
+/// A call of a guest, which runs or waits.
+pub struct OpenCall(Arc<Ticker>);
 
-impl Drop for Running {
+impl OpenCall {
+    /// Runs `guest` with ticks.
+    pub fn run<T>(&self, guest: impl FnOnce() -> T) -> T {
+        let ticker = &self.0;
+        ticker.running.fetch_add(1, Ordering::SeqCst);
+        ticker.has_run.store(true, Ordering::SeqCst);
+        if ticker.parked.load(Ordering::SeqCst) {
+            ticker.wake.notify_one();
+        }
+        let result = guest();
+        ticker.running.fetch_sub(1, Ordering::SeqCst);
+        result
+    }
+}
+
+impl Drop for OpenCall {
     fn drop(&mut self) {
-        self.0.running.fetch_sub(1, Ordering::SeqCst);
+        self.0.calls.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millstream_runtime::SimDisk;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_waits_causes_no_ticks() {
+        let runtime = Runtime::simulated(1, Arc::new(SimDisk::default()));
+        let ticks = Arc::new(AtomicUsize::new(0));
+        let counted = ticks.clone();
+        let ticker = Ticker::start(&runtime, move || {
+            counted.fetch_add(1, Ordering::SeqCst);
+        });
+        let call = ticker.call();
+        for expected in [0, 2, 4] {
+            runtime.clock.sleep(TICK * 60_000).await;
+            assert_eq!(ticks.load(Ordering::SeqCst), expected);
+            call.run(|| ());
+        }
     }
 }

@@ -39,12 +39,16 @@ impl RecordedLogs {
 /// Creates an engine that caches compiled code in the build directory, because a QuickJS component
 /// takes seconds to compile.
 pub fn engine() -> Engine {
+    engine_with(&Runtime::real(), 16)
+}
+
+pub fn engine_with(runtime: &Runtime, instances_max: u32) -> Engine {
     let cache = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("compiled-guests");
     let limits = EngineLimits {
-        instances_max: 16,
+        instances_max,
         ..EngineLimits::default()
     };
-    Engine::new(&Runtime::real(), limits, Some(cache)).unwrap()
+    Engine::new(runtime, limits, Some(cache)).unwrap()
 }
 
 pub fn instance_with(

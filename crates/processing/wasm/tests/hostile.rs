@@ -457,19 +457,3 @@ async fn a_guest_that_blocks_is_stopped() {
     .unwrap_err();
     assert!(matches!(&error, Error::Wall { .. }), "{error}");
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_full_pool_is_a_retriable_error() {
-    let limits = millstream_wasm::EngineLimits {
-        instances_max: 1,
-        ..Default::default()
-    };
-    let engine = Engine::new(&millstream_runtime::Runtime::real(), limits, None).unwrap();
-    let compiled = hostile(&engine).await;
-    let mut first = instance(&compiled, "\"keep\"");
-    first.prepare().await.unwrap();
-    let crowded = instance(&compiled, "\"keep\"").prepare().await.unwrap_err();
-    assert_eq!(crowded.kind(), ErrorKind::Exhausted, "{crowded}");
-    drop(first);
-    instance(&compiled, "\"keep\"").prepare().await.unwrap();
-}

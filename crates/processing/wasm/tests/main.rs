@@ -6,4 +6,5 @@ mod functions;
 mod guests;
 mod hostile;
 mod packed;
+mod pool;
 mod scripts;

@@ -108,11 +108,65 @@ fn a_sample_of_every_kind_conforms() {
     folder.expect("queue send jobs later --delay 10m", 0, &[]);
     let copy = Folder::new(&other, "all");
     folder.expect(&format!("export {}", copy.path.display()), 0, &[]);
+    let before = series(&copy);
     copy.converge("apply");
     has_all_samples(&copy);
     assert_eq!(copy.get("/v1/queues/jobs")["visibility_seconds"], 300);
+    use_samples(&copy);
     samples_are_deleted(&copy);
+    series_end_with_their_samples(&copy, &before);
     backlogs_are_measured(&folder);
+}
+
+/// Returns the series of `/metrics` that name a topic or an object that a user can delete.
+fn series(folder: &Folder<'_>) -> BTreeSet<String> {
+    let text = folder.root().expect(200, "GET /metrics");
+    let all = text
+        .lines()
+        .filter_map(|line| Some(line.rsplit_once(' ')?.0));
+    let labels = ["topic=", "name=", "bus=", "queue=", "group=", "subject="];
+    let named = all.filter(|one| labels.iter().any(|label| one.contains(label)));
+    let is_internal = |one: &str| one.contains("\"__") || one.contains("system\"");
+    named
+        .filter(|one| !is_internal(one))
+        .map(str::to_owned)
+        .collect()
+}
+
+fn use_samples(folder: &Folder<'_>) {
+    write(folder, "orders", &json!([{"value": ORDER}]));
+    folder.write(
+        "event.json",
+        r#"{"specversion":"1.0","id":"1","source":"/s","type":"t"}"#,
+    );
+    let event = folder.path.join("event.json");
+    folder.expect(&format!("bus put clock {}", event.display()), 0, &[]);
+    folder.expect("wait", 0, &[]);
+    let all = Vec::from_iter(series(folder)).join("\n");
+    for part in [
+        "guest_cpu_ms_total{name=\"filter",
+        "bus=\"clock",
+        "kind=\"rule",
+    ] {
+        assert!(all.contains(part), "{part}: {all}");
+    }
+}
+
+/// A project leaves the topics that its deployments have created, so those are deleted here.
+fn series_end_with_their_samples(folder: &Folder<'_>, before: &BTreeSet<String>) {
+    for topic in folder.get("/v1/topics").as_array().unwrap() {
+        let name = topic["name"].as_str().unwrap();
+        if topic["internal"] != true && name != "bus.system" {
+            folder
+                .root()
+                .expect(204, &format!("DELETE /v1/topics/{name}"));
+        }
+    }
+    eventually("no series of a sample is left", TIMEOUT, || {
+        let left = &series(folder) - before;
+        println!("left: {left:?}");
+        left.is_empty().then_some(())
+    });
 }
 
 fn has_all_samples(folder: &Folder<'_>) {

@@ -1,14 +1,17 @@
 //! Gauges that are computed when `/metrics` is read: problems, consumer groups and their lag, and
-//! the counts of the metadata.
+//! the counts of the metadata. The series of deleted topics and objects end then too.
 
 use super::nodes::rooms_left;
 use super::problems::{NodeProblems, Survey};
 use async_trait::async_trait;
+use millstream_events::{Buses, WorkQueue};
+use millstream_metadata::deployments::SQL_FUNCTION;
 use millstream_operations::{ComputedGauges, GroupDetail, Problem};
 use millstream_quorum::Handle as Quorum;
 use millstream_router::Router;
 use millstream_runtime::{Memory, Publish};
-use millstream_telemetry::{GaugeDef, Metrics, Readings, catalogue};
+use millstream_task::DeploymentKind;
+use millstream_telemetry::{Definition, GaugeDef, Metrics, Readings, catalogue};
 use millstream_types::BrokerId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,6 +77,32 @@ impl NodeGauges {
             found,
             exported,
             waiting,
+        }
+    }
+
+    /// Returns false if a series belongs to a topic or an object that is deleted. It reads the image
+    /// after the series was created, so it knows a new object.
+    fn has_owner(&self, metric: &Definition, labels: &[&str]) -> bool {
+        let image = self.log.quorum.image();
+        let exists =
+            |kind: DeploymentKind, name: &str| image.deployment(kind.as_str(), name).is_some();
+        match (metric.labels, labels) {
+            (["topic", ..], [topic, ..]) => image.topic_named(topic).is_some(),
+            (["bus", ..], [bus, ..]) => image.topic_named(&Buses::topic(bus)).is_some(),
+            (["queue", ..], [queue, ..]) => {
+                self.problems.access.document::<WorkQueue>(queue).is_ok()
+            }
+            (["kind", "name", ..], [kind, name, ..]) => image.deployment(kind, name).is_some(),
+            (["name", ..], [name, ..]) => match metric.name.split('_').nth(1) {
+                Some("delay") => exists(DeploymentKind::Delay, name),
+                Some("source") => exists(DeploymentKind::Connector, name),
+                Some("guest" | "function") => {
+                    exists(DeploymentKind::Function, name)
+                        || image.deployment(SQL_FUNCTION, name).is_some()
+                }
+                _ => true,
+            },
+            _ => true,
         }
     }
 
@@ -250,6 +279,8 @@ fn export_group(detail: &GroupDetail, export: &mut impl FnMut(&'static GaugeDef,
 #[async_trait]
 impl ComputedGauges for NodeGauges {
     async fn refresh(&self) {
+        self.metrics
+            .retain(|metric, labels| self.has_owner(metric, labels));
         self.log.coordinator.refresh_metrics();
         self.refresh_cold_storage();
         self.refresh_free_bytes().await;

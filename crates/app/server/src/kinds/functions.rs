@@ -19,7 +19,7 @@ use millstream_task::{
 };
 use millstream_telemetry::Metrics;
 use millstream_types::{ErrorKind, TimestampMs};
-use millstream_wasm::{Call, Engine, EngineLimits};
+use millstream_wasm::{Call, Engine, EngineLimits, Limits};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -43,12 +43,11 @@ pub fn start(
     testing: Option<&Testing>,
 ) -> Result<NodeFunctions, Error> {
     let defaults = EngineLimits::default();
+    let room_bytes = runtime.memory.size().deployments_bytes();
     let limits = EngineLimits {
         component_bytes_max: settings.component_bytes_max,
-        memory_bytes_max: defaults
-            .memory_bytes_max
-            .min(settings.function_memory_bytes),
-        memory_bytes_total: settings.function_memory_bytes,
+        memory_bytes_max: room_bytes
+            .clamp(Limits::default().memory_bytes, defaults.memory_bytes_max),
         ..defaults
     };
     let cache = testing.and_then(|testing| testing.compiled.clone());

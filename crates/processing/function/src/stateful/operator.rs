@@ -4,6 +4,7 @@
 mod calls;
 
 use super::clock::{Clock, Reading};
+use super::memory::{ShortageLimit, StateMemory};
 use super::tables::Tables;
 use super::{KeyState, Layout, STATE, SUMMARY, Summary};
 use crate::{Caller, FunctionSpec, Input, Ports, StateSpec, Time};
@@ -14,8 +15,8 @@ use millstream_record::{Columns, Outcome};
 use millstream_task::keyed::{DEADLINE, Disk, Entry, Index, Store, unreadable};
 use millstream_task::{
     Condition, Deployment, DiskOperator, DiskUsage, Error, Frontier, InputPartition, MergedBatch,
-    MergedResult, OperatorError, Origins, Rejection, StateSink, StatefulOperator, TimeChange,
-    TimerOperator,
+    MergedResult, MergedStop, OperatorError, Origins, Rejection, StateSink, StatefulOperator,
+    TimeChange, TimerOperator,
 };
 use millstream_types::{ErrorKind, TimestampMs, TopicId};
 use millstream_wasm::{Call, Processed};
@@ -43,6 +44,8 @@ pub(crate) struct StatefulFunction {
     store: Store,
     tables: Arc<Tables>,
     disk: Option<Disk>,
+    /// Set for a deployment. The state of a test or a dry run is small, and cannot move to disk.
+    memory: Option<StateMemory>,
     /// Entries of the open transaction, which the disk gets after the commit.
     flushed: Vec<Entry>,
     origins: Origins,
@@ -83,6 +86,7 @@ impl StatefulFunction {
             input_ids,
             tables,
             disk: None,
+            memory: None,
             flushed: Vec::new(),
             origins: Origins::default(),
             noted: Clock::default(),
@@ -90,6 +94,12 @@ impl StatefulFunction {
             summary: Summary::default(),
             committed: Summary::default(),
         }
+    }
+
+    pub(super) fn with_lease(mut self, limit: Arc<ShortageLimit>) -> Self {
+        let memory = &self.ports.engine.runtime().memory;
+        self.memory = Some(StateMemory::new(memory, &self.name, limit));
+        self
     }
 
     fn is_event_time(&self) -> bool {
@@ -162,11 +172,47 @@ impl StatefulFunction {
     /// may run all shards.
     fn limit(&self) -> usize {
         let shards = self.spec.shards.unwrap_or(1) as usize;
-        let bytes = usize::try_from(self.spec.limits.state_bytes).unwrap_or(usize::MAX);
+        let mut bytes = usize::try_from(self.spec.limits.state_bytes).unwrap_or(usize::MAX);
         if self.spec.limits.state_bytes == crate::LimitsSpec::default().state_bytes {
-            bytes.min(self.ports.engine.limits().memory_bytes_total / 8 / shards)
-        } else {
-            bytes
+            let size = self.ports.engine.runtime().memory.size();
+            bytes = bytes.min(size.function_state_bytes() / shards);
+        }
+        bytes.min(self.shortage_limit())
+    }
+
+    fn shortage_limit(&self) -> usize {
+        let memory = self.memory.as_ref();
+        memory.map_or(usize::MAX, StateMemory::limit_bytes)
+    }
+
+    /// Returns whether the node needs the state's memory, and the move to disk is not decided yet.
+    fn must_give_way(&self) -> bool {
+        self.summary.layout.is_none() && self.held_bytes() > self.shortage_limit()
+    }
+
+    /// Asks the node for the memory into which the next records let the state grow.
+    async fn reserve(&self) -> Result<(), Error> {
+        let Some(memory) = self.memory.as_ref().filter(|_| !self.must_give_way()) else {
+            return Ok(());
+        };
+        match memory.reserve(self.state_bytes()).await {
+            // Only this kind repeats a restore.
+            Err(shortage) if !self.must_give_way() => Err(Error::new(
+                ErrorKind::Unavailable,
+                format!(
+                    "the state of function {} cannot grow now: {shortage}",
+                    self.name
+                ),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Tells the node the size of the state. A restore must not call it, because the state cannot
+    /// move to disk before its end.
+    fn record_size(&self) {
+        if let Some(memory) = &self.memory {
+            memory.record(self.state_bytes(), self.disk.is_none());
         }
     }
 
@@ -244,7 +290,12 @@ impl StatefulOperator for StatefulFunction {
         }
     }
 
+    async fn restored(&mut self) -> Result<(), Error> {
+        self.reserve().await
+    }
+
     fn start(&mut self, now: TimestampMs) -> Result<(), Error> {
+        self.record_size();
         self.summary = self.committed.clone();
         self.noted = Clock::default();
         let StateSpec { key_by, time, .. } = self.options.clone();
@@ -287,6 +338,7 @@ impl StatefulOperator for StatefulFunction {
         let with_http = (!self.spec.http.is_empty()).then(|| self.caller.records_max());
         Condition {
             records_max: with_http.or(self.is_full().then_some(FULL_RECORDS_MAX)),
+            is_full: self.must_give_way(),
             ..Condition::default()
         }
     }
@@ -297,6 +349,7 @@ impl StatefulOperator for StatefulFunction {
         records: &Columns,
         _: TimestampMs,
     ) -> Result<Outcome, Rejection> {
+        self.reserve().await.map_err(Rejection::Retry)?;
         let table = from.input - self.input_ids.len();
         let topic = &self.spec.tables[table];
         let registry = self.ports.schemas.as_ref();
@@ -306,7 +359,6 @@ impl StatefulOperator for StatefulFunction {
     }
 
     async fn flush(&mut self, _: TimestampMs, sink: &mut StateSink<'_>) -> Result<Columns, Error> {
-        self.caller.tick();
         self.upkeep().await?;
         self.summary.keys = self.store.keys();
         let mut flushed = Vec::new();
@@ -324,6 +376,7 @@ impl StatefulOperator for StatefulFunction {
         self.store.commit();
         self.tables.commit();
         self.committed = self.summary.clone();
+        self.record_size();
     }
 
     fn abort(&mut self) {
@@ -385,6 +438,20 @@ impl DiskOperator for StatefulFunction {
 #[async_trait]
 impl TimerOperator for StatefulFunction {
     async fn process_merged(&mut self, batch: &MergedBatch, now: TimestampMs) -> MergedResult {
+        // Timers alone need no margin: the task asks for them even if none is due.
+        let reserved = if batch.records.is_empty() {
+            Ok(())
+        } else {
+            self.reserve().await
+        };
+        // The guest may need the memory of the state, so the commit of the move comes first.
+        if reserved.is_err() || self.must_give_way() {
+            return MergedResult {
+                stop: reserved.err().map(MergedStop::Retry),
+                frontier: self.frontier(),
+                ..MergedResult::default()
+            };
+        }
         if self.spec.has_state() {
             let mut clock = std::mem::take(&mut self.summary.clock);
             clock.begin(&self.reading(now), batch);

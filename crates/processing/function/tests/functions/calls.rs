@@ -7,6 +7,7 @@ use millstream_record::{Columns, Outcome};
 use millstream_runtime::{Runtime, SimClock};
 use millstream_task::{CallSite, FunctionReference, FunctionRunner, FunctionUse};
 use millstream_task_memory::MemoryTopics;
+use millstream_telemetry::catalogue::GUEST_MEMORY;
 use millstream_types::{ErrorKind, PartitionIndex};
 use millstream_wasm::{ComponentHash, Engine, EngineLimits};
 use serde_json::{Value, json};
@@ -79,6 +80,25 @@ async fn a_use_follows_the_deployed_version_unless_it_pins_one() {
     );
     let pinned = runner.open(&pinned, FunctionUse::Sql).await.unwrap();
     assert_eq!(text(pinned.call(ORIGIN, &input).await.unwrap()), "A");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_version_is_closed_after_its_last_use() {
+    for is_in_use in [false, true] {
+        let node = Node::start();
+        let runner = Runner::new(node.ports.clone(), node.host.watch());
+        deploy(&node, json!({})).await;
+        let opened = runner.open(&reference(None), FunctionUse::Rule).await;
+        let user = opened.ok().filter(|_| is_in_use);
+        let memory = node.metrics.gauge(&GUEST_MEMORY, &["f"]);
+        assert!(memory.value() > 0);
+        deploy(&node, json!({"settings": {"mode": "upper"}})).await;
+        drop(user);
+        // This is sooner than the expiry of its instance and the safety tick.
+        let closed = until("it is closed", || memory.value() == 0);
+        let closed = tokio::time::timeout(Duration::from_secs(30), closed);
+        closed.await.unwrap();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -20,7 +20,10 @@ struct Function {
 
 impl Function {
     async fn new(mode: &str) -> Self {
-        let node = Node::start();
+        Self::on(Node::start(), mode).await
+    }
+
+    async fn on(node: Node, mode: &str) -> Self {
         node.topic("in", 1).await;
         let component = node.upload("conformance/conformance.wasm").await;
         let spec = json!({"component": component, "inputs": ["in"], "outputs": ["out"], "state": {},

@@ -1,6 +1,8 @@
 //! Functions whose state and tables have moved to disk.
 
-use super::{Function, key, until};
+use super::{Function, Node, key, until};
+use millstream_runtime::{MemorySize, MemoryUse};
+use millstream_wasm::EngineLimits;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -86,6 +88,35 @@ async fn a_deploy_keeps_the_copy_and_a_new_ttl_empties_it() {
         function.entries(b"s") + function.entries(b"d") == 0
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_largest_state_moves_to_disk_for_another_deployment() {
+    let node = Node::with_memory(EngineLimits::default(), MemorySize::SUPPORTED_MIN);
+    let function = Function::on(node, "count").await;
+    function.deploy(json!({})).await;
+    let keys = Vec::from_iter((0..KEYS).map(|key| format!("{key:0>20000}")));
+    let records = Vec::from_iter(keys.iter().map(|key| (1, key.as_str(), "x")));
+    function.send("in", &records).await;
+    function.expect_all("count", &[json!(1)]).await;
+    let memory = &function.node.ports.engine.runtime().memory;
+    let status = || function.node.host.deployment_status(&key("f")).unwrap();
+    until("it is committed", || status().state_bytes > Some(6_000_000)).await;
+    let asker = memory.lease(MemoryUse::View, "asker");
+    // This ends the instance, and leaves the state.
+    asker
+        .try_grow(memory.size().deployments_bytes())
+        .unwrap_err();
+    assert!(memory.usage().functions_bytes > 6_000_000);
+    assert_eq!(status().disk_bytes, None);
+
+    // The function is idle, so the shortage must wake it.
+    let crowd = function.node.crowd(0);
+    asker.grow(2 << 20).await.unwrap();
+    function.until_on_disk().await;
+    drop(crowd);
+    function.send("in", &records).await;
+    function.expect_all("count", &[json!(1), json!(2)]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
