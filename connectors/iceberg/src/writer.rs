@@ -20,6 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
+/// Interval at which a task with waiting rows looks whether another has committed or dropped them.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
 pub(crate) struct Writer {
     settings: Arc<Settings>,
     context: SinkContext,
@@ -107,18 +110,20 @@ impl Writer {
         Ok(offsets)
     }
 
-    /// Commits the buffer if `is_due` says so.
+    /// Commits the buffer if `is_due` says so. Returns the time since which the task's rows wait,
+    /// if any still do.
     async fn flush_if(
         &mut self,
         is_due: impl FnOnce(&Buffer) -> bool,
-    ) -> Result<(), OperatorError> {
+    ) -> Result<Option<Duration>, OperatorError> {
         let mut buffer = self.buffer.lock().await;
         if is_due(&buffer) {
             buffer.flush().await?;
         }
         let pending = buffer.partitions.get(&self.partition());
-        self.settled = Some(pending.ok_or_else(|| outdated(&buffer))?.settled);
-        Ok(())
+        let pending = pending.ok_or_else(|| outdated(&buffer))?;
+        self.settled = Some(pending.settled);
+        Ok(pending.since)
     }
 }
 
@@ -228,20 +233,22 @@ impl Operator for Writer {
         }
         drop(buffer);
         let is_failing = std::mem::take(&mut self.is_failing);
-        self.flush_if(|_| is_failing).await
+        self.flush_if(|_| is_failing).await.map(drop)
     }
 
     fn committable_offset(&self, processed: Offset) -> Offset {
         self.settled.unwrap_or(processed)
     }
 
-    async fn tick(&mut self) -> Result<(), OperatorError> {
+    async fn tick(&mut self) -> Result<Option<Duration>, OperatorError> {
         let interval = Duration::from_millis(self.settings.commit_ms);
-        self.flush_if(|buffer| buffer.is_due(interval)).await
+        let since = self.flush_if(|buffer| buffer.is_due(interval)).await?;
+        let next_look = self.context.runtime.clock.elapsed() + LOOK_INTERVAL;
+        Ok(since.map(|since| since.saturating_add(interval).min(next_look)))
     }
 
     async fn close(&mut self) -> Result<(), OperatorError> {
-        self.flush_if(|_| true).await
+        self.flush_if(|_| true).await.map(drop)
     }
 }
 

@@ -25,8 +25,9 @@ impl OpenObject {
         self.bytes >= settings.roll_bytes || self.records >= settings.roll_records
     }
 
-    /// Returns whether the object has reached its age limit.
-    pub fn is_due(&self, settings: &Settings, now: Duration) -> bool {
-        now.saturating_sub(self.since) >= Duration::from_millis(settings.roll_ms)
+    /// Returns the time at which the object reaches its age limit.
+    pub const fn due_at(&self, settings: &Settings) -> Duration {
+        self.since
+            .saturating_add(Duration::from_millis(settings.roll_ms))
     }
 }

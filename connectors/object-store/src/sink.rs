@@ -21,6 +21,7 @@ use millstream_schema::value_subject;
 use millstream_types::{ErrorKind, Offset};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Maximum number of folders whose listing is kept.
 const FOLDERS_MAX: usize = 1024;
@@ -169,16 +170,14 @@ impl Operator for ObjectWriter {
             .map_or(processed, |open| Offset(open.range.first))
     }
 
-    async fn tick(&mut self) -> Result<(), OperatorError> {
+    async fn tick(&mut self) -> Result<Option<Duration>, OperatorError> {
         let now = self.context.runtime.clock.elapsed();
-        if self
-            .open
-            .as_ref()
-            .is_some_and(|open| open.is_due(&self.settings, now))
-        {
-            self.roll().await?;
+        let due = self.open.as_ref().map(|open| open.due_at(&self.settings));
+        if due.is_none_or(|due| due > now) {
+            return Ok(due);
         }
-        Ok(())
+        self.roll().await?;
+        Ok(None)
     }
 }
 

@@ -116,11 +116,11 @@ impl RowTarget for Keys {
         self.store_offset(next).await
     }
 
-    async fn tick(&mut self) -> Result<(), OperatorError> {
-        if self.clock.elapsed() < self.next_check {
-            return Ok(());
+    async fn tick(&mut self) -> Result<Option<Duration>, OperatorError> {
+        if self.clock.elapsed() >= self.next_check {
+            self.require_offset().await?;
         }
-        self.require_offset().await
+        Ok(Some(self.next_check))
     }
 }
 

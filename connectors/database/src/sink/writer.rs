@@ -236,7 +236,7 @@ impl<S: Session> Operator for Writer<S> {
         Ok(())
     }
 
-    async fn tick(&mut self) -> Result<(), OperatorError> {
+    async fn tick(&mut self) -> Result<Option<Duration>, OperatorError> {
         if self.target.context.runtime.clock.elapsed() >= self.next_check {
             // The server may have closed an idle connection.
             let checked = match self.check().await {
@@ -250,7 +250,14 @@ impl<S: Session> Operator for Writer<S> {
             })?;
         }
         self.target.drift.check_topic(&mut self.reader).await?;
-        self.declare().await
+        self.declare().await?;
+        let now = self.target.context.runtime.clock.elapsed();
+        let of_identity = self.target.drift.next_check(now);
+        Ok(of_identity.into_iter().chain([self.next_check]).min())
+    }
+
+    async fn changed(&mut self) {
+        self.reader.changed().await;
     }
 }
 

@@ -361,6 +361,23 @@ impl Topics for Router {
         })
     }
 
+    async fn elected(&self, partition: TopicPartition, known: LeaderEpoch) {
+        let Some(name) = self
+            .quorum
+            .image()
+            .topic(partition.topic)
+            .map(|it| it.name.clone())
+        else {
+            return;
+        };
+        let is_over = |topic: Option<&Arc<Topic>>| {
+            let same = topic.filter(|it| it.id == partition.topic);
+            let state = same.and_then(|it| it.partition(partition.partition));
+            state.is_none_or(|it| it.leader_epoch > known)
+        };
+        self.until_topic(&name, is_over).await;
+    }
+
     async fn readable(&self, partition: TopicPartition, from: Offset) -> Result<(), Error> {
         self.until_readable((partition, from)).await
     }

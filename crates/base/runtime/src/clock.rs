@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use millstream_types::TimestampMs;
 use std::ffi::OsString;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
 
@@ -133,6 +133,8 @@ impl Clock for SystemClock {
 /// Virtual time (tokio's paused time). It stands still while any task can run, and otherwise jumps
 /// to the next timer.
 pub struct SimClock {
+    /// Number of sleeps that have ended.
+    timers_fired: AtomicU64,
     start: Instant,
     /// Difference between wall clock and elapsed time, in milliseconds.
     ahead_ms: AtomicI64,
@@ -147,10 +149,17 @@ impl SimClock {
     #[must_use]
     pub fn new() -> Self {
         Self {
+            timers_fired: AtomicU64::new(0),
             start: Instant::now(),
             ahead_ms: AtomicI64::new(0),
             jumps: Jumps::default(),
         }
+    }
+
+    /// Returns the number of sleeps that have ended, which is the cost of idle tasks.
+    #[must_use]
+    pub fn timers_fired(&self) -> u64 {
+        self.timers_fired.load(Ordering::Relaxed)
     }
 
     /// Changes the wall clock by `by_ms`, like an administrator or NTP. The elapsed time does not
@@ -188,6 +197,7 @@ impl Clock for SimClock {
 
     async fn sleep(&self, duration: Duration) {
         tokio::time::sleep(duration).await;
+        self.timers_fired.fetch_add(1, Ordering::Relaxed);
     }
 }
 

@@ -17,7 +17,10 @@ use serde_json::Value;
 use split_keys::SplitKeys;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+/// Pause of an idle task between two steps of the search for split keys.
+const SEARCH_PAUSE: Duration = Duration::from_secs(1);
 const TARGET: &str = "id of the target";
 /// Name of the [`Origin`]. It outlasts a reset, as the rows do.
 const ORIGIN: &str = "lasting origin of the rows";
@@ -206,6 +209,17 @@ impl TargetIdentity {
         Ok(())
     }
 
+    /// Returns the time at which [`Self::check_topic`] must go on with its search for split keys,
+    /// if that has not ended. Otherwise only records, schemas and the topic change its result.
+    #[must_use]
+    pub fn next_check(&self, now: Duration) -> Option<Duration> {
+        self.is_searching().then(|| now + SEARCH_PAUSE)
+    }
+
+    fn is_searching(&self) -> bool {
+        self.split_keys.is_some() && self.origin(self.was_compacted).is_table
+    }
+
     /// Notes the columns that get values.
     ///
     /// # Errors
@@ -380,7 +394,7 @@ impl TargetIdentity {
 
     /// Continues the search for a key in two partitions, which runs once for a new or reset sink.
     async fn check_keys(&mut self) -> Result<(), OperatorError> {
-        if self.split_keys.is_none() || !self.origin(self.was_compacted).is_table {
+        if !self.is_searching() {
             return Ok(());
         }
         let fact = self.fact("keys are compared");

@@ -52,6 +52,8 @@ struct Shared {
     changed: Notify,
     /// Notified when there may be room for another event.
     freed: Notify,
+    /// Like `freed`, for the task. It keeps a notification until the task waits.
+    settled: Notify,
     receiver: Receiver,
     requests: Semaphore,
     shutdown: Shutdown,
@@ -78,6 +80,7 @@ impl Dispatcher {
             state: Mutex::default(),
             changed: Notify::new(),
             freed: Notify::new(),
+            settled: Notify::new(),
             requests: Semaphore::new(receiver.delivery.parallel()),
             receiver,
             shutdown: tasks.shutdown(),
@@ -149,6 +152,11 @@ impl Dispatcher {
                 Err(OperatorError::new(ErrorKind::Unavailable, message))
             }
         }
+    }
+
+    /// Returns when an event was delivered, stored or given up, or the retry topic was loaded.
+    pub async fn settled(&self) {
+        self.shared.settled.notified().await;
     }
 
     /// Returns the offset at which a restart must read again.
@@ -395,7 +403,12 @@ impl Shared {
         if has_recovered && let Some(report) = self.report.get() {
             report.recovered();
         }
+        self.announce_room();
+    }
+
+    fn announce_room(&self) {
         self.freed.notify_waiters();
+        self.settled.notify_one();
     }
 }
 

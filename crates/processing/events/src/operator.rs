@@ -117,6 +117,10 @@ impl Operator for HttpOperator {
         Ok(outcome)
     }
 
+    async fn changed(&mut self) {
+        self.dispatcher.settled().await;
+    }
+
     fn committable_offset(&self, processed: Offset) -> Offset {
         let first = self.dispatcher.first();
         first.map_or(processed, |first| processed.min(Offset(first)))

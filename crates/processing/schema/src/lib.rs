@@ -56,7 +56,9 @@ pub use json::infer::{Inference, Inferred, InferredType};
 pub use json_form::JsonForm;
 pub use memory::MemorySchemas;
 pub use misfits::{MisfitCounts, misfit_warning};
-pub use registered::{Reference, Registered, SchemaLookup, SchemaType, key_subject, value_subject};
+pub use registered::{
+    LatestIds, Reference, Registered, SchemaLookup, SchemaType, key_subject, value_subject,
+};
 pub use registry::Registry;
 pub use schema::{REFERENCES_DEEP_MAX, SCHEMA_BYTES_MAX, Schema};
 pub use shape::{FieldShape, JSON_TEXT, Shape, UTC};

@@ -1,8 +1,9 @@
 //! In-memory registry: a [`SchemaLookup`] for tests and for programs without a metadata log.
 
-use crate::{Error, Reference, Registered, SchemaLookup, SchemaType, schema::Schema};
+use crate::{Error, LatestIds, Reference, Registered, SchemaLookup, SchemaType, schema::Schema};
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
+use std::task::{Poll, Waker};
 
 /// Registry without compatibility checks. Ids start at 1.
 #[derive(Default)]
@@ -12,6 +13,8 @@ pub struct MemorySchemas(RwLock<Registry>);
 struct Registry {
     subjects: BTreeMap<String, Vec<Registered>>,
     ids: BTreeMap<String, i32>,
+    /// Tasks that wait for the next change.
+    waiting: Vec<Waker>,
 }
 
 impl MemorySchemas {
@@ -53,6 +56,7 @@ impl MemorySchemas {
             references: references.to_vec(),
         };
         versions.push(registered.clone());
+        held.waiting.drain(..).for_each(Waker::wake);
         Ok(registered)
     }
 
@@ -69,6 +73,7 @@ impl MemorySchemas {
         if let Some(versions) = held.subjects.get_mut(subject) {
             versions.retain(|registered| registered.version != version);
         }
+        held.waiting.drain(..).for_each(Waker::wake);
     }
 
     fn find<T>(&self, search: impl FnOnce(&Registry) -> Option<T>) -> Option<T> {
@@ -76,7 +81,23 @@ impl MemorySchemas {
     }
 }
 
+#[async_trait::async_trait]
 impl SchemaLookup for MemorySchemas {
+    async fn changed(&self, topic: &str, known: LatestIds) {
+        let changed = std::future::poll_fn(|context| {
+            let mut held = self.0.write().unwrap_or_else(PoisonError::into_inner);
+            if !held.waiting.iter().any(|it| it.will_wake(context.waker())) {
+                held.waiting.push(context.waker().clone());
+            }
+            drop(held);
+            if self.latest_ids(topic) == known {
+                return Poll::Pending;
+            }
+            Poll::Ready(())
+        });
+        changed.await;
+    }
+
     fn latest(&self, subject: &str) -> Option<Registered> {
         self.find(|held| held.subjects.get(subject)?.last().cloned())
     }

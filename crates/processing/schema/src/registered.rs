@@ -89,6 +89,7 @@ impl Registered {
 
 /// Interface to the registry in the metadata log. Lookups are served from memory. Soft-deleted
 /// schemas can still be found by id.
+#[async_trait::async_trait]
 pub trait SchemaLookup: Send + Sync + 'static {
     /// Returns the latest version of a subject that is not deleted.
     fn latest(&self, subject: &str) -> Option<Registered>;
@@ -106,7 +107,21 @@ pub trait SchemaLookup: Send + Sync + 'static {
 
     /// Returns number and schema id of each version of a subject that is not deleted, oldest first.
     fn version_ids(&self, subject: &str) -> Vec<(i32, i32)>;
+
+    /// Returns the ids of the latest schemas of a topic.
+    fn latest_ids(&self, topic: &str) -> LatestIds {
+        [key_subject(topic), value_subject(topic)].map(|name| Some(self.latest(&name)?.id))
+    }
+
+    /// Returns when [`Self::latest_ids`] differs from `known`. It is cancel safe. A lookup that no
+    /// task waits for keeps the default, which never returns.
+    async fn changed(&self, _topic: &str, _known: LatestIds) {
+        std::future::pending().await
+    }
 }
+
+/// Ids of the latest schemas of the keys and of the values of a topic.
+pub type LatestIds = [Option<i32>; 2];
 
 /// Returns the subject for the values of a topic.
 #[must_use]

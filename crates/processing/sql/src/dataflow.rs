@@ -227,6 +227,16 @@ impl Dataflow {
         Ok(())
     }
 
+    /// Returns the time from which [`Self::tick`] can change the result or the status.
+    pub(crate) fn next_tick_ms(&self) -> Option<i64> {
+        let times = [
+            self.program.reads_clock().then_some(self.now_ms),
+            self.late_streak.next_change_ms(),
+            late_versions::problem_end_ms(&self.store, self.now_ms),
+        ];
+        times.into_iter().flatten().min()
+    }
+
     /// Returns the changes of the result since the last call, at most one per key. Large changes
     /// come in parts: call again while [`Self::has_parts`]. Abort after an error.
     pub(crate) fn take_changes(&mut self) -> Result<Changes, Error> {
@@ -310,10 +320,8 @@ impl Dataflow {
             late_percent: late_share::percent(&self.store),
             late_minutes: self.late_streak.minutes,
             missed_versions: late_versions::missed(&self.store),
-            has_missed_version_recently: late_versions::has_missed_recently(
-                &self.store,
-                self.now_ms,
-            ),
+            has_missed_version_recently: late_versions::problem_end_ms(&self.store, self.now_ms)
+                .is_some(),
             emits_final: options.emit == Emit::Final,
             failed_rows,
             row_error,

@@ -416,6 +416,22 @@ impl Topics for MemoryTopics {
             .and_then(|at| ends.get(at).copied()))
     }
 
+    async fn elected(&self, partition: TopicPartition, known: LeaderEpoch) {
+        let epoch = || {
+            Some(
+                self.state
+                    .lock()
+                    .logs
+                    .get(&partition)?
+                    .bounds()
+                    .leader_epoch,
+            )
+        };
+        let mut changed = self.changed.subscribe();
+        // This port is the sender, so the channel stays open.
+        while epoch().is_some_and(|it| it <= known) && changed.changed().await.is_ok() {}
+    }
+
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
         Ok(self.state.lock().log(partition)?.bounds())
     }

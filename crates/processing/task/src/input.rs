@@ -10,7 +10,7 @@ mod whole;
 
 use crate::commit::pending::InputPosition;
 use crate::context::Context;
-use crate::{Bounds, Error, Fetched};
+use crate::{Bounds, Error, Fetched, TopicView};
 use millstream_record::{Columns, TimestampType, split};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use std::ops::Range;
@@ -215,6 +215,15 @@ impl Input {
         let end = context.topics.epoch_end(self.partition, position.epoch);
         let end = end.await.map_err(|error| self.explain(error))?;
         Ok(end.filter(|end| *end < position.offset))
+    }
+
+    /// Returns when the topic differs from `known`, or the partition has a leader after `epoch`.
+    pub async fn changed(&self, context: &Context, known: Option<&TopicView>, epoch: LeaderEpoch) {
+        tokio::select! {
+            biased;
+            () = context.topics.changed(&self.topic, known) => {}
+            () = context.topics.elected(self.partition, epoch) => {}
+        }
     }
 
     /// Describes the loss of the processed records at these offsets.

@@ -12,7 +12,7 @@ use crate::supervisor::{Attempt, End, OnFailure, panicked, supervise};
 use crate::{Deployment, DeploymentKind, DeploymentSpec, Error, ErrorPolicy, LakeStatus, State};
 use async_trait::async_trait;
 use millstream_record::Columns;
-use millstream_runtime::Backoff;
+use millstream_runtime::{Backoff, Deadline, idle};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
@@ -202,10 +202,17 @@ impl LakeTask<'_> {
 
     /// Waits for `limit`, or for a new request to commit.
     pub async fn wait(&self, limit: Duration) {
+        self.wait_for(limit, std::future::pending()).await;
+    }
+
+    /// Like [`Self::wait`], and also ends with `event`.
+    pub async fn wait_for(&self, limit: Duration, event: impl Future<Output = ()>) {
+        let clock = self.runner.context.runtime.clock.as_ref();
+        let deadline = Deadline::at_elapsed(clock.elapsed().saturating_add(limit));
         tokio::select! {
             biased;
             () = self.runner.board.commit_requested.notified() => {}
-            () = self.runner.context.runtime.clock.sleep(limit) => {}
+            _ = idle(clock, deadline, event) => {}
         }
     }
 

@@ -251,6 +251,16 @@ impl Footprints {
         pipeline.insert(Arc::new(updated)).clone()
     }
 
+    /// Returns when [`Self::pipeline`] is no longer `known`.
+    pub async fn changed(&self, known: &Arc<Pipeline>) {
+        let mut stored = self.cache.lock().0.clone();
+        while Arc::ptr_eq(known, &self.pipeline()) {
+            if stored.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+    }
+
     /// Returns the outputs to which a step passes repeats.
     pub fn passed_to(&self, own: &Footprint, topics: &dyn crate::Topics) -> Vec<String> {
         let pipeline = self.pipeline();

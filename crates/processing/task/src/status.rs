@@ -549,6 +549,7 @@ impl Progress {
 /// Status of one run of a deployment.
 pub(crate) struct StatusBoard {
     head: Mutex<DeploymentStatus>,
+    pub held: Mutex<Option<held::HeldSince>>,
     tasks: Mutex<BTreeMap<String, Arc<Progress>>>,
     errors: Arc<ErrorLog>,
     /// Asks the run to restart its failed tasks.
@@ -597,6 +598,7 @@ impl StatusBoard {
         };
         Self {
             head: Mutex::new(head),
+            held: Mutex::default(),
             tasks: Mutex::default(),
             errors,
             restart_failed: Notify::new(),
@@ -695,6 +697,7 @@ impl StatusBoard {
         for task in &mut status.tasks {
             task.state = task.state.in_run(status.state);
         }
+        status.held = self.held.lock().as_ref().map(held::HeldSince::now);
         status.held.take_if(|_| status.state != State::Running);
         status.last_error = self.errors.last();
         status.caught_up = matches!(status.state, State::Running | State::Finished)

@@ -11,9 +11,11 @@ use crate::input::Batch;
 use crate::input::guarded::GuardedReader;
 use crate::output::handle::TaskHandle;
 use crate::output::policy;
-use crate::{Bisection, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, State};
+use crate::{
+    Bisection, Error, ErrorPolicy, Failure, Operator, OperatorError, Outcome, State, TopicView,
+};
 use millstream_record::Columns;
-use millstream_runtime::Backoff;
+use millstream_runtime::{Backoff, Deadline, idle};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -21,8 +23,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Minimum tick interval of an idle operator.
-const TICK_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of attempts at the last commit of a stopping task.
 const FINAL_COMMIT_ATTEMPTS_MAX: u32 = 3;
 /// Time after which a bisection writes its results so far.
@@ -49,6 +49,16 @@ pub(crate) struct Task {
     pub has_target_offset: bool,
     /// Set from a failed attempt to the next one if the input is read again between them.
     pub rereading: Option<Backoff>,
+}
+
+/// The ticks of a task, on the process clock. Each is followed by a commit.
+struct Ticks {
+    /// End of the commit interval. No tick precedes it.
+    earliest: Duration,
+    /// Time at which a tick is needed, or `None` if only an event needs one.
+    due: Option<Duration>,
+    /// The input topic at its last change.
+    topic: Option<TopicView>,
 }
 
 impl Task {
@@ -164,7 +174,13 @@ impl Task {
         let context = self.handle.job.context.clone();
         let reader = self.reader.clone();
         let mut is_first = true;
-        let mut last_commit = context.runtime.clock.elapsed();
+        let clock = &context.runtime.clock;
+        let interval = self.handle.job.commit_interval;
+        let mut ticks = Ticks {
+            earliest: clock.elapsed().saturating_add(interval),
+            due: Some(Duration::ZERO),
+            topic: context.topics.topic(&self.handle.input.topic),
+        };
         let mut ahead: Option<Batch> = None;
         loop {
             if self.handle.shutdown.is_requested() {
@@ -187,7 +203,7 @@ impl Task {
                 .progress
                 .update(|task| task.observe_end(batch.bounds.high_watermark));
             if batch.next == self.position {
-                self.idle(&batch).await?;
+                self.rest(&batch, &mut ticks).await?;
             } else {
                 let more = reader.read(self.position..batch.next, self.has_target_offset);
                 let (done, more) = tokio::join!(self.process_in_parts(&batch), more);
@@ -199,12 +215,14 @@ impl Task {
                 // An error is ignored here, because the next read encounters and handles it.
                 ahead = more.ok().filter(|_| self.rereading.is_none());
             }
-            if context.runtime.clock.elapsed().saturating_sub(last_commit)
-                >= self.handle.job.commit_interval
-            {
-                self.tick().await?;
+            ticks.due = Some(Duration::ZERO);
+            if clock.elapsed() >= ticks.earliest {
+                let next = self.tick().await?;
                 self.commit().await?;
-                last_commit = context.runtime.clock.elapsed();
+                if self.handle.transaction.is_some() || self.settled() <= self.committed {
+                    ticks.due = next;
+                }
+                ticks.earliest = clock.elapsed().saturating_add(interval);
             }
         }
     }
@@ -257,18 +275,19 @@ impl Task {
         }
     }
 
-    /// Waits for input, the next tick or the stop of the task.
-    async fn idle(&mut self, seen: &Batch) -> Result<(), Halt> {
-        let unsettled = self.handle.transaction.is_none()
-            && self.operator.committable_offset(self.position) > self.committed;
+    /// Waits for input, the next tick, a change that needs one, or the stop of the task.
+    async fn rest(&mut self, seen: &Batch, ticks: &mut Ticks) -> Result<(), Halt> {
         let handle = &self.handle;
         let position = self.position;
         let context = &handle.job.context;
+        let clock = context.runtime.clock.as_ref();
         let interval = handle.job.commit_interval;
-        let wait = if unsettled {
-            interval
-        } else {
-            interval.max(TICK_MAX)
+        let next_tick = ticks.due.map(|due| due.max(ticks.earliest));
+        let next_read = self.reader.read_interval().await;
+        let next_read = next_read.map(|it| clock.elapsed().saturating_add(it));
+        let deadline = Deadline {
+            elapsed: next_tick.into_iter().chain(next_read).min(),
+            wall: None,
         };
         let readable = async {
             let readable = context
@@ -282,22 +301,29 @@ impl Task {
             }
             readable
         };
+        // A change cannot bring the next tick before the end of the interval.
+        let awaits_changes = next_tick != Some(ticks.earliest);
+        let changed = handle
+            .input
+            .changed(context, ticks.topic.as_ref(), self.epoch);
         let woken = tokio::select! {
             biased;
             () = handle.shutdown.requested() => return Err(Halt::Stopped),
-            woken = readable => woken,
-            () = context.runtime.clock.sleep(wait) => Ok(()),
-        };
-        match woken {
-            Ok(()) => Ok(()),
-            Err(error) => {
-                let error = handle.input.explain(error);
-                handle.retry(error, &mut context.backoff()).await?;
-                // The next read reports the error again if it persists.
-                self.recovered();
-                Ok(())
+            woken = idle(clock, deadline, readable) => woken,
+            () = self.operator.changed(), if awaits_changes => None,
+            () = changed, if awaits_changes => {
+                ticks.topic = context.topics.topic(&handle.input.topic);
+                self.reader.forget_compaction().await;
+                None
             }
+        };
+        if let Some(Err(error)) = woken {
+            let error = handle.input.explain(error);
+            handle.retry(error, &mut context.backoff()).await?;
+            // The next read reports the error again if it persists.
+            self.recovered();
         }
+        Ok(())
     }
 
     async fn process_batch(&mut self, batch: &Batch) -> Result<(), Halt> {
@@ -490,18 +516,30 @@ impl Task {
         }
     }
 
-    async fn tick(&mut self) -> Result<(), Halt> {
+    /// Runs [`Operator::tick`] with retries.
+    async fn tick(&mut self) -> Result<Option<Duration>, Halt> {
         let mut backoff = self.handle.job.context.backoff();
-        while let Err(error) = self.operator.tick().await {
-            if error.kind == ErrorKind::Fenced && self.has_target_offset {
-                return Err(Halt::Aborted(error.into()));
+        loop {
+            match self.operator.tick().await {
+                Ok(next) => {
+                    if backoff.failures() > 0 {
+                        self.recovered();
+                    }
+                    return Ok(next);
+                }
+                Err(error) if error.kind == ErrorKind::Fenced && self.has_target_offset => {
+                    return Err(Halt::Aborted(error.into()));
+                }
+                Err(error) => self.handle.retry(error.into(), &mut backoff).await?,
             }
-            self.handle.retry(error.into(), &mut backoff).await?;
         }
-        if backoff.failures() > 0 {
-            self.recovered();
-        }
-        Ok(())
+    }
+
+    /// Returns the offset that may be committed.
+    fn settled(&self) -> Offset {
+        self.operator
+            .committable_offset(self.position)
+            .min(self.position)
     }
 
     /// Clears the current error after a successful retry.
@@ -517,10 +555,7 @@ impl Task {
         if self.handle.transaction.is_some() {
             return Ok(());
         }
-        let settled = self
-            .operator
-            .committable_offset(self.position)
-            .min(self.position);
+        let settled = self.settled();
         if settled <= self.committed {
             self.show_progress();
             return Ok(());
@@ -578,10 +613,7 @@ impl Task {
             return;
         }
         for attempt in 1..=FINAL_COMMIT_ATTEMPTS_MAX {
-            let settled = self
-                .operator
-                .committable_offset(self.position)
-                .min(self.position);
+            let settled = self.settled();
             match self.commit().await {
                 Ok(()) if settled <= self.committed => return,
                 Ok(()) if attempt < FINAL_COMMIT_ATTEMPTS_MAX => {

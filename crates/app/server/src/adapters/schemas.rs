@@ -14,7 +14,8 @@ use millstream_metadata::{
 use millstream_operations::{Schemas, SchemasError};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
 use millstream_schema::{
-    Error as SchemaError, Level, Reference, Registered, Registry, Schema, SchemaLookup, SchemaType,
+    Error as SchemaError, LatestIds, Level, Reference, Registered, Registry, Schema, SchemaLookup,
+    SchemaType, key_subject, value_subject,
 };
 use millstream_task::Error;
 use millstream_types::ErrorKind;
@@ -47,7 +48,20 @@ fn registered(image: &Image, subject: &str, version: i32, id: i32) -> Option<Reg
     })
 }
 
+#[async_trait]
 impl SchemaLookup for QuorumSchemas {
+    async fn changed(&self, topic: &str, known: LatestIds) {
+        let subjects = [key_subject(topic), value_subject(topic)];
+        let mut images = self.0.watch();
+        let changed = images.wait_for(|image| {
+            let id = |name: &String| Some(image.subject(name)?.latest()?.1.id);
+            subjects.each_ref().map(id) != known
+        });
+        if changed.await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     fn latest(&self, subject: &str) -> Option<Registered> {
         let image = self.0.image();
         let (version, state) = image.subject(subject)?.latest()?;

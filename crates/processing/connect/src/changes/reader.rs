@@ -6,8 +6,8 @@ use super::{Changes, Entry, KEY, OPERATION_HEADER, RecordSchema, SNAPSHOT_HEADER
 use crate::Failure;
 use millstream_record::{BinaryColumn, Columns};
 use millstream_schema::{
-    Error, IdHeader, JsonForm, SchemaCache, SchemaLookup, SchemaType, SubjectReader, TableSchema,
-    key_subject, value_subject, wire,
+    Error, IdHeader, JsonForm, LatestIds, SchemaCache, SchemaLookup, SchemaType, SubjectReader,
+    TableSchema, key_subject, value_subject, wire,
 };
 use millstream_task::{INITIAL_HEADER, MISSED_HEADER, REPEAT_HEADER};
 use std::borrow::Cow;
@@ -70,6 +70,9 @@ impl<'a> Part<'a> {
 pub struct Reader {
     keys: Subject,
     values: Subject,
+    topic: String,
+    /// The schemas at the end of the last [`Self::changed`].
+    known: LatestIds,
 }
 
 impl Reader {
@@ -86,7 +89,16 @@ impl Reader {
         Self {
             keys: subject(key_subject(topic), KEY),
             values: subject(value_subject(topic), TableSchema::SINGLE),
+            topic: topic.to_owned(),
+            known: LatestIds::default(),
         }
+    }
+
+    /// Returns when the topic has other latest schemas than at the end of the last call.
+    pub async fn changed(&mut self) {
+        let registry = self.values.cache.lookup();
+        registry.changed(&self.topic, self.known).await;
+        self.known = registry.latest_ids(&self.topic);
     }
 
     /// Returns no changes, with the fields of the latest schemas, if the values have a schema.

@@ -54,8 +54,8 @@ pub trait RowTarget: Send + 'static {
         Ok(())
     }
 
-    async fn tick(&mut self) -> Result<(), OperatorError> {
-        Ok(())
+    async fn tick(&mut self) -> Result<Option<Duration>, OperatorError> {
+        Ok(None)
     }
 }
 
@@ -188,9 +188,15 @@ impl Operator for RowWriter {
         self.target.commit(next).await
     }
 
-    async fn tick(&mut self) -> Result<(), OperatorError> {
+    async fn tick(&mut self) -> Result<Option<Duration>, OperatorError> {
         self.identity.check_topic(&mut self.reader).await?;
-        self.target.tick().await
+        let of_target = self.target.tick().await?;
+        let of_identity = self.identity.next_check(self.clock.elapsed());
+        Ok(of_target.into_iter().chain(of_identity).min())
+    }
+
+    async fn changed(&mut self) {
+        self.reader.changed().await;
     }
 }
 

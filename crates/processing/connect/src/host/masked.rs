@@ -6,6 +6,7 @@ use millstream_record::Columns;
 use millstream_secret::Secrets;
 use millstream_task::{Failure, Operator, OperatorError, Outcome, Report};
 use millstream_types::{LeaderEpoch, Offset};
+use std::time::Duration;
 
 /// Operator whose errors and failures contain no secrets.
 pub(super) struct MaskedOperator {
@@ -67,8 +68,12 @@ impl Operator for MaskedOperator {
         self.inner.retries_with_later_records()
     }
 
-    async fn tick(&mut self) -> Result<(), OperatorError> {
+    async fn tick(&mut self) -> Result<Option<Duration>, OperatorError> {
         self.inner.tick().await.map_err(|error| self.error(error))
+    }
+
+    async fn changed(&mut self) {
+        self.inner.changed().await;
     }
 
     async fn close(&mut self) -> Result<(), OperatorError> {

@@ -29,7 +29,7 @@ impl Shared {
                 .for_each(|event| state.retries.push(event, now));
             state.is_loaded = true;
         }
-        self.freed.notify_waiters();
+        self.announce_room();
     }
 
     async fn topic_failed(&self, error: &Error) {
@@ -100,7 +100,7 @@ impl Shared {
             (attempts, wait) = (0, Duration::ZERO);
         }
         self.state.lock().queue.move_to_retry_topic(offset);
-        self.freed.notify_waiters();
+        self.announce_room();
     }
 
     /// Makes the next attempt of a stored event.

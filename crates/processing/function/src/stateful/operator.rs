@@ -9,6 +9,7 @@ use super::tables::Tables;
 use super::{KeyState, Layout, STATE, SUMMARY, Summary};
 use crate::{Caller, FunctionSpec, Input, Ports, StateSpec, Time};
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use calls::Setback;
 use millstream_local_copy::Position;
 use millstream_record::{Columns, Outcome};
@@ -370,6 +371,25 @@ impl StatefulOperator for StatefulFunction {
         });
         self.flushed = flushed;
         Ok(Columns::default())
+    }
+
+    /// Event time reaches the expiries in the task's rounds, each of which ends with a flush.
+    fn next_flush(&self) -> Option<TimestampMs> {
+        let layout = self.summary.layout.as_ref();
+        if self.tables.has_unswept() || layout.is_some_and(|it| it.unindexed_from.is_some()) {
+            return Some(TimestampMs(i64::MIN));
+        }
+        let at = self.store.next_deadline(Index::Expiries)?;
+        (self.spec.has_state() && !self.is_event_time()).then_some(TimestampMs(at))
+    }
+
+    fn changed(&self) -> BoxFuture<'static, ()> {
+        let Some(memory) = self.memory.as_ref().filter(|_| self.summary.layout.is_none()) else {
+            return Box::pin(std::future::pending());
+        };
+        let mut limit = memory.watch_limit();
+        let held_bytes = self.held_bytes();
+        Box::pin(async move { drop(limit.wait_for(|limit| held_bytes > *limit).await) })
     }
 
     fn commit(&mut self) {

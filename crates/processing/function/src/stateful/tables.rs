@@ -127,6 +127,10 @@ impl Tables {
         Ok(())
     }
 
+    pub fn has_unswept(&self) -> bool {
+        !self.unswept.lock().is_empty()
+    }
+
     /// Returns the error of the disk that has ended the last call.
     pub fn take_error(&self) -> Option<Error> {
         self.error.lock().take()

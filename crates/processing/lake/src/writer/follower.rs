@@ -12,9 +12,14 @@ use super::schedule::{Backlog, duration, poll_interval};
 use super::{Writer, internal, topic_deleted};
 use crate::{Advance, Claim, Decimals, Position, Retention, Table};
 use futures::future::try_join_all;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use iceberg::spec::Transform;
 use millstream_connect::History;
-use millstream_task::{Bounds, Error, LakeContent, LakeRebuild, LakeTask, TombstoneWatch};
+use millstream_schema::LatestIds;
+use millstream_task::{
+    Bounds, Error, LakeContent, LakeRebuild, LakeTask, TombstoneWatch, TopicView,
+};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicConfig, TopicPartition};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -95,7 +100,10 @@ impl<'a> Follower<'a> {
 
     pub async fn follow(&mut self) -> Result<Infallible, Error> {
         let mut outcome = Outcome::Full;
+        let Writer { ports, table, .. } = self.writer;
         loop {
+            let topic = ports.topics.topic(&table.topic);
+            let schemas = ports.schemas.latest_ids(&table.topic);
             self.look().await?;
             self.report()?;
             let requests = self.task.requests();
@@ -109,10 +117,42 @@ impl<'a> Follower<'a> {
             if outcome == Outcome::Complete {
                 self.task.serve(&requests);
             }
-            if outcome != Outcome::Full && !has_upkeep {
-                self.task.wait(poll_interval(&self.config)).await;
+            match outcome {
+                _ if has_upkeep => {}
+                Outcome::Full => {}
+                Outcome::Blocked => self.task.wait(poll_interval(&self.config)).await,
+                Outcome::Complete => self.sleep(topic.as_ref(), schemas).await,
             }
         }
+    }
+
+    /// Waits for a deadline, for new records or leaders, or until the topic or its schemas differ
+    /// from these.
+    async fn sleep(&mut self, topic: Option<&TopicView>, schemas: LatestIds) {
+        let Writer { ports, table, .. } = self.writer;
+        let clock = &ports.runtime.clock;
+        let now = clock.elapsed();
+        let mut limit = self.backlog().sleep(&self.config);
+        if let Some(glue) = self.glue.as_ref().filter(|it| it.warning.is_some()) {
+            limit = limit.min(glue.retry_at.saturating_sub(now));
+        }
+        let mut events = vec![
+            ports.topics.changed(&table.topic, topic),
+            ports.schemas.changed(&table.topic, schemas),
+        ];
+        for (index, log) in &self.logs {
+            let partition = self.partition(*index);
+            events.push(ports.topics.elected(partition, log.leader_epoch));
+            // The next look reports an error.
+            let readable = ports.topics.readable(partition, log.high_watermark);
+            events.push(Box::pin(readable.map(drop)));
+        }
+        let next_look = now + poll_interval(&self.config);
+        let event = async move {
+            FuturesUnordered::from_iter(events).next().await;
+            clock.sleep(next_look.saturating_sub(clock.elapsed())).await;
+        };
+        self.task.wait_for(limit, event).await;
     }
 
     /// Reads the options and offsets of the topic.
@@ -141,7 +181,6 @@ impl<'a> Follower<'a> {
     }
 
     fn is_due(&self) -> bool {
-        let mut offsets = 0_u64;
         for (index, log) in &self.logs {
             let Some((position, notes)) = self.position(*index) else {
                 return true;
@@ -150,18 +189,24 @@ impl<'a> Follower<'a> {
             if has_old_rows || position.leader_epoch < Some(log.leader_epoch) {
                 return true;
             }
-            offsets += u64::try_from(log.high_watermark - position.next).unwrap_or(0);
         }
-        let clock = &self.writer.ports.runtime.clock;
-        let backlog = Backlog {
-            bytes: offsets.saturating_mul(self.record_bytes),
-            age: clock.elapsed().saturating_sub(self.passed_at),
-            is_table_empty: self.content.files == 0 && self.content.bad_records == 0,
-        };
-        backlog.is_due(&self.config)
+        self.backlog().is_due(&self.config)
             || self.latest_id() != self.decoding.id
             || self.table.time_transform() != self.time_transform()
             || self.notes.policy_changes != self.policy_changes
+    }
+
+    fn backlog(&self) -> Backlog {
+        let behind = self.logs.iter().filter_map(|(index, log)| {
+            let (position, _) = self.position(*index)?;
+            u64::try_from(log.high_watermark - position.next).ok()
+        });
+        let clock = &self.writer.ports.runtime.clock;
+        Backlog {
+            bytes: behind.sum::<u64>().saturating_mul(self.record_bytes),
+            age: clock.elapsed().saturating_sub(self.passed_at),
+            is_table_empty: self.content.files == 0 && self.content.bad_records == 0,
+        }
     }
 
     /// Reads and commits the records of one pass.

@@ -14,7 +14,7 @@ pub(super) struct Publication {
     pub location: Option<String>,
     pub warning: Option<String>,
     backoff: Backoff,
-    retry_at: Duration,
+    pub retry_at: Duration,
 }
 
 impl Publication {

@@ -1,13 +1,16 @@
-//! Decides when the new records of a topic are committed.
+//! Decides when the new records of a topic are committed, and how long a writer sleeps.
 
+use millstream_task::TombstoneWatch;
 use millstream_types::TopicConfig;
 use std::time::Duration;
 
 /// Size of the records after which a pass ends, and for which one is due.
 pub(super) const PASS_BYTES: u64 = 128 << 20;
-/// Longest time between two looks at the log.
+/// Longest time between two looks at a log that grows.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// Longest time between two looks at the files, which expire by age, and at the log starts.
+const UPKEEP_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// A commit is due after this part of the time or size at which the log deletes records.
 const RETENTION_PARTS: u32 = 4;
 
@@ -28,6 +31,18 @@ impl Backlog {
         let bytes_max = PASS_BYTES.min(retained / u64::from(RETENTION_PARTS));
         self.bytes > 0
             && (self.is_table_empty || self.bytes >= bytes_max || self.age >= interval(config))
+    }
+
+    /// Returns the time until the next look if no record comes. Most upkeep follows a pass, so the
+    /// looks become rarer with its age.
+    pub fn sleep(self, config: &TopicConfig) -> Duration {
+        let commit = (self.bytes > 0).then(|| interval(config).saturating_sub(self.age));
+        let retention = duration(config.delete_retention_ms).filter(|_| config.compact);
+        let others = commit
+            .into_iter()
+            .chain(retention.map(TombstoneWatch::interval));
+        let upkeep = UPKEEP_INTERVAL_MAX.min(self.age / 2);
+        others.fold(upkeep, Ord::min).max(poll_interval(config))
     }
 }
 
@@ -52,6 +67,40 @@ fn interval(config: &TopicConfig) -> Duration {
 mod tests {
     use super::*;
 
+    fn config(options: &str) -> TopicConfig {
+        let pairs = options.split(' ').filter_map(|pair| pair.split_once('='));
+        let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        TopicConfig::parse(&pairs.collect()).unwrap()
+    }
+
+    fn backlog(bytes: u64, seconds: u64) -> Backlog {
+        Backlog {
+            bytes,
+            age: Duration::from_secs(seconds),
+            is_table_empty: false,
+        }
+    }
+
+    #[test]
+    fn a_writer_sleeps_until_its_first_deadline() {
+        for (options, bytes, seconds, expected) in [
+            ("", 0, 0, 1),
+            ("", 0, 20, 10),
+            ("", 0, 290, 60),
+            ("", 1, 290, 10),
+            ("delete.retention.ms=80000", 0, 290, 60),
+            (
+                "delete.retention.ms=80000 cleanup.policy=compact",
+                0,
+                290,
+                10,
+            ),
+        ] {
+            let sleep = backlog(bytes, seconds).sleep(&config(options));
+            assert_eq!(sleep.as_secs(), expected, "{options}: {bytes} {seconds}");
+        }
+    }
+
     #[test]
     fn a_commit_is_due_by_time_or_size_and_before_the_log_deletes() {
         for (options, bytes, seconds, expected) in [
@@ -64,15 +113,12 @@ mod tests {
             ("retention.bytes=4000", 1000, 0, true),
             ("delete.retention.ms=0 cleanup.policy=compact", 1, 1, false),
         ] {
-            let pairs = options.split(' ').filter_map(|pair| pair.split_once('='));
-            let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            let config = TopicConfig::parse(&pairs.collect()).unwrap();
-            let backlog = Backlog {
-                bytes,
-                age: Duration::from_secs(seconds),
-                is_table_empty: false,
-            };
-            assert_eq!(backlog.is_due(&config), expected, "{options}: {backlog:?}");
+            let backlog = backlog(bytes, seconds);
+            assert_eq!(
+                backlog.is_due(&config(options)),
+                expected,
+                "{options}: {backlog:?}"
+            );
         }
     }
 }

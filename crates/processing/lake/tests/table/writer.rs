@@ -341,6 +341,37 @@ async fn the_first_records_are_committed_at_once_and_later_ones_at_the_interval(
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_writer_sleeps_until_a_record_or_a_schema() {
+    let mut node = Node::new(1, false).await;
+    node.stop().await;
+    let clock = Arc::new(millstream_runtime::SimClock::new());
+    node.store.runtime.clock = clock.clone();
+    node.restart().await;
+    let changes: [&dyn Fn(&Node); 2] = [
+        &|node| {
+            let produced = node.produce(0, &[("a", "{}")]);
+            futures::FutureExt::now_or_never(produced).unwrap();
+        },
+        &|node| node.register("integer"),
+    ];
+    for change in changes {
+        sleep(Duration::from_secs(300)).await;
+        let timers = clock.timers_fired();
+        sleep(Duration::from_secs(600)).await;
+        assert!(clock.timers_fired() - timers <= 12);
+        // The next look of the upkeep is now a minute away.
+        let timers = clock.timers_fired();
+        while clock.timers_fired() == timers {
+            sleep(Duration::from_secs(1)).await;
+        }
+        let version = node.store.snapshot().await.version;
+        change(&node);
+        sleep(Duration::from_secs(2)).await;
+        assert!(node.store.snapshot().await.version > version);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn retention_during_an_outage_leaves_a_lasting_report() {
     let mut node = Node::new(1, false).await;
     node.produce(1, &[("a", "{}")]).await;

@@ -34,6 +34,15 @@ impl Streak {
         self.late += late;
     }
 
+    /// Returns the time at which [`Self::tick`] can change the number of minutes.
+    pub(super) const fn next_change_ms(&self) -> Option<i64> {
+        match (self.late, self.minutes) {
+            (0, 0) => None,
+            _ if self.rows > 0 => Some(self.start_ms + MINUTE_MS),
+            _ => Some(self.start_ms + QUIET_MS),
+        }
+    }
+
     pub(super) fn tick(&mut self, now_ms: i64) {
         let age_ms = now_ms.saturating_sub(self.start_ms);
         if !(-MINUTE_MS..QUIET_MS).contains(&age_ms) {
@@ -89,5 +98,11 @@ mod tests {
             streak.add(1000, late, second * 1000);
             assert_eq!(streak.minutes, minutes, "at {second} s");
         }
+        for (second, minutes) in [(1180, 1), (1720, 0)] {
+            assert_eq!(streak.next_change_ms(), Some(second * 1000));
+            streak.tick(second * 1000);
+            assert_eq!(streak.minutes, minutes, "at {second} s");
+        }
+        assert_eq!(streak.next_change_ms(), None);
     }
 }

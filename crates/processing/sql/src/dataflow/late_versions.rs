@@ -95,9 +95,10 @@ pub(super) fn missed(store: &Store) -> u64 {
     count.map_or(0, number).unsigned_abs()
 }
 
-pub(super) fn has_missed_recently(store: &Store, now_ms: i64) -> bool {
-    let last_ms = store.get_in_memory(MISSED, LAST_MS).map(number);
-    last_ms.is_some_and(|last_ms| now_ms.saturating_sub(last_ms) < PROBLEM_MS)
+/// Returns the time at which the last missed version is no longer a problem, if it still is.
+pub(super) fn problem_end_ms(store: &Store, now_ms: i64) -> Option<i64> {
+    let last_ms = store.get_in_memory(MISSED, LAST_MS).map(number)?;
+    Some(last_ms.saturating_add(PROBLEM_MS)).filter(|end_ms| now_ms < *end_ms)
 }
 
 pub(crate) fn finding(query: &QueryStatus) -> Option<Finding> {

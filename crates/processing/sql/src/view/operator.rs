@@ -234,6 +234,10 @@ impl StatefulOperator for DataflowOperator {
         Ok(self.change_records(&changes, now)?)
     }
 
+    fn next_flush(&self) -> Option<TimestampMs> {
+        self.dataflow.next_tick_ms().map(TimestampMs)
+    }
+
     fn commit(&mut self) {
         self.dataflow.commit();
     }

@@ -312,6 +312,12 @@ impl Channel {
         }
     }
 
+    /// Returns a future that ends when the other end has failed or is gone.
+    pub(super) fn failed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut failure = self.failure.clone();
+        async move { drop(failure.wait_for(Option::is_some).await) }
+    }
+
     pub(super) fn closed_error(&self) -> Error {
         let failure = self.failure.borrow().clone();
         failure.unwrap_or_else(|| Error::Aborted {

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::input::tombstones::TombstoneWatch;
 use crate::{Bounds, Error, Topics};
 use millstream_local_copy::Position;
-use millstream_types::{LeaderEpoch, Offset, TopicPartition};
+use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -77,8 +77,13 @@ impl Place {
 
     /// Returns whether the files of an idle copy would soon look too old to be used.
     pub fn is_urgent(&self) -> bool {
-        self.written
-            .is_none_or(|written| self.watch.has_outdated(&written, self.retention))
+        self.watch.since() >= self.urgent_at()
+    }
+
+    /// Returns the time of the watch from which that is so.
+    pub fn urgent_at(&self) -> TimestampMs {
+        let written = self.written.as_ref();
+        written.map_or(TimestampMs(i64::MIN), |it| it.outdated_at(self.retention))
     }
 
     /// Returns the form that the copy stores.

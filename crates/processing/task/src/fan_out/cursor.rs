@@ -20,7 +20,7 @@ use crate::status::Progress;
 use crate::supervisor::{Attempt, End, OnFailure, Policy, supervise};
 use crate::{Error, Failure, Operator, Outcome, State, TaskStatus, TombstoneWatch};
 use millstream_record::Columns;
-use millstream_runtime::Backoff;
+use millstream_runtime::{Backoff, Deadline, idle};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
 use std::convert::Infallible;
 use std::slice;
@@ -31,8 +31,6 @@ use tokio::sync::Notify;
 
 /// Maximum number of log bytes per read.
 const READ_BYTES_MAX: usize = 1 << 20;
-/// Interval at which an idle operator is asked for the records that it has given up.
-const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Cursor {
     pub lane: Arc<RunningLane>,
@@ -246,6 +244,7 @@ impl Cursor {
             wake
         };
         running.feed.behind.notify_one();
+        running.feed.moved.notify_one();
         Ok(Arc::new(Self {
             lane: lane.clone(),
             partition,
@@ -413,6 +412,7 @@ impl Cursor {
         let context = &self.lane.lanes.context;
         let clock = &context.runtime.clock;
         let mut next_settle = Duration::ZERO;
+        let mut is_settled = false;
         loop {
             let taken = self.copy(self.take()?.0);
             if let Some(last) = taken.records.offsets.last() {
@@ -434,19 +434,18 @@ impl Cursor {
                 sink.processed = Offset(last + 1);
                 sink.has_taken = false;
             } else {
-                let is_busy = sink.stored < sink.processed;
-                let wait = if is_busy {
-                    context.config.commit_interval
-                } else {
-                    IDLE_INTERVAL
+                let deadline = Deadline {
+                    elapsed: (!is_settled).then_some(next_settle),
+                    wall: None,
                 };
                 tokio::select! {
                     biased;
-                    woken = self.sleep() => woken?,
-                    () = clock.sleep(wait) => {}
+                    woken = idle(clock.as_ref(), deadline, self.sleep()) => woken.unwrap_or(Ok(()))?,
+                    () = sink.operator.changed(), if is_settled => {}
                 }
             }
-            if clock.elapsed() >= next_settle {
+            is_settled = clock.elapsed() >= next_settle;
+            if is_settled {
                 self.settle(sink).await?;
                 next_settle = clock.elapsed() + context.config.commit_interval;
             }

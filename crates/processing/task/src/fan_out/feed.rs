@@ -7,8 +7,8 @@ use super::{Filter, Lane, Selector};
 use crate::context::Context;
 use crate::input::{Batch, Input};
 use crate::supervisor::catch_panic;
-use crate::{Bounds, Error, LastError};
-use millstream_runtime::{Clock, Publish, Tasks};
+use crate::{Bounds, Error, LastError, TombstoneWatch, TopicView};
+use millstream_runtime::{Clock, Deadline, Publish, Tasks, idle};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -151,6 +151,13 @@ impl Drop for RunningFeed {
     }
 }
 
+/// The partition of a feed at its last checkpoint.
+struct Observed {
+    topic: Option<TopicView>,
+    /// Time after which the tombstone watches must advance, if the topic is compacted.
+    interval: Option<Duration>,
+}
+
 pub(super) struct Feed {
     context: Arc<Context>,
     store: Arc<Store>,
@@ -159,6 +166,8 @@ pub(super) struct Feed {
     pub members: Mutex<Members>,
     /// Notified when a detached member may need a read.
     pub behind: Notify,
+    /// Notified when the head has moved, or a member has joined.
+    pub moved: Notify,
     /// End of the last compacted range that was read.
     pub gaps_end: AtomicI64,
     /// Error of the read that is being retried, at the head and behind it.
@@ -184,6 +193,7 @@ impl Feed {
             input: Arc::new(input),
             members: Mutex::new(Members::new(bounds.high_watermark, bounds.leader_epoch)),
             behind: Notify::new(),
+            moved: Notify::new(),
             gaps_end: AtomicI64::new(0),
             errors: Default::default(),
             checkpointing: RwLock::new(()),
@@ -257,6 +267,7 @@ impl Feed {
                 }
             }
             self.behind.notify_one();
+            self.moved.notify_one();
         }
     }
 
@@ -345,11 +356,19 @@ impl Feed {
         let runtime = &self.context.runtime;
         let mut session = 0;
         let mut stored = Offset(0);
+        // Set if the last checkpoint has left nothing to store.
+        let mut settled: Option<Observed> = None;
         loop {
+            let has_changed = match settled.take() {
+                Some(observed) => self.sleep(observed).await,
+                None => true,
+            };
             // Members that keep up have passed this offset after the interval.
             let offset = self.members.lock().head.max(stored);
-            runtime.clock.sleep(CHECKPOINT_INTERVAL).await;
-            self.observe_end().await;
+            if has_changed {
+                runtime.clock.sleep(CHECKPOINT_INTERVAL).await;
+            }
+            let observed = self.observe_end().await;
             let _alone = self.checkpointing.write().await;
             // The write needs an owner epoch, so that a node that was replaced stores nothing.
             let owner = self
@@ -366,6 +385,9 @@ impl Feed {
             }
             let (mut changes, epoch) = {
                 let mut members = self.members.lock();
+                if members.head <= offset && members.have_reached_head() {
+                    settled = observed;
+                }
                 (members.marks(session, offset), members.epoch)
             };
             if std::mem::replace(&mut stored, offset) != offset {
@@ -374,24 +396,44 @@ impl Feed {
             if let Err(error) = self.store.write(&context, changes).await {
                 tracing::debug!(%error, "a feed could not store its checkpoint");
                 self.needs_session.store(true, Ordering::SeqCst);
+                settled = None;
             }
         }
     }
 
+    /// Waits until another checkpoint can be needed. Returns false if only time has passed.
+    async fn sleep(&self, observed: Observed) -> bool {
+        let clock = self.context.runtime.clock.as_ref();
+        let deadline = Deadline {
+            elapsed: observed
+                .interval
+                .map(|it| clock.elapsed().saturating_add(it)),
+            wall: None,
+        };
+        let epoch = self.members.lock().epoch;
+        tokio::select! {
+            biased;
+            moved = idle(clock, deadline, self.moved.notified()) => moved.is_some(),
+            () = self.input.changed(&self.context, observed.topic.as_ref(), epoch) => true,
+        }
+    }
+
     /// Advances the tombstone watches of the members. After an error they overestimate the lag.
-    async fn observe_end(&self) {
+    async fn observe_end(&self) -> Option<Observed> {
         let topics = &self.context.topics;
         let now = self.context.runtime.clock.now();
-        if let Ok(compaction) = topics.compaction(self.input.partition).await
-            && let Ok(bounds) = topics.bounds(self.input.partition).await
-        {
-            let retention = compaction.map_or(Duration::MAX, |it| it.tombstone_retention);
-            self.members
-                .lock()
-                .observe(now, bounds.high_watermark, retention);
-            // No read follows while the log ends before the head. The next read reports an error.
-            let _ = self.enter_epoch(bounds.leader_epoch).await;
-        }
+        let topic = topics.topic(&self.input.topic);
+        let compaction = topics.compaction(self.input.partition).await.ok()?;
+        let bounds = topics.bounds(self.input.partition).await.ok()?;
+        let retention = compaction.map(|it| it.tombstone_retention);
+        let end = bounds.high_watermark;
+        self.members
+            .lock()
+            .observe(now, end, retention.unwrap_or(Duration::MAX));
+        // No read follows while the log ends before the head.
+        self.enter_epoch(bounds.leader_epoch).await.ok()?;
+        let interval = retention.map(|it| TombstoneWatch::interval(it).max(CHECKPOINT_INTERVAL));
+        Some(Observed { topic, interval })
     }
 
     /// Announces new partitions. The feed of the first partition does so for all.

@@ -368,6 +368,12 @@ impl Members {
         }
     }
 
+    /// Returns whether a checkpoint at the head covers all members.
+    pub fn have_reached_head(&self) -> bool {
+        let mut all = self.all.iter();
+        all.all(|(id, member)| self.position(*id) >= Some(self.head.min(member.end)))
+    }
+
     /// Returns the marks that must be stored before a session's checkpoint moves to `checkpoint`.
     pub fn marks(&mut self, session: u64, checkpoint: Offset) -> Vec<Change> {
         let mut changes = Vec::new();

@@ -10,6 +10,7 @@ use crate::output::handle::TaskHandle;
 use millstream_types::{Offset, TimestampMs};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// Reads a partition, and fails if compaction can have removed a tombstone that the task needed.
@@ -40,6 +41,16 @@ impl GuardedReader {
     /// Notes that the task's target has lost its last changes, so that the task reads them again.
     pub fn rewind(&self) {
         self.is_rewound.store(true, Ordering::Relaxed);
+    }
+
+    /// See [`TombstoneGuard::forget_compaction`].
+    pub async fn forget_compaction(&self) {
+        self.state.lock().await.guard.forget_compaction();
+    }
+
+    /// See [`TombstoneGuard::read_interval`].
+    pub async fn read_interval(&self) -> Option<Duration> {
+        self.state.lock().await.guard.read_interval()
     }
 
     /// Reads once at the end of `unwritten`, which are the offsets whose results the task has yet

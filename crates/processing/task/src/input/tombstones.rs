@@ -16,6 +16,10 @@ use std::time::Duration;
 
 /// Lower limit for the interval at which an idle task stores its [`TombstoneWatch`].
 const STORE_INTERVAL_MIN: Duration = Duration::from_secs(10);
+/// Lower limit for the interval at which an idle task reads a compacted topic.
+const READ_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// A watch may lag by one part in this many of `delete.retention.ms`.
+const RETENTION_PARTS: u32 = 8;
 /// Interval at which a reader asks whether its topic is compacted.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -57,6 +61,17 @@ impl TombstoneGuard {
             self.checked_at = Some(now);
         }
         Ok(self.compaction)
+    }
+
+    /// Makes the next read ask for the compaction, because the options of the topic have changed.
+    pub const fn forget_compaction(&mut self) {
+        self.checked_at = None;
+    }
+
+    /// Returns the time after which a reader without records must read again, if there is one.
+    pub fn read_interval(&self) -> Option<Duration> {
+        let compaction = self.compaction?;
+        Some(TombstoneWatch::interval(compaction.tombstone_retention))
     }
 
     /// Reads at the end of `unsettled`, which are the offsets that a restart would read again.
@@ -196,7 +211,21 @@ impl TombstoneWatch {
 
     /// Returns whether a restart from `stored` would overestimate the lag by much.
     pub fn has_outdated(&self, stored: &Self, retention: Duration) -> bool {
-        between(stored.since_ms, self.since_ms) >= (retention / 8).max(STORE_INTERVAL_MIN)
+        self.since() >= stored.outdated_at(retention)
+    }
+
+    /// Returns the time from which a stored watch needs a successor.
+    pub(crate) fn outdated_at(&self, retention: Duration) -> TimestampMs {
+        let interval = Self::interval(retention).max(STORE_INTERVAL_MIN);
+        let interval_ms = i64::try_from(interval.as_millis()).unwrap_or(i64::MAX);
+        TimestampMs(self.since_ms.saturating_add(interval_ms))
+    }
+
+    /// Returns the longest time between two calls of [`Self::observe`] for a topic without new
+    /// records. After a longer one, the next records would seem to have waited for too long.
+    #[must_use]
+    pub fn interval(retention: Duration) -> Duration {
+        (retention / RETENTION_PARTS).max(READ_INTERVAL_MIN)
     }
 }
 

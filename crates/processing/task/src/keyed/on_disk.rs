@@ -12,8 +12,9 @@ use crate::{Error, StateSink};
 use millstream_local_copy::prefix_end;
 use std::borrow::Cow;
 
-/// Time beyond the due deadlines in which a read looks for the next one.
-const LOOKAHEAD_MS: i64 = 1000;
+/// Limits of the time beyond the due deadlines in which a read looks for the next one.
+const LOOKAHEAD_MS_MIN: i64 = 1000;
+const LOOKAHEAD_MS_MAX: i64 = 3_600_000;
 /// Length of a deadline's entry before the key of its state.
 const HEAD_BYTES: usize = 10;
 
@@ -27,6 +28,9 @@ pub(super) struct OnDisk {
     /// cross no tombstone twice.
     unread: [Vec<u8>; 2],
     committed_unread: [Vec<u8>; 2],
+    /// It is short while states change, because they leave tombstones. It then doubles with each
+    /// search, so that an idle task can sleep.
+    lookahead_ms: i64,
     /// Entries that a change of the TTL has left missing (true) or outdated (false).
     repairs: Vec<(Vec<u8>, bool)>,
 }
@@ -41,6 +45,7 @@ impl Store {
             loaded_bytes: 0,
             committed_unread: unread.clone(),
             unread,
+            lookahead_ms: LOOKAHEAD_MS_MIN,
             repairs: Vec::new(),
         });
     }
@@ -111,6 +116,7 @@ impl Store {
         let mut from = on_disk.unread[index as usize].clone();
         let end = entry(index, time.saturating_add(1), &[]);
         let bytes_max = self.held_bytes() + READ_BYTES_MAX;
+        let mut lookahead_ms = on_disk.lookahead_ms;
         let mut left = count;
         while from < end && left > 0 && self.held_bytes() < bytes_max {
             let page = disk.page(from..end.clone(), left).await?;
@@ -121,7 +127,8 @@ impl Store {
             from = match due.get(loaded).map(|due| due.to_vec()).or(page.next) {
                 Some(next) => next,
                 None => {
-                    let ahead = entry(index, time.saturating_add(1 + LOOKAHEAD_MS), &[]);
+                    let ahead = entry(index, time.saturating_add(1 + lookahead_ms), &[]);
+                    lookahead_ms = LOOKAHEAD_MS_MAX.min(2 * lookahead_ms);
                     let page = disk.page(end.clone()..ahead.clone(), 0).await?;
                     page.next.unwrap_or(ahead)
                 }
@@ -129,6 +136,7 @@ impl Store {
         }
         if let Some(on_disk) = &mut self.on_disk {
             on_disk.unread[index as usize] = from;
+            on_disk.lookahead_ms = lookahead_ms;
         }
         Ok(())
     }
@@ -182,9 +190,16 @@ impl Store {
     /// Returns a time before which no timer is due.
     #[must_use]
     pub fn next_timer(&self) -> Option<i64> {
-        let unread = |on_disk: &OnDisk| time_of(&on_disk.unread[Index::Timers as usize]);
-        let first = self.timers().next().map(|(time, _)| time);
+        self.next_deadline(Index::Timers)
+    }
+
+    /// Returns a time before which no deadline in `index` is due.
+    #[must_use]
+    pub fn next_deadline(&self, index: Index) -> Option<i64> {
+        let unread = |on_disk: &OnDisk| time_of(&on_disk.unread[index as usize]);
+        let first = self.deadlines[index as usize].first();
         first
+            .map(|(time, _)| *time)
             .into_iter()
             .chain(self.on_disk.as_ref().map(unread))
             .min()
@@ -232,6 +247,9 @@ impl Store {
             }
         }
         on_disk.unread.clone_from(&on_disk.committed_unread);
+        if on_disk.loaded_bytes > 0 || !self.states.is_empty() {
+            on_disk.lookahead_ms = LOOKAHEAD_MS_MIN;
+        }
         on_disk.unloaded += std::mem::take(&mut self.states).len();
         on_disk.loaded_bytes = 0;
         on_disk.repairs = Vec::new();

@@ -175,10 +175,20 @@ pub trait Operator: Send {
         let _ = count;
     }
 
-    /// Called at every commit interval, even without input, so that an operator can write records
-    /// that were buffered for too long.
-    async fn tick(&mut self) -> Result<(), OperatorError> {
-        Ok(())
+    /// Does the work that depends on time, such as writing records that were buffered for too long.
+    /// Returns the time on the process clock at which more of it is due, if any is.
+    ///
+    /// The task also calls it after records, after [`Self::changed`] and after a change of its
+    /// topic, but at most once in a commit interval. A task without any of these sleeps.
+    async fn tick(&mut self) -> Result<Option<Duration>, OperatorError> {
+        Ok(None)
+    }
+
+    /// Returns when the operator needs its task although no record has come: for [`Self::tick`], or
+    /// because the records that it holds have changed. It must be cancel safe, and must not lose a
+    /// change between two calls.
+    async fn changed(&mut self) {
+        std::future::pending().await
     }
 
     /// Called once at a graceful stop (pause, restart, shutdown), before the last commit.

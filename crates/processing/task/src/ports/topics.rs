@@ -344,6 +344,13 @@ pub trait Topics: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Returns when a partition has a leader epoch after `known`, or is deleted. A new leader can
+    /// lack records that were read, which [`Self::readable`] does not show. It is cancel safe.
+    async fn elected(&self, partition: TopicPartition, known: LeaderEpoch) {
+        let _ = (partition, known);
+        std::future::pending().await
+    }
+
     /// Returns the current readable range of a partition.
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error>;
 

@@ -5,11 +5,14 @@
 use super::cursors::Cursor;
 use crate::host::Upstream;
 use crate::runner::Runner;
-use crate::{Error, Frontier, Held, Origin};
+use crate::status::held::HeldSince;
+use crate::{Error, Frontier, Origin};
 use futures::future::try_join_all;
+use millstream_runtime::Clock;
 use millstream_types::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// Duration from which the status shows a wait for a writer that runs.
@@ -40,7 +43,7 @@ impl Horizon {
 /// A horizon of new tables that the task has not passed yet.
 pub(super) struct OpenHorizon {
     /// Set until the writers are done.
-    writers: Option<WriterWait>,
+    pub writers: Option<WriterWait>,
     /// Offsets by the index of their cursor, once the writers are done.
     pub ends: Option<BTreeMap<usize, Offset>>,
 }
@@ -69,10 +72,6 @@ impl OpenHorizon {
         Ok(())
     }
 
-    pub fn held(&self, now: TimestampMs) -> Option<Held> {
-        self.writers.as_ref()?.held(now)
-    }
-
     /// Returns when the wait for the writers has news for [`Self::find_ends`], and never without one.
     pub async fn changed(horizon: Option<&Self>) {
         WriterWait::changed(horizon.and_then(|it| it.writers.as_ref())).await;
@@ -85,12 +84,20 @@ impl WriterWait {
     }
 
     /// Returns the writer that holds the task, unless it runs and the wait is short.
-    pub fn held(&self, now: TimestampMs) -> Option<Held> {
+    pub fn held(&self, clock: &Arc<dyn Clock>) -> Option<HeldSince> {
         let Upstream::Waiting(Some(held)) = self.upstream.borrow().clone() else {
             return None;
         };
-        let seconds = u64::try_from(now.0.saturating_sub(self.since.0) / 1000).unwrap_or(0);
-        (held.is_stopped || is_slow(self.since, now)).then_some(Held { seconds, ..held })
+        (held.is_stopped || is_slow(self.since, clock.now())).then(|| HeldSince {
+            held,
+            since: self.since,
+            clock: clock.clone(),
+        })
+    }
+
+    /// Returns the time from which [`Self::held`] also shows a writer that runs.
+    pub const fn slow_at(&self) -> TimestampMs {
+        TimestampMs(self.since.0.saturating_add(SLOW_MS))
     }
 
     /// Returns when there is news for [`Self::poll`], and never without a wait.

@@ -15,6 +15,8 @@ use millstream_types::Offset;
 pub(super) struct Inputs {
     /// Topic of each input of the plan.
     pub topics: Vec<TopicView>,
+    /// The same topics at the last change that has woken the task.
+    pub last_seen: Vec<Option<TopicView>>,
     pub assignment: Assignment,
     /// Cursors of the shard's partitions. Those of one input are in the order of their partitions.
     pub cursors: Vec<Cursor>,
@@ -25,8 +27,9 @@ pub(super) struct Inputs {
 }
 
 impl Inputs {
-    pub const fn new(topics: Vec<TopicView>, assignment: Assignment, join: Join) -> Self {
+    pub fn new(topics: Vec<TopicView>, assignment: Assignment, join: Join) -> Self {
         Self {
+            last_seen: topics.iter().cloned().map(Some).collect(),
             topics,
             assignment,
             cursors: Vec::new(),

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Circumstances of the last search for the origins.
 pub(super) struct Lookup {
-    pipeline: Arc<Pipeline>,
+    pub pipeline: Arc<Pipeline>,
     cursors: usize,
     at: Duration,
     /// Steps whose frontiers limit the task's time.

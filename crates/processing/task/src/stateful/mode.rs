@@ -101,6 +101,11 @@ pub(super) trait Mode: Sized {
         Ok(())
     }
 
+    /// Returns whether the mode has work for the next flush, even without input.
+    fn needs_flush(&self) -> bool {
+        false
+    }
+
     /// Sets the mode's fields in the next checkpoint.
     fn describe(task: &StatefulTask<'_, Self>, checkpoint: &mut Checkpoint);
 

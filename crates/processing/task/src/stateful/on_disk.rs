@@ -81,10 +81,8 @@ impl OnDisk {
         self.place.position()
     }
 
-    /// Returns whether a position of the time `now` would have to be written.
-    pub fn is_outdated(&self, now: TimestampMs) -> bool {
-        let mut place = self.place;
-        place.watch.observe(now, place.next, place.next);
-        place.is_urgent()
+    /// Returns the time from which the copy must get a new position.
+    pub fn outdated_at(&self) -> TimestampMs {
+        self.place.urgent_at()
     }
 }

@@ -3,6 +3,7 @@
 use super::{Horizon, InputPartition, MergedBatch, MergedResult, QueryStatus, Waiting};
 use crate::{Error, Failure, Origins, Outcome};
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use millstream_local_copy::Position;
 use millstream_record::Columns;
 use millstream_types::TimestampMs;
@@ -75,13 +76,25 @@ pub trait StatefulOperator: Send {
     ) -> Result<Outcome, Rejection>;
 
     /// Returns pending records for the first output, and passes the entries that changed since the
-    /// last call to `state`. The task calls it before each commit, and once per second without
-    /// input. An error of kind `Unavailable` aborts the transaction; any other stops the task.
+    /// last call to `state`. The task calls it before each commit, and once more before it sleeps.
+    /// An error of kind `Unavailable` aborts the transaction; any other stops the task.
     async fn flush(
         &mut self,
         now: TimestampMs,
         state: &mut StateSink<'_>,
     ) -> Result<Columns, Error>;
+
+    /// Returns the wall time from which a flush can change the state, the results or the status
+    /// without input. Timers do not count. After that time, the task flushes once a second.
+    fn next_flush(&self) -> Option<TimestampMs> {
+        None
+    }
+
+    /// Returns a future that ends when a sleeping task must flush: because the state is lost, or
+    /// must move to disk.
+    fn changed(&self) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
 
     /// Commits the flushed state. [`Self::abort`] rolls back to this point.
     fn commit(&mut self);

@@ -216,6 +216,19 @@ impl Store {
         self.operator.lock().await.timers()?.next_timer()
     }
 
+    /// Returns the time at which the operator or its copy needs a flush without input.
+    pub async fn next_flush(&self) -> Option<TimestampMs> {
+        let of_operator = self.operator.lock().await.next_flush();
+        let of_copy = self.disk.as_ref().map(OnDisk::outdated_at);
+        of_operator.into_iter().chain(of_copy).min()
+    }
+
+    /// See [`StatefulOperator::changed`].
+    pub async fn changed(&self) {
+        let changed = self.operator.lock().await.changed();
+        changed.await;
+    }
+
     pub async fn waiting(&self) -> Option<Waiting> {
         self.operator.lock().await.timers()?.waiting()
     }
@@ -309,7 +322,7 @@ impl Store {
 
     /// Returns whether a commit is due without changes, to record that the copy is still complete.
     pub fn has_outdated_copy(&self, now: TimestampMs) -> bool {
-        self.disk.as_ref().is_some_and(|disk| disk.is_outdated(now))
+        self.disk.as_ref().is_some_and(|it| it.outdated_at() <= now)
     }
 
     pub async fn needs_disk(&self) -> bool {

@@ -29,7 +29,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval of flushes without input. It is also the commit interval during a backlog.
+/// Shortest interval of flushes without input. It is also the commit interval during a backlog.
 pub(super) const TICK: Duration = Duration::from_secs(1);
 /// Total size of the read buffers of an input's partitions. The next constant is the least size
 /// for one partition.
@@ -98,6 +98,7 @@ impl<M: Mode> StatefulTask<'_, M> {
                 || round.is_some()
                 || self.store.condition().await.is_full
             {
+                let before = self.before_flush();
                 self.add_partitions().await.map_err(halt)?;
                 M::complete(&mut self).await?;
                 self.report_reads().await?;
@@ -107,6 +108,9 @@ impl<M: Mode> StatefulTask<'_, M> {
                 if let Some((member, round)) = member.as_ref().zip(round) {
                     let next_timer = self.store.next_timer().await;
                     member.report(round, self.transaction.commits(), next_timer);
+                }
+                if load == Load::Idle && !has_moved && test_round.is_none() {
+                    self.sleep_if_unchanged(before, member.as_ref()).await?;
                 }
             } else if !has_moved {
                 self.rest(left, member.as_ref().filter(|_| test_round.is_none()))

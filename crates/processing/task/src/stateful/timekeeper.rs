@@ -122,16 +122,10 @@ impl<M: Mode> StatefulTask<'_, M> {
 
     /// Shows the progress of the time after a commit.
     pub(super) fn report_time(&self, of_query: Option<Frontier>) {
-        let now = self.job.context.runtime.clock.now();
-        let of_tables = self
-            .inputs
-            .table_horizon
-            .as_ref()
-            .and_then(|it| it.held(now));
-        let held = of_tables.or_else(|| self.time.writers.as_ref()?.held(now));
+        let clock = &self.job.context.runtime.clock;
+        *self.runner.board.held.lock() = self.writer_waits().find_map(|it| it.held(clock));
         let frontiers = [of_query, self.time.frontier, self.time.sorting.frontier()];
         self.runner.board.update(|head| {
-            head.held = held;
             head.frontiers = frontiers.into_iter().flatten().collect();
         });
         for (at, mut time) in self.time.state.committed_progress() {
@@ -140,6 +134,13 @@ impl<M: Mode> StatefulTask<'_, M> {
             let progress = &self.inputs.cursors[at].handle.progress;
             progress.update(|task| task.time = Some(time));
         }
+    }
+
+    /// Returns the open waits for writers: that of new tables, and that of the round.
+    pub(super) fn writer_waits(&self) -> impl Iterator<Item = &WriterWait> {
+        let horizon = self.inputs.table_horizon.as_ref();
+        let of_tables = horizon.and_then(|it| it.writers.as_ref());
+        of_tables.into_iter().chain(&self.time.writers)
     }
 
     /// Reports all that can end the open round.

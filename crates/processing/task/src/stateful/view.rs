@@ -125,6 +125,10 @@ impl Mode for View {
         Ok(())
     }
 
+    fn needs_flush(&self) -> bool {
+        self.results != Results::Current || self.group_due.is_some()
+    }
+
     fn describe(task: &StatefulTask<'_, Self>, checkpoint: &mut Checkpoint) {
         checkpoint.output = task.mode.output;
         checkpoint.is_staging = task.mode.results == Results::Old;

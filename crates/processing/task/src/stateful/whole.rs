@@ -70,7 +70,7 @@ impl StatefulTask<'_, View> {
             } else if is_stopping {
                 return Err(self.abort_at_stop().await);
             } else {
-                self.wait(TICK).await?;
+                self.wait(Some(TICK)).await?;
             }
         }
         (0..self.inputs.cursors.len()).for_each(|at| self.inputs.merge.set_target(at, None));

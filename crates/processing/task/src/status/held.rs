@@ -1,7 +1,10 @@
 //! The writer upstream for which the windows, timers or first lookups of a deployment wait.
 
+use millstream_runtime::Clock;
+use millstream_types::TimestampMs;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::sync::Arc;
 
 /// Words before the writer's name in a message.
 const LEAD: &str = "waits for the writer ";
@@ -17,6 +20,23 @@ pub struct Held {
     pub is_stopped: bool,
     /// Duration of the wait so far.
     pub seconds: u64,
+}
+
+/// A wait that goes on, and so gets longer while its task sleeps.
+pub(crate) struct HeldSince {
+    pub held: Held,
+    pub since: TimestampMs,
+    pub clock: Arc<dyn Clock>,
+}
+
+impl HeldSince {
+    pub fn now(&self) -> Held {
+        let waited_ms = self.clock.now().0.saturating_sub(self.since.0);
+        Held {
+            seconds: u64::try_from(waited_ms / 1000).unwrap_or(0),
+            ..self.held.clone()
+        }
+    }
 }
 
 impl Held {

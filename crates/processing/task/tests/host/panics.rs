@@ -252,7 +252,7 @@ impl Random for Copier {
     }
 }
 
-struct Everything;
+pub struct Everything;
 
 impl Selector for Everything {
     fn select(&self, _: &Columns, _: usize) -> Vec<(usize, Option<Arc<str>>)> {

@@ -5,6 +5,7 @@ use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_task::{CallSite, ErrorPolicy, Failure, Operator, OperatorError, Outcome, Report};
 use millstream_types::{LeaderEpoch, Offset, PartitionIndex};
+use std::time::Duration;
 
 /// A sink behind a function. Results have the offset and timestamp of their input, by which sinks
 /// track their progress. Failures refer to the input, so that dead letters can be sent again.
@@ -109,8 +110,12 @@ impl Operator for TransformedSink {
         self.inner.clear_abandoned(count);
     }
 
-    async fn tick(&mut self) -> Result<(), OperatorError> {
+    async fn tick(&mut self) -> Result<Option<Duration>, OperatorError> {
         self.inner.tick().await
+    }
+
+    async fn changed(&mut self) {
+        self.inner.changed().await;
     }
 
     async fn close(&mut self) -> Result<(), OperatorError> {

@@ -109,6 +109,7 @@ async fn tick_that_affects_no_row_writes_nothing() {
     view.flow.tick(time_ms("01-10T12:30")).unwrap();
     view.flow
         .take_state(&mut |_, _| panic!("the state changed"));
+    assert_eq!(view.flow.next_tick_ms(), Some(time_ms("01-10T12:30")));
 }
 
 #[tokio::test]

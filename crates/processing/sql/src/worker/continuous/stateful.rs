@@ -9,6 +9,7 @@ use crate::worker::message::{malformed, put, take};
 use crate::worker::{Channel, Message, decode_columns, encode_columns, outcome};
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use millstream_local_copy::Position;
 use millstream_record::Columns;
 use millstream_task::{
@@ -61,6 +62,7 @@ struct Flushed {
     has_more: bool,
     usage: Usage,
     status: Option<QueryStatus>,
+    next_flush: Option<TimestampMs>,
 }
 
 /// Size of the state. It is the answer to [`Call::Restore`] and [`Call::OpenCopy`].
@@ -266,6 +268,17 @@ impl StatefulOperator for RemoteOperator {
             state(take(&mut rest)?.unwrap_or_default(), take(&mut rest)?);
         }
         Ok(decode_columns(answer.into_part()?)?)
+    }
+
+    fn next_flush(&self) -> Option<TimestampMs> {
+        self.flushed.next_flush
+    }
+
+    fn changed(&self) -> BoxFuture<'static, ()> {
+        match &self.connection.open {
+            Some((_, channel)) => Box::pin(channel.failed()),
+            None => Box::pin(std::future::ready(())),
+        }
     }
 
     fn commit(&mut self) {
@@ -495,6 +508,7 @@ impl PendingFlush {
             has_more: self.has_more() || operator.condition().is_flushing,
             usage: Usage::of(operator)?,
             status: operator.query_status(),
+            next_flush: operator.next_flush(),
         };
         Ok(Message::new(&head).with(parts))
     }

@@ -5,13 +5,15 @@ use super::{Frontiers, Step, Waiter, graph};
 use crate::pipeline::Writers;
 use crate::status::most_severe;
 use crate::{DeploymentKey, DeploymentStatus, Held, Host, State, matches_pattern};
-use millstream_runtime::Publish;
+use millstream_runtime::{Backoff, Publish};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Interval of the looks at a paused or failed writer.
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Limits of the pause between two looks at a paused or failed writer. A change of the stored
+/// deployments ends it, but a failed task can start again without one.
+const RETRY_MIN: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(10);
 
 /// State of a wait for writers.
 #[derive(Clone, PartialEq, Eq)]
@@ -55,6 +57,7 @@ impl Host {
     ) {
         let context = &self.inner.context;
         let id = context.runtime.random.next_u64();
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
             let pipeline = self.inner.footprints.pipeline();
             let writers = &pipeline.writers(reader, inputs, context.topics.as_ref());
@@ -67,7 +70,12 @@ impl Host {
                 state.publish(Upstream::Passed(waiter.watermarks, waiter.frontiers));
                 return;
             }
-            context.runtime.clock.sleep(RETRY_INTERVAL).await;
+            context.runtime.clock.sleep(RETRY_MIN).await;
+            tokio::select! {
+                biased;
+                () = self.inner.footprints.changed(&pipeline) => backoff.reset(),
+                () = context.runtime.clock.sleep(backoff.next_delay()) => {}
+            }
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Shortest time between the starts of two rounds.
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// Age of the last round at which a time that moves without records needs the next.
-const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval of the rounds of an idle task with writers. They find a writer that has failed.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
