@@ -1,6 +1,7 @@
 //! Tests of decisions: tables of requests and results, and properties of random histories.
 
 mod access;
+mod acl_index;
 mod admission;
 mod brokers;
 mod bucket;

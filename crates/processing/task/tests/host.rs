@@ -25,6 +25,8 @@ mod panics;
 mod sleep;
 #[path = "host/sources.rs"]
 mod sources;
+#[path = "host/standbys.rs"]
+mod standbys;
 #[path = "host/stateful.rs"]
 mod stateful;
 #[path = "host/wait.rs"]

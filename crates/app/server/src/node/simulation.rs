@@ -12,6 +12,7 @@ mod faults;
 mod functions;
 mod health;
 mod http;
+mod idle;
 mod kafka;
 mod network;
 mod process;

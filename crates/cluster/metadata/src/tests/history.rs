@@ -368,6 +368,19 @@ fn leader_epochs(image: &Image) -> Vec<(TopicId, Vec<(i32, i32)>)> {
         .collect()
 }
 
+/// Compares the differences with those that a scan finds.
+fn check_changes(before: &Image, after: &Image) {
+    let all = before.topics().chain(after.topics());
+    let versions = all.map(|topic| (topic.id, (before.topic(topic.id), after.topic(topic.id))));
+    let mut expected = std::collections::BTreeMap::from_iter(versions);
+    expected.retain(|_, (old, new)| old != new);
+    let changes = after.changed_topics(before);
+    assert_eq!(changes.len(), expected.len());
+    for pair in expected.values() {
+        assert!(changes.iter().any(|one| (one.before, one.after) == *pair));
+    }
+}
+
 proptest! {
     #[test]
     fn every_history_replays_alike(history in prop::collection::vec(requests(), 1..120)) {
@@ -375,6 +388,8 @@ proptest! {
         start.replay(&Record::Cluster { cluster_id: ClusterId::ZERO, feature_level: 2 }).unwrap();
         let mut image = start.clone();
         let mut log: Vec<Vec<u8>> = Vec::new();
+        let is_large = |topic: &crate::Topic| topic.partitions.len() > 2;
+        let mut large = crate::TopicFilter::new(is_large);
         for request in &history {
             let before = image.clone();
             let Ok(records) = decide(&image, request) else {
@@ -383,6 +398,10 @@ proptest! {
             };
             image.replay_all(&records).unwrap();
             check(&image);
+            check_changes(&before, &image);
+            check_changes(&start, &image);
+            let wanted = Vec::from_iter(image.topics().filter(|topic| is_large(topic)).cloned());
+            prop_assert_eq!(large.apply(&std::sync::Arc::new(image.clone())), wanted);
             for (id, epochs) in leader_epochs(&before) {
                 let Some(topic) = image.topic(id) else { continue };
                 for (now, then) in topic.partitions.iter().zip(epochs) {

@@ -148,6 +148,78 @@ async fn waiting_requests_wake_at_records_and_expired_locks() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_wait_ends_at_a_shortened_lock_a_new_topic_and_an_interrupt() {
+    for event in ["lock", "topic", "interrupt"] {
+        let (node, log, last) = start(1).await;
+        log.append(last, &records(&["a"])).await.unwrap();
+        let receipt = receive(&log, request(1, 600, 0)).await.deliveries[0].receipt;
+        let jobs = QueueRef {
+            returned: Some("returned".to_owned()),
+            ..queue("jobs")
+        };
+        let begun = Instant::now();
+        let pause = Duration::from_millis(5_100);
+        let cause = async {
+            sleep(pause).await;
+            if event == "lock" {
+                let changes = [(receipt, Settle::Hide(Duration::ZERO))];
+                log.settle(&jobs, &changes).await.unwrap();
+            } else if event == "topic" {
+                node.topic("returned", 1, &[]).await;
+                let mut partitions = log.topic("returned").unwrap().topic_partitions();
+                let first = partitions.next().unwrap();
+                log.append(first, &records(&["b"])).await.unwrap();
+            }
+        };
+        let interrupt = sleep(if event == "interrupt" { pause } else { MINUTE });
+        let request = request(1, 600, 20);
+        let wait = log.receive_until(&jobs, &request, Box::pin(interrupt));
+        let (received, ()) = join(wait, cause).await;
+        let count = usize::from(event != "interrupt");
+        assert_eq!(received.unwrap().deliveries.len(), count, "{event}");
+        assert_eq!(begun.elapsed().as_millis() / 100, 51, "{event}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_request_makes_no_attempts() {
+    let (_node, log, _) = start(1).await;
+    receive(&log, request(1, 0, 0)).await;
+    let mut wait = std::pin::pin!(receive(&log, request(1, 0, 20)));
+    let mut polls = 0;
+    std::future::poll_fn(|context| {
+        polls += 1;
+        wait.as_mut().poll(context)
+    })
+    .await;
+    assert!(polls <= 8, "{polls}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_its_own_topic_wakes_a_wait_for_a_change() {
+    let (node, log, _) = start(1).await;
+    let jobs = log.topic("jobs").unwrap();
+    log.changed("jobs", None).await;
+    let mut deleted = log.changed("jobs", Some(&jobs));
+    let mut polls = 0;
+    let counted = std::future::poll_fn(|context| {
+        polls += 1;
+        deleted.as_mut().poll(context)
+    });
+    // `join_all` has no waker for each future, but this set has.
+    let mut waits = futures::stream::FuturesUnordered::from_iter([counted]);
+    let change = async {
+        join(log.changed("other", None), node.topic("other", 1, &[])).await;
+        sleep(10 * MINUTE).await;
+        Topics::delete(&log, &jobs).await.unwrap();
+    };
+    let both = join(futures::StreamExt::next(&mut waits), change);
+    tokio::time::timeout(20 * MINUTE, both).await.unwrap();
+    drop(waits);
+    assert_eq!(polls, 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_deleted_queue_ends_its_waits() {
     let (_node, log, last) = start(1).await;
     log.append(last, &records(&["a"])).await.unwrap();

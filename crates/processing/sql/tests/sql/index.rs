@@ -485,3 +485,32 @@ async fn each_form_reads_the_same_rows_of_a_small_and_a_large_table() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_follower_sleeps_until_its_topic_gets_a_partition() {
+    use futures::TryStreamExt;
+    let runtime = Runtime::simulated(7, Arc::new(SimDisk::new()));
+    let harness = Harness::on(runtime, Limits::default(), Arc::new(NoSystem));
+    harness.topic("t", 1, None).await;
+    let caller = Arc::new(Caller::default());
+    let session = Session {
+        engine: harness.engine.clone(),
+        access: caller.clone(),
+        views: caller,
+        uncommitted: None,
+    };
+    // With a position, each wake-up gives a line.
+    let follower = session.follow("SELECT _partition FROM t", Some("")).await;
+    let mut lines = Box::pin(follower.unwrap().lines());
+    let mut next = async || {
+        let ten_minutes = Duration::from_secs(600);
+        let chunk = tokio::time::timeout(ten_minutes, lines.try_next()).await;
+        Some(String::from_utf8(chunk.ok()?.unwrap()?.to_vec()).unwrap())
+    };
+    assert!(next().await.unwrap().contains("position"));
+    assert_eq!(next().await, None);
+    harness.topics.inner.grow("t", 2);
+    harness.append("t", 1, &[(1, None, Some(b"{}"))]).await;
+    next().await.unwrap();
+    assert!(next().await.unwrap().contains(r#""_partition":1"#));
+}

@@ -26,6 +26,7 @@ pub struct Node {
     pub runtime: Runtime,
     pub disk: Arc<SimDisk>,
     pub config: Config,
+    pub metrics: Metrics,
 }
 
 impl Node {
@@ -39,6 +40,7 @@ impl Node {
             runtime,
             disk,
             config: Config::default(),
+            metrics: Metrics::new(),
         }
     }
 
@@ -52,7 +54,7 @@ impl Node {
             runtime: self.runtime.clone(),
             topics: self.topics.clone(),
             store,
-            metrics: Metrics::new(),
+            metrics: self.metrics.clone(),
         };
         let host = Host::new(ports, self.config.clone());
         host.register(self.kind.clone());
@@ -169,6 +171,10 @@ fn take_one(count: &AtomicU32) -> bool {
 impl Kind for TestKind {
     fn kind(&self) -> DeploymentKind {
         DeploymentKind::Function
+    }
+
+    fn reads_patterns(&self) -> bool {
+        true
     }
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), Error> {

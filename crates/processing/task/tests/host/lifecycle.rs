@@ -258,10 +258,48 @@ async fn new_partitions_of_the_input_are_read_from_their_start() {
         .await
         .unwrap();
     state(&host, &key(), State::Running).await;
+    tokio::time::sleep(Duration::from_secs(60)).await;
     node.topics.grow("in", 2);
     node.produce("in", 1, &["a"]).await;
     until("it is through", || node.values("out", 0) == ["a"]).await;
     assert_eq!(host.deployment_status(&key()).unwrap().tasks.len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_topic_that_matches_a_pattern_is_read() {
+    let node = Node::new();
+    node.topic("in.a", 1).await;
+    let host = node.start();
+    let pattern = spec(json!({"from": "in.*"}));
+    host.deploy(key(), pattern).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    node.topic("in.b", 1).await;
+    node.produce("in.b", 0, &["a"]).await;
+    until("it is through", || node.values("out", 0) == ["a"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_reader_updates_the_gauges() {
+    let node = Node::new();
+    node.topic("in", 1).await;
+    let host = node.start();
+    host.deploy(key(), spec(json!({}))).await.unwrap();
+    node.produce("in", 0, &["a"]).await;
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    let labels = ["function", "f", "running"];
+    let gauge = &millstream_telemetry::catalogue::TASKS;
+    let running = || node.metrics.gauge(gauge, &labels).value();
+    assert_eq!(running(), 0);
+    host.refresh_gauges().await;
+    assert_eq!(running(), 1);
+
+    host.pause(&key()).await.unwrap();
+    state(&host, &key(), State::Paused).await;
+    host.refresh_gauges().await;
+    assert_eq!(running(), 1, "readers share an update for a second");
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    host.refresh_gauges().await;
+    assert_eq!(running(), 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -113,7 +113,7 @@ fn starting_nodes_replace_a_controller_that_they_cannot_call() {
 }
 
 /// Starts three nodes with one topic.
-async fn start() -> (&'static Cluster, Faults) {
+pub async fn start() -> (&'static Cluster, Faults) {
     let shape = Shape {
         nodes: 3,
         is_durable: false,
@@ -130,7 +130,7 @@ async fn start() -> (&'static Cluster, Faults) {
 }
 
 /// Returns within a millisecond after `holds` has become true.
-async fn until(what: &str, holds: impl Fn() -> bool) {
+pub async fn until(what: &str, holds: impl Fn() -> bool) {
     within(RECOVERY_SECONDS, what, async {
         while !holds() {
             sleep(Duration::from_millis(1)).await;
