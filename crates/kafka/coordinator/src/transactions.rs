@@ -13,8 +13,8 @@ use millstream_txn::{
     AddRequest, Effects, EndRequest, Error as TxnError, Identity, InitRequest, ListFilter, Marker,
     NO_SEQUENCE, Now, Outcome, Partition, Shard, Transaction, VerificationRequest, Version, Waiter,
 };
-use millstream_types::internal_topics::OFFSETS_TOPIC;
-use millstream_types::{LeaderEpoch, PartitionIndex};
+use millstream_types::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use millstream_types::{ErrorKind, LeaderEpoch, PartitionIndex};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -200,7 +200,14 @@ impl Handle {
                 self.add_partitions(transactional_producer, partitions.clone())
                     .await
             }
-            Version::Classic => self.check_added(transactional_producer, partitions),
+            Version::Classic => {
+                let id = &transactional_producer.id;
+                let index = self.inner.transactions.slot_of(id)?.index();
+                match self.check_added(transactional_producer, partitions) {
+                    Err(Error::Transaction(error)) => Err(self.confirm(id, index, error).await),
+                    checked => checked,
+                }
+            }
         }
     }
 
@@ -407,12 +414,37 @@ impl Handle {
         decide: impl FnOnce(&mut Shard, Waiter, Now) -> Effects,
     ) -> Result<Identity, Error> {
         check_id(id)?;
-        let receiver = self.inner.transactions.slot_of(id)?.begin(id, decide)?;
+        let slot = self.inner.transactions.slot_of(id)?;
+        let receiver = slot.begin(id, decide)?;
         // The slot was unloaded while the request was waiting.
         let answer = receiver
             .await
             .map_err(|_| TxnError::NotCoordinator { id: id.to_owned() })?;
-        Ok(answer?)
+        match answer {
+            Ok(identity) => Ok(identity),
+            Err(error) => Err(self.confirm(id, slot.index(), error).await),
+        }
+    }
+
+    /// Turns an error that ends a producer or its transaction into NOT_COORDINATOR, unless a
+    /// majority confirms that this node still leads the partition `index`. A deposed coordinator
+    /// lacks the epochs and partitions that its successor has granted.
+    async fn confirm(&self, id: &str, index: PartitionIndex, error: TxnError) -> Error {
+        let is_final = matches!(error.kind(), ErrorKind::Fenced | ErrorKind::Conflict)
+            && !matches!(error, TxnError::ConcurrentTransactions { .. });
+        if !is_final {
+            return error.into();
+        }
+        let nodes = &self.inner.remote.nodes;
+        let before = nodes.leader(TRANSACTIONS_TOPIC, index);
+        let is_confirmed = before.is_none_or(|leader| leader.node == nodes.local())
+            && nodes.catch_up().await.is_ok()
+            && nodes.leader(TRANSACTIONS_TOPIC, index) == before;
+        if is_confirmed {
+            error.into()
+        } else {
+            TxnError::NotCoordinator { id: id.to_owned() }.into()
+        }
     }
 }
 

@@ -55,6 +55,17 @@ impl Client {
         }
     }
 
+    /// Returns the node that got the last request.
+    pub const fn host(&self) -> Host {
+        self.host
+    }
+
+    /// Sends the next request to this node, as a client with old or new metadata would.
+    pub async fn connect_to(&mut self, host: Host) {
+        self.host = host;
+        self.socket = Some(connect(host).await.unwrap());
+    }
+
     /// Repeats a request until its error code is not retriable.
     pub async fn call<R: Request>(
         &mut self,
@@ -227,10 +238,8 @@ impl Producer {
         }
     }
 
-    /// Sends the next request to this node, as a client with old or new metadata would.
     pub async fn connect_to(&mut self, host: Host) {
-        self.client.host = host;
-        self.client.socket = Some(connect(host).await.unwrap());
+        self.client.connect_to(host).await;
     }
 
     pub async fn send(&mut self, header: Option<(&str, &str)>) {

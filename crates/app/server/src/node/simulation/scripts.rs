@@ -3,12 +3,13 @@
 use super::bucket::Bucket;
 use super::cluster::{Cluster, Shape, node_id};
 use super::faults::{Fault, Faults, Lasting, RECOVERY_SECONDS};
-use super::kafka::{Client, Consumer, Producer, Role, record};
+use super::kafka::{Client, Consumer, Producer, Role, record, text};
 use super::run_script;
 use super::scenario::{Phase, outlast};
 use super::world::{Host, eventually, within};
-use kafka_protocol::messages::ProduceRequest;
+use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest};
 use millstream_metadata::Partition;
+use millstream_types::internal_topics::TRANSACTIONS_TOPIC;
 use serde_json::json;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -50,6 +51,41 @@ fn a_deposed_leader_sends_an_idempotent_producer_to_its_successor() {
         for host in [leader(cluster).unwrap(), deposed] {
             producer.connect_to(host).await;
             within(RECOVERY_SECONDS, "a write", producer.send(None)).await;
+        }
+    });
+}
+
+#[test]
+fn a_deposed_coordinator_does_not_fence_the_producer_of_its_successor() {
+    run_script(0..1, async |_| {
+        let (cluster, mut faults) = start().await;
+        let mut client = Client::new(cluster, "payer", Role::TransactionCoordinator);
+        let mut request = InitProducerIdRequest::default()
+            .with_transactional_id(Some(text("payer")))
+            .with_transaction_timeout_ms(60_000);
+        let mut bump_epoch = async |client: &mut Client| {
+            let response = client.call(&request, 4, |it| it.error_code).await.unwrap();
+            request.producer_id = response.producer_id;
+            request.producer_epoch = response.producer_epoch;
+        };
+        bump_epoch(&mut client).await;
+        let deposed = client.host();
+        let coordinator = || {
+            let image = cluster.image();
+            let topic = image.topic_named(TRANSACTIONS_TOPIC)?;
+            let index = millstream_coordinator::partition_of("payer", 2);
+            Host::try_from(topic.partition(index)?.leader.0).ok()
+        };
+        assert_eq!(coordinator(), Some(deposed));
+        faults.begin(Fault::Isolation, deposed).await;
+        until("the failover", || {
+            coordinator().is_some_and(|host| host != deposed)
+        })
+        .await;
+        sleep(Duration::from_millis(200)).await;
+        for host in [coordinator().unwrap(), deposed] {
+            client.connect_to(host).await;
+            within(RECOVERY_SECONDS, "an epoch", bump_epoch(&mut client)).await;
         }
     });
 }
