@@ -9,10 +9,11 @@ use wasmparser::{Parser, Payload};
 use wasmtime::component::Component;
 
 /// The memory of a compilation is this base, and multiples of the component's size and of the size
-/// of its code sections. That gives 72 MiB for the script engine.
-const COMPILATION_BYTES_MIN: usize = 34 << 20;
-const COMPILATION_BYTES_PER_BYTE: usize = 4;
-const COMPILATION_BYTES_PER_CODE_BYTE: usize = 16;
+/// of its code sections. They fit the measured peaks for the script engine (77 MiB), and for
+/// components in Go (251 MiB) and Python (419 MiB with the upload).
+const COMPILATION_BYTES_MIN: usize = 8 << 20;
+const COMPILATION_BYTES_PER_BYTE: usize = 12;
+const COMPILATION_BYTES_PER_CODE_BYTE: usize = 19;
 
 /// The compiled code of one component.
 pub(crate) struct Code {
