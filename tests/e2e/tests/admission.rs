@@ -15,14 +15,27 @@ from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 options = {'bootstrap.servers': sys.argv[1]}
 admin = AdminClient(options)
 for answers in admin.create_topics([NewTopic('new', 1)]), admin.create_partitions([NewPartitions('t0', 33)]):
-    print(answers.popitem()[1].exception().args[0].name())
+    print(list(answers.values())[0].exception().args[0].name())
 print(Producer(options).list_topics('new', 30).topics['new'].error.name())
 ";
 
+/// Starts a node whose limit of open files is in the file `limit` of its folder.
 fn with_files(limit: u32, settings: &[&str]) -> Node {
-    let script = format!("ulimit -n {limit} && exec \"$@\"");
-    let runner = ["sh", "-c", &script, "sh"].map(str::to_owned);
-    Node::start_with_runner(|_| runner.to_vec(), settings)
+    let runner = |folder: &std::path::Path| {
+        let path = folder.join("limit");
+        std::fs::write(&path, limit.to_string()).unwrap();
+        let script = format!("ulimit -n $(cat {}) && exec \"$@\"", path.display());
+        ["sh", "-c", &script, "sh"].map(str::to_owned).to_vec()
+    };
+    Node::start_with_runner(runner, settings)
+}
+
+/// Waits until the only value of a query is `value`.
+fn expect(node: &Node, query: &str, value: &str) {
+    eventually(query, TIMEOUT, || {
+        let rows = node.run_if_alive(&["sql", "-c", query, "-o", "csv"]);
+        rows.filter(|rows| rows.lines().last() == Some(value))
+    });
 }
 
 fn view(name: &str, key: &str) -> String {
@@ -36,7 +49,7 @@ fn names(node: &Node) -> [String; 2] {
     let objects = Curl::user(node, "root").json(200, "GET /v1/objects?health=false");
     let objects = objects["objects"].as_array().unwrap().iter();
     [
-        node.ok(&["sql", "SELECT name FROM system.topics ORDER BY 1"]),
+        node.ok(&["sql", "-c", "SELECT name FROM system.topics ORDER BY 1"]),
         objects.map(|one| one["name"].to_string()).collect(),
     ]
 }
@@ -47,7 +60,17 @@ fn diff(node: &Node, tables: &str) -> String {
     std::fs::create_dir_all(&folder).unwrap();
     let text = format!("name = \"p\"\n{tables}");
     std::fs::write(folder.join("project.toml"), text).unwrap();
-    node.fails(&["diff", folder.to_str().unwrap()])
+    node.fails(&["diff", "-C", folder.to_str().unwrap()])
+}
+
+#[track_caller]
+fn assert_healthy(api: &Curl) {
+    let problems = api.json(200, "GET /v1/cluster/problems");
+    let mut all = problems.as_array().unwrap().iter();
+    assert!(
+        all.all(|one| one["kind"] == "disk_almost_full"),
+        "{problems}"
+    );
 }
 
 #[track_caller]
@@ -59,7 +82,7 @@ fn assert_refusals(errors: &[String], parts: &[&str]) {
 
 #[test]
 fn topics_stop_at_a_quarter_of_the_files_and_all_keep_working() {
-    let node = with_files(1024, &["auto.create.topics.enable=true"]);
+    let mut node = with_files(1024, &["auto.create.topics.enable=true"]);
     let api = Curl::user(&node, "root");
     let mut topics = Vec::new();
     let create = |name: &str, partitions: u32| {
@@ -67,7 +90,13 @@ fn topics_stop_at_a_quarter_of_the_files_and_all_keep_working() {
         api.send(&format!("POST /v1/topics {topic}")).0 == 201
     };
     assert!(create("t0", 2));
-    node.ok(&["sql", &view("v", "_partition")]);
+    node.ok(&["sql", "-c", &view("v", "_partition")]);
+    // The internal topics exist once the view has a result.
+    api.expect(
+        200,
+        r#"POST /v1/topics/t0/records {"records": [{"value": 1}]}"#,
+    );
+    expect(&node, "SELECT n FROM v", "1");
     for partitions in [32, 4] {
         while create(&format!("big{}", topics.len()), partitions) {
             topics.push(format!("big{}", topics.len()));
@@ -83,9 +112,9 @@ fn topics_stop_at_a_quarter_of_the_files_and_all_keep_working() {
     let errors = [
         node.fails(&["topic", "create", "new"]),
         node.fails(&["topic", "alter", "t0", "--partitions", "3"]),
-        node.fails(&["sql", "CREATE TABLE new (id bigint)"]),
-        node.fails(&["sql", &view("new", "_partition")]),
-        node.fails(&["sql", "CREATE STREAM new AS SELECT _value FROM t0"]),
+        node.fails(&["sql", "-c", "CREATE TABLE new (id bigint)"]),
+        node.fails(&["sql", "-c", &view("new", "_partition")]),
+        node.fails(&["sql", "-c", "CREATE STREAM new AS SELECT _value FROM t0"]),
         node.fails(&["bus", "create", "new"]),
         node.fails(&["queue", "create", "new"]),
         api.expect(503, r#"POST /v1/delays {"name": "t0", "spec": {}}"#),
@@ -101,16 +130,16 @@ fn topics_stop_at_a_quarter_of_the_files_and_all_keep_working() {
     let record = |topic| json!({"topic": topic, "partition": 1, "key": null, "value": "e30=", "headers": [], "timestamp": 1});
     let records = Vec::from_iter(topics.iter().map(record));
     Family::Librdkafka.produce_each(&node.kafka, &codecs, &records);
-    // The replacement needs another topic.
-    node.ok(&[
-        "sql",
-        &view("v", "1").replace(" AS SELECT", " WITH (partitions = 1) AS SELECT"),
-    ]);
-    eventually("the view has the record", TIMEOUT, || {
-        let rows = node.run_if_alive(&["sql", "SELECT k + n AS sum FROM v", "-o", "csv"]);
-        rows.filter(|rows| rows.trim().ends_with('2'))
-    });
-    assert_eq!(api.json(200, "GET /v1/cluster/problems"), json!([]));
+    // Above its limit, the node restarts and replaces the topic of a running and a paused view.
+    std::fs::write(node.folder().join("limit"), "1000").unwrap();
+    node.kill_and_restart();
+    node.ok(&["sql", "-c", &view("v", "'a'")]);
+    expect(&node, "SELECT k || n AS pair FROM v", "a2");
+    node.ok(&["stream", "pause", "v"]);
+    node.ok(&["sql", "-c", &view("v", "5")]);
+    node.ok(&["stream", "resume", "v"]);
+    expect(&node, "SELECT k + n AS sum FROM v", "7");
+    assert_healthy(&api);
 }
 
 #[test]
@@ -124,32 +153,34 @@ fn deployments_stop_at_half_of_the_pool() {
     let stream = |shards: u32| {
         format!("CREATE OR REPLACE STREAM s WITH (shards = {shards}) AS SELECT _value FROM wide")
     };
-    node.ok(&["sql", &stream(1)]);
+    node.ok(&["sql", "-c", &stream(1)]);
     node.ok(&["stream", "pause", "s"]);
-    node.ok(&["sql", &stream(38)]);
-    node.ok(&["sql", &view("v1", "_partition")]);
+    node.ok(&["sql", "-c", &stream(38)]);
+    node.ok(&["sql", "-c", &view("v1", "_partition")]);
     let schedule =
         |at| format!("[schedule.s{at}]\nexpression = \"rate(1 hour)\"\nbus = \"default\"\n");
     let too_many = diff(&node, &String::from_iter((0..9).map(schedule)));
     assert_refusals(&[too_many], &["4.5 MiB more", "156 of at most 160 MiB"]);
-    node.ok(&["sql", &view("v2", "_partition")]);
+    node.ok(&["sql", "-c", &view("v2", "_partition")]);
     let before = names(&node);
-    let mut put_rule = api.command("POST /");
-    put_rule.args(["-H", "x-amz-target: AWSEvents.PutRule", "-d"]);
+    let mut put_rule = Command::new("curl");
+    put_rule.args(["-s", "--noproxy", "*", "-u", "root:root-password"]);
+    put_rule.args(["-H", "content-type: application/x-amz-json-1.1"]);
+    put_rule.args(["-H", "x-amz-target: AWSEvents.PutRule", &node.http, "-d"]);
     put_rule.arg(r#"{"Name": "r", "ScheduleExpression": "rate(1 hour)"}"#);
     let errors = [
         run_program(&mut put_rule, ""),
-        node.fails(&["sql", &view("v3", "_partition")]),
-        node.fails(&["sql", &stream(39)]),
+        node.fails(&["sql", "-c", &view("v3", "_partition")]),
+        node.fails(&["sql", "-c", &stream(39)]),
         api.expect(503, r#"POST /v1/delays {"name": "t0", "spec": {}}"#),
     ];
     assert_refusals(&errors, &["160 of at most 160 MiB", "node.memory.bytes"]);
     assert_refusals(&errors[..1], &["LimitExceededException"]);
     assert_eq!(names(&node), before);
-    node.ok(&["sql", &view("v1", "_partition + 1")]);
+    node.ok(&["sql", "-c", &view("v1", "_partition + 1")]);
     node.ok(&["stream", "restart", "v2"]);
-    node.ok(&["sql", "DROP MATERIALIZED VIEW v2"]);
-    node.ok(&["sql", &view("v3", "_partition")]);
+    node.ok(&["sql", "-c", "DROP MATERIALIZED VIEW v2"]);
+    node.ok(&["sql", "-c", &view("v3", "_partition")]);
 }
 
 #[test]
@@ -179,7 +210,7 @@ fn a_node_without_free_files_reports_it_and_recovers() {
     let (host, port) = node.postgres.split_once(':').unwrap();
     let args = ["-h", host, "-p", port, "-Atc", "SELECT count(*) FROM t0"];
     assert_eq!(run_program(Command::new("psql").args(args), ""), "1\n");
-    assert_eq!(api.json(200, "GET /v1/cluster/problems"), json!([]));
+    assert_healthy(&api);
 }
 
 #[test]

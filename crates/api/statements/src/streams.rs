@@ -290,7 +290,11 @@ impl Streams {
         for topic in &rollout.deleted_topics {
             change.delete_schemas(topic);
         }
+        let key = StreamSpec::key(&spec.name);
         let mut value = json!(spec);
+        // The spec names its topics only while it parses, so this comes before the changes below.
+        self.host
+            .check_room(&[Deployment::new(key.clone(), value.clone())])?;
         for OwnedSchema {
             subject,
             schema_type,
@@ -315,7 +319,6 @@ impl Streams {
                 value["view"]["schema_ids"][subject] = Value::Null;
             }
         }
-        let key = StreamSpec::key(&spec.name);
         let current = self.host.deployment(&key);
         if current.as_ref().is_some_and(|it| it.pending.is_some()) {
             let message = format!("another command is changing {:?}: try again", spec.name);
@@ -325,7 +328,6 @@ impl Streams {
             .host
             .next_generation(current.as_ref(), key.clone(), value);
         let next = next.await?.with_author(caller.author());
-        self.host.check_room(std::slice::from_ref(&next))?;
         let generation = next.generation;
         change.put(&next.after_deleting(&rollout.deleted_topics, rollout.starts_over));
         change.commit().await?;

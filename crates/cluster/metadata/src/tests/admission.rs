@@ -3,7 +3,7 @@
 use super::{assigned, create, plan_moves};
 use crate::admission::{Capacity, Demand, Room};
 use crate::brokers::tests::{registration, unfence};
-use crate::brokers::{Fence, Register};
+use crate::brokers::{Fence, FormCluster, Register};
 use crate::deployments::{self, Put};
 use crate::links::{self, Follow, SourceTopic};
 use crate::partitions::Grow;
@@ -11,7 +11,7 @@ use crate::reassignment::{Reassign, SetReplicas};
 use crate::restore::{Begin, Restore};
 use crate::topics::{Create, Delete, Ensure, Layout, Recover, Renew, TopicRef};
 use crate::{AUTOMATIC, Batch, Command, DeploymentRecord, Error, Image, Request, owners};
-use millstream_types::{BrokerId, PartitionIndex, TopicId, TopicPartition};
+use millstream_types::{BrokerId, ClusterId, PartitionIndex, TopicId, TopicPartition};
 use serde_json::json;
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -57,6 +57,8 @@ fn start(image: &mut Image, node: i32, mib: u64, replicas: u64) {
 
 fn nodes(mib: &[u64], replicas: u64) -> Image {
     let mut image = Image::default();
+    let cluster_id = ClusterId(Uuid::from_u128(9));
+    commit(&mut image, FormCluster { cluster_id });
     for (node, mib) in (1..).zip(mib) {
         start(&mut image, node, *mib, replicas);
     }

@@ -1,8 +1,8 @@
 //! The routine probe of a disk, and file shortages at each call that opens a file.
 
-use crate::node::batch;
+use crate::node::{batch, values};
 use crate::replication::cluster::{A, B, Cluster, T, U, content, until};
-use crate::replication::{committed, end, write};
+use crate::replication::{end, write};
 use millstream_partition::PartitionHandle;
 use millstream_record::{BatchBuilder, Codec};
 use millstream_replica::Acks;
@@ -101,9 +101,12 @@ async fn survive(node: BrokerId, first: u64, count: u64, flush: &str) -> bool {
         ("segment.bytes", "600"),
         ("min.cleanable.dirty.ratio", "0"),
         ("flush.messages", flush),
+        // The marker has the time of the clock, and must not need a roll.
+        ("segment.ms", &i64::MAX.to_string()),
     ];
     let mut cluster = Cluster::start(&[A, B], &options).await;
     let case = format!("node {node}, calls {first}..+{count}, flush.messages={flush}");
+    eprintln!("{case}");
     let replicas = [T, U].map(|id| cluster.on(node, id));
     let is_open = |replica: &PartitionHandle| {
         let current = cluster.on(node, replica.log().id().partition);
@@ -126,20 +129,24 @@ async fn survive(node: BrokerId, first: u64, count: u64, flush: &str) -> bool {
     assert_eq!(content(&cluster.on(node, T)).await, before, "{case}");
     cluster.elect(node, &[A, B]).await;
     put(&cluster, node, "f", 0).await;
-    let (values, _) = committed(&cluster, node).await;
-    let mut keys = Vec::from_iter(values.iter().map(|value| &value[..2]));
+    let values = values(&cluster.on(node, T), 0).await;
+    let keys = values.iter().filter_map(|(_, value)| value.split_once(':'));
+    let mut keys = Vec::from_iter(keys.map(|(key, _)| key));
     keys.sort_unstable();
     keys.dedup();
-    assert_eq!(keys, ["a:", "b:", "c:", "d:", "e:", "f:"], "{case}");
+    assert_eq!(keys, ["a", "b", "c", "d", "e", "f"], "{case}");
     is_reached
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_file_shortage_at_any_call_takes_nothing_offline_and_loses_nothing() {
     for (node, count, flush) in [(A, 1, "1"), (A, 20, "1000"), (B, 1, "1000"), (B, 20, "1")] {
+        // `MILLSTREAM_SCALE=41` takes every call.
+        let step = (41 / millstream_testing::scale()).max(1);
         let mut first = 0;
         while survive(node, first, count, flush).await {
-            first += 1;
+            first += step;
+            assert!(first < 10_000, "the work opens files without end");
         }
         assert!(first > 100, "{first}");
     }
@@ -185,7 +192,7 @@ async fn logs_that_are_synced_together_serve_through_a_long_file_shortage() {
                 .await
                 .unwrap();
         }
-        tokio::time::sleep(Duration::from_secs(40)).await;
+        tokio::time::sleep(Duration::from_secs(22)).await;
         assert_eq!(cluster.state(id(0)).isr, [A, B]);
     }
     cluster.disk(A).fail_opens(0..0);

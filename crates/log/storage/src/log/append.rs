@@ -3,6 +3,7 @@
 
 use super::{Log, Shared};
 use crate::error::Error;
+use crate::names::{self, Suffix};
 use crate::scan::BatchPosition;
 use crate::segment::{NextBatch, Segment};
 use crate::tally::Span;
@@ -258,10 +259,20 @@ impl Shared {
             return Ok(active.clone());
         }
         active.complete_files().await?;
-        let segment =
-            Arc::new(Segment::create(&self.runtime, &self.folder, base, self.jitter_ms()).await?);
         let config = self.config.lock().clone();
-        segment.preallocate(&config).await?;
+        let created = async {
+            let jitter_ms = self.jitter_ms();
+            let segment = Segment::create(&self.runtime, &self.folder, base, jitter_ms).await?;
+            segment.preallocate(&config).await?;
+            Ok(Arc::new(segment))
+        };
+        let segment = match created.await {
+            Ok(segment) => segment,
+            Err(error) => {
+                self.complete(self.undo_roll(base)).await?;
+                return Err(error);
+            }
+        };
         active.release_preallocation(&config).await;
         // Batches of a compacted log can leave a gap before `base`, which readers must pass.
         active.close_before(base);
@@ -272,6 +283,19 @@ impl Shared {
         }
         self.flush_soon();
         Ok(segment)
+    }
+
+    /// Removes the files of a segment that could not be started. Smaller batches can still go to the
+    /// active segment, and the next start would take their overlap with these files for damage.
+    async fn undo_roll(&self, base: Offset) -> Result<(), Error> {
+        let disk = &self.runtime.disk;
+        let path = names::file(&self.folder, base, Suffix::Log);
+        if !disk.exists(&path).await.map_err(Error::io("find", &path))? {
+            return Ok(());
+        }
+        self.remove_log_files(base).await?;
+        let synced = disk.sync_dir(&self.folder).await;
+        synced.map_err(Error::io("sync", &self.folder))
     }
 }
 
