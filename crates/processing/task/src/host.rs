@@ -36,7 +36,7 @@ use crate::{
 use entry::Entry;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use millstream_runtime::{Runtime, Tasks};
+use millstream_runtime::{Publish, Runtime, Tasks};
 use millstream_telemetry::Metrics;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,6 +86,8 @@ struct Inner {
     reconcile_needed: Arc<Notify>,
     /// Changes with the owners, and with the node's membership.
     owners_changed: watch::Sender<()>,
+    /// Changes when a connector may have stopped or has an error.
+    connector_stops: watch::Sender<()>,
     /// Time until which the gauges count as current. Its lock is held during an update.
     gauges_valid_until: tokio::sync::Mutex<Duration>,
     tasks: Tasks,
@@ -130,6 +132,7 @@ impl Host {
             owners: OnceLock::new(),
             reconcile_needed: Arc::default(),
             owners_changed: watch::Sender::new(()),
+            connector_stops: watch::Sender::new(()),
             gauges_valid_until: tokio::sync::Mutex::default(),
             tasks,
         });
@@ -411,6 +414,9 @@ impl Host {
             .map(|stored| self.shard_entry(&key, &stored))
         {
             Box::pin(self.inner.reconcile(&entry)).await;
+            if let Some(stops) = self.inner.stops_of(&key) {
+                stops.publish(());
+            }
             Box::pin(self.keep_finishing(&entry)).await;
         }
         key

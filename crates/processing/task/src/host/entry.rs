@@ -77,7 +77,7 @@ impl Entry {
             owner,
             owners: host.owners.get().cloned(),
         });
-        let errors = Arc::new(ErrorLog::default());
+        let errors = Arc::new(ErrorLog::new(host.stops_of(key).cloned()));
         let board = Arc::new(StatusBoard::new(
             deployment,
             State::Starting,

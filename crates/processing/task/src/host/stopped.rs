@@ -3,16 +3,17 @@
 //! also restarts a connector with an error when its secrets change, because a new password can end
 //! the error.
 
-use super::Host;
 use super::entry::Entry;
+use super::{Host, Inner};
 use crate::{
     Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, Kind, SourceProgress, State,
 };
 use futures::future::join_all;
-use millstream_runtime::next_change;
+use millstream_runtime::{Deadline, idle, next_change};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between the measurements of one source. Each opens a connection.
@@ -41,10 +42,18 @@ impl Entry {
     }
 }
 
+impl Inner {
+    /// Returns the channel for the stops and errors of a deployment, if it is a connector.
+    pub(super) fn stops_of(&self, key: &DeploymentKey) -> Option<&watch::Sender<()>> {
+        (key.kind == DeploymentKind::Connector).then_some(&self.connector_stops)
+    }
+}
+
 impl Host {
     pub(super) async fn measure_stopped(&self) -> Infallible {
+        let mut stops = self.inner.connector_stops.subscribe();
         loop {
-            self.next_poll().await;
+            self.next_poll(&mut stops).await;
             if let Ok(kind) = self.kind(DeploymentKind::Connector) {
                 let entries = self.connectors();
                 join_all(
@@ -60,8 +69,9 @@ impl Host {
     /// Restarts each connector that has an error and whose secrets have changed since its start. One
     /// that works keeps the old ones, because the other system may not know the new ones yet.
     pub(super) async fn follow_secrets(&self) -> Infallible {
+        let mut stops = self.inner.connector_stops.subscribe();
         loop {
-            self.next_poll().await;
+            self.next_poll(&mut stops).await;
             let Ok(kind) = self.kind(DeploymentKind::Connector) else {
                 continue;
             };
@@ -105,14 +115,22 @@ impl Host {
         }
     }
 
-    /// Pauses, and then waits until there is a connector.
-    async fn next_poll(&self) {
-        self.inner.context.runtime.clock.sleep(POLL_INTERVAL).await;
-        let kind_order = |one: &Deployment| one.key.kind.cmp(&DeploymentKind::Connector);
-        let mut stored = self.watch();
-        while stored.borrow().binary_search_by(kind_order).is_err() {
-            next_change(&mut stored).await;
+    /// Waits until a connector may need a look, and then pauses.
+    async fn next_poll(&self, stops: &mut watch::Receiver<()>) {
+        let clock = self.inner.context.runtime.clock.as_ref();
+        let needs_look = |entry: &Arc<Entry>| {
+            let status = entry.board().status();
+            is_stopped(status.state) || has_error(&status)
+        };
+        while !self.connectors().iter().any(needs_look) {
+            if idle(clock, Deadline::NONE, next_change(stops))
+                .await
+                .is_some()
+            {
+                break;
+            }
         }
+        clock.sleep(POLL_INTERVAL).await;
     }
 
     fn connectors(&self) -> Vec<Arc<Entry>> {

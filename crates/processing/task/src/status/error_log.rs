@@ -2,10 +2,12 @@
 //! deployment.
 
 use crate::{Error, LastError};
+use millstream_runtime::Publish;
 use millstream_types::TimestampMs;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
+use tokio::sync::watch;
 
 /// Maximum number of errors per deployment.
 const ERRORS_MAX: usize = 100;
@@ -27,11 +29,25 @@ pub struct LoggedError {
 
 /// Bounded list of errors. A repeated error moves to the end instead of taking another entry.
 #[derive(Debug, Default)]
-pub(crate) struct ErrorLog(Mutex<VecDeque<LoggedError>>);
+pub(crate) struct ErrorLog {
+    errors: Mutex<VecDeque<LoggedError>>,
+    /// Changes with each error that the status shows.
+    pushed: Option<watch::Sender<()>>,
+}
 
 impl ErrorLog {
+    pub fn new(pushed: Option<watch::Sender<()>>) -> Self {
+        Self {
+            errors: Mutex::default(),
+            pushed,
+        }
+    }
+
     /// Adds `error` and returns it in the form that a status shows.
     pub fn push(&self, error: &Error, at: TimestampMs) -> LastError {
+        if let Some(pushed) = &self.pushed {
+            pushed.publish(());
+        }
         self.add(error, at, false)
     }
 
@@ -48,7 +64,7 @@ impl ErrorLog {
             kind: error.kind,
             message,
         };
-        let mut errors = self.0.lock();
+        let mut errors = self.errors.lock();
         let same = |known: &LoggedError| {
             known.error.kind == error.kind && known.error.message == error.message
         };
@@ -67,16 +83,16 @@ impl ErrorLog {
     }
 
     pub fn clear(&self) {
-        self.0.lock().clear();
+        self.errors.lock().clear();
     }
 
     pub fn last(&self) -> Option<LastError> {
-        self.0.lock().back().map(|last| last.error.clone())
+        self.errors.lock().back().map(|last| last.error.clone())
     }
 
     /// Returns all stored errors, oldest first.
     pub fn all(&self) -> Vec<LoggedError> {
-        self.0.lock().iter().cloned().collect()
+        self.errors.lock().iter().cloned().collect()
     }
 }
 
