@@ -105,7 +105,7 @@ fn a_view_waits_for_memory_and_older_ones_keep_running() {
     });
     deployment(&node, "stream", "large", |row| row["state"] == "retrying");
     eventually("the node reports it", TIMEOUT, || {
-        node.status("json").contains("memory_short").then_some(())
+        node.status("table").contains("memory_short").then_some(())
     });
     shop.expect("SELECT * FROM f", &["1"]);
     assert!(older.iter().all(|id| workers(&node).contains(id)));
