@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// Interval at which a task with waiting rows looks whether another has committed or dropped them.
+/// Interval at which a task checks whether another task has committed or dropped its rows.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Writer {

@@ -16,7 +16,8 @@ pub(crate) struct TopicChanges {
 }
 
 struct State {
-    /// Waiters must read this image. A topic that only they have seen would be in no difference.
+    /// Base of the next difference. A waiter must read this image and no newer one: otherwise it
+    /// could see a topic that is created and deleted between two differences, and never wake.
     known: Arc<Image>,
     /// An entry is removed at the next change of its topic.
     waiters: BTreeMap<Box<str>, watch::Sender<()>>,

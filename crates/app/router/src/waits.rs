@@ -24,7 +24,7 @@ use tokio::sync::{Notify, watch};
 const CALL_MS_MAX: u32 = 1_000;
 /// Number of open calls to one node. Further positions share the next call.
 const CALLS_MAX: usize = 256;
-/// Duration of a wait after which a failure has nothing to do with the failures before it.
+/// A wait that fails after this time starts again, with a new time limit for its retries.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// A partition, and the offset that should become readable.

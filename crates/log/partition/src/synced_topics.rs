@@ -59,7 +59,8 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
     });
 }
 
-/// An only replica is always eligible.
+/// Returns whether a topic needs an entry. One without replication needs none, because its only
+/// replica is always eligible.
 fn needs_entry(topic: &Topic) -> bool {
     let mut partitions = topic.partitions.iter();
     topic.config.flush_messages == 1 && partitions.any(|partition| partition.replicas.len() > 1)

@@ -9,8 +9,8 @@ use super::tables::Tables;
 use super::{KeyState, Layout, STATE, SUMMARY, Summary};
 use crate::{Caller, FunctionSpec, Input, Ports, StateSpec, Time};
 use async_trait::async_trait;
-use futures::future::BoxFuture;
 use calls::Setback;
+use futures::future::BoxFuture;
 use millstream_local_copy::Position;
 use millstream_record::{Columns, Outcome};
 use millstream_task::keyed::{DEADLINE, Disk, Entry, Index, Store, unreadable};
@@ -384,7 +384,7 @@ impl StatefulOperator for StatefulFunction {
     }
 
     fn changed(&self) -> BoxFuture<'static, ()> {
-        let Some(memory) = self.memory.as_ref().filter(|_| self.summary.layout.is_none()) else {
+        let (Some(memory), None) = (&self.memory, &self.summary.layout) else {
             return Box::pin(std::future::pending());
         };
         let mut limit = memory.watch_limit();

@@ -80,7 +80,7 @@ impl Place {
         self.watch.since() >= self.urgent_at()
     }
 
-    /// Returns the time of the watch from which that is so.
+    /// Returns the time of the watch from which [`Self::is_urgent`] is true.
     pub fn urgent_at(&self) -> TimestampMs {
         let written = self.written.as_ref();
         written.map_or(TimestampMs(i64::MIN), |it| it.outdated_at(self.retention))

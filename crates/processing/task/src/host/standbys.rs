@@ -126,7 +126,8 @@ impl Host {
     }
 
     /// Deletes the unneeded copies, and waits until the next search is due: after `changes`, after
-    /// a standby has `ended`, or while the disk is short of space, which it tells the standbys.
+    /// a standby has `ended`, or while the disk is short of space. A shortage also wakes the
+    /// standbys, so that they close their copies.
     async fn sweep(
         &self,
         unneeded: BTreeSet<String>,
@@ -142,7 +143,7 @@ impl Host {
         // A node that is cut off may not know all topics.
         let is_clean = self.inner.check_membership().is_ok() && copies.sweep(unneeded).await;
         clock.sleep(SEARCH_INTERVAL).await;
-        let Some(mut changes) = changes.filter(|_| is_clean) else {
+        let (Some(mut changes), true) = (changes, is_clean) else {
             return;
         };
         let until_full = async {

@@ -115,7 +115,7 @@ impl Host {
         }
     }
 
-    /// Waits until a connector may need a look, and then pauses.
+    /// Waits until a connector may be stopped or have an error, and then pauses.
     async fn next_poll(&self, stops: &mut watch::Receiver<()>) {
         let clock = self.inner.context.runtime.clock.as_ref();
         let needs_look = |entry: &Arc<Entry>| {

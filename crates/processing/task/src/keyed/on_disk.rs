@@ -28,8 +28,8 @@ pub(super) struct OnDisk {
     /// cross no tombstone twice.
     unread: [Vec<u8>; 2],
     committed_unread: [Vec<u8>; 2],
-    /// It is short while states change, because they leave tombstones. It then doubles with each
-    /// search, so that an idle task can sleep.
+    /// Range of the search for the next deadline. It is short while states change, because they
+    /// leave tombstones. It then doubles with each search, so that an idle task can sleep.
     lookahead_ms: i64,
     /// Entries that a change of the TTL has left missing (true) or outdated (false).
     repairs: Vec<(Vec<u8>, bool)>,
