@@ -9,7 +9,7 @@
 //! 3. The newest query stops, also if it is the asker, unless it is the only query and no deployment
 //!    waits.
 //! 4. For a deployment that asks, or if the node is measured to be too large: the largest deployment
-//!    gives way, also if it is the asker.
+//!    gives way, also if it is the asker. An asker first takes the busy caches, newest first.
 //! 5. After [`MEMORY_WAIT_MAX`] the asker gets a [`Shortage`].
 //!
 //! Deployments hold at most three quarters of the pool, so that a query can run.
@@ -277,6 +277,11 @@ impl Lease {
     pub fn set_at_rest(&self, is_at_rest: bool) {
         self.memory
             .change(|ledger| ledger.set_at_rest(self.id, is_at_rest));
+    }
+
+    pub fn set_purpose(&self, purpose: MemoryUse) {
+        self.memory
+            .change(|ledger| ledger.set_purpose(self.id, purpose));
     }
 
     /// Makes the running query older than all for which this was not called. It is for a query that

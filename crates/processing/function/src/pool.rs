@@ -49,7 +49,11 @@ pub enum Mode<'a> {
     /// The guest runs on the calling thread. Threads limit such calls, so they never wait.
     Inline,
     /// Like `Inline` or `Shared`, with an instance that no other owner has called or will call.
-    Private { owner: &'a Private, is_inline: bool },
+    Private {
+        owner: &'a Private,
+        is_inline: bool,
+        is_for_query: bool,
+    },
 }
 
 /// The instances of one statement, stream or view, which end with it.
@@ -119,7 +123,9 @@ impl Pool {
         let (owner, is_inline) = match mode {
             Mode::Shared | Mode::Task(_) => (None, false),
             Mode::Inline => (None, true),
-            Mode::Private { owner, is_inline } => (Some(owner), is_inline),
+            Mode::Private {
+                owner, is_inline, ..
+            } => (Some(owner), is_inline),
         };
         let idle = owner.map_or(&self.idle, |owner| &owner.idle);
         if let Mode::Task(retained) = &mut mode {
@@ -134,6 +140,15 @@ impl Pool {
         let mut pooled = self.take(idle)?;
         *pooled.log.label.lock() = label(call, owner);
         pooled.instance.set_inline(is_inline);
+        if matches!(
+            mode,
+            Mode::Private {
+                is_for_query: true,
+                ..
+            }
+        ) {
+            pooled.instance.use_for_query();
+        }
         let before = pooled.instance.cpu();
         let result = pooled.instance.call(records, call).await;
         let used = pooled.instance.cpu().saturating_sub(before);

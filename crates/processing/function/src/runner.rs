@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -202,6 +203,7 @@ impl Runner {
             used_for,
             current: Mutex::new(Generation::new(spec, caller, log.as_ref())),
             log,
+            is_for_query: AtomicBool::new(false),
         }))
     }
 
@@ -275,6 +277,7 @@ struct Opened {
     function: FunctionReference,
     used_for: FunctionUse,
     log: Option<SqlLog>,
+    is_for_query: AtomicBool,
     /// Generation of the last call.
     current: Mutex<Generation>,
 }
@@ -332,7 +335,11 @@ impl Opened {
         let caller = &in_use.caller;
         let is_inline = matches!(mode, Mode::Inline);
         let private = private.as_deref();
-        let mode = private.map_or(mode, |owner| Mode::Private { owner, is_inline });
+        let mode = private.map_or(mode, |owner| Mode::Private {
+            owner,
+            is_inline,
+            is_for_query: self.is_for_query.load(Ordering::Relaxed),
+        });
         let call = Call {
             topic: origin.topic,
             partition: origin.partition.0,
@@ -345,6 +352,10 @@ impl Opened {
 
 #[async_trait]
 impl OpenFunction for Opened {
+    fn use_for_query(&self) {
+        self.is_for_query.store(true, Ordering::Relaxed);
+    }
+
     async fn call(&self, origin: CallSite<'_>, input: &Columns) -> Result<Outcome, OperatorError> {
         self.run(Mode::Shared, origin, input).await
     }

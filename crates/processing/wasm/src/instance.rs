@@ -10,7 +10,7 @@ use crate::packed::{Assembler, OUTPUTS_MAX, pack_call};
 use crate::pool::{Grant, Seat};
 use crate::{Call, Compiled, Context, Error, Processed};
 use millstream_record::{Columns, Outcome};
-use millstream_runtime::Shortage;
+use millstream_runtime::{MemoryUse, Shortage};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +46,7 @@ pub struct Instance {
     permit: Option<OwnedSemaphorePermit>,
     started: u64,
     is_inline: bool,
+    is_for_query: bool,
     cpu: Duration,
 }
 
@@ -105,6 +106,7 @@ impl Compiled {
             permit: None,
             started: 0,
             is_inline: false,
+            is_for_query: false,
             cpu: Duration::ZERO,
         })
     }
@@ -132,6 +134,12 @@ impl Instance {
     /// instead of on a compute thread. This is for callers that block their thread.
     pub fn set_inline(&mut self, is_inline: bool) {
         self.is_inline = is_inline;
+    }
+
+    /// Counts the instance's memory for a query from the next call on, so that no deployment has to
+    /// give way to it.
+    pub fn use_for_query(&mut self) {
+        self.is_for_query = true;
     }
 
     /// Processes one batch without origin and state.
@@ -239,6 +247,13 @@ impl Instance {
     }
 
     async fn instantiate(&mut self, slot: Slot) -> Result<LiveInstance, Error> {
+        if self.is_for_query {
+            let lease = match &slot {
+                Slot::Live(live) => &live.memory().lease,
+                Slot::Empty(grant) => &grant.lease,
+            };
+            lease.set_purpose(MemoryUse::QueryFunction);
+        }
         let grant = match slot {
             Slot::Live(live) => return Ok(live),
             Slot::Empty(grant) => grant,

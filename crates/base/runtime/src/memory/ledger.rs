@@ -19,6 +19,8 @@ const GIVE_WAY_TIME: Duration = Duration::from_secs(2);
 const WORKER_BYTES: usize = 4 << 20;
 /// The numbers below this one are for [`Ledger::make_old`].
 const SEQUENCE_START: u64 = 1 << 62;
+/// A lease that shrinks by this much leaves freed memory that is worth a trim.
+const TRIMMED_BYTES_MIN: usize = 32 << 20;
 const NAMED_HOLDERS_MAX: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,7 +59,7 @@ pub(super) struct Ledger {
     unleased_bytes: usize,
     /// Queries that have ended without being stopped.
     queries_ended: u64,
-    /// Set if a victim in the node's process has freed memory.
+    /// Set if a victim or a compilation has freed memory in the node's process.
     has_evicted: bool,
 }
 
@@ -189,7 +191,9 @@ impl Ledger {
         };
         // A stopped query stays stopped until it ends.
         if bytes < account.bytes && account.purpose() != MemoryUse::Query {
-            self.has_evicted |= account.is_giving_way() && account.measured_bytes.is_none();
+            let is_large = account.bytes - bytes >= TRIMMED_BYTES_MIN;
+            let needs_trim = is_large || account.is_giving_way();
+            self.has_evicted |= needs_trim && account.measured_bytes.is_none();
             account.notice = None;
         }
         account.bytes = bytes;
@@ -206,6 +210,10 @@ impl Ledger {
             account.is_at_rest = is_at_rest;
             account.notice = None;
         }
+    }
+
+    pub fn set_purpose(&mut self, id: LeaseId, purpose: MemoryUse) {
+        self.update(id, |account| account.owner.0 = purpose);
     }
 
     pub fn make_old(&mut self, id: LeaseId) {
@@ -297,6 +305,9 @@ impl Ledger {
             bytes: used.saturating_sub(self.limit_bytes()),
             is_of_deployments: false,
         };
+        if lack.bytes == 0 {
+            return None;
+        }
         let mut choice = self.choose_at_rest(lack, now);
         let spare = self.ceiling_bytes() - self.limit_bytes();
         choice.missing = choice.missing.saturating_sub(spare);
@@ -315,7 +326,7 @@ impl Ledger {
             base_bytes: self.unleased_bytes,
             queries_bytes: of(MemoryUse::Query),
             views_bytes: of(MemoryUse::View),
-            functions_bytes: of(MemoryUse::Function),
+            functions_bytes: of(MemoryUse::Function) + of(MemoryUse::QueryFunction),
             caches_bytes: of(MemoryUse::Cache),
             available_bytes: self.available_bytes(),
         }
@@ -412,9 +423,15 @@ impl Ledger {
                     return Vec::from_iter(has_older.then_some(asker.id));
                 }
             }
+            MemoryUse::QueryFunction => {
+                // The asker's own query can be among them, and starts again after the oldest one.
+                queries.pop();
+                choice.take(queries, now);
+            }
             MemoryUse::View | MemoryUse::Function => {
                 if !lack.is_of_deployments {
                     choice.take(queries, now);
+                    choice.take(self.newest_busy_caches(), now);
                 }
                 if choice.missing > 0 {
                     let largest = self.largest_deployment(Some(asker), now);
@@ -445,6 +462,11 @@ impl Ledger {
         let mut queries = Vec::from_iter(accounts.filter(|one| one.is_running_query()));
         queries.sort_by_key(|one| Reverse(one.since));
         queries
+    }
+
+    fn newest_busy_caches(&self) -> Vec<&Account> {
+        let accounts = self.accounts.values().rev();
+        Vec::from_iter(accounts.filter(|one| one.purpose() == MemoryUse::Cache && !one.is_at_rest))
     }
 
     /// Returns the busy leases of the largest deployment that can give way, unless one does so

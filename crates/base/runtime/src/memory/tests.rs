@@ -1,6 +1,6 @@
 use super::*;
 use crate::{Random, SeededRandom, SimClock};
-use MemoryUse::{Cache, Function, Query, View};
+use MemoryUse::{Cache, Function, Query, QueryFunction, View};
 use futures::FutureExt;
 use futures::future::join_all;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -67,7 +67,13 @@ fn pool() -> Memory {
 fn fill<'a>(memory: &Memory, words: &'a str) -> Vec<(&'a str, Arc<Work>)> {
     let lease = |word: &'a str| {
         let (name, size) = word.split_once(':').unwrap();
-        let purposes = [('q', Query), ('v', View), ('f', Function), ('c', Cache)];
+        let purposes = [
+            ('q', Query),
+            ('v', View),
+            ('f', Function),
+            ('g', QueryFunction),
+            ('c', Cache),
+        ];
         let purpose = purposes.iter().find(|one| name.starts_with(one.0));
         let work = Work::new(memory, purpose.unwrap().1, name);
         let mebibytes: usize = size.trim_end_matches(['z', '!', 'o']).parse().unwrap();
@@ -130,6 +136,11 @@ async fn a_shortage_takes_its_steps_in_order() {
         // A query never makes a deployment give way, and stops no query in vain.
         ("v:200 q1:100 q2:10", "q1", 50, "", "gave up"),
         ("q1:100 q2:100", "q2", 250, "", "refused"),
+        ("v:230 q1:50 g:5", "g", 30, "", "granted"),
+        ("v:230 q1:50 g:5", "g", 50, "", "gave up"),
+        ("v:200 q1:50 q2:50 g:5", "g", 50, "q2", "granted"),
+        // Clients that follow changes cannot take the deployments' share.
+        ("c1:100 c2:100 q:100 v:10", "v", 150, "c2 q", "granted"),
         ("q1:200 v:100 c:0", "c", 50, "", "gave up"),
         ("q1:300 v:10", "v", 50, "q1", "granted"),
         ("q1:100! v1:150 v2:50 v3:10", "v3", 20, "v1", "granted"),
@@ -206,6 +217,17 @@ async fn queries_wait_for_room_and_for_the_end_of_another() {
     assert!(restart.as_mut().now_or_never().is_none());
     works.as_slice()[0].1.lease.set_at_rest(true);
     assert!(restart.now_or_never().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_that_shrinks_much_asks_for_a_trim() {
+    let memory = pool();
+    let lease = memory.lease(Function, "compilation");
+    for (mebibytes, is_trimmed) in [(200, false), (190, false), (20, true)] {
+        lease.resize(mebibytes * MIB);
+        let wakes = memory.0.evicted.notified().now_or_never().is_some();
+        assert_eq!(wakes, is_trimmed, "{mebibytes}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

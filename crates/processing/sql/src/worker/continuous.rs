@@ -78,6 +78,7 @@ pub(crate) async fn work(
             bytes_max: state_bytes,
             bytes: 0,
             is_reduced: false,
+            records_max: None,
         })),
         current: AsyncMutex::default(),
         deaths: Mutex::default(),

@@ -28,6 +28,9 @@ pub(super) async fn serve(
     let (function, log): (FunctionReference, Option<SqlLog>) = request.head()?;
     let log = log.unwrap_or_else(|| log_of_caller(session, &function.name));
     let guest = ports.runner.open_with_log(&function, log).await?;
+    if session.is_some() {
+        guest.use_for_query();
+    }
     channel.send(Message::default()).await?;
     let thread = ports.compute.dedicated("sql-guest", 1, || {});
     while let Some(input) = channel.recv().await? {

@@ -67,6 +67,8 @@ pub(super) struct StateMemory {
     pub(super) bytes: usize,
     /// Set if the limit was reduced since the current operator was created.
     pub(super) is_reduced: bool,
+    /// Limit of the next operator's first batch, after a batch has got no memory.
+    pub(super) records_max: Option<usize>,
 }
 
 /// Memory of the running queries of each user.

@@ -90,6 +90,9 @@ pub trait FunctionRunner: Send + Sync + 'static {
 /// A function that is ready for calls, also for concurrent ones.
 #[async_trait]
 pub trait OpenFunction: Send + Sync {
+    /// Counts the memory of later calls for a query, and not for a deployment.
+    fn use_for_query(&self) {}
+
     /// Processes records on a compute thread. The outcome has at most one output, in the order of
     /// the input; the caller checks the number of records for each input. A trap or an exceeded
     /// limit is an error of kind `Guest` for the whole batch. Messages name the function.

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use millstream_local_copy::Position;
 use millstream_record::Columns;
+use millstream_runtime::Shortage;
 use millstream_task::{
     Condition, DiskOperator, DiskUsage, Error as TaskError, InputPartition, Outcome, QueryStatus,
     Rejection, StateSink, StatefulOperator, StatefulPlan, TimeChange,
@@ -27,6 +28,8 @@ use std::sync::Arc;
 const PART_BYTES: usize = 1 << 20;
 /// A limit on the records of a call ends when it has grown to this number.
 const RECORDS_MAX: usize = 1 << 16;
+/// A shortage of memory does not reduce a smaller batch.
+const REDUCED_RECORDS_MIN: usize = 64;
 /// Maximum number of rejected records in an answer. The task passes the others again.
 const REJECTED_MAX: usize = 4_096;
 
@@ -99,6 +102,8 @@ struct RemoteOperator {
     has_copy: bool,
     is_full: bool,
     records_max: Option<usize>,
+    /// Number of records of the last batch, until its commit.
+    batch_records: usize,
     /// Size of the results of the current batch. The task bisects a batch in calls with one time.
     batch_bytes: (TimestampMs, usize),
 }
@@ -126,7 +131,8 @@ pub(super) fn connect(mut plan: StatefulPlan, supervisor: Arc<Supervisor>) -> St
             has_processed: false,
             has_copy: false,
             is_full: false,
-            records_max: None,
+            records_max: memory.records_max.take(),
+            batch_records: 0,
             batch_bytes: (TimestampMs(0), 0),
         }))
     });
@@ -151,6 +157,14 @@ impl RemoteOperator {
         let request = Message::new(&mem::take(&mut self.deferred)).with([part]);
         let answer = self.connection.call(request, is_timed).await;
         self.failure = answer.as_ref().err().cloned();
+        let is_shortage = |error: &TaskError| Shortage::is_cause_of(&error.to_string());
+        if self.failure.as_ref().is_some_and(is_shortage)
+            && self.batch_records >= REDUCED_RECORDS_MIN
+        {
+            // A state moves to disk only between two batches, so this one could fail for ever.
+            self.records_max = Some(self.batch_records / 8);
+            self.connection.supervisor.memory.lock().records_max = self.records_max;
+        }
         answer
     }
 
@@ -221,6 +235,7 @@ impl StatefulOperator for RemoteOperator {
         now: TimestampMs,
     ) -> Result<Outcome, Rejection> {
         let fatal = |error: Error| Rejection::Fatal(error.into());
+        self.batch_records = records.len();
         let answer = self
             .ask(Call::Process(from, now), encode_columns(records))
             .await
@@ -283,6 +298,7 @@ impl StatefulOperator for RemoteOperator {
 
     fn commit(&mut self) {
         self.deferred.push(Call::Commit);
+        self.batch_records = 0;
         self.connection.recover(self.has_processed);
     }
 
