@@ -91,7 +91,7 @@ impl Node {
         environment: Environment,
         testing: Option<Testing>,
     ) -> Result<Self, Error> {
-        millstream_os::keep_freed_buffers();
+        millstream_os::keep_freed_buffers(settings.memory.0);
         let mut runtime = Runtime::real();
         runtime.memory = Memory::new(settings.memory, runtime.clock.clone());
         if settings.memory < MemorySize::SUPPORTED_MIN {

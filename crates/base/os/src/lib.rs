@@ -50,15 +50,23 @@ pub fn raise_file_limit() -> io::Result<()> {
 
 /// Makes glibc's allocator keep up to 16 MiB of freed memory per arena. By default it returns the
 /// buffers of each batch to the kernel, which must clear them again for the next one.
-pub fn keep_freed_buffers() {
+///
+/// [`trim_memory`] cannot return that memory, so a node below 2 GiB keeps less, in four arenas.
+pub fn keep_freed_buffers(node_bytes: usize) {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     #[expect(unsafe_code, reason = "no library has this call")]
     // SAFETY: the calls take no pointers, and the allocator itself changes these two thresholds
-    // while other threads run.
+    // while other threads run. It reads the limit of arenas only when it needs a new one.
     unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 8 << 20);
-        libc::mallopt(libc::M_TRIM_THRESHOLD, 16 << 20);
+        let kept_mib = libc::c_int::try_from(node_bytes >> 27).map_or(16, |mib| mib.clamp(4, 16));
+        libc::mallopt(libc::M_MMAP_THRESHOLD, kept_mib << 19);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, kept_mib << 20);
+        if kept_mib < 16 {
+            libc::mallopt(libc::M_ARENA_MAX, 4);
+        }
     }
+    #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+    let _ = node_bytes;
 }
 
 /// Returns the freed memory that glibc's allocator keeps to the kernel.

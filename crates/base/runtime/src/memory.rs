@@ -36,8 +36,9 @@ use tokio::sync::Notify;
 pub const MEMORY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Interval at which a node measures its own process.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// Shortest time between two rounds, of which each eviction asks for one.
-const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// Interval of the rounds within [`ROUND_INTERVAL`] after a lease has changed. Work makes the node's
+/// own process grow too, by more in a second than a small node has to spare.
+const BUSY_ROUND_INTERVAL: Duration = Duration::from_millis(25);
 /// Growth after which a process that is too large returns its freed memory again.
 const TRIM_GROWTH_BYTES: usize = 1 << 20;
 
@@ -134,6 +135,7 @@ impl Memory {
         let clock = &self.0.clock;
         let mut has_evicted = false;
         let mut trimmed_bytes = 0;
+        let mut busy_until = Duration::ZERO;
         loop {
             detect_jump(clock.as_ref());
             let mut bytes = measure();
@@ -147,13 +149,20 @@ impl Memory {
             }
             trimmed_bytes = trimmed_bytes.min(bytes);
             self.record_node_bytes(bytes);
-            if has_evicted {
-                clock.sleep(ROUND_INTERVAL_MIN).await;
+            let changed = self.0.changed.notified();
+            let is_busy = clock.elapsed() < busy_until;
+            if is_busy {
+                clock.sleep(BUSY_ROUND_INTERVAL).await;
             }
-            has_evicted = tokio::select! {
-                () = self.0.evicted.notified() => true,
-                () = clock.sleep(ROUND_INTERVAL) => false,
-            };
+            has_evicted = false;
+            tokio::select! {
+                biased;
+                () = self.0.evicted.notified() => has_evicted = true,
+                () = changed => {}
+                () = std::future::ready(()), if is_busy => continue,
+                () = clock.sleep(ROUND_INTERVAL) => continue,
+            }
+            busy_until = clock.elapsed() + ROUND_INTERVAL;
         }
     }
 

@@ -1,3 +1,5 @@
+//! The order of a shortage, as a table of cases and from seeds.
+
 use super::*;
 use crate::{Random, SeededRandom, SimClock};
 use MemoryUse::{Cache, Function, Query, QueryFunction, View};

@@ -66,24 +66,7 @@ impl Process {
         let (requests, their_requests) = std::os::unix::net::UnixStream::pair()?;
         requests.set_nonblocking(true)?;
         let mut requests = UnixStream::from_std(requests)?;
-        let child = Command::new(millstream_os::own_program()?)
-            .arg0("millstream")
-            .args([WORKER_COMMAND, &serde_json::to_string(setup)?])
-            // The environment has secrets.
-            .env_clear()
-            .envs(std::env::vars_os().filter(|(name, _)| {
-                name == "LD_LIBRARY_PATH" || name == millstream_runtime::CLOCK_OFFSET_VARIABLE
-            }))
-            // `malloc_trim` leaves up to 16 MiB at the end of each further arena, and an idle view must
-            // be small.
-            .envs((!setup.is_pooled).then_some(("MALLOC_ARENA_MAX", "1")))
-            // Ctrl-C must reach only the node, which then stops in order.
-            .process_group(0)
-            .stdin(OwnedFd::from(theirs))
-            .stdout(OwnedFd::from(their_requests))
-            .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()?;
+        let child = spawn(setup, [theirs.into(), their_requests.into()])?;
         let link = Link::new(Side::Node);
         let memory = Arc::new(WorkerLease {
             lease: grant.lease,
@@ -138,6 +121,28 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.switch.tasks.stop();
     }
+}
+
+/// Starts the process with its ends of the link and of the socket for requests of memory.
+fn spawn(setup: &Setup, [link, requests]: [OwnedFd; 2]) -> io::Result<Child> {
+    Command::new(millstream_os::own_program()?)
+        .arg0("millstream")
+        .args([WORKER_COMMAND, &serde_json::to_string(setup)?])
+        // The environment has secrets.
+        .env_clear()
+        .envs(std::env::vars_os().filter(|(name, _)| {
+            name == "LD_LIBRARY_PATH" || name == millstream_runtime::CLOCK_OFFSET_VARIABLE
+        }))
+        // `malloc_trim` leaves up to 16 MiB at the end of each further arena, and an idle view must
+        // be small.
+        .envs((!setup.is_pooled).then_some(("MALLOC_ARENA_MAX", "1")))
+        // Ctrl-C must reach only the node, which then stops in order.
+        .process_group(0)
+        .stdin(link)
+        .stdout(requests)
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
 }
 
 /// Runs the connection until the process has ended, and returns the error for its statement.

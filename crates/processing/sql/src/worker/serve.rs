@@ -37,7 +37,8 @@ pub fn run_worker(setup: &str, load_frontend: LoadFrontend) -> io::Result<()> {
     let memory_bytes = setup.limits.memory_bytes_max;
     millstream_os::start_leasing(LEASE_BYTES_MIN, growth_bytes_max(memory_bytes))?;
     millstream_os::become_worker("millstream-sql");
-    millstream_os::keep_freed_buffers();
+    // By default a statement gets an eighth of its node.
+    millstream_os::keep_freed_buffers(memory_bytes.saturating_mul(8));
     std::panic::set_hook(Box::new(report_panic));
     let budget = setup
         .is_pooled

@@ -1,3 +1,5 @@
+//! The choice of the next cursor, as tables and from seeds.
+
 use super::*;
 use millstream_testing::Rng;
 

@@ -1,3 +1,5 @@
+//! Seeded reads, rounds and restarts, after which each record is processed once and in order.
+
 use super::*;
 use millstream_testing::{Rng, seeds};
 
@@ -32,7 +34,9 @@ impl Task {
         let mut sorter = Sorter::new(self.sorter.bytes_max);
         let unprocessed = self.sorter.unprocessed();
         for (cursor, position) in self.positions.iter_mut().enumerate() {
-            *position = unprocessed.get(&cursor).map_or(*position, |it| it.0 as usize);
+            *position = unprocessed
+                .get(&cursor)
+                .map_or(*position, |it| it.0 as usize);
             sorter.restore(cursor, self.sorter.marks(cursor, Offset(*position as i64)));
         }
         self.sorter = sorter;
@@ -52,10 +56,15 @@ impl Task {
             if let Some((cursor, offsets)) = self.sorter.take_dropped() {
                 self.admit(cursor, offsets.start.0 as usize..offsets.end.0 as usize);
             }
-            let offers = std::iter::from_fn(|| self.sorter.offer(i64::MAX, &mut Columns::default()));
+            let offers =
+                std::iter::from_fn(|| self.sorter.offer(i64::MAX, &mut Columns::default()));
             let offered = Vec::from_iter(offers.take(1 + rng.index(6)));
             let fails = limit < i64::MAX && rng.index(9) == 0;
-            let taken = if fails { offered.len() / 2 } else { offered.len() };
+            let taken = if fails {
+                offered.len() / 2
+            } else {
+                offered.len()
+            };
             self.sorter.confirm(taken);
             self.processed.extend(&offered[..taken]);
             if fails {
@@ -84,7 +93,8 @@ fn each_record_comes_once_and_in_order_despite_restarts_and_little_memory() {
             let end = RECORDS.min(entered + rng.index(40) as i64);
             let limit = end - rng.index(30) as i64;
             task.round(rng, limit, |task, rng| {
-                let (mut arriving, later): (Vec<_>, _) = (entered..end).partition(|_| rng.index(2) == 0);
+                let (mut arriving, later): (Vec<_>, _) =
+                    (entered..end).partition(|_| rng.index(2) == 0);
                 arriving.extend(std::mem::replace(&mut upstream, later));
                 while !arriving.is_empty() {
                     let time = arriving.swap_remove(rng.index(arriving.len()));
