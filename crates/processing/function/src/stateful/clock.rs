@@ -94,7 +94,11 @@ impl Clock {
     }
 
     fn newest(&self) -> Option<i64> {
-        self.highest.values().flat_map(BTreeMap::values).max().copied()
+        self.highest
+            .values()
+            .flat_map(BTreeMap::values)
+            .max()
+            .copied()
     }
 
     /// Follows a node's clock that was set back. New timers would otherwise fire at once or late.

@@ -12,7 +12,7 @@ use arrow::array::{BooleanArray, Int64Array, RecordBatch};
 use arrow::compute::{filter_record_batch, min};
 use chrono::{DateTime, SecondsFormat};
 use datafusion::common::Result;
-use millstream_task::{Frontier, Bisection, Horizon, InputPartition, InputTime, Origins};
+use millstream_task::{Bisection, Frontier, Horizon, InputPartition, InputTime, Origins};
 use std::collections::{BTreeMap, BTreeSet};
 
 const WATERMARK: Slot<'static> = Slot::permanent(TIMES, b"w");
@@ -86,7 +86,11 @@ impl NotedTimes {
 
 /// Returns the frontier of a query that has a lateness and has read a time. Its result is complete
 /// up to `closed_ms`.
-pub(super) fn frontier(program: &Program, store: &Store, closed_ms: Option<i64>) -> Option<Frontier> {
+pub(super) fn frontier(
+    program: &Program,
+    store: &Store,
+    closed_ms: Option<i64>,
+) -> Option<Frontier> {
     let lateness_ms = program.options.lateness_ms?;
     let reached_ms = get(store).map(|time| time.saturating_add(lateness_ms));
     Some(Frontier {

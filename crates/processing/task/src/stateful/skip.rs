@@ -121,7 +121,10 @@ fn reader(
     })
 }
 
-fn sorted_in(checkpoint: &mut Option<Checkpoint>, partition: TopicPartition) -> Option<&mut Sorted> {
+fn sorted_in(
+    checkpoint: &mut Option<Checkpoint>,
+    partition: TopicPartition,
+) -> Option<&mut Sorted> {
     let mut all = checkpoint.as_mut()?.sorted.iter_mut();
     all.find(|it| it.is_of(partition))
 }

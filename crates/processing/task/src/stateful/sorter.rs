@@ -119,7 +119,10 @@ impl Sorter {
         let done = self.done.get(&cursor).map_or(&[][..], Vec::as_slice);
         let is_open = |at: &usize| {
             let offset = Offset(records.offsets[*at]);
-            offset < end && !done.iter().any(|it| it.covers(records.timestamps[*at], offset))
+            offset < end
+                && !done
+                    .iter()
+                    .any(|it| it.covers(records.timestamps[*at], offset))
         };
         let mut order = Vec::from_iter((0..records.len()).filter(is_open));
         let Some(start) = order.first().map(|at| Offset(records.offsets[*at])) else {
@@ -242,7 +245,10 @@ impl Sorter {
 
     /// Returns the first unprocessed offset of each cursor that has one.
     pub fn unprocessed(&self) -> BTreeMap<usize, Offset> {
-        let held = self.parts.iter().map(|(it, part)| (it.cursor, part.start()));
+        let held = self
+            .parts
+            .iter()
+            .map(|(it, part)| (it.cursor, part.start()));
         let mut firsts = BTreeMap::new();
         for (cursor, offset) in held.chain(self.offered.iter().map(|it| (it.cursor, it.offset))) {
             let first = firsts.entry(cursor).or_insert(offset);
