@@ -43,6 +43,10 @@ impl Topics for RecordingTopics {
         self.inner.changed(name, known).await;
     }
 
+    fn watch_topics(&self) -> tokio::sync::watch::Receiver<()> {
+        self.inner.watch_topics()
+    }
+
     fn topics(&self) -> Vec<TopicView> {
         self.inner.topics()
     }
