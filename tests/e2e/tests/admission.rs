@@ -120,7 +120,7 @@ fn topics_stop_at_a_quarter_of_the_files_and_all_keep_working() {
         api.expect(503, r#"POST /v1/delays {"name": "t0", "spec": {}}"#),
         diff(&node, "[topic.new]"),
     ];
-    assert_refusals(&errors, &["256 of at most 256 replicas", "ulimit -n"]);
+    assert_refusals(&errors, &["256 of at most 256 replicas", "ulimit -Hn"]);
     let mut python = Command::new(clients_folder().join("python/bin/python"));
     let codes = run_program(python.args(["-c", KAFKA_REQUESTS, &node.kafka]), "");
     assert_eq!(codes, "POLICY_VIOLATION\n".repeat(3));
@@ -176,6 +176,7 @@ fn deployments_stop_at_half_of_the_pool() {
     ];
     assert_refusals(&errors, &["160 of at most 160 MiB", "node.memory.bytes"]);
     assert_refusals(&errors[..1], &["LimitExceededException"]);
+    assert_refusals(&errors[1..2], &["for materialized view"]);
     assert_eq!(names(&node), before);
     node.ok(&["sql", "-c", &view("v1", "_partition + 1")]);
     node.ok(&["stream", "restart", "v2"]);

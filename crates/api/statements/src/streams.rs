@@ -294,7 +294,14 @@ impl Streams {
         let mut value = json!(spec);
         // The spec names its topics only while it parses, so this comes before the changes below.
         self.host
-            .check_room(&[Deployment::new(key.clone(), value.clone())])?;
+            .check_room(&[Deployment::new(key.clone(), value.clone())])
+            .map_err(|error| TaskError {
+                // The host knows a view as a stream.
+                message: error
+                    .message
+                    .replacen("for stream", &format!("for {}", spec.noun()), 1),
+                ..error
+            })?;
         for OwnedSchema {
             subject,
             schema_type,

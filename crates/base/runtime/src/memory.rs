@@ -226,7 +226,11 @@ impl Lease {
     /// Without a holder, a lease never gives way to another one.
     pub fn set_holder(&self, holder: Weak<dyn Holder>) {
         self.memory.0.holders.lock().insert(self.id, holder);
-        self.measure();
+        // A process that has just been spawned can still show the memory of the node, and an idle
+        // one is never measured again. So this only records that it is a process.
+        if self.measured_bytes().is_some() {
+            self.memory.0.ledger.lock().measure(self.id, 0);
+        }
     }
 
     #[must_use]
@@ -326,9 +330,12 @@ impl Lease {
         }
     }
 
+    fn measured_bytes(&self) -> Option<usize> {
+        self.memory.holder(self.id)?.measured_bytes()
+    }
+
     fn measure(&self) {
-        let holder = self.memory.holder(self.id);
-        if let Some(bytes) = holder.and_then(|holder| holder.measured_bytes()) {
+        if let Some(bytes) = self.measured_bytes() {
             self.memory.0.ledger.lock().measure(self.id, bytes);
         }
     }

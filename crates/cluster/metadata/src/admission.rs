@@ -254,7 +254,7 @@ fn too_many_replicas(image: &Image, subject: &str, node: &Broker, needed: &str) 
     Error::NoRoom {
         subject: subject.to_owned(),
         reason: format!(
-            "node {} has {used} of at most {} replicas, and it needs {needed}; raise the node's limit of {} open files (`ulimit -n`, LimitNOFILE=), of which replicas get a quarter, or delete topics",
+            "node {} has {used} of at most {} replicas, and it needs {needed}; replicas get a quarter of its {} open files, so raise the hard limit (`ulimit -Hn`, LimitNOFILE=) and restart the node, or delete topics",
             node.id,
             max.unwrap_or(0),
             node.capacity.files.unwrap_or(0),

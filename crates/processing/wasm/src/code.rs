@@ -34,6 +34,8 @@ impl LoadedCode {
     pub fn insert(&self, hash: ComponentHash, component: Component, lease: Lease) -> Arc<Code> {
         let image = component.image_range();
         lease.resize(image.end.addr() - image.start.addr());
+        // The compilation can have borrowed from queries.
+        lease.set_purpose(MemoryUse::Function);
         let code = Arc::new(Code {
             component,
             _lease: lease,

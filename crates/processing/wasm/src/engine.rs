@@ -8,7 +8,7 @@ use crate::limits::{CALL_STACK_BYTES, EngineLimits, GUEST_STACK_BYTES, TABLE_ELE
 use crate::pool::Pool;
 use crate::ticker::Ticker;
 use bytes::Bytes;
-use millstream_runtime::{Lease, Runtime};
+use millstream_runtime::{Lease, MemoryUse, Runtime};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
@@ -154,6 +154,12 @@ impl Engine {
             return Err(Error::CompilationMemory { reason });
         }
         let lease = code::lease(memory, hash);
+        // A compilation is short, so it borrows the quarter of the pool that is kept for queries.
+        let usage = memory.usage();
+        let total = usage.views_bytes + usage.functions_bytes + needed;
+        if total > max && total <= memory.size().pool_bytes() {
+            lease.set_purpose(MemoryUse::QueryFunction);
+        }
         let grown = lease.grow(needed).await;
         grown.map_err(|shortage| Error::CompilationMemory {
             reason: shortage.to_string(),

@@ -68,10 +68,11 @@ async fn a_compilation_needs_memory() {
     let memory = &runtime.memory;
     let engine = Engine::new(&runtime, EngineLimits::default(), None).unwrap();
     let view = memory.lease(MemoryUse::View, "large");
-    view.resize(memory.size().deployments_bytes() - (8 << 20));
+    view.resize(memory.size().pool_bytes() - (8 << 20));
     let refused = engine.compile(component(HOSTILE)).await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Exhausted, "{refused}");
-    drop(view);
+    // The share of deployments has room for the code, but not for its compilation.
+    view.resize(memory.size().deployments_bytes() - (8 << 20));
     let _first = hostile(&engine).await;
     let code_bytes = memory.usage().functions_bytes;
     assert!((1..1 << 20).contains(&code_bytes), "{code_bytes}");

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 const NODE_MEMORY: &str = "node.memory.bytes";
+/// A smaller size is meant in another unit.
+const NODE_MEMORY_BYTES_MIN: usize = 64 << 20;
 /// Options of earlier versions, each with its successor.
 const REMOVED: [(&str, &str); 2] = [
     ("function.memory.bytes", NODE_MEMORY),
@@ -80,8 +82,15 @@ impl Sources {
         let mut values: BTreeMap<_, _> = defaults
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect();
-        let memory = given.remove(NODE_MEMORY).and_then(|text| text.parse().ok());
+        let memory: Option<usize> = given.remove(NODE_MEMORY).and_then(|text| text.parse().ok());
         let memory = memory.filter(|bytes| *bytes > 0);
+        if let Some(bytes) = memory.filter(|bytes| *bytes < NODE_MEMORY_BYTES_MIN) {
+            return Err(SettingsError::Value {
+                name: NODE_MEMORY,
+                value: bytes.to_string(),
+                expected: "a number of bytes, such as 536870912 for 512 MiB".to_owned(),
+            });
+        }
         let size = memory.or_else(millstream_os::memory_bytes);
         values.extend(sized_values(size.map_or(MemorySize::UNLIMITED, MemorySize)));
         values.extend(given);
@@ -249,6 +258,17 @@ mod tests {
         let (values, _) = Sources::default().resolve().unwrap();
         let machine = millstream_os::memory_bytes().unwrap();
         assert_eq!(values[NODE_MEMORY], machine.to_string());
+    }
+
+    #[test]
+    fn a_size_in_another_unit_is_refused() {
+        for (bytes, is_valid) in [(0, true), (512, false), (524_288, false), (64 << 20, true)] {
+            let sources = Sources {
+                set: vec![format!("{NODE_MEMORY}={bytes}")],
+                ..Sources::default()
+            };
+            assert_eq!(sources.resolve().is_ok(), is_valid, "{bytes}");
+        }
     }
 
     #[test]

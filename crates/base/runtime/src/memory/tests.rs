@@ -207,6 +207,18 @@ async fn a_worker_counts_as_the_larger_of_its_lease_and_its_size() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_worker_does_not_count_the_memory_of_its_parent() {
+    let memory = pool();
+    let works = fill(&memory, "v:4");
+    let work = &works[0].1;
+    *work.measured_bytes.lock() = Some(19 * MIB);
+    work.lease.set_holder(Arc::<Work>::downgrade(work));
+    memory.record_node_bytes(19 * MIB);
+    let by_use = memory.usage().by_use().map(|(_, bytes)| bytes / MIB);
+    assert_eq!(by_use, [19, 0, 4, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn queries_wait_for_room_and_for_the_end_of_another() {
     let memory = pool();
     let works = fill(&memory, "q1:100 q2:100 q3:118");

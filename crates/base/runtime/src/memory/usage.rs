@@ -15,7 +15,8 @@ pub enum MemoryUse {
     View,
     /// An instance or a compilation.
     Function,
-    /// An instance that a query calls. It makes no deployment give way.
+    /// An instance that a query calls, or a compilation beyond the deployments' share. It makes no
+    /// deployment give way.
     QueryFunction,
     /// An index, or a worker that lasts as long as its client likes.
     Cache,
