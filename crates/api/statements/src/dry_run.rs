@@ -330,7 +330,12 @@ impl Statements {
             }
         }
         match decide_stream(sql, spec, &existing, streams.lookup.as_ref())? {
-            Creation::Deploy { spec } => streams.check(&spec, old).await,
+            Creation::Deploy { spec } => {
+                if let Some(old) = old {
+                    spec.check_kept_rows(old)?;
+                }
+                streams.check(&spec, old).await
+            }
             Creation::Exists => Ok(()),
         }
     }

@@ -135,6 +135,10 @@ impl Streams {
         };
         self.check(&spec, existing_names.stream.as_ref()).await?;
         self.check_followers(&spec)?;
+        if let Some(old) = &existing_names.stream {
+            let warning = spec.check_kept_rows(old)?;
+            client.warnings.lock().extend(warning);
+        }
         let notices = match &existing_names.stream {
             None => spec.choose_starts(None, &self.host).await?,
             Some(old) if spec.history.iter().all(|it| old.history.contains(it)) => Vec::new(),

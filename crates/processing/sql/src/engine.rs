@@ -184,7 +184,11 @@ impl Engine {
                 reason: error.to_string(),
             })??;
             spec.check_shards()?;
-            let old = self.context().materialized.spec(&spec.name);
+            let old = if spec.view.is_none() && spec.late_topic.is_some() {
+                self.context().materialized.stream_spec(&spec.name)
+            } else {
+                self.context().materialized.spec(&spec.name)
+            };
             Ok(self.keep_state(spec, old).await)
         })
     }

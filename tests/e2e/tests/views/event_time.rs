@@ -144,6 +144,69 @@ fn a_late_rate_counts_for_later_payments_and_is_a_problem() {
         shop.expect(&format!("SELECT rate FROM {name} WHERE id = 1"), &["1"]);
         shop.expect(&format!("SELECT count(*) FROM \"{name}-late\""), &["1"]);
     }
+    shop.expect(&format!("{problems} AND remedy LIKE '% s-late %'"), &["1"]);
     node.kill_and_restart();
     Shop(&node).expect(problems, &["2"]);
+}
+
+#[test]
+fn a_replaced_stream_keeps_its_state_or_names_the_loss() {
+    let node = Node::start(&[]);
+    let shop = Shop(&node);
+    shop.sql(
+        "CREATE TABLE payments (id int, currency text, at timestamptz) WITH (partitions = 1);
+         CREATE TABLE rates (currency text, since timestamptz, rate int) WITH (partitions = 1);
+         INSERT INTO rates VALUES ('a', '2020-01-01', 7);
+         INSERT INTO payments VALUES (1, 'a', '2020-01-02 01:00')",
+    );
+    let joined = "SELECT id, rate FROM payments p ASOF JOIN rates r MATCH_CONDITION (at >= since) ON p.currency = r.currency";
+    let numbered =
+        "SELECT id, lag(id) OVER (PARTITION BY currency ORDER BY at) AS previous FROM payments";
+    let replace = |name: &str, options: &str, query: &str| {
+        let sql = format!(
+            "CREATE OR REPLACE STREAM {name} WITH (idle_timeout = '200 ms', {options}) AS {query}"
+        );
+        let output = node.run(&["sql", "-c", &sql]);
+        (
+            output.status.success(),
+            String::from_utf8_lossy(&output.stderr).into_owned(),
+        )
+    };
+    // Each payment waits during a replacement, until the next one makes it final.
+    for (id, lateness) in (2_u32..).zip(["10 seconds", "2 hours", "2 hours", "1 minute"]) {
+        for (name, query) in [("joined", joined), ("numbered", numbered)] {
+            let (is_done, text) = replace(name, &format!("lateness = '{lateness}'"), query);
+            assert!(is_done && !text.contains("its state"), "{text}");
+        }
+        shop.sql(&format!(
+            "INSERT INTO payments VALUES ({id}, 'a', '2020-01-0{id} 12:00')"
+        ));
+        for name in ["joined", "numbered"] {
+            shop.expect(
+                &format!("SELECT count(*) FROM {name}"),
+                &[(id - 1).to_string()],
+            );
+        }
+    }
+    shop.expect("SELECT id, rate FROM joined", &["1,7", "2,7", "3,7", "4,7"]);
+    shop.expect(
+        "SELECT id, previous FROM numbered",
+        &["1,", "2,1", "3,2", "4,3"],
+    );
+
+    for (name, query, is_allowed) in [
+        ("joined", joined, false),
+        ("numbered", numbered, true),
+        ("joined", joined, true),
+    ] {
+        let allows = name == "joined" && is_allowed;
+        let options = format!("lateness = '1 minute', allow_history_loss = {allows}");
+        let (is_done, text) = replace(name, &options, &format!("{query} WHERE id > 0"));
+        let words = if is_allowed {
+            "without its state"
+        } else {
+            "allow_history_loss"
+        };
+        assert!(is_done == is_allowed && text.contains(words), "{text}");
+    }
 }

@@ -428,7 +428,10 @@ fn of_finding(object: &Object, finding: &Finding) -> Problem {
     };
     let subject = object.subject();
     let message = format!("{subject}{}", finding.text);
-    Problem::new(kind, subject, message)
+    let mut problem = Problem::new(kind, subject, message);
+    let late_topic = format!("{}-late", object.id.name);
+    problem.remedy = problem.remedy.replace("NAME-late", &late_topic);
+    problem
 }
 
 impl Service for NodeProblems {

@@ -31,7 +31,13 @@ const STREAM_OPTIONS: &[&str] = &[
     "processing_guarantee",
     "commit_interval_ms",
 ];
-const JOIN_OPTIONS: &[&str] = &["lateness", "idle_timeout", "follow_clock", "state_bytes"];
+const JOIN_OPTIONS: &[&str] = &[
+    "lateness",
+    "idle_timeout",
+    "follow_clock",
+    "state_bytes",
+    "allow_history_loss",
+];
 
 /// Name, options and query.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -231,7 +237,7 @@ impl Header {
                 self.repeats = serde_json::from_value(value.into())
                     .map_err(|_| invalid("'skip' or 'process'"))?;
             }
-            "allow_history_loss" if self.is_view => self.state.allows_history_loss = flag()?,
+            "allow_history_loss" => self.state.allows_history_loss = flag()?,
             "inline" if self.is_view => self.state.inlines = flag()?,
             "topic" => {
                 check_name(value)?;

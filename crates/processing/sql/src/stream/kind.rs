@@ -64,6 +64,12 @@ impl Kind for StreamKind {
         current: &Deployment,
         earlier: Option<&Deployment>,
     ) -> Result<(), TaskError> {
+        let stream = StreamSpec::of(current).filter(|spec| spec.view.is_none());
+        if let Some((stream, earlier)) = stream.zip(earlier.and_then(StreamSpec::of))
+            && let Some(warning) = earlier.check_kept_rows(&stream)?
+        {
+            tracing::warn!("{warning}");
+        }
         let view = StreamSpec::of(current).filter(|spec| spec.view.is_some());
         let Some((view, host)) = view.zip(self.0.host()) else {
             return Ok(());

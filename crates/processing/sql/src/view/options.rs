@@ -47,7 +47,8 @@ pub(crate) struct StateOptions {
     pub(crate) state_bytes: usize,
     /// Columns of the declared key of a view.
     pub(crate) key: Vec<String>,
-    /// Set if a view may be computed again from inputs that have lost records.
+    /// Set if a view may be computed again from inputs that have lost records, or a stream may
+    /// lose the versions of its ASOF JOIN.
     pub(crate) allows_history_loss: bool,
     /// Set if a view may copy the queries of its input views to stay consistent.
     pub(crate) inlines: bool,

@@ -14,7 +14,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 impl Engine {
-    /// Lets `spec` continue the state of the view `old` if both have the same plan.
+    /// Lets `spec` continue the state of `old` if both have the same plan.
     pub(crate) async fn keep_state(
         &self,
         mut spec: StreamSpec,
@@ -110,7 +110,38 @@ impl StreamSpec {
     #[must_use]
     pub fn keeps_state_of(&self, old: &Self) -> bool {
         let of = |spec: &Self| spec.state.as_ref().map(|state| definition(spec, state));
-        of(self) == of(old)
+        // With other schemas, only `keep_state` can tell that the state has the same layout.
+        let mut states = self.state.iter().zip(&old.state);
+        let has_same_layout =
+            states.all(|(new, old)| new.continues.is_some() || new.schema_ids == old.schema_ids);
+        of(self) == of(old) && (has_same_layout || old.late_topic.is_none())
+    }
+
+    /// Returns a warning if this stream discards the rows that the stream `old` has kept.
+    ///
+    /// # Errors
+    /// Its `ASOF JOIN` would lack the known versions, and its statement does not allow that.
+    pub fn check_kept_rows(&self, old: &Self) -> Result<Option<String>, Error> {
+        if old.late_topic.is_none() || self.keeps_state_of(old) {
+            return Ok(None);
+        }
+        let name = &self.name;
+        let reset = format!(
+            "`millstream stream reset {name} --to earliest` then reads its inputs again, and appends all results"
+        );
+        let has_versions = |state: &StateSpec| !state.version_inputs.is_empty();
+        let needs_versions =
+            |state: &StateSpec| has_versions(state) && !state.options.allows_history_loss;
+        if old.state.iter().any(has_versions) && self.state.iter().any(needs_versions) {
+            let reason = format!(
+                "with another query or other columns, the stream {name:?} would lose its waiting rows and the versions of its ASOF JOIN, so later rows would get nulls. \
+                 Nothing was changed. To accept that, run the statement with OR REPLACE and WITH (allow_history_loss = true); {reset}"
+            );
+            return Err(Error::Invalid { reason });
+        }
+        Ok(Some(format!(
+            "{name:?} continues without its state: rows that waited for the watermark are not written, and later rows do not meet earlier ones. If that matters, {reset}"
+        )))
     }
 
     /// Returns the names and queries of the plain views, as they were when the statement ran.
@@ -355,6 +386,10 @@ fn has_compatible_keys(old: &ViewSpec, new: &ViewSpec) -> bool {
 
 /// Returns the parts of a definition that a plan does not show.
 fn without_queries(spec: &StreamSpec, state: &StateSpec) -> Value {
+    // A view is computed again with another lateness. A stream goes on from its stored watermark,
+    // which never goes back.
+    let mut options = state.options.clone();
+    options.lateness_ms = options.lateness_ms.filter(|_| spec.view.is_some());
     definition(
         &StreamSpec {
             query: String::new(),
@@ -364,6 +399,7 @@ fn without_queries(spec: &StreamSpec, state: &StateSpec) -> Value {
         &StateSpec {
             plain_views: Default::default(),
             continues: None,
+            options,
             ..state.clone()
         },
     )

@@ -68,6 +68,17 @@ impl MaterializedViews {
         self.stored(name).map(|view| view.spec.clone())
     }
 
+    /// Returns the spec of the stream with this name, which is no view.
+    pub(crate) fn stream_spec(&self, name: &str) -> Option<StreamSpec> {
+        if let Some(node) = self.node.get() {
+            return node.stream_spec(name);
+        }
+        let key = StreamSpec::key(name);
+        let deployments = self.deployments.get()?.borrow();
+        let deployment = deployments.iter().find(|one| one.key == key)?;
+        StreamSpec::of(deployment).filter(|spec| spec.view.is_none())
+    }
+
     /// Returns a view of this node's deployments. It parses the spec once after each change of them.
     pub(super) fn stored(&self, name: &str) -> Option<Arc<StoredView>> {
         let mut guard = self.parsed.lock();

@@ -59,6 +59,10 @@ impl Proxy {
         self.lookup(&Lookup::ViewSpec(name.to_owned())).ok()?
     }
 
+    pub(crate) fn stream_spec(&self, name: &str) -> Option<StreamSpec> {
+        self.lookup(&Lookup::StreamSpec(name.to_owned())).ok()?
+    }
+
     pub(crate) fn column_times(&self, topic: &str) -> Option<crate::dataflow::ColumnTimes> {
         self.lookup(&Lookup::ColumnTimes(topic.to_owned())).ok()?
     }

@@ -33,6 +33,7 @@ pub(super) enum Lookup {
     SavedView(String),
     SavedViews,
     ViewSpec(String),
+    StreamSpec(String),
     ColumnTimes(String),
     Function(String),
     Component(String),
@@ -242,6 +243,9 @@ impl Lookup {
             Self::SavedView(name) => Message::new(&views.and_then(|views| views.query(&name))),
             Self::SavedViews => Message::new(&views.map(|views| views.names()).unwrap_or_default()),
             Self::ViewSpec(name) => Message::new(&engine.view_spec(&name)),
+            Self::StreamSpec(name) => {
+                Message::new(&engine.context().materialized.stream_spec(&name))
+            }
             Self::ColumnTimes(topic) => {
                 Message::new(&engine.context().materialized.column_times(&topic))
             }
