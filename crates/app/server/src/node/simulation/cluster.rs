@@ -61,6 +61,8 @@ pub struct Server {
     pub stop: Arc<Notify>,
     /// Set if the disk has failed under the process, which may then exit with an error.
     pub may_fail: bool,
+    /// Set from the request to stop until the next start.
+    pub was_stopped: bool,
     /// The parts of the node, once it has started.
     pub parts: Option<(Core, millstream_task::Host)>,
 }
@@ -155,6 +157,7 @@ impl Cluster {
             return process.set_state(State::Running);
         }
         server.stop = Arc::default();
+        server.was_stopped = false;
         server.process.insert(Process::new(host)).spawn(async move {
             tracing::info!("the process starts");
             if let Err(error) = self.serve(host).await {

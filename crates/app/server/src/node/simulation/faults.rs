@@ -282,6 +282,7 @@ impl Faults {
                 let mut server = cluster.server(host);
                 server.parts = None;
                 server.stop.notify_one();
+                server.was_stopped = true;
             }
             Fault::Pause => cluster
                 .server(host)

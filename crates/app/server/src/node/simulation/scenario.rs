@@ -19,6 +19,8 @@ const FAULTS_DURATION: Duration = Duration::from_secs(20);
 const FAILOVER_SECONDS: u64 = 15;
 /// Time in which a connected majority promises to serve.
 const SERVICE_SECONDS: u64 = 30;
+/// Time for which a node that stops tries to reach the controller.
+const STOP_SECONDS: u64 = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
@@ -197,12 +199,17 @@ async fn serve(cluster: &'static Cluster, lasting: Option<Lasting>, phase: &watc
             );
         }
     };
-    within(
-        SERVICE_SECONDS,
-        &format!("service during {lasting:?}"),
-        served,
-    )
-    .await;
+    // The promise is for one faulty node. A second one that is still stopping must start first.
+    let is_stopping = |host| {
+        let server = cluster.server(host);
+        server.was_stopped && server.process.is_some()
+    };
+    let is_cut = lasting.is_some_and(|it| it.fault.is_partial_cut());
+    let mut seconds = SERVICE_SECONDS;
+    if is_cut && cluster.hosts().any(is_stopping) {
+        seconds += STOP_SECONDS;
+    }
+    within(seconds, &format!("service during {lasting:?}"), served).await;
 }
 
 async fn fail_over(cluster: &'static Cluster, fault: Fault, host: Host) {
