@@ -209,4 +209,6 @@ fn a_replaced_stream_keeps_its_state_or_names_the_loss() {
         };
         assert!(is_done == is_allowed && text.contains(words), "{text}");
     }
+    let refusal = node.fails(&["stream", "rollback", "numbered"]);
+    assert!(refusal.contains("would lose the rows"), "{refusal}");
 }

@@ -66,9 +66,14 @@ impl Kind for StreamKind {
     ) -> Result<(), TaskError> {
         let stream = StreamSpec::of(current).filter(|spec| spec.view.is_none());
         if let Some((stream, earlier)) = stream.zip(earlier.and_then(StreamSpec::of))
-            && let Some(warning) = earlier.check_kept_rows(&stream)?
+            && earlier.check_kept_rows(&stream)?.is_some()
         {
-            tracing::warn!("{warning}");
+            let reason = format!(
+                "the earlier generation of the stream {:?} has another query, so a rollback would lose the rows that wait for the watermark. \
+                 Nothing was changed. To accept that, run the earlier statement with OR REPLACE",
+                stream.name
+            );
+            return Err(crate::Error::Invalid { reason }.into());
         }
         let view = StreamSpec::of(current).filter(|spec| spec.view.is_some());
         let Some((view, host)) = view.zip(self.0.host()) else {
