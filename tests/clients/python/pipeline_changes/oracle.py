@@ -21,6 +21,9 @@ class State:
         self.inputs = {}
         # The events since a step has last read a topic. If it returns to that input, it continues with them.
         self.unread = {}
+        # The versions of the first snapshot, and the start of each step at the last check.
+        self.initial = None
+        self.starts = {}
 
 
 class Oracle:
@@ -52,6 +55,8 @@ class Oracle:
     def compute(self, state, project, written, found, losses):
         """Advances `state`, and returns the new events or all rows of each step."""
         new = collections.defaultdict(list, written)
+        if state.initial is None:
+            state.initial = {event["version"] for event in written[ORDERS]}
         for topic, events in written.items():
             state.kept[topic] += events
         tables = {ORDERS: self.orders(project)}
@@ -70,6 +75,7 @@ class Oracle:
                 state.versions[topic].update(row["version"] for row in rows)
             results[step.id] = rows
         state.inputs = {step.id: step.input for step in project.declared()}
+        state.starts = {step.id: step.start for step in project.declared()}
         state.unread = {(id, topic): events + new[topic] for (id, topic), events in state.unread.items() if id in state.inputs}
         state.unread |= {(id, shape.topic): [] for id, shape in state.inputs.items()}
         return results
@@ -77,7 +83,8 @@ class Oracle:
     def new_events(self, state, step, new, effects, found):
         topic = step.input.topic
         if continues(state, step):
-            return self.database.run_step(step, new[topic])
+            skipped = skipped_versions(state, step, found)
+            return self.database.run_step(step, [event for event in new[topic] if event["version"] not in skipped])
         if step.start == "latest":
             return []
         events = state.kept[topic]
@@ -95,6 +102,16 @@ class Oracle:
 
 def continues(state, step):
     return step.id in state.inputs and state.inputs[step.id].topic == step.input.topic
+
+
+def skipped_versions(state, step, found):
+    """A rule that starts at new events skips the first snapshot, also when a step before it writes that again.
+
+    If one apply changes the rule's start and creates that step, the rule can see the records with either start.
+    """
+    if isinstance(step, Webhook) and "latest" in (step.start, state.starts[step.id]):
+        return state.initial - {row["version"] for row in found}
+    return set()
 
 
 def counted_events(state, view, new, effects):

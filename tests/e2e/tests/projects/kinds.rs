@@ -163,7 +163,9 @@ fn series_end_with_their_samples(folder: &Folder<'_>, before: &BTreeSet<String>)
         }
     }
     eventually("no series of a sample is left", TIMEOUT, || {
-        let left = &series(folder) - before;
+        let mut left = &series(folder) - before;
+        // If the topic had an Iceberg table by then, that outlives it, and so does its problem.
+        left.retain(|one| !one.contains(r#"kind="lake_table",subject="table "#));
         println!("left: {left:?}");
         left.is_empty().then_some(())
     });
