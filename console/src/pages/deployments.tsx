@@ -123,10 +123,18 @@ function Topics({ names }: { names: string[] }) {
 /** `only` limits the move to one partition, as `orders:2`. */
 function Reset({ path, name, only, close }: { path: string; name: string; only?: string; close: () => void }) {
   const [position, setPosition] = useState({ kind: only ? 'skip' : 'earliest', typed: '' })
+  const [harm, setHarm] = useState<ApiError>()
+  const post = () =>
+    send('POST', `${path}/reset`, {
+      to: positionText(position),
+      partition: only,
+      accept_duplicates: harm !== undefined,
+    }).catch((error: unknown) => {
+      if (!(error instanceof ApiError && error.message.startsWith('this harms '))) throw error
+      setHarm(error)
+    })
   const reset = async () => {
-    if (
-      await attempt('move it', () => send('POST', `${path}/reset`, { to: positionText(position), partition: only }))
-    ) {
+    if (await attempt('move it', post)) {
       succeeded(
         position.kind === 'skip' ? `${name} skips one record.` : `${name} goes on at ${positionText(position)}.`,
       )
@@ -150,7 +158,8 @@ function Reset({ path, name, only, close }: { path: string; name: string; only?:
         <Text size="sm" c="dimmed">
           Records before this place are not processed. Those after it are, even if they were before.
         </Text>
-        <Button type="submit">Move</Button>
+        {harm && <Problem title="This repeats results" error={harm} />}
+        <Button type="submit">{harm ? 'Move anyway' : 'Move'}</Button>
       </Stack>
     </form>
   )

@@ -6,7 +6,7 @@ use millstream_metadata::links::Link;
 use millstream_task::object::{
     Effect, Flow, Graph, HARM_PREFIX, Harm, Loss, Object, TopicFact, Transition, carry,
 };
-use millstream_task::{Host, matches_pattern};
+use millstream_task::{DeploymentKey, Host, matches_pattern};
 
 /// Warnings travel in a header, whose size is limited.
 const WARNINGS_MAX: usize = 10;
@@ -56,6 +56,28 @@ impl Caller {
             .take(WARNINGS_MAX)
             .map(text)
             .collect()
+    }
+
+    /// Describes the duplicates that a deployment causes if it reads its inputs again.
+    pub async fn harm_of_repeat(&self, host: &Host, key: &DeploymentKey) -> Vec<String> {
+        let graph = self.graph();
+        let Some(object) = graph.objects().find(|one| one.key.as_ref() == Some(key)) else {
+            return Vec::new();
+        };
+        let mut flow = object.footprint.flow();
+        if flow.replaces {
+            return Vec::new();
+        }
+        // The start in the spec does not limit a reset.
+        flow.reads_stored |= !flow.inputs.is_empty();
+        flow.sends_stored |= key.kind.has_lanes() && !flow.is_pure;
+        let id = object.id.to_string();
+        let mut harms = self.harm_of(host, id, flow, vec![Effect::Restart]).await;
+        // The advice after the semicolon is about a deploy.
+        for harm in &mut harms {
+            harm.truncate(harm.find(';').unwrap_or(harm.len()));
+        }
+        harms
     }
 }
 

@@ -23,6 +23,7 @@ mod projects;
 pub mod queues;
 mod records;
 mod resend;
+mod reset;
 mod rules;
 pub mod schedules;
 pub mod session;

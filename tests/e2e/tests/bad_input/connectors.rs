@@ -268,7 +268,7 @@ fn a_topic_deleted_under_its_readers_stops_each_with_that_cause() {
     node.ok(&["topic", "create", "input"]);
     append(&node, "input", r#"{"a":1}"#);
     for (command, name) in DEPLOYMENTS {
-        node.ok(&[command, "reset", name, "--to", "earliest"]);
+        node.ok(&[command, "reset", name, "--to", "earliest", "--yes"]);
         node.ok(&[command, "resume", name]);
         deployment(&node, command, name, |row| {
             row["state"] == "running" && row["lag"] == 0

@@ -260,7 +260,7 @@ fn an_offset_out_of_range_is_reported_with_the_valid_range() {
         1,
         &["500", "short", "0", "2"],
     );
-    node.ok(&["stream", "reset", "kept", "--to", "1"]);
+    node.ok(&["stream", "reset", "kept", "--to", "1", "--yes"]);
     bystander.assert_unaffected(&node);
 }
 

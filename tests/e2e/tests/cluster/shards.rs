@@ -101,7 +101,7 @@ fn shards_are_one_deployment_and_exact_when_their_number_changes() {
     );
     node.ok(&["function", "resume", "large"]);
     check(node, count, count);
-    node.ok(&["function", "reset", "large", "--to", "earliest"]);
+    node.ok(&["function", "reset", "large", "--to", "earliest", "--yes"]);
     check(node, count, 2 * count);
 
     node.ok(&[

@@ -417,7 +417,7 @@ impl Shop {
     fn lose_log(&self, changes: impl FnOnce(&Self)) {
         self.ok("connector pause shop");
         changes(self);
-        self.ok("connector reset shop --to earliest");
+        self.ok("connector reset shop --to earliest --yes");
         self.ok("connector resume shop");
         self.ok("wait connector/shop");
     }

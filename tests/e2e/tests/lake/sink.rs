@@ -366,7 +366,8 @@ fn each_record_arrives_once_while_spark_maintains_the_table() {
     spark(expire).unwrap();
     let operations = spark("SELECT operation FROM lake.streams.busy.snapshots");
     assert_eq!(operations.unwrap(), [json!({"operation": "replace"})]);
-    lake.node.ok(&words("connector reset busy --to earliest"));
+    lake.node
+        .ok(&words("connector reset busy --to earliest --yes"));
     produce(&lake, "busy", count..count + 10);
     for reader in Reader::available() {
         assert_each_once(&lake.rows_from(reader, &catalog, table, count + 10));

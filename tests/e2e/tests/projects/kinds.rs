@@ -256,7 +256,12 @@ fn samples_answer_their_verbs(folder: &Folder<'_>) {
                 "logs" => ("", format!("GET {path}/logs")),
                 "rollback" => ("generation", format!("POST {path}/{verb} {{}}")),
                 "snapshot" | "accept" => ("generator", format!("POST {path}/{verb} {{}}")),
-                _ => ("", format!(r#"POST {path}/{verb} {{"to": "earliest"}}"#)),
+                _ => (
+                    "",
+                    format!(
+                        r#"POST {path}/{verb} {{"to": "earliest", "accept_duplicates": true}}"#
+                    ),
+                ),
             };
             let (status, body) = folder.root().send(&request);
             let fits = (status == 200) == expected.is_empty() && body.contains(expected);

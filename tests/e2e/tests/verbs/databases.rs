@@ -65,7 +65,7 @@ fn sink_repeats_one_partition(shell: &Shell<'_>, database: &Database) {
         (database.try_sql("shop", "SELECT id FROM copied").ok()? == "7").then_some(())
     });
     database.sql("shop", "TRUNCATE copied");
-    ok("connector reset copy --partition shop.public.orders:0 --to earliest");
+    ok("connector reset copy --partition shop.public.orders:0 --to earliest --yes");
     eventually("the row is back", Duration::from_secs(60), || {
         (database.sql("shop", "SELECT id FROM copied").trim() == "7").then_some(())
     });

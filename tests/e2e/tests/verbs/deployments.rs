@@ -45,6 +45,7 @@ fn repeat_partition(shell: &Shell<'_>, [kind, name]: [&str; 2], partition: &str)
         partition,
         "--to",
         "earliest",
+        "--yes",
     ]);
     shell.wait_until_caught_up(kind, name, "running");
 }

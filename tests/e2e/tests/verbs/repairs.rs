@@ -19,6 +19,7 @@ pub fn all(line: &CommandLine) {
     resend(&shell, &mut node);
     search(&shell);
     skip(&shell);
+    go_back(&shell);
     empty(&shell);
 }
 
@@ -126,6 +127,22 @@ fn skip(shell: &Shell<'_>) {
         shell.lines_of("b", 2),
         [r#"{"amount":2}"#, r#"{"amount":7}"#]
     );
+}
+
+/// A reset that goes back names each topic and reader that would get duplicates.
+fn go_back(shell: &Shell<'_>) {
+    let view = "CREATE MATERIALIZED VIEW total AS SELECT sum(amount) AS amount FROM b";
+    shell.ok(&["sql", view]);
+    shell.ok(&words("wait total"));
+    for place in ["--to earliest", "--to 0", "--partition orders:0 --to 0"] {
+        let refusal = shell.fails(&words(&format!("stream reset b {place}")));
+        for word in ["topic/b", "view/total", "reprocess", "--yes"] {
+            assert!(refusal.contains(word), "{place}: {refusal}");
+        }
+    }
+    shell.ok(&words("stream reset b --to latest"));
+    shell.ok(&words("wait total"));
+    assert_eq!(shell.lines_of("b", 2).len(), 2);
 }
 
 fn empty(shell: &Shell<'_>) {

@@ -15,7 +15,6 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Intent, Right};
 use millstream_connect::Direction;
 use millstream_events::{DEAD_LETTER_TOPIC, RuleSpec, SYSTEM_BUS};
-use millstream_operations::TopicPosition;
 use millstream_schema::value_subject;
 use millstream_task::function_spec::FunctionSpec;
 use millstream_task::object::{Object, RepeatFlow, skip_notice};
@@ -192,7 +191,7 @@ impl KindDocs {
             ""
         };
         RouteDoc::new(format!(
-            "Pause, resume, restart, roll back, reset or take over {}. `take-over` makes the caller its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. Without `partition`, a reset deletes the state; `has_state` of the description says whether there is any. `accept-loss` keeps it, and continues after records that were deleted unread, or after a clock was ahead. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a sink empties them and writes their topics again, and with `may_drop` drops those of its own whose key or types must change. `accept` ends the lasting warnings of a database source about its `tables` or about all of them, and those of a sink.{own}",
+            "Pause, resume, restart, roll back, reset or take over {}. `take-over` makes the caller its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. Without `partition`, a reset deletes the state; `has_state` of the description says whether there is any. A reset that would write or send results again has status 409 and names them, unless it has `accept_duplicates`. `accept-loss` keeps it, and continues after records that were deleted unread, or after a clock was ahead. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them; a sink empties them and writes their topics again, and with `may_drop` drops those of its own whose key or types must change. `accept` ends the lasting warnings of a database source about its `tables` or about all of them, and those of a sink.{own}",
             with_article(self.kind)
         ))
         .untyped_request("application/json", json!({"to": "earliest"}))
@@ -240,14 +239,6 @@ struct Tables {
     may_drop: bool,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Reset {
-    to: String,
-    #[serde(default)]
-    partition: Option<String>,
-}
-
 async fn run_action(
     node: &Node,
     caller: &Caller,
@@ -270,7 +261,9 @@ async fn run_action(
             result["restarted"] = json!(tasks);
         }
         "rollback" => roll_back(node, caller, &key, body).await?,
-        "reset" => reset(node, &key, &parse(body)?).await?,
+        "reset" => {
+            result["losses"] = json!(super::reset::run(node, caller, &key, &parse(body)?).await?);
+        }
         "accept-loss" => drop(node.host.accept_loss(&key).await?),
         "purge" if has_verb => node.host.purge(&key).await?,
         "snapshot" | "accept" if has_verb => {
@@ -392,29 +385,6 @@ async fn snapshot_or_accept(
             key.name
         )));
     }
-    Ok(())
-}
-
-async fn reset(node: &Node, key: &DeploymentKey, reset: &Reset) -> ApiResult<()> {
-    let position = (reset.to != "skip").then(|| TopicPosition::parse(&reset.to));
-    let to = position.transpose()?.map(TopicPosition::to_reset_target);
-    // A delay has an input of its own. The reset of that partition keeps the waiting records.
-    let graph = node.access.graph();
-    let object = graph.find(key.kind.as_str(), &key.name);
-    let only = object.and_then(|one| Some(format!("{}:0", one.footprint.own_input()?)));
-    let partition = reset.partition.as_deref().or(only.as_deref());
-    if let (None, Some(to)) = (partition, to) {
-        node.host.reset(key, to).await?;
-        return Ok(());
-    }
-    let partition = partition.and_then(|text| {
-        let (topic, index) = text.split_once(':')?;
-        Some((topic, index.parse().ok()?))
-    });
-    let partition = partition.ok_or_else(|| {
-        crate::response::invalid("name one partition with its topic, as in --partition orders:2 (\"partition\": \"orders:2\")")
-    })?;
-    node.host.reset_partition(key, partition, to).await?;
     Ok(())
 }
 

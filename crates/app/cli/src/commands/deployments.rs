@@ -6,6 +6,7 @@ use clap::{Args as ClapArgs, Subcommand};
 use millstream_command::Error;
 use millstream_command::http::{Client, rows, segment};
 use millstream_command::output::{confirm, print, print_result};
+use millstream_task::object::HARM_PREFIX;
 use millstream_task::script::split_stack;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -141,7 +142,7 @@ pub struct Reset {
     /// Move only this partition of an input, such as orders:2.
     #[arg(long, short, value_name = "TOPIC:PARTITION")]
     partition: Option<String>,
-    /// Do not ask for confirmation before state is deleted.
+    /// Do not ask for confirmation before state is deleted or results are repeated.
     #[arg(long, short)]
     yes: bool,
 }
@@ -160,13 +161,7 @@ pub async fn run(node: &Node, path: &str, verb: Verb<impl Deletion>) -> Result<(
             if !reset.yes && reset.partition.is_none() && path != "delays" {
                 confirm_state(&client.get(&at(&reset.name)).await?, &reset.name)?;
             }
-            let answer = client
-                .call(
-                    Method::POST,
-                    &format!("{}/reset", at(&reset.name)),
-                    &json!({"to": reset.to, "partition": reset.partition}),
-                )
-                .await?;
+            let answer = send_reset(&client, &(at(&reset.name) + "/reset"), &reset).await?;
             print_result(
                 node.output,
                 &format!("{}: progress reset to {}", reset.name, reset.to),
@@ -181,6 +176,26 @@ pub async fn run(node: &Node, path: &str, verb: Verb<impl Deletion>) -> Result<(
             let answer = client.delete(&(at(name) + deletion.query())).await?;
             print_result(node.output, &format!("{name}: deleted"), &answer)
         }
+    }
+}
+
+/// Sends a reset, and asks first if the node says that it repeats results.
+async fn send_reset(client: &Client, path: &str, reset: &Reset) -> Result<Value, Error> {
+    let mut body =
+        json!({"to": reset.to, "partition": reset.partition, "accept_duplicates": reset.yes});
+    match client.call(Method::POST, path, &body).await {
+        Err(Error::Node(harm)) if harm.starts_with(HARM_PREFIX) => {
+            eprintln!("{harm}");
+            confirm("Repeat these results?", "repeat these results")?;
+            body["accept_duplicates"] = json!(true);
+            client.call(Method::POST, path, &body).await
+        }
+        answer => answer.inspect(|answer| {
+            let losses = answer["losses"].as_array().into_iter().flatten();
+            for loss in losses.filter_map(Value::as_str) {
+                eprintln!("warning: {loss}");
+            }
+        }),
     }
 }
 

@@ -2,8 +2,12 @@
 //! node can read them, also while a deployment is paused or has failed.
 
 use super::Host;
+use crate::input::start;
 use crate::stateful::changelog;
-use crate::{Deployment, DeploymentKey, DeploymentSpec, Error, LakeRebuild, LakeSpec, State};
+use crate::{
+    Deployment, DeploymentKey, DeploymentSpec, Error, LakeRebuild, LakeSpec, ResetTo, State,
+    matches_pattern,
+};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
 
 impl Host {
@@ -45,7 +49,45 @@ impl Host {
         Ok(position < self.backfill(starts).earliest(input).await?)
     }
 
-    async fn stored_position(
+    /// Returns whether a reset makes a deployment read records again. `only` limits the reset to
+    /// one partition of a topic.
+    ///
+    /// # Errors
+    /// `NotFound`, and errors of the log.
+    pub async fn goes_back(
+        &self,
+        key: &DeploymentKey,
+        only: Option<(&str, i32)>,
+        to: ResetTo,
+    ) -> Result<bool, Error> {
+        let current = self.existing(key)?;
+        let kind = self.kind(key.kind)?;
+        let inputs = kind.footprint(&current).inputs;
+        if inputs.is_empty() || to == ResetTo::Latest {
+            return Ok(to == ResetTo::Earliest && only.is_none());
+        }
+        let starts = kind.starts(&current).unwrap_or_default();
+        let context = self.inner.context.with_starts(starts);
+        let mut topics = context.topics.topics();
+        topics.retain(|topic| inputs.iter().any(|it| matches_pattern(it, &topic.name)));
+        for topic in &topics {
+            for partition in topic.topic_partitions() {
+                if only.is_some_and(|only| only != (topic.name.as_str(), partition.partition.0)) {
+                    continue;
+                }
+                let position = self.stored_position(key, partition, false).await?;
+                match start::resolve(&context, (&topic.name, partition), to).await {
+                    Ok(offset) if Some(offset) < position => return Ok(true),
+                    // The reset itself refuses a position that is out of range.
+                    Err(error) if error.kind != ErrorKind::Invalid => return Err(error),
+                    _ => {}
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    pub(super) async fn stored_position(
         &self,
         key: &DeploymentKey,
         input: TopicPartition,

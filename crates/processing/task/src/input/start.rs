@@ -216,7 +216,7 @@ pub(crate) async fn moved(
 }
 
 /// Returns the offset of a position in a partition of the topic `name`.
-async fn resolve(
+pub(crate) async fn resolve(
     context: &Context,
     (name, partition): (&str, TopicPartition),
     to: ResetTo,

@@ -88,7 +88,7 @@ impl Deployed {
             (
                 "reset",
                 format!("POST {}/reset", self.path),
-                json!({"to": "earliest"}),
+                json!({"to": "earliest", "accept_duplicates": true}),
             )
         };
         tracing::info!("COMMAND {line}");
