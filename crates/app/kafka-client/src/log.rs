@@ -70,6 +70,7 @@ impl Log {
                     name,
                     partitions,
                     configs,
+                    beginning: millstream_types::Beginning::default(),
                 },
             );
         }
@@ -136,6 +137,7 @@ impl Log {
             let bounds = offset_of(&starts, &one).and_then(|start| {
                 let high_watermark = Offset(offset_of(&ends, &one)?.max(start));
                 Ok(Bounds {
+                    beginning: Offset::ZERO,
                     log_start: Offset(start),
                     high_watermark,
                     leader_epoch: LeaderEpoch::NONE,

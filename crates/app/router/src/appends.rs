@@ -161,6 +161,8 @@ impl InTransaction {
 pub(crate) struct Empty {
     pub partition: TopicPartition,
     pub end: Offset,
+    /// Set if `end` is the beginning of the topic, which may be only compacted then.
+    pub is_replaced: bool,
 }
 
 impl Call for Empty {
@@ -172,7 +174,12 @@ impl Call for Empty {
     async fn run(&self, node: &Router) -> Result<Offset, Failure> {
         let handle = node.led(self.partition)?;
         node.check_not_linked(self.partition)?;
-        let start = match handle.delete_records(self.end).await {
+        let deleted = if self.is_replaced {
+            handle.raise_log_start(self.end).await
+        } else {
+            handle.delete_records(self.end).await
+        };
+        let start = match deleted {
             Err(PartitionError::OnlyCompacted { .. }) => {
                 let name = handle.topic();
                 let message = format!(

@@ -42,9 +42,17 @@ impl From<PartitionBounds> for LeaderBounds {
     }
 }
 
-impl From<LeaderBounds> for Bounds {
-    fn from(bounds: LeaderBounds) -> Self {
-        Self {
+impl Router {
+    /// Returns the bounds of a partition for its readers.
+    pub(crate) fn readable_bounds(
+        &self,
+        partition: TopicPartition,
+        bounds: LeaderBounds,
+    ) -> Bounds {
+        let image = self.quorum.image();
+        let topic = image.topic(partition.topic);
+        Bounds {
+            beginning: topic.map_or(Offset::ZERO, |it| it.beginning.offset(partition.partition)),
             log_start: bounds.log_start,
             high_watermark: bounds.last_stable,
             leader_epoch: bounds.leader_epoch,

@@ -13,6 +13,7 @@ use crate::reads::{
 use crate::report::partitions_of;
 use crate::{Failure, Router, retention};
 use async_trait::async_trait;
+use millstream_metadata::beginnings::SetBeginnings;
 use millstream_metadata::topics::{Create, Created, Delete, Ensure, Layout, Renew, TopicRef};
 use millstream_metadata::{AUTOMATIC, Batch, Request, Topic};
 use millstream_partition::{CheckTarget, validation_rules};
@@ -24,7 +25,7 @@ use millstream_task::{
     Topics, check_not_internal,
 };
 use millstream_types::{
-    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
+    Beginning, ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -51,6 +52,7 @@ fn view(topic: &Topic) -> TopicView {
         name: topic.name.to_string(),
         partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
         configs: topic.overrides.clone(),
+        beginning: topic.beginning.clone(),
     }
 }
 
@@ -267,7 +269,33 @@ impl Topics for Router {
         partition: TopicPartition,
         end: Offset,
     ) -> Result<Offset, Error> {
-        self.at_leader(partition, &Empty { partition, end }).await
+        let is_replaced = false;
+        let call = Empty {
+            partition,
+            end,
+            is_replaced,
+        };
+        self.at_leader(partition, &call).await
+    }
+
+    async fn set_beginnings(&self, beginnings: Vec<(TopicId, Beginning)>) -> Result<(), Error> {
+        let stored = self.quorum.ask(SetBeginnings(beginnings)).await;
+        let stored = stored.map_err(|error| Error::new(error.kind(), error.to_string()))?;
+        for (id, beginning) in stored.into_iter().filter(|(_, it)| it.run.is_some()) {
+            for (index, end) in (0..).map(PartitionIndex).zip(beginning.offsets) {
+                let partition = TopicPartition::new(id, index);
+                // A restore can have brought back fewer records.
+                let end = end.min(self.bounds(partition).await?.high_watermark);
+                let is_replaced = true;
+                let call = Empty {
+                    partition,
+                    end,
+                    is_replaced,
+                };
+                self.at_leader(partition, &call).await?;
+            }
+        }
+        Ok(())
     }
 
     fn check_writable(&self, name: &str) -> Result<(), Error> {
@@ -321,7 +349,7 @@ impl Topics for Router {
 
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
         let bounds = self.at_leader(partition, &GetBounds(partition)).await?;
-        Ok(bounds.into())
+        Ok(self.readable_bounds(partition, bounds))
     }
 
     async fn log_end(&self, partition: TopicPartition) -> Result<Offset, Error> {
@@ -357,7 +385,7 @@ impl Topics for Router {
         let read = self.read_nearest(&call).await?;
         Ok(Fetched {
             batches: read.batches,
-            bounds: read.bounds.into(),
+            bounds: self.readable_bounds(partition, read.bounds),
         })
     }
 

@@ -3,6 +3,7 @@
 //!
 //! This crate does no I/O and makes no decisions. Every other crate may use it.
 
+mod beginning;
 mod causes;
 mod config;
 mod decision;
@@ -13,6 +14,7 @@ pub mod internal_topics;
 mod kind;
 mod offset;
 
+pub use beginning::Beginning;
 pub use causes::with_causes;
 pub use config::{
     ADMIN_OPTIONS, BROKER_CONFIGS, BROKER_THROTTLES, ConfigDef, ConfigError, ConfigType,

@@ -9,7 +9,7 @@ use crate::{
     deployments, isr, join, leaders, links, partitions, producer_ids, quotas, reassignment,
     removal, restore, schemas, scram, topics,
 };
-use millstream_types::{BrokerEpoch, ClusterId, Offset, TopicId, TopicPartition};
+use millstream_types::{Beginning, BrokerEpoch, ClusterId, Offset, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::Range;
@@ -112,6 +112,7 @@ commands! {
         Some(reason) => Err(Error::Linked { reason }),
         None => partitions::create_partitions(image, it),
     };
+    SetBeginnings: crate::beginnings::SetBeginnings => Vec<(TopicId, Beginning)> = crate::beginnings::set;
     FollowTopic: links::Follow => TopicId = links::follow;
     PromoteTopics: links::Promote => Vec<Vec<Offset>> = links::promote;
     AlterIsr: isr::AlterIsr => Vec<(TopicPartition, Result<(), isr::IsrRefused>)> = isr::alter_isr;

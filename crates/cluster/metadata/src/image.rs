@@ -23,8 +23,8 @@ use crate::schemas::Mode;
 use crate::{Error, Map, Pages};
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
-    BrokerEpoch, BrokerId, ClusterId, ConfigDef, ControllerEpoch, DirectoryId, LeaderEpoch,
-    PartitionIndex, ProducerId, TopicConfig, TopicId, TopicPartition,
+    Beginning, BrokerEpoch, BrokerId, ClusterId, ConfigDef, ControllerEpoch, DirectoryId,
+    LeaderEpoch, PartitionIndex, ProducerId, TopicConfig, TopicId, TopicPartition,
 };
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -165,6 +165,7 @@ pub struct Topic {
     pub policy_changes: u64,
     /// Set once partitions were added, so that a key can have records in several of them.
     pub has_grown: bool,
+    pub beginning: Beginning,
     /// Options that are set for this topic, as text.
     pub overrides: BTreeMap<String, String>,
     /// Effective options. In order of precedence: topic, this broker, all brokers, startup options

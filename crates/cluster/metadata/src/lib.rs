@@ -11,6 +11,7 @@ pub mod access;
 pub mod admission;
 pub mod balancer;
 mod batch;
+pub mod beginnings;
 pub mod brokers;
 pub mod bucket;
 pub mod client_metrics;

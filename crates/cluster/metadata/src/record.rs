@@ -13,7 +13,7 @@ use crate::owners::Owner;
 use crate::quotas::Entity;
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
-    BrokerEpoch, BrokerId, ClusterId, ControllerEpoch, DirectoryId, LeaderEpoch, Offset,
+    Beginning, BrokerEpoch, BrokerId, ClusterId, ControllerEpoch, DirectoryId, LeaderEpoch, Offset,
     PartitionIndex, ProducerId, TopicId,
 };
 use serde::{Deserialize, Serialize};
@@ -155,6 +155,12 @@ pub enum Record {
     /// Sets [`crate::Topic::has_grown`].
     #[serde(rename = "grown.1")]
     Grown { topic: TopicId },
+    /// Sets [`crate::Topic::beginning`].
+    #[serde(rename = "beginning.1")]
+    Beginning {
+        topic: TopicId,
+        beginning: Beginning,
+    },
     /// Sets [`crate::Image::is_spread`].
     #[serde(rename = "spread.1")]
     Spread {},

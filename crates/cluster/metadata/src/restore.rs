@@ -105,6 +105,7 @@ pub(crate) fn begin(image: &Image, request: &Begin) -> Result<Decision<()>, Erro
         let history = request.records.iter().filter(|record| match record {
             Record::Fork { topic, .. }
             | Record::PolicyChanges { topic, .. }
+            | Record::Beginning { topic, .. }
             | Record::Grown { topic } => *topic == recover.create.id,
             // Without its link, a topic could never be promoted.
             Record::Link { topic, .. } => is_whole && *topic == recover.create.id,
@@ -218,6 +219,7 @@ const fn belongs_to_topic(record: &Record) -> bool {
             | Record::Link { .. }
             | Record::PolicyChanges { .. }
             | Record::Grown { .. }
+            | Record::Beginning { .. }
             | Record::FixedReplication { .. }
             | Record::WantedReplicas { .. }
             | Record::Reassignment { .. }

@@ -372,10 +372,7 @@ impl TargetIdentity {
             self.connector
         );
         let start = self.fact("start");
-        if is_new
-            && !report.remembers(&start).await?
-            && is_truncated(self.topics.as_ref(), topic).await?
-        {
+        if is_new && !report.remembers(&start).await? && self.topics.has_lost_start(topic).await? {
             report
                 .warn(format!("{}. {accept}", topic.truncation_warning()))
                 .await?;
@@ -465,17 +462,4 @@ pub(crate) async fn committed(
 ) -> Result<Vec<Option<Offset>>, OperatorError> {
     let group = Spec::key(connector).group();
     Ok(topics.committed(&group, partitions).await?)
-}
-
-/// Returns whether any partition of a topic is truncated.
-pub(crate) async fn is_truncated(
-    topics: &dyn Topics,
-    topic: &TopicView,
-) -> Result<bool, OperatorError> {
-    for partition in topic.topic_partitions() {
-        if topics.bounds(partition).await?.is_truncated() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }

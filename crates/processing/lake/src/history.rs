@@ -149,6 +149,7 @@ impl Reader {
             }
         }
         let snapshot = self.lake.snapshot(&table_id(of)).await?;
+        let snapshot = snapshot.map(|it| it.since(&of.topic.beginning));
         self.snapshots.insert(of.topic.id, (now, snapshot.clone()));
         Ok(snapshot)
     }

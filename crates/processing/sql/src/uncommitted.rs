@@ -105,6 +105,7 @@ impl Log {
             return self.bounds(partition).await;
         }
         Ok(Bounds {
+            beginning: Offset::ZERO,
             log_start: Offset::ZERO,
             high_watermark: Offset::ZERO,
             leader_epoch: LeaderEpoch::NONE,

@@ -36,6 +36,7 @@ impl Batch {
 /// In-memory log of one partition.
 #[derive(Default)]
 pub(super) struct Log {
+    pub(super) beginning: Offset,
     pub(super) start: i64,
     pub(super) end: i64,
     batches: Vec<Batch>,
@@ -52,6 +53,7 @@ impl Log {
         let log_start = Offset(self.start);
         let high_watermark = Offset(self.stable());
         Bounds {
+            beginning: self.beginning,
             log_start,
             high_watermark,
             leader_epoch: LeaderEpoch(i32::try_from(self.epoch_ends.len()).unwrap_or(i32::MAX)),

@@ -8,7 +8,9 @@ use millstream_runtime::{Publish, next_change};
 use millstream_task::{
     Bounds, CommittedOffset, Compaction, Error, Fetched, Producer, TopicView, Topics,
 };
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition};
+use millstream_types::{
+    Beginning, ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition,
+};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Range;
@@ -356,6 +358,7 @@ impl Topics for MemoryTopics {
             name: name.to_owned(),
             partitions,
             configs: configs.clone(),
+            beginning: Beginning::default(),
         };
         for partition in topic.topic_partitions() {
             state.logs.insert(partition, Log::default());
@@ -402,6 +405,29 @@ impl Topics for MemoryTopics {
             log.delete_before(end.0);
         }
         Ok(state.log(partition)?.bounds().log_start)
+    }
+
+    async fn set_beginnings(&self, beginnings: Vec<(TopicId, Beginning)>) -> Result<(), Error> {
+        let mut state = self.state.lock();
+        let State { topics, logs, .. } = &mut *state;
+        for (id, new) in beginnings {
+            let Some(topic) = topics.values_mut().find(|topic| topic.id == id) else {
+                continue;
+            };
+            if new.run.is_none() {
+                topic.beginning.run = None;
+            } else if new.cut > topic.beginning.cut {
+                for (partition, offset) in topic.topic_partitions().zip(&new.offsets) {
+                    let log = logs.entry(partition).or_default();
+                    log.beginning = *offset;
+                    log.delete_before(offset.0);
+                }
+                topic.beginning = new;
+            }
+        }
+        drop(state);
+        self.topics_changed.publish(());
+        Ok(())
     }
 
     async fn epoch_end(

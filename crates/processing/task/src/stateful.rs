@@ -25,7 +25,7 @@ mod misses;
 mod mode;
 mod on_disk;
 mod operator;
-pub(crate) mod outputs;
+mod outputs;
 mod rest;
 mod run;
 mod shards;

@@ -117,6 +117,9 @@ impl Image {
                 self.topic_mut(*topic)?.policy_changes = *count
             }
             Record::Grown { topic } => self.topic_mut(*topic)?.has_grown = true,
+            Record::Beginning { topic, beginning } => {
+                self.topic_mut(*topic)?.beginning.clone_from(beginning)
+            }
             Record::Spread {} => self.is_spread = true,
             Record::Node { node, directory } => {
                 self.nodes.insert(*node, *directory);
@@ -219,6 +222,7 @@ impl Image {
             link: None,
             policy_changes: 0,
             has_grown: false,
+            beginning: millstream_types::Beginning::default(),
             overrides,
             config,
         };

@@ -160,6 +160,10 @@ impl Image {
                 topic: topic.id,
                 link: topic.link.clone(),
             });
+            let beginning = (topic.beginning.cut > 0).then(|| Record::Beginning {
+                topic: topic.id,
+                beginning: topic.beginning.clone(),
+            });
             let partitions = partition_records(topic)
                 .chain(eligible_records(topic))
                 .chain(adding_records(topic))
@@ -173,6 +177,7 @@ impl Image {
                 .chain(restoring)
                 .chain(forks)
                 .chain(link)
+                .chain(beginning)
                 .chain(partitions)
                 .chain(config_records(topic))
                 .chain(policy_changes(topic))

@@ -2,7 +2,6 @@
 
 use super::ConnectorHost;
 use crate::changes::Reader;
-use crate::identity::is_truncated;
 use crate::{OperatorError, Refill, SinkTarget, SinkTopic, Spec};
 use millstream_schema::SchemaLookup;
 use millstream_task::{Deployment, DeploymentSpec, Emptying, Error, TopicView, matches_pattern};
@@ -116,7 +115,7 @@ impl ConnectorHost {
         topic: &TopicView,
         target: &SinkTarget,
     ) -> Result<(), OperatorError> {
-        let mut has_lost = is_truncated(self.topics.as_ref(), topic).await?;
+        let mut has_lost = self.topics.has_lost_start(topic).await?;
         for partition in topic.topic_partitions() {
             let compaction = self.topics.compaction(partition).await?;
             has_lost |= target.appends && compaction.is_some_and(|it| it.cleaned_to > Offset::ZERO);

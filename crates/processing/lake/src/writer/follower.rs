@@ -20,7 +20,7 @@ use millstream_schema::LatestIds;
 use millstream_task::{
     Bounds, Error, LakeContent, LakeRebuild, LakeTask, TombstoneWatch, TopicView,
 };
-use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicConfig, TopicPartition};
+use millstream_types::{Beginning, ErrorKind, Offset, PartitionIndex, TopicConfig, TopicPartition};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -28,6 +28,9 @@ use std::time::Duration;
 
 /// Assumed size of a record until a pass has measured it.
 const RECORD_BYTES: u64 = 1024;
+
+/// Longest sleep of a writer whose topic is being replaced. The release ends it.
+const RELEASE_WAIT: Duration = Duration::from_secs(3600);
 
 type Logs = BTreeMap<PartitionIndex, Bounds>;
 
@@ -106,8 +109,17 @@ impl<'a> Follower<'a> {
             let schemas = ports.schemas.latest_ids(&table.topic);
             self.look().await?;
             self.report()?;
+            let beginning = self.beginning();
+            if beginning.run.is_some() {
+                // Other engines see one switch, after all corrected records are written.
+                self.task.show_running();
+                let released = ports.topics.changed(&table.topic, topic.as_ref());
+                self.task.wait_for(RELEASE_WAIT, released).await;
+                continue;
+            }
             let requests = self.task.requests();
-            if outcome != Outcome::Complete || !requests.is_empty() || self.is_due() {
+            let is_due = self.is_due() || beginning.cut > self.notes.cut;
+            if outcome != Outcome::Complete || !requests.is_empty() || is_due {
                 outcome = self.pass().await?;
                 self.report()?;
             }
@@ -218,6 +230,7 @@ impl<'a> Follower<'a> {
         ports.cluster.catch_up().await?;
         self.look().await?;
         ports.cluster.catch_up().await?;
+        self.follow_beginning().await?;
         self.remove_lost_rows().await?;
         self.follow_schema().await?;
         let mut cursors = self.cursors().await?;
@@ -248,6 +261,30 @@ impl<'a> Follower<'a> {
         } else {
             Outcome::Complete
         })
+    }
+
+    pub fn beginning(&self) -> Beginning {
+        let Writer { ports, table, .. } = self.writer;
+        let topic = ports.topics.topic(&table.topic);
+        topic.map(|it| it.beginning).unwrap_or_default()
+    }
+
+    /// Begins a rebuild without the old rows if the topic was replaced.
+    async fn follow_beginning(&mut self) -> Result<(), Error> {
+        let beginning = self.beginning();
+        if let Some(run) = beginning.run {
+            let message = format!("it waits until the reprocessing of {run} has ended");
+            return Err(Error::new(ErrorKind::Unavailable, message));
+        }
+        if beginning.cut > self.notes.cut {
+            // The last look can be from before the cut.
+            self.look().await?;
+            if self.notes.form.is_some() {
+                self.start_again(false, "its topic was reprocessed").await?;
+            }
+            self.notes.cut = beginning.cut;
+        }
+        Ok(())
     }
 
     /// Gives the table the latest columns and partitions, or begins a rebuild if they need one.

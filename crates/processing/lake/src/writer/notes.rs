@@ -2,14 +2,15 @@
 //! must be written again.
 
 use super::pass::Tally;
-use crate::{File, Progress, Snapshot};
+use crate::{File, Position, Progress, Snapshot};
 use millstream_schema::layout::{OFFSET, PARTITION};
 use millstream_schema::{MisfitCounts, UNKNOWN_FIELDS_MAX};
 use millstream_task::{TombstoneWatch, Topics};
-use millstream_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
+use millstream_types::{Beginning, Offset, PartitionIndex, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// A count of changes that no topic has: the writer has seen that its topic is compacted.
 pub(super) const COMPACTED: u64 = u64::MAX;
@@ -24,6 +25,8 @@ pub(super) struct Notes {
     pub fork: Option<TimestampMs>,
     /// Changes of the topic's `cleanup.policy` at the last commit, or [`COMPACTED`].
     pub policy_changes: u64,
+    /// The last cut of the topic that the rows follow. See [`Beginning`].
+    pub cut: u64,
     pub partitions: BTreeMap<i32, PartitionNotes>,
     /// Description of the last offsets that the log deleted before they were read.
     pub last_gap: Option<String>,
@@ -112,6 +115,7 @@ impl Notes {
     /// Returns the notes that outlast the removal of all rows.
     pub fn cleared(&self) -> Self {
         Self {
+            cut: self.cut,
             last_rollback: self.last_rollback.clone(),
             kept_snapshots: self.kept_snapshots.clone(),
             ..Self::default()
@@ -129,6 +133,25 @@ impl Progress {
     #[must_use]
     pub fn has_schema(&self) -> bool {
         Notes::of(self).form.is_some_and(|form| form.has_schema)
+    }
+}
+
+impl Snapshot {
+    /// Returns it without rows if its topic was replaced, and the writer has not followed yet.
+    #[must_use]
+    pub fn since(self: Arc<Self>, beginning: &Beginning) -> Arc<Self> {
+        if beginning.cut == 0 || Notes::of(&self.progress).cut >= beginning.cut {
+            return self;
+        }
+        let mut empty = Arc::unwrap_or_clone(self);
+        empty.files.clear();
+        for (index, position) in &mut empty.progress.partitions {
+            *position = Position {
+                next: beginning.offset(*index),
+                ..Position::default()
+            };
+        }
+        Arc::new(empty)
     }
 }
 

@@ -27,6 +27,10 @@ type Ends = BTreeMap<PartitionIndex, Offset>;
 impl Follower<'_> {
     /// Rebuilds the table for a user, which also clears its warnings.
     pub async fn rebuild(&mut self, accepts_loss: bool) -> Result<(), Error> {
+        if self.beginning().cut > self.notes.cut {
+            // This pass writes all rows again.
+            return self.pass().await.map(drop);
+        }
         self.look().await?;
         self.note_former_rows();
         self.note_compaction();
@@ -40,7 +44,10 @@ impl Follower<'_> {
         self.prepare().await?;
         self.task.show_running();
         let rest = if accepts_loss {
-            Notes::default()
+            Notes {
+                cut: self.notes.cut,
+                ..Notes::default()
+            }
         } else {
             self.notes.cleared()
         };

@@ -42,7 +42,10 @@ impl Report<'_> {
         let positions = || self.progress.partitions.values();
         let mut warnings = Vec::new();
         let mut notices = Vec::new();
-        let has_late_start = notes.partitions.values().any(|one| one.start.0 > 0);
+        let has_late_start = self.logs.iter().any(|(index, log)| {
+            let known = notes.partitions.get(&index.0);
+            known.is_some_and(|one| one.start > log.beginning)
+        });
         if let Some(last) = &notes.last_gap {
             let missed: u64 = positions().map(|one| one.missed).sum();
             warnings.push(format!(
@@ -71,7 +74,7 @@ impl Report<'_> {
             warnings.push(format!("{warning}; then run {rebuild}"));
         }
         let needs_schema = !notes.misfits.is_empty() || self.unknown_fields().is_some();
-        if needs_schema && self.logs.values().any(|log| log.log_start.0 > 0) {
+        if needs_schema && self.logs.values().any(Bounds::is_truncated) {
             notices.push(format!(
                 "`schema infer` reads only the log. For older records, edit the output of `millstream schema show {topic}-value`, and pass it to `millstream schema register`"
             ));

@@ -84,6 +84,7 @@ impl OpenFiles {
         let Some(snapshot) = lake.snapshot(&table).await.map_err(lake_error)? else {
             return Ok(None);
         };
+        let snapshot = snapshot.since(&topic.beginning);
         if snapshot.files.iter().any(|file| file.deleted_rows > 0) {
             return Ok(None);
         }

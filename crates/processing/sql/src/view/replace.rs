@@ -9,7 +9,6 @@ use super::{StateSpec, ViewCreation, ViewSpec};
 use crate::{Engine, Error, StreamSpec};
 use millstream_schema::keyword;
 use millstream_task::{Backfill, DeploymentStatus, Host, State, Topics};
-use millstream_types::Offset;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -210,9 +209,13 @@ impl StreamSpec {
             return Ok(None);
         };
         for partition in topic.topic_partitions() {
+            let beginning = topic.beginning.offset(partition.partition);
             let (needed, mut lost_before) = match backfill {
-                Some(it) => (it.starts.offset(partition), it.earliest(partition).await?),
-                None => (Offset::ZERO, topics.bounds(partition).await?.log_start),
+                Some(it) => (
+                    it.starts.offset(partition, beginning),
+                    it.earliest(partition).await?,
+                ),
+                None => (beginning, topics.bounds(partition).await?.log_start),
             };
             if state.record_inputs.contains(&topic.name)
                 && let Some(compaction) = topics.compaction(partition).await?

@@ -49,7 +49,8 @@ impl StreamSpec {
                     notice = backfill.older_rows(&topic.name, partition, start).await?;
                 }
                 if backfill.starts.are_required && was_read(&topic.name) {
-                    start = start.min(backfill.starts.offset(partition));
+                    let beginning = topic.beginning.offset(partition.partition);
+                    start = start.min(backfill.starts.offset(partition, beginning));
                 }
                 offsets.push(start);
             }

@@ -88,7 +88,8 @@ fn run(
                 continue;
             };
             for partition in topic.topic_partitions() {
-                if context.log.bounds(partition).await?.log_start > starts.offset(partition) {
+                let bounds = context.log.bounds(partition).await?;
+                if bounds.log_start > starts.offset(partition, bounds.beginning) {
                     return Err(no_result_yet(&spec.name).into());
                 }
             }

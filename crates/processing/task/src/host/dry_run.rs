@@ -79,7 +79,7 @@ impl Host {
         let topics = &self.inner.context.topics;
         for partition in topic.topic_partitions() {
             let bounds = topics.bounds(partition).await?;
-            facts.extend((bounds.high_watermark.0 > 0).then_some(TopicFact::Written));
+            facts.extend((bounds.high_watermark > bounds.beginning).then_some(TopicFact::Written));
             facts.extend(bounds.is_truncated().then_some(TopicFact::Truncated));
             let compaction = topics.compaction(partition).await?;
             facts.extend(

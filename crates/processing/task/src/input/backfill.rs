@@ -62,12 +62,13 @@ pub struct Starts {
 }
 
 impl Starts {
-    /// Returns the entry of a partition in `offsets`.
+    /// Returns the entry of a partition in `offsets`, or its beginning if that is later.
     #[must_use]
-    pub fn offset(&self, partition: TopicPartition) -> Offset {
+    pub fn offset(&self, partition: TopicPartition, beginning: Offset) -> Offset {
         let index = partition.partition.0.unsigned_abs() as usize;
         let all = self.offsets.get(&partition.topic);
-        *all.and_then(|all| all.get(index)).unwrap_or(&Offset::ZERO)
+        let stored = all.and_then(|all| all.get(index));
+        stored.map_or(beginning, |offset| beginning.max(*offset))
     }
 }
 
@@ -104,11 +105,12 @@ impl Backfill {
     /// # Errors
     /// Those of log and table, and `Invalid` if a whole history is deleted and has no table.
     pub async fn earliest(&self, partition: TopicPartition) -> Result<Offset, Error> {
-        let log_start = self.topics.bounds(partition).await?.log_start;
+        let bounds = self.topics.bounds(partition).await?;
+        let log_start = bounds.log_start;
         if self.tables.is_some() {
             self.begun.lock().insert(partition);
         }
-        let wanted = self.starts.offset(partition);
+        let wanted = self.starts.offset(partition, bounds.beginning);
         let Some(of) = self.history(partition, wanted, log_start) else {
             return Ok(log_start);
         };
@@ -120,7 +122,7 @@ impl Backfill {
         match start {
             Some(start) if of.is_whole => Ok(start),
             Some(start) => Ok(start.max(wanted)),
-            None if of.is_whole && (is_compacted || log_start > Offset::ZERO) => {
+            None if of.is_whole && (is_compacted || bounds.is_truncated()) => {
                 let name = &of.topic.name;
                 let message = format!(
                     "{name:?} has no history, which needs an Iceberg table (lake.enable), a topic that is not compacted, and this version on all nodes; see `millstream lake status {name}`, or start at the earliest record of the topic itself"
@@ -138,7 +140,8 @@ impl Backfill {
         partition: TopicPartition,
     ) -> Result<Offset, Error> {
         let start = self.earliest(partition).await?;
-        if self.starts.are_required && start > self.starts.offset(partition) {
+        let beginning = self.beginning(name, partition);
+        if self.starts.are_required && start > self.starts.offset(partition, beginning) {
             let message = format!(
                 "{name}-{} has lost records before offset {start}, which the new rows would lack; to accept that, run the statement with OR REPLACE and WITH (allow_history_loss = true)",
                 partition.partition
@@ -158,7 +161,8 @@ impl Backfill {
         partition: TopicPartition,
         position: Offset,
     ) -> Result<Option<String>, Error> {
-        let topic = self.topics.topic(name).filter(|_| position > Offset::ZERO);
+        let beginning = self.beginning(name, partition);
+        let topic = self.topics.topic(name).filter(|_| position > beginning);
         let Some((topic, tables)) = topic.zip(self.tables.as_deref()) else {
             return Ok(None);
         };
@@ -239,6 +243,11 @@ impl Backfill {
             return Err(Error::new(ErrorKind::Invalid, message));
         }
         Ok(None)
+    }
+
+    fn beginning(&self, name: &str, partition: TopicPartition) -> Offset {
+        let topic = self.topics.topic(name);
+        topic.map_or(Offset::ZERO, |it| it.beginning.offset(partition.partition))
     }
 
     pub(super) fn set_live(&self, input: &Input, is_live: bool) {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use millstream_record::{Columns, split};
 use millstream_types::internal_topics::is_internal;
 use millstream_types::{
-    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
+    Beginning, ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
 };
 use std::collections::BTreeMap;
 use std::ops::{AddAssign, Range};
@@ -41,6 +41,9 @@ pub struct TopicView {
     pub partitions: i32,
     /// Options that differ from the defaults.
     pub configs: BTreeMap<String, String>,
+    /// Offsets below which its records were replaced.
+    #[serde(default)]
+    pub beginning: Beginning,
 }
 
 impl TopicView {
@@ -71,6 +74,9 @@ impl TopicView {
 /// Readable range of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Bounds {
+    /// See [`Beginning`].
+    #[serde(default)]
+    pub beginning: Offset,
     /// First offset of the log.
     pub log_start: Offset,
     /// End of the readable offsets. Records of open transactions are not readable.
@@ -80,10 +86,11 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// Returns whether retention or a client has deleted the first records. Compaction does not.
+    /// Returns whether retention or a client has deleted the first records. Compaction does not,
+    /// and records before the beginning do not count.
     #[must_use]
     pub const fn is_truncated(&self) -> bool {
-        self.log_start.0 > 0
+        self.log_start.0 > self.beginning.0
     }
 }
 
@@ -284,6 +291,24 @@ pub trait Topics: Send + Sync + 'static {
     ) -> Result<Offset, Error> {
         let message = format!("a reader can't delete the records of {partition} before {end}");
         Err(Error::new(ErrorKind::Unauthorized, message))
+    }
+
+    /// Sets the beginnings of topics in one step, unless they have that cut or a later one, and
+    /// then deletes the records before them. A beginning without a `run` only ends the run of its
+    /// topic. A port for readers keeps the default, which refuses.
+    async fn set_beginnings(&self, _beginnings: Vec<(TopicId, Beginning)>) -> Result<(), Error> {
+        let message = "a reader can't replace the records of a topic";
+        Err(Error::new(ErrorKind::Unauthorized, message))
+    }
+
+    /// Returns whether a partition of a topic [is truncated](Bounds::is_truncated).
+    async fn has_lost_start(&self, topic: &TopicView) -> Result<bool, Error> {
+        for partition in topic.topic_partitions() {
+            if self.bounds(partition).await?.is_truncated() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Checks that clients and deployments may write to the topic of this name, or delete it.

@@ -6,7 +6,6 @@ use crate::input::Input;
 use crate::input::start;
 use crate::source::task::SourceJob;
 use crate::stateful::changelog;
-use crate::stateful::outputs::is_truncated;
 use crate::status::Progress;
 use crate::{Barrier, Copies, Error, OperatorError, SourceProgress, TopicCopy, TopicSource};
 use millstream_record::Columns;
@@ -102,7 +101,7 @@ impl SourceHandle {
         };
         let policy = topic.configs.get("cleanup.policy");
         policy.is_none_or(|policy| policy.contains("delete"))
-            && matches!(is_truncated(context, &topic).await, Ok(true))
+            && matches!(context.topics.has_lost_start(&topic).await, Ok(true))
     }
 
     /// Returns the index of the first record that a topic would refuse, and the reason.

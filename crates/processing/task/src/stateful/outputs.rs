@@ -5,7 +5,7 @@ use super::changelog::Checkpoint;
 use super::{StatefulOutput, StatefulPlan};
 use crate::context::Context;
 use crate::{DeploymentStatus, Error, TopicView, check_not_internal};
-use millstream_types::{ErrorKind, Offset, TopicId};
+use millstream_types::{ErrorKind, TopicId};
 use std::collections::BTreeMap;
 
 /// Content of the topic of a view.
@@ -113,7 +113,7 @@ pub(super) async fn check_results(
     {
         Some(topic) if topic.partitions != output.partitions => "got more partitions",
         Some(topic) => {
-            if is_truncated(context, &topic).await? {
+            if context.topics.has_lost_start(&topic).await? {
                 "has lost records through retention"
             } else {
                 return Ok(());
@@ -126,15 +126,6 @@ pub(super) async fn check_results(
         output.topic
     );
     Err(Error::new(ErrorKind::Invalid, message))
-}
-
-pub(crate) async fn is_truncated(context: &Context, topic: &TopicView) -> Result<bool, Error> {
-    for partition in topic.topic_partitions() {
-        if context.topics.bounds(partition).await?.log_start > Offset::ZERO {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 async fn create(
@@ -179,7 +170,8 @@ async fn is_kept(
     output: &StatefulOutput,
     topic: &TopicView,
 ) -> Result<bool, Error> {
-    let is_usable = topic.partitions == output.partitions && !is_truncated(context, topic).await?;
+    let is_usable =
+        topic.partitions == output.partitions && !context.topics.has_lost_start(topic).await?;
     Ok(is_usable && (is_compacted(output) || !has_records(context, topic).await?))
 }
 
@@ -191,8 +183,13 @@ fn is_compacted(output: &StatefulOutput) -> bool {
 }
 
 async fn has_records(context: &Context, topic: &TopicView) -> Result<bool, Error> {
+    // Without a checkpoint, only aborted records follow a new beginning.
+    if topic.beginning.run.is_some() {
+        return Ok(false);
+    }
     for partition in topic.topic_partitions() {
-        if context.topics.bounds(partition).await?.high_watermark > Offset::ZERO {
+        let bounds = context.topics.bounds(partition).await?;
+        if bounds.high_watermark > bounds.beginning {
             return Ok(true);
         }
     }

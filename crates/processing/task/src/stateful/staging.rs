@@ -179,6 +179,7 @@ impl StatefulTask<'_, View> {
             name: input.topic,
             partitions: 1,
             configs: BTreeMap::new(),
+            beginning: millstream_types::Beginning::default(),
         };
         let new = match self.mode.results {
             Results::Old => Some(self.read_rows(topic, STAGED, &[range.end]).await?),

@@ -192,7 +192,8 @@ impl<M: Mode> StatefulTask<'_, M> {
                     bytes_max,
                 });
                 if is_table {
-                    let is_cut = index >= stored.len() && offset > Offset::ZERO;
+                    let beginning = topic.beginning.offset(partition.partition);
+                    let is_cut = index >= stored.len() && offset > beginning;
                     self.warn_if_truncated(&handle, topic, is_cut).await?;
                 } else {
                     context.backfill.report_start(&handle, offset).await?;
