@@ -45,7 +45,7 @@ pub struct Delete {
 
 /// Stores a deployment. A new deploy must have the stored generation + 1, or 1 if there is none. A
 /// change of state (pause, resume, restart) must have the stored generation and the stored `spec`.
-/// Both must be based on the stored `pending` command, each change of which raises `revision`.
+/// Both must be based on the stored `pending` and `replay`, each change of which raises `revision`.
 ///
 /// # Errors
 /// [`Error::DeploymentConflict`] after a concurrent deploy, [`Error::InvalidRequest`] for an empty
@@ -139,7 +139,8 @@ pub fn delete(image: &Image, kind: &str, name: &str) -> Result<Decision<()>, Err
 fn knows_pending(stored: Option<&Value>, next: &Value) -> bool {
     let stored = stored.unwrap_or(&Value::Null);
     let revision = |value: &Value| value["revision"].as_u64().unwrap_or(0);
-    let is_changed = !stored.is_null() && stored["pending"] != next["pending"];
+    let differs = |field: &str| stored[field] != next[field];
+    let is_changed = !stored.is_null() && (differs("pending") || differs("replay"));
     revision(next) == revision(stored) + u64::from(is_changed)
 }
 

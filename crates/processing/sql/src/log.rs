@@ -84,6 +84,22 @@ impl Log {
             .try_for_each(|topic| access.require(Right::Read, topic))
     }
 
+    /// Refuses a plan with a topic that has only a part of its corrected records.
+    pub(crate) fn require_not_replaced(&self) -> Result<(), Error> {
+        let names = self.referenced.lock().clone();
+        let mut topics = names.iter().filter_map(|name| self.topics.topic(name));
+        let Some(topic) = topics.find(|topic| topic.beginning.run.is_some()) else {
+            return Ok(());
+        };
+        let name = topic.name;
+        Err(Error::Service {
+            kind: millstream_types::ErrorKind::Unavailable,
+            message: format!(
+                "the records of {name:?} are being replaced by `millstream reprocess`; run the query again after `millstream wait {name}`"
+            ),
+        })
+    }
+
     pub(crate) fn claimant(&self) -> Option<Claimant> {
         self.access.as_ref()?.claimant()
     }

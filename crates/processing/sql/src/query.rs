@@ -51,6 +51,9 @@ impl Context {
     /// Fixes the end offsets of the named tables, so that the query sees whole transactions.
     pub(crate) async fn fix_offsets(&self) -> Result<(), Error> {
         let views = &self.materialized;
+        if !self.bindings.is_continuous.load(Ordering::Relaxed) {
+            self.log.require_not_replaced()?;
+        }
         self.log.end_between_transactions(views).await?;
         let warning = self.log.end_between_commits(views.clock.clone()).await?;
         self.counters.warn(Vec::from_iter(warning));

@@ -1,7 +1,7 @@
 //! State shared by all tasks of a host: ports, limits and backoff.
 
 use crate::source::cuts::Cuts;
-use crate::{AuthorRights, Backfill, Config, Error, History, Starts, TopicView, Topics};
+use crate::{AuthorRights, Backfill, Config, Error, History, Replay, Starts, TopicView, Topics};
 use millstream_runtime::{Backoff, Runtime, Shutdown};
 use millstream_telemetry::Metrics;
 use std::collections::BTreeMap;
@@ -19,6 +19,8 @@ pub(crate) struct Context {
     pub author_rights: Arc<OnceLock<Arc<dyn AuthorRights>>>,
     pub history: Arc<OnceLock<Box<dyn History>>>,
     pub backfill: Arc<Backfill>,
+    /// Set for the tasks of a deployment that a run of `reprocess` bounds.
+    pub replay: Option<Arc<Replay>>,
 }
 
 /// Reason why a task stopped before its work was complete.

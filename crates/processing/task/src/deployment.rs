@@ -2,10 +2,11 @@
 
 pub(crate) mod lifecycle;
 pub(crate) mod pending;
+pub(crate) mod replay;
 pub(crate) mod shards;
 
 use crate::object::parse_spec;
-use crate::{Error, Owner, Pending, Span};
+use crate::{Error, Owner, Pending, Replay, Span};
 use async_trait::async_trait;
 use millstream_types::BrokerId;
 use serde::de::DeserializeOwned;
@@ -205,7 +206,11 @@ pub struct Deployment {
     /// The command that its owner must finish before a task runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending: Option<Pending>,
-    /// Number of changes of `pending`. The controller refuses a write that has missed one.
+    /// Set while it is a member of a run of `millstream reprocess`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replay: Option<Replay>,
+    /// Number of changes of `pending` and `replay`. The controller refuses a write that has missed
+    /// one.
     #[serde(default)]
     pub revision: u64,
 }
@@ -243,6 +248,7 @@ impl Deployment {
             preferred_node: None,
             spans: Vec::new(),
             pending: None,
+            replay: None,
             revision: 0,
         }
     }

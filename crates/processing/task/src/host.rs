@@ -12,6 +12,7 @@ mod lifecycle;
 mod loss;
 mod positions;
 mod purge;
+mod replay;
 mod room;
 mod sinks;
 mod standbys;
@@ -114,6 +115,7 @@ impl Host {
             config,
             metrics,
             author_rights: Arc::default(),
+            replay: None,
         });
         let footprints = Arc::new(Footprints {
             gapless: Mutex::default(),

@@ -1,6 +1,7 @@
 //! Reads a task's partition and decodes committed batches to columns.
 
 pub(crate) mod backfill;
+mod bounded;
 pub(crate) mod guarded;
 pub(crate) mod latest;
 pub(crate) mod pattern;
@@ -109,8 +110,7 @@ impl Input {
         format!("{}-{}", self.topic, self.partition.partition)
     }
 
-    /// Reads once from `from`. Distinguishes deleted input from temporary errors.
-    pub async fn read(&self, context: &Context, from: Offset) -> Result<Batch, Error> {
+    async fn read_unbounded(&self, context: &Context, from: Offset) -> Result<Batch, Error> {
         let backfill = &context.backfill;
         if let Some(batch) = backfill.read(self, from).await? {
             return Ok(batch);

@@ -47,6 +47,7 @@ pub use bisection::Bisection;
 pub use config::Config;
 pub use copies::{Copies, CopySource, PartitionCopy};
 pub use deployment::pending::Pending;
+pub use deployment::replay::{REPROCESSED_HEADER, Replay, ReplayStep};
 pub use deployment::shards::{SHARDS_MAX, ShardCounts, check_partitions};
 pub use deployment::{
     Author, Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, DeploymentState,

@@ -290,10 +290,7 @@ impl Task {
             wall: None,
         };
         let readable = async {
-            let readable = context
-                .topics
-                .readable(handle.input.partition, position)
-                .await;
+            let readable = handle.input.readable(context, position).await;
             if seen.bounds.high_watermark > position {
                 // Records above the current position are not readable yet, so the wait avoids a
                 // busy loop.

@@ -21,6 +21,8 @@ mod lifecycle;
 mod on_disk;
 #[path = "host/panics.rs"]
 mod panics;
+#[path = "host/replay.rs"]
+mod replay;
 #[path = "host/sleep.rs"]
 mod sleep;
 #[path = "host/sources.rs"]

@@ -237,7 +237,10 @@ impl Owners for NodeOwners {
     ) -> Result<Vec<DeploymentStatus>, Error> {
         if matches!(
             request,
-            OwnerRequest::Delete { .. } | OwnerRequest::Purge { .. } | OwnerRequest::Finish { .. }
+            OwnerRequest::Delete { .. }
+                | OwnerRequest::Purge { .. }
+                | OwnerRequest::Finish { .. }
+                | OwnerRequest::Replay { .. }
         ) {
             return self.calls.call(node, &DeleteDeployment(request)).await;
         }

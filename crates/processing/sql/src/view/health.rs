@@ -61,6 +61,7 @@ enum Staleness {
     Paused,
     Retrying,
     Recomputing,
+    Reprocessed,
     FailedReplacement,
     /// The plain view with this name has changed since the statement copied its query.
     OldCopy(String),
@@ -236,6 +237,7 @@ impl Context {
             }
             _ if missing.failed > 0 => Err(Failure::Rows(missing.failed)),
             _ if status.recomputing || stored.pending.is_some() => Ok(Some(Staleness::Recomputing)),
+            _ if stored.replay.is_some() => Ok(Some(Staleness::Reprocessed)),
             State::Retrying => Ok(Some(Staleness::Retrying)),
             _ => {
                 let warnings = Vec::from_iter(status.task_warnings()).join("; ");
@@ -307,6 +309,9 @@ impl Staleness {
             }
             Self::Recomputing => {
                 "is being computed again, and keeps its old rows until then".to_owned()
+            }
+            Self::Reprocessed => {
+                "is a part of a run of `millstream reprocess`, and new records wait for its end".to_owned()
             }
             Self::FailedReplacement => {
                 "has failed while it was computed again, and its old rows no longer change; \

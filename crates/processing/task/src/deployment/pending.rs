@@ -4,7 +4,7 @@
 //! same result when it is repeated: it names an offset, and never "the next record".
 
 use super::lifecycle;
-use crate::{CommittedOffset, Deployment, DeploymentStatus, Error, State};
+use crate::{CommittedOffset, Deployment, DeploymentState, DeploymentStatus, Error, State};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
@@ -123,6 +123,7 @@ impl Deployment {
                 generation: self.generation,
                 revision: self.revision,
                 author: self.author,
+                replay: self.replay,
                 ..Self::new(self.key, self.spec)
             };
         }
@@ -171,9 +172,10 @@ impl Deployment {
         }
     }
 
-    /// Replaces the state of the last run while a command is pending.
+    /// Replaces the state of the last run while a command is pending, or a run holds it.
     pub(crate) fn show_pending(&self, mut status: DeploymentStatus) -> DeploymentStatus {
-        if self.pending.is_some() {
+        let should_run = self.state == DeploymentState::Running && self.failure.is_none();
+        if self.pending.is_some() || self.is_held() && should_run {
             status.state = if self.is_deleting() {
                 State::Deleting
             } else {

@@ -94,6 +94,10 @@ impl Host {
                 Ok(Vec::from_iter(self.answer_barrier(&key, id, is_urgent)))
             }
             OwnerRequest::Finish { key } => self.finish_here(&key).await.map(|()| Vec::new()),
+            OwnerRequest::Replay { key, step } => {
+                let changed = Box::pin(self.replay_here(&key, step)).await;
+                changed.map(|()| Vec::new())
+            }
             OwnerRequest::Purge { key } => self.purge_here(&key).await.map(|()| Vec::new()),
             OwnerRequest::Delete { key, is_forced } => {
                 self.remove(&key, is_forced).await.map(|()| Vec::new())

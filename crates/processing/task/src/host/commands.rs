@@ -177,7 +177,11 @@ impl Host {
             .map_err(|error| self.unfinished(entry, error))
     }
 
-    async fn stop_tasks(&self, entry: &Entry, slot: &mut Option<Run>) -> Result<(), Error> {
+    pub(super) async fn stop_tasks(
+        &self,
+        entry: &Entry,
+        slot: &mut Option<Run>,
+    ) -> Result<(), Error> {
         self.inner.stop_locked(slot).await;
         let stored = self.existing(&entry.key)?;
         if stored.state == DeploymentState::Running && stored.pending.is_none() {

@@ -40,6 +40,8 @@ pub(super) struct Entry {
     pub positions: Arc<Positions>,
     pub lanes: Arc<Lanes>,
     pub slot: tokio::sync::Mutex<Option<Run>>,
+    /// Held during a [`crate::ReplayStep`], which can take the slot several times.
+    pub replay_turn: tokio::sync::Mutex<()>,
     board: Mutex<Arc<StatusBoard>>,
     /// Survives runs, so that errors are still available after a restart.
     pub errors: Arc<ErrorLog>,
@@ -98,6 +100,7 @@ impl Entry {
             lanes,
             has_gauges: AtomicBool::new(false),
             slot: tokio::sync::Mutex::new(None),
+            replay_turn: tokio::sync::Mutex::new(()),
             board: Mutex::new(board),
             source_gauges: Mutex::default(),
             measurement: Mutex::default(),
@@ -114,7 +117,17 @@ impl Entry {
     /// Returns the context in which a generation reads its inputs.
     pub fn context_of(&self, kind: &dyn Kind, deployment: &Deployment) -> Arc<Context> {
         let starts = kind.starts(deployment);
-        starts.map_or_else(|| self.context.clone(), |it| self.context.with_starts(it))
+        let Some(replay) = deployment.replay.as_ref().filter(|it| it.until.is_some()) else {
+            return starts.map_or_else(|| self.context.clone(), |it| self.context.with_starts(it));
+        };
+        // A replay also reads the records that only the tables of its inputs still have.
+        let mut starts = starts.unwrap_or_default();
+        for input in replay.until.iter().flat_map(|until| until.keys()) {
+            starts.inputs.entry(input.clone()).or_default();
+        }
+        let mut context = Context::clone(&self.context);
+        context.replay = Some(Arc::new(replay.clone()));
+        context.with_starts(starts)
     }
 
     pub fn notes(&self) -> Notes {
@@ -158,6 +171,7 @@ impl Inner {
             && deployment.state == DeploymentState::Running
             && deployment.failure.is_none()
             && deployment.pending.is_none()
+            && !deployment.is_held()
             && self.require_author(deployment).is_ok()
     }
 
@@ -182,6 +196,9 @@ impl Inner {
             (DeploymentState::Running, _) if deployment.failure.is_some() => {
                 self.stop_run(slot.take()).await;
                 self.show_failure(entry, &deployment);
+            }
+            (DeploymentState::Running, _) if deployment.is_held() => {
+                self.stop_run(slot.take()).await
             }
             (DeploymentState::Running, Err(error)) => {
                 if slot.is_some() {

@@ -341,7 +341,15 @@ impl Host {
     /// `NotFound`; `Invalid` for an offset out of range, or for a source that does not support this
     /// position.
     pub async fn reset(&self, key: &DeploymentKey, to: ResetTo) -> Result<Deployment, Error> {
-        let current = self.existing(key)?;
+        self.reset_stored(self.existing(key)?, to).await
+    }
+
+    pub(super) async fn reset_stored(
+        &self,
+        current: Deployment,
+        to: ResetTo,
+    ) -> Result<Deployment, Error> {
+        let key = &current.key;
         let entry = self.entry(&current)?;
         let context = entry.context_of(self.kind(key.kind)?.as_ref(), &current);
         let topics = context.topics.as_ref();
@@ -390,8 +398,10 @@ impl Host {
                 return Err(Error::new(ErrorKind::Invalid, message));
             }
         };
-        let kind = self.kind(key.kind)?;
-        kind.check_rewind(&current, None).await?;
+        // After its cut a run can't be refused, so its plan has made the checks.
+        if context.replay.is_none() {
+            self.kind(key.kind)?.check_rewind(&current, None).await?;
+        }
         self.run_command(&current, Command::Reset, async {
             let Some(offsets) = offsets else {
                 return Ok(vec![Action::Release, Action::ForgetPositions]);

@@ -5,6 +5,7 @@
 //! after their writers were done. At last the outputs must be readable.
 
 mod graph;
+mod replay;
 mod verdict;
 mod writers;
 
@@ -28,6 +29,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Ratio of the time that a stage has taken to the next pause.
 const PAUSES_PER_WAIT: u32 = 10;
+
+const NOT_STARTED: &str = "has not started yet, or its node does not answer";
 
 /// End offset of each partition, by topic name.
 type Ends = BTreeMap<String, Vec<Offset>>;
@@ -61,6 +64,8 @@ struct Waiter<'a> {
     left: String,
     /// Set if a task waits, and not a user.
     reader: Option<writers::Reader<'a>>,
+    /// Set if the wait belongs to a run of `reprocess`, for which a replay ends at its `until`.
+    is_in_run: bool,
     /// Committed watermarks of the finished steps, by the topic of their results.
     watermarks: BTreeMap<String, i64>,
     frontiers: Frontiers,
@@ -124,6 +129,7 @@ impl<'a> Waiter<'a> {
             outputs: BTreeMap::new(),
             left: "the nodes that run the deployments have not answered".to_owned(),
             reader: None,
+            is_in_run: false,
             watermarks: BTreeMap::new(),
             frontiers: Frontiers::new(),
         }
@@ -133,7 +139,7 @@ impl<'a> Waiter<'a> {
         if !self.is_lenient {
             // A step that can't finish must not wait for the stages before it.
             let later = stages.iter().skip(1).flat_map(|stage| &stage.steps);
-            let later = Vec::from_iter(later.copied());
+            let later = Vec::from_iter(later.copied().filter(|step| !self.has_stopped(step)));
             self.check_running(&later).await?;
         }
         for stage in stages {
@@ -276,23 +282,42 @@ impl<'a> Waiter<'a> {
         status: Option<&DeploymentStatus>,
         ends: &mut Ends,
     ) -> Result<Option<String>, Error> {
+        if self.has_stopped(step) {
+            return Ok(None);
+        }
         let Some(status) = self.current(step, status)? else {
-            return Ok(Some(
-                "has not started yet, or its node does not answer".to_owned(),
-            ));
+            return Ok(Some(NOT_STARTED.to_owned()));
         };
+        if self.reader.is_none()
+            && !self.is_lenient
+            && let Some(replay) = self.replay_of(step)
+        {
+            return Ok(Some(format!(
+                "is a part of the reprocessing of {}",
+                replay.run
+            )));
+        }
         let inputs = self.inputs(step, status);
-        for name in &inputs {
+        Ok(self.left_of_inputs((step, status), &inputs, ends).await)
+    }
+
+    async fn left_of_inputs(
+        &self,
+        (step, status): (&Step, &DeploymentStatus),
+        inputs: &BTreeSet<String>,
+        ends: &mut Ends,
+    ) -> Option<String> {
+        for name in inputs {
             if !ends.contains_key(name) {
                 match self.log_ends(name).await {
                     Ok(offsets) => drop(ends.insert(name.clone(), offsets)),
-                    Err(error) => return Ok(Some(format!("waits for its input: {error}"))),
+                    Err(error) => return Some(format!("waits for its input: {error}")),
                 }
             }
         }
-        let inputs = inputs.iter().map(|name| (name.as_str(), &ends[name][..]));
-        let inputs = Vec::from_iter(inputs);
-        Ok(verdict::left(status, &inputs).or_else(|| self.left_of_round(status, &inputs)))
+        let ends = self.bounded_ends(step, inputs, ends);
+        let inputs = Vec::from_iter(ends.iter().map(|(name, ends)| (name.as_str(), &ends[..])));
+        verdict::left(status, &inputs).or_else(|| self.left_of_round(status, &inputs))
     }
 
     fn left_of_round(

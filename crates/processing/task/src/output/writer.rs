@@ -6,9 +6,9 @@ use crate::commit::transaction::Transaction;
 use crate::context::{Context, Halt};
 use crate::output::partitioner::{self, Chunk, Placement};
 use crate::status::Progress;
-use crate::{Bisection, Error, State, TopicView};
+use crate::{Bisection, Error, REPROCESSED_HEADER, State, TopicView};
 use futures::future::try_join_all;
-use millstream_record::Columns;
+use millstream_record::{Columns, HeaderColumn};
 use millstream_runtime::Shutdown;
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 use std::collections::BTreeMap;
@@ -39,9 +39,12 @@ impl Writer<'_> {
     /// Writes records and returns those that the log refused, in order. Partitions are written
     /// concurrently, each in order.
     pub async fn write(&self, write: &Write<'_>) -> Result<Vec<Refusal>, Halt> {
-        if write.records.is_empty() {
+        let replay = self.context.replay.as_deref().filter(|it| it.cut > 0);
+        let is_kept = replay.is_some_and(|it| it.kept.iter().any(|kept| kept == write.topic));
+        if write.records.is_empty() || is_kept {
             return Ok(Vec::new());
         }
+        let marked = replay.map(|it| reprocessed(write.records, it.cut));
         let topic = self
             .context
             .topics
@@ -54,7 +57,8 @@ impl Writer<'_> {
             timestamp: write.timestamp,
         };
         let mut by_partition: BTreeMap<i32, Vec<Chunk>> = BTreeMap::new();
-        let chunks = partitioner::split_by_partition(write.records, &placement);
+        let chunks =
+            partitioner::split_by_partition(marked.as_ref().unwrap_or(write.records), &placement);
         self.warn_of_retention(&topic, &chunks);
         for chunk in chunks {
             by_partition.entry(chunk.partition).or_default().push(chunk);
@@ -177,6 +181,24 @@ async fn append_in(
     } else {
         Halt::Failed(error)
     })
+}
+
+/// Returns the records with the header of a replay. It is first, because the reader of a dead letter
+/// expects its cause last.
+fn reprocessed(records: &Columns, cut: u64) -> Columns {
+    let cut = cut.to_string();
+    let mut headers = HeaderColumn::default();
+    for at in 0..records.len() {
+        let others = records
+            .headers
+            .get(at)
+            .filter(|it| it.0 != REPROCESSED_HEADER);
+        headers.push(std::iter::once((REPROCESSED_HEADER, Some(cut.as_bytes()))).chain(others));
+    }
+    Columns {
+        headers,
+        ..records.clone()
+    }
 }
 
 fn partition_of(topic: &TopicView, chunk: &Chunk) -> TopicPartition {

@@ -1,6 +1,6 @@
 //! Port to the cluster, in which each deployment runs on one node: its owner.
 
-use crate::{Deployment, DeploymentKey, DeploymentStatus, Error, ShardCounts, Topics};
+use crate::{Deployment, DeploymentKey, DeploymentStatus, Error, ReplayStep, ShardCounts, Topics};
 use async_trait::async_trait;
 use millstream_types::{BrokerId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -51,6 +51,13 @@ pub enum OwnerRequest {
     Finish {
         /// The deployment.
         key: DeploymentKey,
+    },
+    /// Changes the part of a deployment in a run.
+    Replay {
+        /// The deployment.
+        key: DeploymentKey,
+        /// The change.
+        step: ReplayStep,
     },
     /// Deletes a deployment.
     Delete {

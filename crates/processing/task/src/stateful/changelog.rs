@@ -205,6 +205,14 @@ pub(crate) async fn position(
     Ok(lowest.into_iter().min().flatten())
 }
 
+/// Waits until the last commits of a stopped deployment are readable.
+pub(crate) async fn settle(topics: &dyn Topics, key: &DeploymentKey) -> Result<(), Error> {
+    for index in 0..stored_shards(topics, key) {
+        settled_checkpoint(topics, &key.shard(index)).await?;
+    }
+    Ok(())
+}
+
 /// Returns whether the state of a deployment was on disk at its last commit.
 pub(crate) async fn is_on_disk(topics: &dyn Topics, key: &DeploymentKey) -> Result<bool, Error> {
     let last = search_checkpoint(topics, key).await?;

@@ -14,6 +14,10 @@
 //! Partitions without writers are in order, so their horizon only covers the quiet ones. A task whose
 //! timers follow the node's clock needs a round only when one of them is due.
 //!
+//! A run of `reprocess` stops origins at a bound. One with records beyond it is never idle, because
+//! these would be late afterwards. The run waits until the others are idle, so that the old and the
+//! new computation close the same windows.
+//!
 //! [`EventTime`] has no I/O and no clock. [`super::timekeeper`] gives it the events, and runs the
 //! effects.
 
@@ -98,6 +102,9 @@ pub(super) enum Event<'a> {
     },
     /// Answers [`Effect::AwaitWriters`], with the committed watermarks by topic.
     WritersDone(&'a BTreeMap<String, i64>),
+    /// Precedes `Ends`. It has the origins that a run of `reprocess` stops, each with true if it has
+    /// records beyond its bound.
+    Stopped(&'a BTreeMap<Origin, bool>),
     /// Answers [`Effect::ReadEnds`], by the index of the cursor.
     Ends(&'a BTreeMap<usize, Offset>),
     /// The number of fenced nodes. It must precede each `Processed` while a round is open.
@@ -200,6 +207,7 @@ impl EventTime {
                     self.step_round(event, now, &mut effects);
                 }
             }
+            Event::Stopped(stopped) => self.note_stopped(stopped),
             Event::Requested => self.is_requested = true,
             Event::Flushed { is_closing } => self.needs_flush = is_closing,
             Event::Rest { next_timer } => {

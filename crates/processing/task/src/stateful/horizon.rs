@@ -137,8 +137,12 @@ pub(super) async fn read_ends(
         let handle = &cursors[*at].handle;
         handle.job.context.topics.log_end(handle.input.partition)
     }));
-    let ends = try_join_all(ends).await?;
-    Ok(wanted.into_iter().zip(ends).collect())
+    let ends = wanted.iter().zip(try_join_all(ends).await?);
+    let bounded = |(at, end): (&usize, Offset)| {
+        let handle = &cursors[*at].handle;
+        (*at, handle.input.bounded(&handle.job.context, end))
+    };
+    Ok(ends.map(bounded).collect())
 }
 
 pub(super) const fn is_slow(since: TimestampMs, now: TimestampMs) -> bool {

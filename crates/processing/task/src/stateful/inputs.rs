@@ -125,7 +125,13 @@ impl Inputs {
             .await?;
         for (at, table) in tables {
             let input = &table.handle.input;
-            let required = offsets.get(&input.partition).copied().unwrap_or_default();
+            let cut = offsets.get(&input.partition).copied().unwrap_or_default();
+            // A replay stops in a table that it also reads as a stream.
+            let context = &table.handle.job.context;
+            let required = TableOffsets {
+                applied: input.bounded(context, cut.applied),
+                readable: input.bounded(context, cut.readable),
+            };
             self.merge.require(at, required);
             let warning = format!(
                 "its records wait until the source of the table {:?} has copied all rows of a snapshot or of a large transaction; `millstream connector describe` shows the progress of that source, or why it is held back",

@@ -1,12 +1,13 @@
 //! Finds the origins of a task in the graph of the deployments.
 
-use super::InputTime;
 use super::event_time::{Graph, OriginSet};
 use super::mode::Mode;
 use super::task::{StatefulTask, TICK};
+use super::{InputPartition, InputTime};
 use crate::pipeline::Pipeline;
-use crate::{DeploymentKey, Error, Origin, Origins};
-use millstream_types::ErrorKind;
+use crate::{DeploymentKey, Error, Origin, Origins, Topics, matches_pattern};
+use millstream_types::{ErrorKind, Offset};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,6 +53,56 @@ impl<M: Mode> StatefulTask<'_, M> {
             expected,
             has_new_steps,
         }))
+    }
+
+    /// Returns the argument of [`super::event_time::Event::Stopped`].
+    pub(super) async fn stopped_origins(&self) -> Result<BTreeMap<Origin, bool>, Error> {
+        let host = &self.runner.host;
+        if !self.plan.has_event_time() || host.replay_of(&self.job.key).is_none() {
+            return Ok(BTreeMap::new());
+        }
+        let topics = self.job.context.topics.as_ref();
+        let pipeline = self.job.repeats.all.pipeline();
+        let (origins, expected) = self.find_origins(&pipeline);
+        let mut known = &expected | &origins.upstream;
+        known.extend(self.inputs.cursors.iter().map(|it| Origin::from(it.id)));
+        let mut stopped = BTreeMap::new();
+        let inputs = self.plan.inputs.iter().enumerate();
+        for (input, read) in inputs.filter(|(_, read)| read.time == InputTime::Event) {
+            let writers =
+                pipeline.writers(&self.job.key, std::slice::from_ref(&read.topic), topics);
+            let members = Vec::from_iter(
+                writers
+                    .steps
+                    .iter()
+                    .filter_map(|it| host.replay_of(&it.key)),
+            );
+            let own = self.job.context.replay.as_deref();
+            if members.is_empty() && own.is_none() {
+                continue;
+            }
+            let all = Vec::from_iter(known.iter().copied().filter(|it| it.input == input));
+            stopped.extend(all.iter().map(|origin| (*origin, false)));
+            let bounds = members.iter().chain(own).filter_map(|it| it.until.as_ref());
+            let mut bounds = Vec::from_iter(bounds.flatten());
+            bounds.retain(|(name, _)| writers.topics.iter().any(|it| matches_pattern(it, name)));
+            for (name, until) in bounds {
+                for partition in partitions_beyond(topics, name, until).await? {
+                    let origin = if *name == read.topic {
+                        Origin::from(InputPartition { input, partition })
+                    } else {
+                        Origin::upstream(input, name, partition)
+                    };
+                    // Behind other writers, the records can be those of any origin.
+                    if expected.contains(&origin) && !pipeline.has_origins(name) {
+                        stopped.insert(origin, true);
+                    } else {
+                        stopped.extend(all.iter().map(|origin| (*origin, true)));
+                    }
+                }
+            }
+        }
+        Ok(stopped)
     }
 
     fn require_watermarks(&self, pipeline: &Pipeline) -> Result<(), Error> {
@@ -131,4 +182,22 @@ impl<M: Mode> StatefulTask<'_, M> {
         }
         (origins, expected)
     }
+}
+
+/// Returns the indexes of a topic's partitions that have records from `until` on.
+async fn partitions_beyond(
+    topics: &dyn Topics,
+    name: &str,
+    until: &[Offset],
+) -> Result<Vec<i32>, Error> {
+    let mut found = Vec::new();
+    let Some(topic) = topics.topic(name) else {
+        return Ok(found);
+    };
+    for (at, partition) in topic.topic_partitions().enumerate() {
+        if topics.log_end(partition).await? > until.get(at).copied().unwrap_or_default() {
+            found.push(partition.partition.0);
+        }
+    }
+    Ok(found)
 }

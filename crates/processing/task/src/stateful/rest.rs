@@ -110,9 +110,10 @@ impl<M: Mode> StatefulTask<'_, M> {
                     // a busy loop.
                     clock.sleep(self.job.commit_interval).await;
                 }
-                let readable = context
-                    .topics
-                    .readable(cursor.handle.input.partition, cursor.position.offset)
+                let readable = cursor
+                    .handle
+                    .input
+                    .readable(context, cursor.position.offset)
                     .await;
                 readable.map_err(|error| halt(cursor.handle.input.explain(error)))
             });

@@ -203,6 +203,8 @@ impl<M: Mode> StatefulTask<'_, M> {
                     if has_writers {
                         self.add_partitions().await?;
                     }
+                    let stopped = Box::pin(self.stopped_origins()).await?;
+                    self.tell_time(Event::Stopped(&stopped));
                     let ends =
                         read_ends(&self.inputs.cursors, self.time.state.horizon_cursors()).await?;
                     self.tell_time(Event::Ends(&ends));

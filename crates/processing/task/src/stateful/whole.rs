@@ -36,7 +36,8 @@ impl StatefulTask<'_, View> {
         };
         for (at, cursor) in self.inputs.cursors.iter_mut().enumerate() {
             let target = target.get(&cursor.handle.input.partition);
-            self.inputs.merge.set_target(at, target.copied());
+            let target = target.map(|end| cursor.handle.input.bounded(&self.job.context, *end));
+            self.inputs.merge.set_target(at, target);
             cursor.taken_bytes = 0;
         }
         let clock = self.job.context.runtime.clock.clone();

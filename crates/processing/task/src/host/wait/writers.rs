@@ -62,11 +62,19 @@ impl Host {
             let pipeline = self.inner.footprints.pipeline();
             let writers = &pipeline.writers(reader, inputs, context.topics.as_ref());
             let stages = graph::stages(writers.steps.iter().collect());
+            let is_in_run = self.is_in_run(reader);
             let mut waiter = Waiter {
                 reader: Some(Reader { writers, state }),
+                is_in_run,
                 ..Waiter::new(self, id)
             };
-            if waiter.pass_all(&stages).await.is_ok() {
+            let passed = tokio::select! {
+                biased;
+                passed = waiter.pass_all(&stages) => passed,
+                // A reader that joins a run must not wait for the writers that the run holds.
+                () = self.joins_run(reader), if !is_in_run => continue,
+            };
+            if passed.is_ok() {
                 state.publish(Upstream::Passed(waiter.watermarks, waiter.frontiers));
                 return;
             }

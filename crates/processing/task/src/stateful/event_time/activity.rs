@@ -35,6 +35,8 @@ pub(super) struct Activity {
     active_at: BTreeMap<Origin, Duration>,
     /// A record of each origin from after the backlog, as the index of its cursor and its offset.
     pub after_backlog: BTreeMap<Origin, (usize, Offset)>,
+    /// Origins whose later records a run of `reprocess` holds back. They are never quiet.
+    pub withheld: OriginSet,
     pub accepts_joins: bool,
     /// Set if all origins were quiet at the start of the last round, and still are.
     pub is_asleep: bool,
@@ -69,7 +71,7 @@ impl Activity {
     pub fn quiet(&self, now: Duration, timeout: Duration) -> OriginSet {
         let all = self.active_at.iter();
         let quiet = all.filter(|(_, at)| now.saturating_sub(**at) >= timeout);
-        quiet.map(|(origin, _)| *origin).collect()
+        &OriginSet::from_iter(quiet.map(|(origin, _)| *origin)) - &self.withheld
     }
 
     /// Returns the quiet origins whose producers may wait for a lost node, while others go on.

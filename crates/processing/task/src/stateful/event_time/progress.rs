@@ -5,7 +5,7 @@ use super::{EventTime, Positions};
 use crate::stateful::horizon::is_slow;
 use crate::status::TimeProgress;
 use crate::{InputTime, Origin, Origins};
-use millstream_types::TimestampMs;
+use millstream_types::{Offset, TimestampMs};
 
 impl EventTime {
     /// Returns the value that the operator has.
@@ -114,7 +114,7 @@ impl EventTime {
             return self.partitions.have_passed_backlog(positions, emits_final);
         }
         match &self.passed {
-            Some(round) if emits_final => round.note.closes_backlog,
+            Some(round) if emits_final && !round.is_last => round.note.closes_backlog,
             Some(round) => round.note.has_passed_backlog,
             None => false,
         }
@@ -132,7 +132,11 @@ impl EventTime {
             let follows = readers.any(|it| it.time == InputTime::Writer);
             let watermark_ms = follows.then(|| *round.watermarks.get(topic).unwrap_or(&i64::MIN));
             let progress = TimeProgress {
-                offset,
+                offset: if round.awaits_idle {
+                    Offset::ZERO
+                } else {
+                    offset
+                },
                 watermark_ms,
             };
             (at, progress)

@@ -41,6 +41,10 @@ pub(super) struct Round {
     pub started: Duration,
     /// Committed watermarks of the writers, by topic.
     pub watermarks: BTreeMap<String, i64>,
+    /// Set if an origin that a run of `reprocess` has stopped is yet to become idle.
+    pub awaits_idle: bool,
+    /// Set if such a run has stopped all origins, and no later round can move the time further.
+    pub is_last: bool,
 }
 
 /// State of the inputs at the start of a round.
@@ -127,6 +131,20 @@ impl EventTime {
         };
     }
 
+    /// Keeps the origins with withheld records active, from the open round on.
+    pub(super) fn note_stopped(&mut self, stopped: &BTreeMap<Origin, bool>) {
+        let Phase::AwaitingEnds { round } = &mut self.phase else {
+            return;
+        };
+        let withheld = &mut self.activity.withheld;
+        *withheld = stopped.iter().filter(|it| *it.1).map(|it| *it.0).collect();
+        round.note.quiet.retain(|origin| !withheld.contains(origin));
+        let mut open = self.activity.except(&round.note.quiet);
+        open.retain(|origin| !self.activity.withheld.contains(origin));
+        round.awaits_idle = open.iter().any(|origin| stopped.contains_key(origin));
+        round.is_last = open.is_empty() && !stopped.is_empty();
+    }
+
     /// Returns the note of the next round, if time could move with one.
     pub(super) fn due_note(&self, next_timer: Option<TimestampMs>, now: Now) -> Option<Note> {
         if !self.settings.has_event_time() {
@@ -194,6 +212,8 @@ impl EventTime {
             clock: now.wall,
             started: now.elapsed,
             watermarks: BTreeMap::new(),
+            awaits_idle: false,
+            is_last: false,
         };
         let has_writers = self.activity.origins.has_writers;
         if !has_writers {
