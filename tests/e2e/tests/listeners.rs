@@ -8,6 +8,7 @@ mod expiry;
 pub mod http;
 mod isolation;
 mod permissions;
+mod reload;
 mod teams;
 
 use millstream_e2e::{

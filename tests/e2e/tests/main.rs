@@ -44,6 +44,7 @@ mod numbers;
 mod object_source;
 mod opentofu;
 mod operations;
+mod pod;
 mod postgres;
 mod project_tests;
 mod projects;

@@ -20,6 +20,7 @@ use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
 use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,16 +60,10 @@ pub struct Access {
 }
 
 impl Access {
-    /// `users` are the names and passwords from the node's options.
-    ///
     /// # Errors
     /// The operating system has no random numbers.
-    pub fn new(
-        protocol: &'static str,
-        config: AccessConfig,
-        users: &[(String, String)],
-    ) -> Result<Arc<Self>, Error> {
-        let passwords = Passwords::new(users)?;
+    pub fn new(protocol: &'static str, config: AccessConfig) -> Result<Arc<Self>, Error> {
+        let passwords = Passwords::new(config.authorizer.initial_users().clone())?;
         let hashing = Semaphore::new(CONCURRENT_HASHES_MAX);
         Ok(Arc::new(Self {
             config,
@@ -311,9 +306,11 @@ impl Access {
         self.config.session_lifetime
     }
 
-    /// Returns whether the user has a password, in the metadata or in the node's options.
+    /// Returns whether the user has a password, in the metadata or in the options of any node.
     pub fn has_password(&self, user: &str) -> bool {
-        self.passwords.has_user(&self.image(), user)
+        let image = self.image();
+        self.passwords.has_user(&image, user)
+            || self.config.authorizer.is_initial_user(&image, user)
     }
 
     /// Returns whether the user has a password or a role of its own.
@@ -322,13 +319,13 @@ impl Access {
     }
 
     /// Returns the users in `sasl.users` and `sasl.users.file`.
-    pub fn configured_users(&self) -> impl Iterator<Item = &str> {
-        self.passwords.configured_users()
+    pub fn configured_users(&self) -> BTreeSet<String> {
+        self.config.authorizer.initial_users().names()
     }
 
     /// Returns whether the user is one of [`Self::configured_users`].
     pub fn is_configured(&self, user: &str) -> bool {
-        self.passwords.is_configured(user)
+        self.config.authorizer.initial_users().contains(user)
     }
 
     pub fn role(&self, user: &str) -> Option<Role> {

@@ -3,18 +3,18 @@
 
 use crate::random_bytes;
 use millstream_metadata::Image;
-use millstream_sasl::{Credential, Scram};
+use millstream_sasl::{Credential, InitialUsers, Scram};
 use millstream_task::Error;
 use parking_lot::Mutex;
 use ring::hmac;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Maximum number of cached fingerprints.
 const VERIFIED_MAX: usize = 4_096;
 
 pub struct Passwords {
     /// Credentials of the users in `sasl.users` and `sasl.users.file`.
-    configured: BTreeMap<String, BTreeMap<Scram, Credential>>,
+    configured: InitialUsers,
     /// Random key of this process.
     secret: [u8; 32],
     /// Fingerprints of correct passwords. HTTP Basic sends the password with every request, and
@@ -23,19 +23,7 @@ pub struct Passwords {
 }
 
 impl Passwords {
-    pub fn new(users: &[(String, String)]) -> Result<Self, Error> {
-        let mut configured: BTreeMap<String, BTreeMap<Scram, Credential>> = BTreeMap::new();
-        for (name, password) in users {
-            for scram in Scram::ALL {
-                let salt = random_bytes::<16>()?.to_vec();
-                let credential =
-                    Credential::from_password(scram, password, salt, Credential::ITERATIONS_MIN);
-                configured
-                    .entry(name.clone())
-                    .or_default()
-                    .insert(scram, credential);
-            }
-        }
+    pub fn new(configured: InitialUsers) -> Result<Self, Error> {
         Ok(Self {
             configured,
             secret: random_bytes()?,
@@ -43,31 +31,20 @@ impl Passwords {
         })
     }
 
-    pub fn configured_users(&self) -> impl Iterator<Item = &str> {
-        self.configured.keys().map(String::as_str)
-    }
-
-    pub fn is_configured(&self, user: &str) -> bool {
-        self.configured.contains_key(user)
-    }
-
     pub fn has_user(&self, image: &Image, user: &str) -> bool {
-        self.is_configured(user) || stored_mechanism(image, user).is_some()
+        self.configured.contains(user) || stored_mechanism(image, user).is_some()
     }
 
     /// Returns the credential for one mechanism. Any stored credential replaces the password from
     /// the options.
     pub fn credential(&self, image: &Image, scram: Scram, user: &str) -> Credential {
-        let known = match stored_mechanism(image, user) {
-            Some(_) => image.scram_credential(user, scram).map(|stored| &**stored),
-            None => self
-                .configured
-                .get(user)
-                .and_then(|credentials| credentials.get(&scram)),
-        };
-        known
-            .cloned()
-            .unwrap_or_else(|| Credential::for_unknown_user(scram, user, &self.secret))
+        if stored_mechanism(image, user).is_none() {
+            return self.configured.credential(scram, user);
+        }
+        match image.scram_credential(user, scram) {
+            Some(stored) => (**stored).clone(),
+            None => self.configured.decoy_credential(scram, user),
+        }
     }
 
     /// Returns a credential that can verify the user's password.

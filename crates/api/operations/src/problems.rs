@@ -104,6 +104,8 @@ kinds! {
     MemoryShort "memory_short" Warning "raise node.memory.bytes, add a node, or lower the memory of the largest holders; it starts again by itself",
     FilesAlmostUsed "files_almost_used" Warning "raise the limit of open files (`ulimit -n`, LimitNOFILE=) and restart the node, or keep fewer segments with a higher segment.bytes or a lower retention",
     CertificateExpiry "certificate_expiry" Warning "replace the file, which the node reads without a restart; first give a certificate that is its own authority to the clients",
+    UsersFile "users_file" Warning "correct the file, which the node reads without a restart; a node does not start with a missing or malformed one",
+    RackRisk "rack_risk" Warning "spread the nodes over at least three racks, so that none has half of them (in Kubernetes, delete a pod that shares its machine), and give these topics three replicas; the cluster then moves votes and replicas by itself",
     BucketFailing "bucket_failing" Warning "see `millstream tier status`",
     BackupBehind "backup_behind" Warning "see `millstream tier status`; `millstream tier backup` tries now",
     DeploymentBlocked "deployment_blocked" Warning "remove the cause and resume it, or pause it if it is not needed",

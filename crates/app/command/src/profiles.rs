@@ -107,10 +107,10 @@ impl Profile {
             url,
             ..found.cloned().unwrap_or_default()
         };
-        if let Some(user) = variable("MILLSTREAM_USER") {
+        if let Some((user, password)) = login()? {
             profile = Self {
                 user: Some(user),
-                password: variable("MILLSTREAM_PASSWORD"),
+                password,
                 token: None,
                 ..profile
             };
@@ -120,6 +120,25 @@ impl Profile {
             .map(PathBuf::from)
             .or(profile.ca_file);
         Ok(profile)
+    }
+}
+
+/// Returns the user and the password that the variables name.
+fn login() -> Result<Option<(String, Option<String>)>, Error> {
+    if let Some(user) = variable("MILLSTREAM_USER") {
+        return Ok(Some((user, variable("MILLSTREAM_PASSWORD"))));
+    }
+    let Some(path) = variable("MILLSTREAM_LOGIN_FILE") else {
+        return Ok(None);
+    };
+    let text = std::fs::read_to_string(&path)
+        .map_err(|error| Error::file("read", Path::new(&path), &error))?;
+    let mut lines = text.lines().filter(|line| !line.starts_with('#'));
+    match lines.find_map(|line| line.split_once(':')) {
+        Some((user, password)) => Ok(Some((user.to_owned(), Some(password.to_owned())))),
+        None => Err(Error::Usage(format!(
+            "MILLSTREAM_LOGIN_FILE names {path}, which has no line NAME:PASSWORD"
+        ))),
     }
 }
 

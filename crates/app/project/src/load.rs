@@ -2,7 +2,10 @@
 
 use super::document::{Document, child};
 use super::variables::Variables;
-use super::{Code, Files, Kind, MANIFEST, Object, Project, check_name, keys, refuse, statements};
+use super::{
+    Code, Files, Kind, MANIFEST, MANIFEST_SCHEMA, Object, Project, check_name, keys, refuse,
+    statements,
+};
 use millstream_command::Error;
 use millstream_metadata::access::{Acl, check_acl};
 use millstream_task::script::stored_file;
@@ -29,7 +32,10 @@ impl Project {
     pub fn load_partly(folder: &Path, vars: Option<&Path>) -> Result<(Self, Vec<String>), Error> {
         let vars = vars.map(read_variables).transpose()?.unwrap_or_default();
         let code = |source: &str| {
-            let path = folder.join(source);
+            let mut path = folder.join(source);
+            if !path.exists() && is_config_map(folder) {
+                path = folder.join(path.file_name()?);
+            }
             if path.is_dir() {
                 return Some(Ok(Code::Folder(path)));
             }
@@ -281,7 +287,42 @@ fn read_files(folder: &Path) -> Result<Files, Error> {
             }
         }
     }
+    if is_config_map(folder) {
+        let entries = WalkDir::new(folder).max_depth(1).follow_links(true);
+        for entry in entries {
+            let entry = entry.map_err(|error| Error::Local(error.to_string()))?;
+            if entry.file_type().is_file() && is_visible(&entry) {
+                let name = entry.file_name().to_string_lossy();
+                let content = read(entry.path())?;
+                let path = folder_of(&name, &content).map(|folder| format!("{folder}/{name}"));
+                files.extend(path.map(|path| (path, content)));
+            }
+        }
+    }
     Ok(files)
+}
+
+/// Returns whether Kubernetes has mounted the folder. The keys of a ConfigMap can't have folders.
+fn is_config_map(folder: &Path) -> bool {
+    folder.join("..data").exists()
+}
+
+/// Returns the folder that a file of a ConfigMap stands for, if it declares objects.
+fn folder_of(name: &str, content: &[u8]) -> Option<&'static str> {
+    let has_only = |fits: fn(&str, &Value) -> bool| {
+        let parsed = text_of(name, content).and_then(|text| Document::parse(name, text));
+        parsed.is_ok_and(|file| file.fields.iter().all(|(key, value)| fits(key, value)))
+    };
+    let is_variable =
+        |key: &str, value: &Value| key == "vars" || key != "acl" && !value.is_object();
+    match name.rsplit_once('.')?.1 {
+        _ if [MANIFEST, MANIFEST_SCHEMA].contains(&name) => None,
+        "sql" => Some("sql"),
+        "toml" if !has_only(is_variable) => Some("specs"),
+        "json" if has_only(|key, _| Kind::named(key).is_some()) => Some("specs"),
+        "avsc" | "json" | "proto" => Some("schemas"),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

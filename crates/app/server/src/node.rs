@@ -10,6 +10,7 @@ mod dynamic_options;
 pub(crate) mod http;
 mod http_client;
 mod http_listeners;
+mod initial_users;
 mod machine;
 #[cfg(feature = "sql")]
 mod postgres;
@@ -23,6 +24,7 @@ mod testing;
 
 pub(crate) use self::core::Core;
 pub use self::core::check_bucket;
+pub(crate) use self::initial_users::NodeUsers;
 pub use self::testing::Testing;
 
 use self::dynamic_options::{DynamicListener, Reconfigurer};

@@ -23,6 +23,7 @@ pub(crate) use listeners::ListenerLimits;
 pub use postgres::PostgresSettings;
 pub use sources::{Sources, toml_problem};
 pub use users::Secrets;
+pub(crate) use users::parse_users_file;
 
 use millstream_broker::NodeOption;
 use millstream_runtime::MemorySize;
@@ -102,7 +103,7 @@ pub struct Settings {
     pub listeners: Vec<KafkaListener>,
     /// Users in addition to those in the metadata.
     pub users: Secrets,
-    /// Interval of checks for changed certificate files.
+    /// Interval of checks for changed files of certificates and users.
     pub tls_reload_interval: Duration,
     /// Address of the HTTP listener.
     pub http: SocketAddr,
@@ -581,13 +582,13 @@ mod tests {
         assert_eq!(
             settings
                 .users
-                .0
+                .all()
                 .iter()
                 .map(|(name, _)| &**name)
                 .collect::<Vec<_>>(),
             ["alice", "carol", "bob"]
         );
-        assert_eq!(settings.users.0[2].1, "t,w:o");
+        assert_eq!(settings.users.all()[2].1, "t,w:o");
         assert!(!format!("{settings:?}").contains("three"));
         let error = load(&["sasl.users=alice:one,hunter2"])
             .unwrap_err()

@@ -16,7 +16,8 @@ pub use acl::{Acl, AclFilter, Resource};
 pub use audit::{AuditEvent, AuditLog, Outcome};
 pub use authorizer::{Authorizer, Policy};
 pub use commands::{
-    CreateAcls, CreateToken, DeleteAcls, DeleteToken, DeleteUser, SetRole, check_acl,
+    CreateAcls, CreateToken, DeleteAcls, DeleteToken, DeleteUser, SetInitialUsers, SetRole,
+    check_acl,
 };
 pub use permissions::{Caller, Denied, Permissions};
 pub use state::{AccessState, Token};

@@ -141,6 +141,7 @@ commands! {
     CreateAcls: access::CreateAcls => Vec<Result<(), Error>> = access::commands::create_acls;
     DeleteAcls: access::DeleteAcls => Vec<Vec<access::Acl>> = access::commands::delete_acls;
     SetRole: access::SetRole => () = access::commands::set_role;
+    SetInitialUsers: access::SetInitialUsers => () = access::commands::set_initial_users;
     CreateToken: access::CreateToken => () = access::commands::create_token;
     DeleteToken: access::DeleteToken => bool = |image, it| Ok(access::commands::delete_token(image, it));
     DeleteUser: access::DeleteUser => bool = |image, it| Ok(access::commands::delete_user(image, it));

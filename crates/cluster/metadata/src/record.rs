@@ -17,7 +17,7 @@ use millstream_types::{
     PartitionIndex, ProducerId, TopicId,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -209,6 +209,12 @@ pub enum Record {
     Token(Token),
     #[serde(rename = "remove-token.1")]
     RemoveToken { sha256: String },
+    /// Names in a node's `sasl.users` and `sasl.users.file`.
+    #[serde(rename = "initial-users.1")]
+    InitialUsers {
+        broker: BrokerId,
+        users: BTreeSet<String>,
+    },
     /// Deletes a topic with its partitions and options.
     #[serde(rename = "remove-topic.1")]
     RemoveTopic { topic: TopicId },

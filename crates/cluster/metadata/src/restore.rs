@@ -234,6 +234,7 @@ const fn belongs_to_nodes(record: &Record) -> bool {
         | Record::Controller { .. }
         | Record::RegisterBroker(_)
         | Record::DrainBroker { .. }
+        | Record::InitialUsers { .. }
         | Record::RemoveNode { .. }
         | Record::Spread {}
         | Record::Node { .. }

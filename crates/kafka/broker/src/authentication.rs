@@ -1,9 +1,5 @@
 //! Client authentication: runs each connection's SASL conversation against the known users.
 
-mod users;
-
-pub use users::{StaticUsers, read_users};
-
 use crate::Error;
 use crate::service::Broker;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -18,38 +14,25 @@ use millstream_protocol::{ApiKey, Request, RequestKind, ResponseError, StrBytes}
 use millstream_runtime::Clock;
 use millstream_sasl::jwt::{self, Verifier};
 use millstream_sasl::{
-    Bearer, Conversation, Credential, Request as SaslRequest, Rules, Scram, Users, Verdict,
+    Bearer, Conversation, Credential, InitialUsers, Request as SaslRequest, Rules, Scram, Users,
+    Verdict,
 };
 use millstream_telemetry::catalogue::AUTHENTICATIONS;
 use parking_lot::Mutex;
+use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::{BTreeMap, HashMap};
-use std::fmt;
 use std::sync::Arc;
-use users::random;
 
-/// SASL settings: the listeners that require authentication, and users in addition to those in the
-/// metadata.
-#[derive(Clone, Default)]
+/// SASL settings: the listeners that require authentication.
+#[derive(Debug, Clone, Default)]
 pub struct Sasl {
     /// Authentication rules by listener name.
     pub listeners: BTreeMap<String, Rules>,
-    /// Names and passwords.
-    pub users: Vec<(String, String)>,
-}
-
-impl fmt::Debug for Sasl {
-    /// Leaves out the passwords.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sasl")
-            .field("listeners", &self.listeners)
-            .finish_non_exhaustive()
-    }
 }
 
 /// Authentication state of the broker.
 pub(crate) struct Authentication {
     listeners: BTreeMap<String, Rules>,
-    static_users: StaticUsers,
     tokens: Option<Arc<dyn Verifier>>,
     conversations: Mutex<HashMap<u64, Arc<Mutex<Conversation>>>>,
 }
@@ -71,7 +54,7 @@ enum ResponseEncoding<'a> {
 
 /// Credential lookup in one metadata image.
 struct Lookup<'a> {
-    static_users: &'a StaticUsers,
+    initial_users: &'a InitialUsers,
     tokens: Option<&'a dyn Verifier>,
     clock: &'a dyn Clock,
     image: Arc<Image>,
@@ -95,15 +78,15 @@ impl Users for Lookup<'_> {
             .map(|credential| (**credential).clone());
         stored.unwrap_or_else(|| {
             if self.is_stored(user) {
-                self.static_users.decoy_credential(scram, user)
+                self.initial_users.decoy_credential(scram, user)
             } else {
-                self.static_users.credential(scram, user)
+                self.initial_users.credential(scram, user)
             }
         })
     }
 
     fn has_password(&self, user: &str, password: &str) -> bool {
-        self.static_users.has_password(user, password) && !self.is_stored(user)
+        self.initial_users.has_password(user, password) && !self.is_stored(user)
     }
 
     fn bearer(&self, token: &str) -> Result<Bearer, jwt::Error> {
@@ -118,20 +101,12 @@ impl Users for Lookup<'_> {
 }
 
 impl Authentication {
-    pub(crate) fn new(sasl: Sasl, tokens: Option<Arc<dyn Verifier>>) -> Result<Self, Error> {
-        // Deriving credentials takes milliseconds, so it is skipped if no listener requires
-        // authentication.
-        let users = if sasl.listeners.is_empty() {
-            Vec::new()
-        } else {
-            sasl.users
-        };
-        Ok(Self {
+    pub(crate) fn new(sasl: Sasl, tokens: Option<Arc<dyn Verifier>>) -> Self {
+        Self {
             listeners: sasl.listeners,
-            static_users: StaticUsers::new(&users)?,
             tokens,
             conversations: Mutex::default(),
-        })
+        }
     }
 
     pub(crate) fn forget(&self, connection: u64) {
@@ -232,14 +207,9 @@ impl Broker {
             ));
         };
         let now_ms = u64::try_from(self.runtime.clock.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let Authentication {
-            static_users,
-            tokens,
-            ..
-        } = &self.authentication;
         let users = Lookup {
-            static_users,
-            tokens: tokens.as_deref(),
+            initial_users: self.authorizer.initial_users(),
+            tokens: self.authentication.tokens.as_deref(),
             clock: &*self.runtime.clock,
             image: self.image(),
         };
@@ -400,8 +370,9 @@ impl ResponseEncoding<'_> {
 
 /// Returns a random nonce of printable characters without commas, as SCRAM requires.
 fn nonce() -> Result<String, Error> {
-    Ok(random::<24>()?
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect())
+    // The runtime's random numbers are not suitable for secrets.
+    let mut bytes = [0_u8; 24];
+    let filled = SystemRandom::new().fill(&mut bytes);
+    filled.map_err(|_| Error::Random)?;
+    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }

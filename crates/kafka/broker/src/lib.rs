@@ -25,7 +25,7 @@ mod shares;
 mod topics;
 mod transactions;
 
-pub use authentication::{Sasl, StaticUsers, read_users};
+pub use authentication::Sasl;
 pub use config::{Config, NodeOption};
 pub use config_views::{OptionInEffect, node_options, topic_options};
 pub use error::Error;

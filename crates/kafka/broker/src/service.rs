@@ -167,7 +167,7 @@ impl Service {
             owners,
             tokens,
         } = deps;
-        let authentication = Authentication::new(config.sasl, tokens)?;
+        let authentication = Authentication::new(config.sasl, tokens);
         let sessions = Mutex::new(Sessions::new(settings.fetch_session_slots));
         let share_sessions = Arc::new(Mutex::new(ShareSessions::new(settings.share_sessions)));
         let shares = Registry::new(RegistryPorts {

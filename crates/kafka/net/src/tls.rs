@@ -40,7 +40,8 @@ pub enum ClientAuth {
 /// Files and client policy of a listener's TLS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// Private key and certificate chain in PEM format (`ssl.keystore.location`).
+    /// Private key and certificate chain in PEM format, or a folder with `tls.key` and `tls.crt`
+    /// (`ssl.keystore.location`).
     pub keystore: PathBuf,
     /// CA certificates for client certificates in PEM format (`ssl.truststore.location`).
     pub truststore: Option<PathBuf>,
@@ -262,7 +263,7 @@ pub(crate) fn failed(error: &std::io::Error) -> Error {
 }
 
 async fn read(disk: &dyn Disk, listener: &str, files: &TlsFiles) -> Result<Contents, Error> {
-    let keystore = read_one(disk, listener, &files.keystore).await?;
+    let keystore = read_keystore(disk, listener, &files.keystore).await?;
     let truststore = match &files.truststore {
         Some(path) => Some(read_one(disk, listener, path).await?),
         None => None,
@@ -271,6 +272,18 @@ async fn read(disk: &dyn Disk, listener: &str, files: &TlsFiles) -> Result<Conte
         keystore,
         truststore,
     })
+}
+
+/// Reads a file, or the folder of a Kubernetes secret. If that changes between the two reads, the key
+/// does not fit the certificate, and the next check finds the new pair.
+async fn read_keystore(disk: &dyn Disk, listener: &str, path: &Path) -> Result<Bytes, Error> {
+    let chain = path.join("tls.crt");
+    if !disk.exists(&chain).await.unwrap_or(false) {
+        return read_one(disk, listener, path).await;
+    }
+    let key = read_one(disk, listener, &path.join("tls.key")).await?;
+    let chain = read_one(disk, listener, &chain).await?;
+    Ok([key.as_ref(), chain.as_ref()].join(&b'\n').into())
 }
 
 async fn read_one(disk: &dyn Disk, listener: &str, path: &Path) -> Result<Bytes, Error> {

@@ -2,6 +2,7 @@
 //! disk.
 
 use crate::bad_input::harness::{TIMEOUT, assert_contains, assert_refused, post, rows};
+use crate::cluster::recovery::probe;
 use millstream_e2e::{Bystander, Node, binary, eventually, run_script};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -299,6 +300,7 @@ fn a_full_disk_refuses_appends_loses_nothing_and_recovers() {
     assert_eq!(append(&node, "before").0, 200);
     disk.fill();
     appends_are_refused(&node);
+    until_ready(&node);
     // Existing records can still be read, since reads need no disk space.
     assert_eq!(node.ok(&["topic", "consume", "target"]), "before\n");
     assert_eq!(
@@ -338,6 +340,15 @@ fn a_full_disk_refuses_appends_loses_nothing_and_recovers() {
     );
     assert_eq!(node.ok(&["topic", "consume", "target"]), values);
     assert_eq!(append(&node, "at last").0, 200);
+}
+
+/// A node with a full disk stays in service, because it serves reads and the requests that free space.
+fn until_ready(node: &Node) {
+    eventually("the node is ready", TIMEOUT, || {
+        probe(&node.http, "/readyz")
+            .contains(" 200 OK")
+            .then_some(())
+    });
 }
 
 fn appends_are_refused(node: &Node) {
@@ -391,6 +402,7 @@ fn metadata_survives_a_full_disk() {
         (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned())
     });
     assert_contains(&error, &["No space left on device"]);
+    until_ready(&node);
     assert_eq!(
         node.ok(&["topic", "consume", "target"]),
         "before\n",

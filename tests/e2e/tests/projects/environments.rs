@@ -1,6 +1,7 @@
 //! A cluster remembers the `--vars` file of a project.
 
 use super::{Folder, start_node};
+use crate::pod::mount;
 
 const TABLES: &str = "[vars]
 host = 'staging.invalid'
@@ -41,4 +42,47 @@ fn another_environment_needs_adopt() {
     folder.expect(&other, 1, &["run it with --vars ../"]);
     folder.converge("apply --adopt");
     folder.expect("apply --vars prod.toml", 1, &["run it without --vars"]);
+}
+
+#[test]
+fn config_map_is_applied_in_each_new_pod() {
+    let node = start_node();
+    let folder = Folder::new(&node, "shop");
+    let manifest = "name = 'shop'\nvars = { partitions = 1 }\n\
+        [topic.orders]\npartitions = '${var:partitions}'\n[topic.large]\n\
+        [function.copy]\nsource = 'functions/copy.js'\ninputs = ['orders']\noutputs = ['large']";
+    let files = [
+        ("more.toml", "[topic.refunds]"),
+        ("project.toml", manifest),
+        ("project.schema.json", r#"{"type": "object"}"#),
+        ("README.md", "A shop."),
+        (".gitignore", "target"),
+        ("prod.toml", "partitions = 2"),
+        ("staging.toml", "[vars]\npartitions = 3"),
+        ("other.json", r#"{"topic": {"returns": {}}}"#),
+        ("orders-value.json", super::ORDER),
+        (
+            "views.sql",
+            "CREATE VIEW amounts AS SELECT amount FROM orders",
+        ),
+        ("copy.js", "export function process(record, out) {}"),
+    ];
+    let apply = "apply --vars prod.toml --prune --no-wait";
+    mount(&folder.path, &files);
+    let objects = [
+        "topic/refunds",
+        "topic/returns",
+        "schema/orders-value",
+        "view/amounts",
+        "function/copy",
+        "7 changes",
+    ];
+    folder.expect(apply, 0, &objects);
+    assert_eq!(folder.document()["environment"], "prod");
+    folder.produce("refunds", "a|1\n");
+
+    std::fs::remove_dir_all(&folder.path).unwrap();
+    mount(&folder.path, &files[1..]);
+    let refusal = ["topic/refunds", "nothing was changed", "--accept-loss"];
+    folder.expect(apply, 1, &refusal);
 }

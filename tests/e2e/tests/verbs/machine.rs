@@ -179,8 +179,11 @@ pub fn cluster(line: &CommandLine, folder: &Path) {
 
 /// Starts a temporary node, whose defaults give way to flags and variables.
 pub fn dev_node(line: &CommandLine, folder: &Path) {
-    let args = ["serve", "--dev", "--postgres", "off"];
-    let variables = [("MILLSTREAM_HTTP_LISTENER", "127.0.0.2:0")];
+    let args = ["serve", "--dev", "--insecure", "--postgres", "off"];
+    let variables = [
+        ("MILLSTREAM_LISTENERS", "PLAINTEXT://127.0.0.1:0"),
+        ("MILLSTREAM_HTTP_LISTENER", "127.0.0.2:0"),
+    ];
     let node = Running::start(line, &args, &variables, &folder.join("dev.log"), "{");
     let printed: Value = serde_json::from_str(&node.startup_output[0]).unwrap();
     let http = printed["http_url"].as_str().unwrap();

@@ -7,9 +7,10 @@ use clap::Args;
 use millstream_command::Error;
 use millstream_command::output::{Format, print};
 use millstream_quorum::{Error as QuorumError, check_format};
-use millstream_runtime::{Disk, OpenMode, RealDisk, Runtime};
+use millstream_runtime::{Disk, LOCK_FILE, OpenMode, RealDisk, Runtime};
 use millstream_server::Settings;
 use serde_json::{Value, json};
+use std::fs::{File, TryLockError};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -84,9 +85,9 @@ pub async fn run(command: Doctor) -> Result<(), Error> {
     let mut findings: Vec<Finding> = settings
         .listeners
         .iter()
-        .map(|listener| check_port("kafka port", listener.address))
+        .map(|listener| check_port("kafka port", listener.address, &settings))
         .collect();
-    findings.push(check_port("http port", settings.http));
+    findings.push(check_port("http port", settings.http, &settings));
     findings.push(check_clock(&runtime));
     findings.push(check_open_files());
     findings.extend(check_certificates(&runtime, &settings).await);
@@ -123,9 +124,15 @@ pub async fn run(command: Doctor) -> Result<(), Error> {
     }
 }
 
-fn check_port(check: &'static str, address: SocketAddr) -> Finding {
+fn check_port(check: &'static str, address: SocketAddr, settings: &Settings) -> Finding {
     match TcpListener::bind(address) {
         Ok(_) => Finding::ok(check, format!("{address} is free")),
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_locked(&settings.data_dir) => {
+            Finding::ok(
+                check,
+                format!("{address} is taken, and the node of this data folder runs"),
+            )
+        }
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => Finding::fail(
             check,
             format!("{address} is taken"),
@@ -137,6 +144,11 @@ fn check_port(check: &'static str, address: SocketAddr) -> Finding {
             "choose an address of this machine, and a port above 1023",
         ),
     }
+}
+
+fn is_locked(folder: &Path) -> bool {
+    File::open(folder.join(LOCK_FILE))
+        .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 async fn check_bucket(runtime: &Runtime, settings: &Settings) -> Option<Finding> {

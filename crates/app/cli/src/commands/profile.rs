@@ -18,7 +18,7 @@ const LOGIN_EXAMPLES: &str = r"Example:
 #[derive(Args)]
 #[command(
     after_help = "Profiles are stored in ~/.config/millstream/profiles.toml, or in the file MILLSTREAM_PROFILES. MILLSTREAM_PROFILE selects one.\n\
-                  Scripts need none: they set MILLSTREAM_HTTP, MILLSTREAM_CA_FILE, and MILLSTREAM_TOKEN or MILLSTREAM_USER and MILLSTREAM_PASSWORD."
+                  Scripts need none: they set MILLSTREAM_HTTP, MILLSTREAM_CA_FILE, and MILLSTREAM_TOKEN or MILLSTREAM_USER and MILLSTREAM_PASSWORD, or MILLSTREAM_LOGIN_FILE, whose first NAME:PASSWORD line is the login."
 )]
 pub struct Profile {
     /// The output format.

@@ -9,6 +9,7 @@ use millstream_command::http::Client;
 use millstream_command::output::{counted, print_result};
 use millstream_project::{self as project, Files, MANIFEST_SCHEMA, Options, Preview, Project};
 use serde_json::json;
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -45,6 +46,9 @@ impl Folder {
     fn environment(&self) -> Option<String> {
         let paths = [self.vars.as_deref()?, self.project.as_path()];
         let [file, project] = paths.map(|path| path.canonicalize().unwrap_or_else(|_| path.into()));
+        // Kubernetes links the files of a ConfigMap to a folder `..TIME`, which changes in each pod.
+        let is_stable = |part: &&OsStr| !part.as_encoded_bytes().starts_with(b"..");
+        let file: PathBuf = file.iter().filter(is_stable).collect();
         let name = project.ancestors().enumerate().find_map(|(levels, above)| {
             Some(Path::new(&"../".repeat(levels)).join(file.strip_prefix(above).ok()?))
         });

@@ -16,6 +16,17 @@ const EXAMPLES: &str = r"Examples:
   millstream serve --data-dir /srv/data --set log.retention.hours=24
   millstream serve --data-dir b --kafka 127.0.0.1:9192 --http 127.0.0.1:9180 --join 127.0.0.1:9093";
 
+/// Defaults of `--insecure`. A Kafka client connects to the advertised address, so the host of a
+/// container and other containers need a listener each.
+const INSECURE_OPTIONS: [&str; 6] = [
+    "allow.unauthenticated.remote=true",
+    "listeners=PLAINTEXT://0.0.0.0:9092,CONTAINERS://0.0.0.0:9094",
+    "listener.security.protocol.map=CONTAINERS:PLAINTEXT",
+    "advertised.listeners=PLAINTEXT://127.0.0.1:9092",
+    "http.listener=0.0.0.0:9080",
+    "postgres.listener=0.0.0.0:5432",
+];
+
 /// Format of log lines on standard error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum LogFormat {
@@ -40,6 +51,11 @@ pub struct Serve {
     /// host and port as JSON to `PUT /v1/dev/advertised`.
     #[arg(long, conflicts_with_all = ["data_dir", "join", "join_token"])]
     dev: bool,
+    /// Listen on all addresses without a login, for a container on your own machine: anyone who
+    /// reaches a port has all rights. HTTP is at 9080 and PostgreSQL at 5432. Kafka is at 9092 for
+    /// the host, and at 9094 for other containers.
+    #[arg(long, conflicts_with = "kafka")]
+    insecure: bool,
     /// The address for PostgreSQL's clients, or `off` [default: 127.0.0.1:5432, or a free port if
     /// that one is in use].
     #[arg(long, value_name = "HOST:PORT")]
@@ -188,14 +204,26 @@ pub async fn run(command: Serve) -> Result<(), Error> {
         .postgres
         .map(|address| format!("postgres.listener={address}"));
     let set = join.into_iter().chain(token).chain(postgres).collect();
-    if command.dev {
-        return dev::run(&command.options, set).await;
+    let mut defaults = Vec::new();
+    if command.insecure {
+        defaults.extend(INSECURE_OPTIONS.map(str::to_owned));
     }
-    let settings = command.options.settings_with(Vec::new(), set)?;
+    if command.dev {
+        return dev::run(&command.options, defaults, set).await;
+    }
+    // The start can wait for other nodes without end, and process 1 gets only the signals that it
+    // handles. To end a start is as safe as a crash.
+    let mut interrupted = Box::pin(shutdown_signal()?);
+    let settings = command.options.settings_with(defaults, set)?;
     let data_dir = settings.data_dir.clone();
-    let node = start(settings).await?;
-    // A script can send SIGTERM as soon as it has read the addresses.
-    let interrupted = shutdown_signal()?;
+    let node = tokio::select! {
+        biased;
+        node = Box::pin(start(settings)) => node?,
+        () = &mut interrupted => {
+            tracing::info!("stopping before the node has started");
+            return Ok(());
+        }
+    };
     let mut out = std::io::stdout();
     for (_, address) in &node.bound().kafka {
         writeln!(out, "kafka {address}")?;
@@ -212,6 +240,17 @@ pub async fn run(command: Serve) -> Result<(), Error> {
 }
 
 async fn start(settings: Settings) -> Result<Node, Error> {
+    let is_local = settings.http.ip().is_loopback()
+        && settings
+            .listeners
+            .iter()
+            .all(|one| one.address.ip().is_loopback());
+    // The image sets this variable.
+    if is_local && std::env::var_os("MILLSTREAM_IN_CONTAINER").is_some() {
+        tracing::warn!(
+            "the node listens only inside its container, so published ports do not answer; on your own machine, use `docker run -p 127.0.0.1:9080:9080 -p 127.0.0.1:9092:9092 millstream serve --insecure`, and elsewhere give it TLS and users (docs/operating/secure.md)"
+        );
+    }
     let started = Node::start(settings, environment()).await;
     started.map_err(|error| Error::Local(error.to_string()))
 }

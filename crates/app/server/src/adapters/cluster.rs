@@ -193,10 +193,13 @@ impl QuorumCluster {
 #[async_trait]
 impl Cluster for QuorumCluster {
     fn ready(&self) -> Result<(), String> {
-        self.log
-            .quorum
-            .health()
-            .map_err(|error| error.to_string())?;
+        match self.log.quorum.health() {
+            Ok(()) => {}
+            // A node with a full disk serves reads, and the requests that free space. If other
+            // nodes can do without it, it withdraws.
+            Err(millstream_quorum::Error::DiskFull { .. }) if !self.log.quorum.has_withdrawn() => {}
+            Err(error) => return Err(error.to_string()),
+        }
         if self.log.quorum.broker_epoch().is_none() {
             return Err("the broker is not registered with a controller yet".to_owned());
         }
@@ -204,14 +207,6 @@ impl Cluster for QuorumCluster {
             return Err(super::nodes::describe_link(&self.log.quorum.image(), link));
         }
         self.log.quorum.check_majority()?;
-        for folder in self.log.partitions.folders() {
-            if let Some(cause) = folder.refusal {
-                let folder = folder.path.display();
-                return Err(format!(
-                    "the disk of {folder} refuses writes ({cause}); records can still be read"
-                ));
-            }
-        }
         self.startup.check(&self.log)
     }
 

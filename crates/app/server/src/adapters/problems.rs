@@ -6,11 +6,13 @@
 
 mod backlogs;
 mod holds;
+mod racks;
 
 pub use backlogs::Survey;
 
 use super::cluster::QuorumCluster;
 use super::nodes::{describe_link, describe_partitions};
+use crate::node::NodeUsers;
 use async_trait::async_trait;
 use millstream_access::Access;
 use millstream_backup::Backup;
@@ -52,6 +54,7 @@ pub struct NodeProblems {
     pub cluster: Arc<QuorumCluster>,
     pub backup: Backup,
     pub tls: Vec<Arc<Tls>>,
+    pub users: NodeUsers,
     pub host: Host,
     pub traffic: Arc<Traffic>,
     pub access: Arc<Access>,
@@ -67,6 +70,7 @@ impl NodeProblems {
         let image = quorum.image();
         let mut problems = self.of_folders().await;
         problems.extend(self.of_certificates());
+        problems.extend(self.of_users());
         problems.extend(self.of_files(&image));
         if let Err(reason) = quorum.check_majority() {
             problems.push(Problem::new(Kind::NoMajority, CLUSTER.to_owned(), reason));
@@ -101,6 +105,7 @@ impl NodeProblems {
         }
         if quorum.reaches_majority() {
             problems.extend(of_metadata(&image));
+            problems.extend(racks::problems(&image, &quorum.state().voters));
             problems.extend(self.of_holds());
             let mut tables = self.cluster.log.tier.kept_tables();
             tables.retain(|table| image.topic(table.id).is_none());
@@ -134,6 +139,11 @@ impl NodeProblems {
                 );
                 Problem::new(Kind::CertificateExpiry, subject, message)
             })
+    }
+
+    fn of_users(&self) -> Option<Problem> {
+        let message = format!("{} {}", self.node(), self.users.problem()?);
+        Some(Problem::new(Kind::UsersFile, self.node(), message))
     }
 
     fn of_files(&self, image: &Image) -> Option<Problem> {

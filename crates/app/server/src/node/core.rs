@@ -11,7 +11,7 @@ use crate::audit::{Audit, AuditTopic};
 use crate::cluster::{CoordinatorNodes, Leadership, Links, cluster_ports};
 use crate::kinds::registry;
 use crate::node::dynamic_options::DynamicListener;
-use crate::node::{Machine, advertised, copied_folders};
+use crate::node::{Machine, NodeUsers, advertised, copied_folders};
 use crate::settings::{SettingsError, absolute};
 use crate::{Error, Settings};
 use millstream_access::{Access, AccessConfig, Objects};
@@ -58,6 +58,7 @@ pub struct Core {
     pub backup: Backup,
     pub deletions: Deletions,
     pub authorizer: Authorizer,
+    pub users: NodeUsers,
     pub connector_types: Arc<ConnectorTypes>,
     pub objects: Arc<Objects>,
     pub cluster_links: Arc<NodeLinks>,
@@ -150,7 +151,7 @@ impl Core {
         let backup = Backup::start(router.clone(), settings.backup, registry(), handlers);
         router.partitions.start_healing(Arc::new(router.clone()));
         crate::cluster::start_balancing(&router, settings);
-        Ok(Self::new(router, backup, deletions, settings, tokens)
+        Ok(Self::new(router, backup, deletions, settings, tokens)?
             .with_audit(runtime, settings, links))
     }
 
@@ -160,13 +161,16 @@ impl Core {
         deletions: Deletions,
         settings: &Settings,
         tokens: Option<Arc<dyn Verifier>>,
-    ) -> Self {
-        let authorizer = Authorizer::new(settings.access.policy.clone(), None);
+    ) -> Result<Self, Error> {
+        let users = NodeUsers::start(&router.runtime, &router.quorum, settings)?;
+        let authorizer = Authorizer::new(settings.access.policy.clone(), None)
+            .with_initial_users(users.current.clone());
         let schemas = Arc::new(QuorumSchemas(router.quorum.clone()));
         let cluster_links = Arc::new(NodeLinks::new(router.clone(), schemas.clone(), schemas));
         let link = LinkSource(Some(cluster_links.clone()));
         let connector_types = Arc::new(crate::kinds::connectors::types().with_source(link));
-        Self {
+        Ok(Self {
+            users,
             objects: Arc::new(Objects::new(registry(), router.quorum.clone())),
             quorum: router.quorum.clone(),
             partitions: router.partitions.clone(),
@@ -179,7 +183,7 @@ impl Core {
             cluster_links,
             tokens,
             audit: None,
-        }
+        })
     }
 
     fn with_audit(self, runtime: &Runtime, settings: &Settings, links: &Links) -> Self {
@@ -194,7 +198,8 @@ impl Core {
         let log: Arc<dyn AuditLog> = audit.clone();
         links.services.audit_joins_in(log.clone());
         Self {
-            authorizer: Authorizer::new(settings.access.policy.clone(), Some(log)),
+            authorizer: Authorizer::new(settings.access.policy.clone(), Some(log))
+                .with_initial_users(self.users.current.clone()),
             audit: Some(audit),
             ..self
         }
@@ -225,7 +230,6 @@ impl Core {
             .filter_map(|one| Some((one.name.clone(), one.sasl.clone()?)));
         let sasl = millstream_broker::Sasl {
             listeners: rules.collect(),
-            users: settings.users.0.clone(),
         };
         let node = settings.node_id;
         let values = settings.broker.clone();
@@ -273,7 +277,7 @@ impl Core {
             requires_login: settings.http_security.authenticates(),
             session_lifetime: settings.http_security.session_lifetime,
         };
-        Access::new(protocol, config, &settings.users.0).map_err(|error| Error::Part {
+        Access::new(protocol, config).map_err(|error| Error::Part {
             what: "authentication",
             reason: error.message,
         })

@@ -277,6 +277,7 @@ impl Parts {
             cluster,
             backup: self.core.backup.clone(),
             tls: self.tls.clone(),
+            users: self.core.users.clone(),
             access: self.access.clone(),
             records: millstream_operations::Records {
                 runtime: runtime.clone(),

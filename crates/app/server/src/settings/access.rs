@@ -1,6 +1,6 @@
 //! Options of permissions, the audit log and OAUTHBEARER.
 
-use super::{KafkaListener, SettingsError, Values, users};
+use super::{KafkaListener, SettingsError, Values};
 use millstream_metadata::CLUSTER_LISTENER;
 use millstream_metadata::access::Policy;
 use millstream_sasl::Mechanism;
@@ -110,11 +110,6 @@ fn policy(values: &Values<'_>) -> Result<Policy, SettingsError> {
         has_authorizer,
         super_users: super_users
             .ok_or_else(|| invalid(values, "super.users", "User:NAME, separated by semicolons"))?,
-        initial_users: users::read(values)?
-            .0
-            .into_iter()
-            .map(|(name, _)| name)
-            .collect(),
         allows_without_acl: values.text("allow.everyone.if.no.acl.found") == "true",
     })
 }

@@ -125,7 +125,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "sasl.users.file",
         Text,
         "",
-        "File with initial users, one NAME:PASSWORD per line. Only the node should be able to read it.",
+        "File with initial users, one NAME:PASSWORD per line. Only the node should be able to read it. A changed file applies without a restart.",
     ),
     ConfigDef::new("sql.concurrency", Int, "8", "Maximum number of concurrent queries. A further query waits for its turn, or replaces one whose client has stopped reading.").min(1),
     ConfigDef::new("sql.distributed.min.records", Long, "9223372036854775807", "A query that scans at least this many records runs on all nodes of a cluster. The default keeps every query on one node, because a distributed query costs about twice the CPU time.").min(1),
@@ -149,7 +149,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "ssl.reload.interval.ms",
         Long,
         "10000",
-        "Interval in milliseconds at which ssl.keystore.location and ssl.truststore.location are checked for changes.",
+        "Interval in milliseconds at which ssl.keystore.location, ssl.truststore.location and sasl.users.file are checked for changes.",
     )
     .min(10),
     ConfigDef::new(

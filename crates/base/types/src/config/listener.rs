@@ -10,7 +10,7 @@ pub const LISTENER_PREFIX: &str = "listener.name.";
 /// Key and certificate files of TLS listeners, sorted by name. At runtime they can only be changed
 /// for a single listener.
 pub const TLS_CONFIGS: &[ConfigDef] = &[
-    ConfigDef::new("ssl.keystore.location", Text, "", "PEM file with the private key and the certificate chain of TLS listeners, own certificate first. A changed file is loaded without a restart.").unset_by_default(),
+    ConfigDef::new("ssl.keystore.location", Text, "", "PEM file with the private key and the certificate chain of TLS listeners, own certificate first; or a folder with tls.key and tls.crt, as in Kubernetes. A changed file is loaded without a restart.").unset_by_default(),
     ConfigDef::new("ssl.keystore.type", Text, "PEM", "Format of ssl.keystore.location.").one_of(&["PEM"]),
     ConfigDef::new("ssl.truststore.location", Text, "", "PEM file with the certificate authorities that sign client certificates. A changed file is loaded without a restart.").unset_by_default(),
     ConfigDef::new("ssl.truststore.type", Text, "PEM", "Format of ssl.truststore.location.").one_of(&["PEM"]),

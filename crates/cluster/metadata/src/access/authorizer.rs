@@ -4,6 +4,7 @@ use super::{
     ANONYMOUS, Acl, AclFilter, AuditLog, Caller, PatternType, Permissions, Resource, Role, WILDCARD,
 };
 use crate::{Error, Image};
+use millstream_sasl::InitialUsers;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -15,8 +16,6 @@ pub struct Policy {
     pub has_authorizer: bool,
     /// `super.users`, without the prefix `User:`.
     pub super_users: BTreeSet<String>,
-    /// Users of `sasl.users` and `sasl.users.file`.
-    pub initial_users: BTreeSet<String>,
     /// `allow.everyone.if.no.acl.found`.
     pub allows_without_acl: bool,
 }
@@ -32,6 +31,7 @@ impl Policy {
 pub struct Authorizer {
     pub(super) policy: Arc<Policy>,
     pub(super) audit: Option<Arc<dyn AuditLog>>,
+    initial_users: InitialUsers,
 }
 
 impl Authorizer {
@@ -40,7 +40,29 @@ impl Authorizer {
         Self {
             policy: Arc::new(policy),
             audit,
+            initial_users: InitialUsers::default(),
         }
+    }
+
+    #[must_use]
+    pub fn with_initial_users(self, initial_users: InitialUsers) -> Self {
+        Self {
+            initial_users,
+            ..self
+        }
+    }
+
+    /// Returns the users of this node's `sasl.users` and `sasl.users.file`.
+    #[must_use]
+    pub const fn initial_users(&self) -> &InitialUsers {
+        &self.initial_users
+    }
+
+    /// Returns whether any node has this initial user. A changed file reaches the nodes at different
+    /// times, and one that lacks a user must not take away the rights of its deployments.
+    #[must_use]
+    pub fn is_initial_user(&self, image: &Image, user: &str) -> bool {
+        image.access().has_initial_user(user) || self.initial_users.contains(user)
     }
 
     /// Returns whether users are limited to their roles and ACLs.
@@ -52,7 +74,7 @@ impl Authorizer {
     /// Returns whether the node accepts roles and ACLs.
     #[must_use]
     pub fn is_available(&self, image: &Image) -> bool {
-        self.is_enforced(image) || !self.policy.initial_users.is_empty()
+        self.is_enforced(image) || !self.initial_users.is_empty()
     }
 
     /// Checks that the node accepts roles and ACLs.
@@ -76,7 +98,7 @@ impl Authorizer {
         if self.is_unlimited(image, user) {
             return Some(Role::Admin);
         }
-        let is_first_admin = !self.policy.is_explicit() && self.policy.initial_users.contains(user);
+        let is_first_admin = !self.policy.is_explicit() && self.is_initial_user(image, user);
         let default = || image.access().role(WILDCARD).filter(|_| user != ANONYMOUS);
         image
             .access()

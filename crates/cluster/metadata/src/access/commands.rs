@@ -3,6 +3,7 @@
 use super::{Acl, AclFilter, CLUSTER_NAME, ResourceType, Role, Token, WILDCARD};
 use crate::{Decision, Error, Image, Record};
 use millstream_sasl::Scram;
+use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -48,6 +49,25 @@ pub struct DeleteToken {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DeleteUser {
     pub user: String,
+}
+
+/// Request of a node to store the names of its initial users.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SetInitialUsers {
+    pub broker: BrokerId,
+    pub users: BTreeSet<String>,
+}
+
+pub(crate) fn set_initial_users(
+    image: &Image,
+    request: &SetInitialUsers,
+) -> Result<Decision<()>, Error> {
+    let SetInitialUsers { broker, users } = request.clone();
+    image
+        .broker(broker)
+        .ok_or(Error::UnknownBroker { broker })?;
+    let record = Record::InitialUsers { broker, users };
+    Ok(Decision::new(vec![record], ()))
 }
 
 pub(crate) fn create_acls(

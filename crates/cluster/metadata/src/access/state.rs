@@ -2,7 +2,9 @@
 
 use super::{Acl, PatternType, Resource, ResourceType, Role, WILDCARD};
 use crate::{Map, Record};
+use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// API token or session of a user. Stored: never rename its fields.
@@ -49,6 +51,8 @@ pub struct AccessState {
     roles: Map<Arc<str>, Role>,
     /// Tokens by the hash of their secret.
     tokens: Map<Arc<str>, Arc<Token>>,
+    /// Names of the initial users of each registered node that has any.
+    initial_users: Map<BrokerId, Arc<BTreeSet<String>>>,
 }
 
 impl AclIndex {
@@ -123,6 +127,27 @@ impl AccessState {
             .filter(|token| !token.is_expired(now_ms))
     }
 
+    /// Returns whether these are the stored names of a node's initial users.
+    #[must_use]
+    pub fn lists_initial_users(&self, broker: BrokerId, users: &BTreeSet<String>) -> bool {
+        let stored = self.initial_users.get(&broker);
+        stored.map_or(users.is_empty(), |stored| **stored == *users)
+    }
+
+    pub(super) fn has_initial_user(&self, user: &str) -> bool {
+        self.initial_users
+            .values()
+            .any(|names| names.contains(user))
+    }
+
+    pub(crate) fn set_initial_users(&mut self, broker: BrokerId, users: &BTreeSet<String>) {
+        if users.is_empty() {
+            self.initial_users.remove(&broker);
+        } else {
+            self.initial_users.insert(broker, Arc::new(users.clone()));
+        }
+    }
+
     /// ACLs of all principals that apply to a resource.
     pub(super) fn acls_of<'a>(&'a self, resource: Resource<'a>) -> impl Iterator<Item = &'a Acl> {
         self.acls.of(resource)
@@ -195,6 +220,12 @@ impl AccessState {
         });
         let acls = self.acls().cloned().map(Record::Acl);
         let tokens = self.tokens().cloned().map(Record::Token);
-        enforced.into_iter().chain(acls).chain(roles).chain(tokens)
+        let users = self.initial_users.iter();
+        let users = users.map(|(broker, users)| Record::InitialUsers {
+            broker: *broker,
+            users: BTreeSet::clone(users),
+        });
+        let permissions = enforced.into_iter().chain(acls).chain(roles);
+        permissions.chain(tokens).chain(users)
     }
 }

@@ -51,6 +51,7 @@ impl Image {
             Record::UnregisterBroker { broker, epoch } => {
                 self.registered(*broker, *epoch)?;
                 self.brokers.remove(broker);
+                self.access.set_initial_users(*broker, &Default::default());
             }
             Record::Topic(record) => self.add_topic(record)?,
             Record::Partition(record) => self.add_partition(record)?,
@@ -143,6 +144,7 @@ impl Image {
             Record::Role { user, role } => self.access.set_role(user, *role),
             Record::Token(token) => self.access.add_token(token),
             Record::RemoveToken { sha256 } => self.access.remove_token(sha256),
+            Record::InitialUsers { broker, users } => self.access.set_initial_users(*broker, users),
             Record::RemoveTopic { topic } => self.remove_topic(*topic)?,
             Record::ProducerIdBlock { next, .. } => {
                 self.next_producer_id = self.next_producer_id.max(*next)

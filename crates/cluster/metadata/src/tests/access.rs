@@ -71,10 +71,12 @@ fn token(name: &str, created_ms: i64, is_session: bool) -> CreateToken {
 #[test]
 fn the_first_role_enables_enforcement_permanently() {
     let image = &mut Image::default();
-    let policy = Policy {
-        initial_users: ["root".into()].into(),
-        ..Policy::default()
+    let policy = Policy::default();
+    let initial = crate::Record::InitialUsers {
+        broker: millstream_types::BrokerId(1),
+        users: ["root".into()].into(),
     };
+    image.replay(&initial).unwrap();
     assert!(Authorizer::default().require_available(image).is_err());
     assert!(of(&policy, image, "ann").allows(Alter, Resource::CLUSTER));
     run(image, role("ann", Role::ReadOnly));

@@ -82,6 +82,13 @@ fn stored_texts_of_the_balancer_are_golden() {
             r#"[{"drain-broker.1":{"broker":2,"epoch":7}}]"#,
         ),
         (
+            Record::InitialUsers {
+                broker: BrokerId(2),
+                users: ["ann".to_owned()].into(),
+            },
+            r#"[{"initial-users.1":{"broker":2,"users":["ann"]}}]"#,
+        ),
+        (
             Record::ManualAssignment { topic },
             r#"[{"manual-assignment.1":{"topic":"00000000-0000-0000-0000-000000000001"}}]"#,
         ),

@@ -42,6 +42,9 @@ pub(crate) struct Retiring {
     pub leaving: Vec<BrokerId>,
     /// Nodes that stay down. They keep their votes until a learner can take them.
     pub lost: Vec<BrokerId>,
+    /// Racks of the nodes that have one. A rack with a majority of the voters gives up a vote, if a
+    /// learner in a rack with fewer votes can take it.
+    pub racks: BTreeMap<BrokerId, String>,
 }
 
 /// Returns the next change, or `None` if the members are as they should be. `own` is the leader.
@@ -65,9 +68,25 @@ pub(crate) fn next_change(
     let (voters, mut spare): (Vec<ReplicaId>, Vec<ReplicaId>) =
         members.keys().copied().partition(|id| members[id].is_voter);
     spare.retain(|id| is_ready(id) && !leaves(id));
-    let promotion = spare.first().copied().map(Change::Promote);
-    let retires =
-        |id: &ReplicaId| leaves(id) || !spare.is_empty() && retiring.lost.contains(&id.node);
+    let rack = |id: &ReplicaId| retiring.racks.get(&id.node);
+    let neighbours = |id: &ReplicaId| {
+        let others = voters.iter().filter(|other| *other != id);
+        others
+            .filter(|other| rack(id).is_some() && rack(other) == rack(id))
+            .count()
+    };
+    let successor = spare.iter().copied().min_by_key(neighbours);
+    let promotion = successor.map(Change::Promote);
+    let is_settled = voters.len() % 2 == 1 && voters.iter().all(is_ready);
+    let is_crowded = |id: &ReplicaId| {
+        (neighbours(id) + 1) * 2 > voters.len()
+            && successor.is_some_and(|successor| neighbours(&successor) < neighbours(id))
+    };
+    let retires = |id: &ReplicaId| {
+        leaves(id)
+            || !spare.is_empty() && retiring.lost.contains(&id.node)
+            || is_settled && is_crowded(id)
+    };
     let retirees = voters.iter().copied().filter(retires);
     let Some(retiree) = retirees.min_by_key(|id| (*id == own, is_ready(id))) else {
         let makes_odd = voters.len() % 2 == 0 || spare.len() > 1;
@@ -200,12 +219,56 @@ mod tests {
             let retiring = Retiring {
                 leaving: vec![BrokerId(leaving)],
                 lost: vec![BrokerId(lost)],
+                ..Retiring::default()
             };
             assert_eq!(
                 next_change(id(1), &members, &registered, &retiring),
                 expected,
                 "{kinds} {retiring:?}"
             );
+        }
+    }
+
+    #[test]
+    fn no_rack_keeps_a_majority_that_others_can_share() {
+        // Each letter is the rack of a node. The first nodes vote.
+        for (racks, count, expected) in [
+            ("aabc", 3, "abc"),
+            ("aaabc", 3, "aaabc"),
+            ("aaabcbc", 5, "aabbc"),
+            ("aaaaabbcc", 5, "aabbc"),
+            ("aaab", 3, "aab"),
+            ("aabb", 3, "aab"),
+            ("abca", 1, "abc"),
+        ] {
+            let nodes = Vec::from_iter((1..).map(id).zip(racks.chars()));
+            let registered = Vec::from_iter(nodes.iter().map(|(id, _)| *id));
+            let member = |is_voter| Member {
+                is_voter,
+                is_ready: true,
+            };
+            let votes = (0..).map(|index| member(index < count));
+            let mut members: BTreeMap<_, _> = registered.iter().copied().zip(votes).collect();
+            let retiring = Retiring {
+                racks: nodes
+                    .iter()
+                    .map(|(id, rack)| (id.node, rack.to_string()))
+                    .collect(),
+                ..Retiring::default()
+            };
+            for step in 0.. {
+                assert!(step < 20, "{racks}");
+                match next_change(id(1), &members, &registered, &retiring) {
+                    Some(Change::Promote(id)) => members.insert(id, member(true)),
+                    Some(Change::Demote(id)) => members.insert(id, member(false)),
+                    None => break,
+                    other => panic!("{racks}: {other:?}"),
+                };
+            }
+            let voting = nodes.iter().filter(|(id, _)| members[id].is_voter);
+            let mut voting = Vec::from_iter(voting.map(|(_, rack)| *rack));
+            voting.sort_unstable();
+            assert_eq!(String::from_iter(voting), expected, "{racks}");
         }
     }
 

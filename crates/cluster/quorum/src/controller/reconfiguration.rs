@@ -90,6 +90,10 @@ impl Handle {
                 .filter(|node| image.is_removed(*node))
                 .collect(),
             lost: self.shared().balancer.lock().lost_nodes.clone(),
+            racks: image
+                .brokers()
+                .filter_map(|broker| Some((broker.id, broker.rack.clone()?)))
+                .collect(),
         };
         let Some(change) = next_change(self.replica_id(), &self.members(), &registered, &retiring)
         else {

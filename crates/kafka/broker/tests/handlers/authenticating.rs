@@ -31,11 +31,7 @@ async fn node(session_ms: Option<u64>) -> Node {
         },
     )]
     .into();
-    Node::with_sasl(Sasl {
-        listeners,
-        users: vec![("alice".into(), "one".into())],
-    })
-    .await
+    Node::with_sasl(Sasl { listeners }).await
 }
 
 fn handshake(mechanism: &'static str) -> SaslHandshakeRequest {

@@ -68,7 +68,7 @@ impl Node {
         Self::over(Runtime::simulated(seed, disk), "boot", options).await
     }
 
-    /// Starts a node with a listener that requires authentication.
+    /// Starts a node with a listener that requires authentication, and the initial user alice.
     pub async fn with_sasl(sasl: Sasl) -> Self {
         Self::build(
             (Runtime::simulated(3, Arc::new(SimDisk::new())), "boot"),
@@ -119,8 +119,13 @@ impl Node {
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect();
+        let authorizer = millstream_metadata::access::Authorizer::default();
+        if !sasl.listeners.is_empty() {
+            let alice = ("alice".to_owned(), "one".to_owned());
+            authorizer.initial_users().replace(&[alice]);
+        }
         let deps = Deps {
-            authorizer: millstream_metadata::access::Authorizer::default(),
+            authorizer,
             tokens: None,
             owners: None,
             runtime: runtime.clone(),

@@ -96,7 +96,8 @@ fn no_such_user(name: &str) -> ApiError {
 
 async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Value>> {
     let image = node.access.image();
-    let mut names: BTreeSet<&str> = node.access.configured_users().collect();
+    let configured = node.access.configured_users();
+    let mut names: BTreeSet<&str> = configured.iter().map(String::as_str).collect();
     names.extend(
         image
             .scram_credentials()
@@ -195,7 +196,7 @@ async fn delete(
     }
     if node.access.is_configured(&name) {
         return Err(invalid(format!(
-            "user {name:?} is in sasl.users or sasl.users.file: remove it there and restart the node first"
+            "user {name:?} is in sasl.users or sasl.users.file: remove it there first; sasl.users needs a restart"
         )));
     }
     if delete_with_acls(&node.access, &caller, &name).await? {

@@ -19,12 +19,17 @@ const ORPHAN_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Longest wait for a connector to clean up when the node stops.
 const CLEANUP_TIME_MAX: Duration = Duration::from_secs(8);
 
-/// Runs the node. `set` has further options as `NAME=VALUE`.
-pub async fn run(options: &NodeOptions, set: Vec<String>) -> Result<(), Error> {
+/// Runs the node. `defaults` and `set` have further options as `NAME=VALUE`.
+pub async fn run(
+    options: &NodeOptions,
+    defaults: Vec<String>,
+    set: Vec<String>,
+) -> Result<(), Error> {
     // From here on, no signal that can be handled leaves the folder behind.
     let ended = end_of_test()?;
     let folder = TemporaryFolder::create()?;
-    let mut settings = options.settings_with(folder.node_options(), set)?;
+    let defaults = [folder.node_options(), defaults].concat();
+    let mut settings = options.settings_with(defaults, set)?;
     check_is_temporary(&settings, &folder)?;
     settings.is_dev = true;
     let node = start(settings.clone()).await?;

@@ -37,7 +37,12 @@ impl Host {
                 .watermarks
                 .extend(writer.writes.first().cloned().zip(watermark));
         }
-        let status = self.cluster_status_of(&step.key).await;
+        let mut status = self.cluster_status_of(&step.key).await;
+        if let Some(status) = &mut status {
+            // Its time shows whether a view with windows is done. It can need records from beyond
+            // the bound, or a long idle timeout, before it replaces its rows.
+            status.recomputing &= status.tasks.iter().all(|task| task.time.is_none());
+        }
         let Some(status) = waiter.current(step, status.as_ref())? else {
             return Ok(Some(NOT_STARTED.to_owned()));
         };

@@ -13,6 +13,9 @@ const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval of the rounds of an idle task with writers. They find a writer that has failed.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Longest idle timeout for which a run of `reprocess` waits, because new records wait with it.
+const IDLE_WAIT_MAX: Duration = Duration::from_secs(60);
+
 pub(super) enum Phase {
     /// No round is open. If one is due, it is `postponed` to this time of the process clock.
     Idle {
@@ -141,7 +144,8 @@ impl EventTime {
         round.note.quiet.retain(|origin| !withheld.contains(origin));
         let mut open = self.activity.except(&round.note.quiet);
         open.retain(|origin| !self.activity.withheld.contains(origin));
-        round.awaits_idle = open.iter().any(|origin| stopped.contains_key(origin));
+        round.awaits_idle = self.settings.idle_timeout <= IDLE_WAIT_MAX
+            && open.iter().any(|origin| stopped.contains_key(origin));
         round.is_last = open.is_empty() && !stopped.is_empty();
     }
 

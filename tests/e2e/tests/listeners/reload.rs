@@ -1,0 +1,147 @@
+//! Certificates and users from a Kubernetes secret, which changes while the nodes run.
+
+use super::http::Curl;
+use super::{Keys, TIMEOUT};
+use crate::pod::mount;
+use millstream_e2e::{Cluster, Node, binary, eventually};
+use serde_json::json;
+use std::path::Path;
+use std::process::Command;
+
+const OFTEN: &str = "ssl.reload.interval.ms=50";
+const ROOT: &str = "root:root-password\n";
+
+fn succeeds(command: &mut Command) -> bool {
+    command.output().unwrap().status.success()
+}
+
+/// Returns whether the listeners for Kafka, HTTP and PostgreSQL accept a login.
+fn logins(node: &Node, user: &str, password: &str) -> [bool; 3] {
+    let list = |more: &[&str]| {
+        let mut command = Command::new(binary());
+        command.args(["topic", "list"]).args(more);
+        command.env("MILLSTREAM_USER", user);
+        succeeds(command.env("MILLSTREAM_PASSWORD", password))
+    };
+    let url = format!("postgresql://{user}:{password}@{}/any", node.postgres);
+    [
+        list(&["--brokers", &node.kafka]),
+        list(&["--http", &node.http]),
+        succeeds(Command::new("psql").args([&url, "-Xwc", "SELECT 1"])),
+    ]
+}
+
+/// Replaces the file of users, and waits until the node has loaded it.
+fn replace_users(node: &Node, secret: &Path, users: &str) {
+    let reloads = || node.log().matches("the users were reloaded").count();
+    let before = reloads();
+    mount(secret, &[("users", users)]);
+    eventually("the file is loaded", TIMEOUT, || {
+        (reloads() > before).then_some(())
+    });
+}
+
+fn users_option(secret: &Path) -> String {
+    mount(secret, &[("users", ROOT)]);
+    format!("sasl.users.file={}/users", secret.display())
+}
+
+#[test]
+fn last_good_file_of_users_applies_on_all_listeners() {
+    let secret = tempfile::tempdir().unwrap();
+    let secret = secret.path();
+    let listener = "listeners=SASL_PLAINTEXT://127.0.0.1:0";
+    let node = Node::start(&[listener, OFTEN, &users_option(secret)]);
+    replace_users(&node, secret, &format!("{ROOT}ann:old"));
+    assert_eq!(logins(&node, "ann", "old"), [true; 3]);
+    replace_users(&node, secret, &format!("{ROOT}ann:new"));
+    assert_eq!(logins(&node, "ann", "old"), [false; 3]);
+
+    let problems = || Curl::user(&node, "root").expect(200, "GET /v1/cluster/problems");
+    for (file, expected) in [
+        (("other", ROOT), "a readable file"),
+        (("users", "ann:newer\nhunter2"), "line 2 is malformed"),
+        (("users", "# nobody\n"), "at least one user"),
+    ] {
+        mount(secret, &[file]);
+        let found = eventually(expected, TIMEOUT, || {
+            Some(problems()).filter(|found| found.contains(expected))
+        });
+        assert!(found.contains("users_file") && !found.contains("hunter2"));
+        assert_eq!(logins(&node, "ann", "new"), [true; 3], "{expected}");
+    }
+    replace_users(&node, secret, ROOT);
+    assert_eq!(logins(&node, "ann", "new"), [false; 3]);
+    assert!(!problems().contains("users_file"));
+}
+
+#[test]
+fn author_counts_as_deleted_when_no_node_has_it() {
+    let secrets = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [first, second] = secrets.each_ref().map(tempfile::TempDir::path);
+    let nodes = vec![Node::start(&[OFTEN, &users_option(first)])];
+    let mut cluster = Cluster { nodes };
+    let data = cluster.nodes[0].data().display().to_string();
+    let token = cluster.nodes[0].ok(&["cluster", "join-token", "--data-dir", &data]);
+    cluster.nodes.push(Node::start(&[
+        OFTEN,
+        &users_option(second),
+        &format!("cluster.join={}", cluster.nodes[0].cluster),
+        &format!("cluster.join.token={}", token.trim()),
+    ]));
+    let node = &cluster.nodes[0];
+    let [root, ann] = ["root", "ann"].map(|name| Curl::user(node, name));
+    // With a role, permissions are enforced, so ann also needs the rights of an initial user.
+    root.create_user("bob", "none");
+    replace_users(node, first, &format!("{ROOT}ann:ann-password"));
+    node.ok(&["topic", "create", "numbers"]);
+    let names = ["a", "b", "c", "d"];
+    for name in names {
+        let rule = json!({"name": name, "spec": {"input": {"topic": "numbers"},
+            "pattern": {"n": [1]}, "target": {"topic": format!("copy-{name}")}}});
+        ann.expect(201, &format!("POST /v1/rules {rule}"));
+    }
+    let all_are = |state: &str| {
+        let path = |name| format!("GET /v1/rules/{name}");
+        names
+            .iter()
+            .all(|name| root.json(200, &path(name))["state"] == state)
+    };
+    eventually("both nodes run rules of ann", TIMEOUT, || {
+        let rows = cluster.status(0);
+        let owners = rows.iter().filter(|row| row["deployments"] != 0).count();
+        (owners == 2 && all_are("running")).then_some(())
+    });
+    replace_users(node, first, ROOT);
+    eventually("all rules are paused", TIMEOUT, || {
+        all_are("paused").then_some(())
+    });
+}
+
+#[test]
+fn certificate_of_a_secret_is_replaced() {
+    let keys = Keys::make();
+    let secret = keys.path("secret");
+    let issue = |name: &str| {
+        let pem = std::fs::read_to_string(keys.path(name)).unwrap();
+        let (key, chain) = pem.split_at(pem.find("-----BEGIN CERTIFICATE").unwrap());
+        mount(
+            secret.as_ref(),
+            &[("tls.key", key.trim()), ("tls.crt", chain)],
+        );
+    };
+    issue("server.pem");
+    let keystore = format!("ssl.keystore.location={secret}");
+    let node = Node::start(&["listeners=SSL://127.0.0.1:0", OFTEN, &keystore]);
+    let is_trusted = |authority: &str| {
+        let mut command = Command::new(binary());
+        command.args(["topic", "list", "--brokers", &node.kafka, "--ca-file"]);
+        succeeds(command.arg(keys.path(authority)))
+    };
+    assert!(is_trusted("ca.pem"));
+    issue("other-server.pem");
+    eventually("the new certificate is used", TIMEOUT, || {
+        is_trusted("other-ca.pem").then_some(())
+    });
+    assert!(!is_trusted("ca.pem"));
+}
