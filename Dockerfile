@@ -12,11 +12,15 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
 
 FROM debian:bookworm-slim
 ARG TARGETARCH
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/* \
-    && useradd --system --uid 10001 --no-create-home millstream && install -d -o millstream /data
+# Any uid can write to /data. The link makes it the default data folder of every command.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates tini && rm -rf /var/lib/apt/lists/* \
+    && useradd --system --uid 10001 --no-create-home millstream \
+    && install -d -o millstream -m 1777 /data && ln -s data /millstream-data
 COPY --from=build /$TARGETARCH/usr/ /usr/
-USER millstream
+ENV HOME=/tmp MILLSTREAM_IN_CONTAINER=true
+USER 10001
 VOLUME /data
-EXPOSE 9092 9080
-ENTRYPOINT ["millstream"]
-CMD ["serve", "--data-dir", "/data"]
+EXPOSE 9092 9080 5432
+# As process 1, tini passes on signals and reaps orphans.
+ENTRYPOINT ["tini", "--", "millstream"]
+CMD ["serve"]

@@ -6,9 +6,12 @@ x-node: &node
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 2m
-  environment:
+  depends_on:
+    token: {condition: service_completed_successfully}
+  command: [serve, --config=/token/token.toml]
+  environment: &options
+    MILLSTREAM_DATA_DIR: /data/node
     MILLSTREAM_CLUSTER_JOIN: node1:9093,node2:9093,node3:9093
-    MILLSTREAM_CLUSTER_JOIN_TOKEN: ${JOIN_TOKEN:?set it to the output of `millstream cluster join-token --new`}
     MILLSTREAM_CLUSTER_LISTENER: 0.0.0.0:9093
     MILLSTREAM_LISTENERS: CONTAINERS://0.0.0.0:9092,HOST://0.0.0.0:9094
     MILLSTREAM_LISTENER_SECURITY_PROTOCOL_MAP: CONTAINERS:PLAINTEXT,HOST:PLAINTEXT
@@ -22,35 +25,45 @@ x-node: &node
     start_period: 1m
 
 services:
+  # Creates the cluster's token once. It stays as long as the data does.
+  token:
+    image: millstream
+    pull_policy: never
+    network_mode: none
+    entrypoint: [sh, -ec]
+    command:
+      - |
+        [ ! -s /data/token.toml ] || exit 0
+        token=$$(millstream cluster join-token --new)
+        echo "'cluster.join.token' = '$$token'" > /data/token.toml
+    volumes: ["token:/data"]
   node1:
     <<: *node
-    command:
-      - serve
-      - --data-dir=/data/node
-      - --set=cluster.advertised.listener=node1:9093
-      - --set=advertised.listeners=CONTAINERS://node1:9092,HOST://127.0.0.1:9092
+    environment:
+      <<: *options
+      MILLSTREAM_CLUSTER_ADVERTISED_LISTENER: node1:9093
+      MILLSTREAM_ADVERTISED_LISTENERS: CONTAINERS://node1:9092,HOST://127.0.0.1:9092
     ports: ["127.0.0.1:9092:9094", "127.0.0.1:9080:9080", "127.0.0.1:5432:5432"]
-    volumes: ["node1:/data"]
+    volumes: ["node1:/data", "token:/token:ro"]
   node2:
     <<: *node
-    command:
-      - serve
-      - --data-dir=/data/node
-      - --set=cluster.advertised.listener=node2:9093
-      - --set=advertised.listeners=CONTAINERS://node2:9092,HOST://127.0.0.1:9192
+    environment:
+      <<: *options
+      MILLSTREAM_CLUSTER_ADVERTISED_LISTENER: node2:9093
+      MILLSTREAM_ADVERTISED_LISTENERS: CONTAINERS://node2:9092,HOST://127.0.0.1:9192
     ports: ["127.0.0.1:9192:9094", "127.0.0.1:9180:9080", "127.0.0.1:5433:5432"]
-    volumes: ["node2:/data"]
+    volumes: ["node2:/data", "token:/token:ro"]
   node3:
     <<: *node
-    command:
-      - serve
-      - --data-dir=/data/node
-      - --set=cluster.advertised.listener=node3:9093
-      - --set=advertised.listeners=CONTAINERS://node3:9092,HOST://127.0.0.1:9292
+    environment:
+      <<: *options
+      MILLSTREAM_CLUSTER_ADVERTISED_LISTENER: node3:9093
+      MILLSTREAM_ADVERTISED_LISTENERS: CONTAINERS://node3:9092,HOST://127.0.0.1:9292
     ports: ["127.0.0.1:9292:9094", "127.0.0.1:9280:9080", "127.0.0.1:5434:5432"]
-    volumes: ["node3:/data"]
+    volumes: ["node3:/data", "token:/token:ro"]
 
 volumes:
+  token:
   node1:
   node2:
   node3:

@@ -445,7 +445,7 @@ const LONG: &[Check] = &[
     Check(
         "all-containers",
         "MILLSTREAM_TEST_CONTAINER_TOOLS={containers} \
-         cargo test --workspace --test e2e cluster::containers:: -- --ignored",
+         cargo test --workspace --test e2e chart:: -- --ignored",
     ),
     Check(
         "all-streams",

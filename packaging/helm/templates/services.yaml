@@ -7,7 +7,7 @@ metadata:
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {{ include "millstream.labels" . }}
+  selector: {{ include "millstream.selector" . }}
   ports:
     - {name: cluster, port: 9093}
     - {name: metrics, port: 9081}
@@ -18,8 +18,9 @@ kind: Service
 metadata:
   name: {{ .Release.Name }}
   labels: {{ include "millstream.labels" . }}
+  annotations: {{ toJson .Values.serviceAnnotations }}
 spec:
-  selector: {{ include "millstream.labels" . }}
+  selector: {{ include "millstream.selector" . }}
   ports:
     - {name: kafka, port: 9092}
     - {name: https, port: 9080}

@@ -2,7 +2,6 @@
 
 mod alerts;
 mod balance;
-mod containers;
 mod coordinators;
 mod delays;
 mod distributed;

@@ -1,5 +1,5 @@
 //! Tests that need root and cgroups, which `cargo xtask lab` runs. `clients/python/lab` has their
-//! steps. Each fails if the kernel kills a process.
+//! steps. Those with a limit of memory fail if the kernel kills a process.
 
 use millstream_e2e::{binary, run_script};
 use serde_json::Value;
@@ -44,6 +44,32 @@ fn the_documented_functions_run_in_512_mib() {
 #[ignore = "needs root: `cargo xtask lab`"]
 fn two_full_nodes_take_over_from_a_third() {
     memory("failover", 512);
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask lab`"]
+fn containers_run_as_printed_in_docker() {
+    engines("docker");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask lab`"]
+fn containers_run_as_printed_in_kubernetes() {
+    engines("kubernetes");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask lab`"]
+fn containers_of_512_mib_lose_nothing_in_faults() {
+    engines("faults");
+}
+
+/// Runs a case in a new Docker or Kubernetes, and prints its figures.
+fn engines(case: &str) {
+    let binary = binary().display().to_string();
+    for figures in run_script("lab/engines.py", &[&binary, case], &[]) {
+        eprintln!("{figures}");
+    }
 }
 
 /// Runs a case with nodes of this size, and returns its figures.

@@ -9,6 +9,7 @@ mod aws_profiles;
 mod backup;
 mod bad_input;
 mod browser;
+mod chart;
 mod cli;
 mod clients;
 mod cloudevents;

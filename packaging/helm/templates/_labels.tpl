@@ -1,3 +1,0 @@
-{{- define "millstream.labels" -}}
-{app.kubernetes.io/name: millstream, app.kubernetes.io/instance: {{ .Release.Name | quote }}}
-{{- end }}
