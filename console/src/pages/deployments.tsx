@@ -37,6 +37,7 @@ import { LinkStatus } from './link'
 import { Rows } from './rows'
 import { Deliveries, TraceCard } from './rule-deliveries'
 import RuleForm from './rule-form'
+import { Verification } from './verification'
 
 const WORDS = {
   functions: {
@@ -677,6 +678,8 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
           )}
           <LateRows query={data.status.query} />
         </SimpleGrid>
+        {view && <Verification kind="view" name={name} />}
+        {kind === 'connectors' && data.spec.type !== 'link' && <Verification kind="connector" name={name} />}
         {kind === 'rules' && <Deliveries name={name} spec={data.spec} mayChange={data.may_change} />}
         {kind === 'functions' && <Source name={name} spec={data.spec} />}
         <LastHour path={path} labels={{ records_in: 'In', records_out: 'Out', lag: 'Behind' }} />

@@ -36,6 +36,7 @@ import { GroupState } from './groups'
 import { LastHour } from './last-hour'
 import { InferSchema, Lake } from './topic-lake'
 import { Records } from './topic-records'
+import { Verification } from './verification'
 
 function Readers({ topic }: { topic: string }) {
   const groups = useApi<ConsumerGroup[]>('/v1/groups', 5000)
@@ -448,7 +449,12 @@ export default function Topic({ name }: { name: string }) {
             }}
           />
         </Tabs.Panel>
-        <Tabs.Panel value="partitions">{data && <Partitions topic={data} />}</Tabs.Panel>
+        <Tabs.Panel value="partitions">
+          <Stack>
+            {data && <Partitions topic={data} />}
+            {data?.cold && <Verification kind="topic" name={name} />}
+          </Stack>
+        </Tabs.Panel>
         <Tabs.Panel value="lake">{data && <Lake topic={data} changed={() => void topic.mutate()} />}</Tabs.Panel>
         <Tabs.Panel value="options">
           <ProjectWarning path={`/v1/topics/${name}`} />

@@ -370,6 +370,27 @@ impl Node {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
+    /// Runs `verify --load 100` with names and options. Returns its exit code and its reports.
+    #[must_use]
+    pub fn verify(&self, args: &[&str]) -> (i32, Vec<serde_json::Value>) {
+        let output = self.run(&[&["verify", "--load", "100", "-o", "json"], args].concat());
+        eprint!("{}", String::from_utf8_lossy(&output.stderr));
+        let lines = String::from_utf8_lossy(&output.stdout);
+        let reports = lines.lines().map(|it| serde_json::from_str(it).unwrap());
+        (output.status.code().unwrap_or(-1), reports.collect())
+    }
+
+    /// Requires that `verify` finds every part of these objects equal.
+    pub fn verify_equal(&self, names: &[&str]) {
+        let (code, reports) = self.verify(names);
+        let is_equal = reports.iter().all(|report| report["outcome"] == "equal");
+        assert!(
+            code == 0 && is_equal && !reports.is_empty(),
+            "verify {names:?} exits with {code}: {}",
+            serde_json::json!(reports)
+        );
+    }
+
     /// Returns the standard output of `cluster status` in this format, also with critical problems.
     /// It is empty if the node does not answer.
     #[must_use]

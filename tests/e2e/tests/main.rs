@@ -67,4 +67,5 @@ mod transactions;
 mod types;
 mod upgrade;
 mod verbs;
+mod verify;
 mod views;

@@ -31,6 +31,7 @@ mod sql;
 mod tier;
 mod topics;
 pub mod traffic;
+mod verify;
 mod wait;
 pub mod webhooks;
 
@@ -48,6 +49,7 @@ pub fn routes() -> Api {
         .merge(deployments::routes())
         .merge(objects::routes())
         .merge(wait::routes())
+        .merge(verify::routes())
         .merge(functions::routes())
         .merge(connectors::routes())
         .merge(links::routes())

@@ -52,6 +52,6 @@ pub use reset::{Reset, ResetOutcome, check_group_empty};
 pub use schemas::{Schemas, SchemasError};
 pub use staleness::{JsonLines, with_staleness_warnings};
 pub use tier::{
-    BackupStatus, OldTopic, RestorePlan, RestoreRequest, RestoredTopic, TierFailure, TierRow,
-    Tiering,
+    BackupStatus, ColdCheck, OldTopic, RestorePlan, RestoreRequest, RestoredTopic, TierFailure,
+    TierRow, Tiering,
 };

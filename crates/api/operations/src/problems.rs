@@ -110,6 +110,7 @@ kinds! {
     BackupBehind "backup_behind" Warning "see `millstream tier status`; `millstream tier backup` tries now",
     DeploymentBlocked "deployment_blocked" Warning "remove the cause and resume it, or pause it if it is not needed",
     TopicDiffers "topic_differs" Warning "`millstream connector describe` shows all warnings, each with its remedy",
+    RowsDiffer "rows_differ" Warning "`millstream verify NAME` names the keys, and `--repair` writes them again",
     LakeTable "lake_table" Warning "`millstream lake status` shows the error and all warnings, each with its remedy",
     LogRetained "log_retained" Warning "resume the connector or let it catch up, and end the oldest open transaction of the database; `millstream connector describe` has the details",
     DeadLetters "dead_letters" Warning "find the cause in the headers of a topic's records, or in the logs of a queue's workers; remove it, and run `millstream topic resend` or `queue redrive`, or drop them with `topic empty` or `queue purge`",

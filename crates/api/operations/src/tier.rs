@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
-use millstream_task::Error;
+use millstream_task::{CheckReport, Error};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -128,6 +128,16 @@ pub struct RestoredTopic {
     pub download_bytes: u64,
 }
 
+/// Work of [`Tiering::verify`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ColdCheck {
+    /// It only collects the last results.
+    Last,
+    Compare,
+    /// It also uploads the absent segments that the leaders still have.
+    Repair,
+}
+
 /// Tiered storage.
 #[async_trait]
 pub trait Tiering: Send + Sync + 'static {
@@ -139,6 +149,8 @@ pub trait Tiering: Send + Sync + 'static {
     /// Gives up the records of a topic that are neither local nor in the object store. Returns the
     /// number of their offsets.
     async fn accept_loss(&self, topic: &str) -> Result<i64, Error>;
+    /// Compares the cold segments of a topic with the object store. `None` if there is no result.
+    async fn verify(&self, topic: &str, check: ColdCheck) -> Option<CheckReport>;
     /// Deletes the table of a deleted topic now. `topic` is `NAME` or `NAME/ID`.
     async fn purge_table(&self, topic: &str) -> Result<(), Error>;
     /// State of the backup of the cluster.

@@ -5,9 +5,11 @@ use crate::backup::{GetBackupStatus, WriteCheckpoint};
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use millstream_metadata::bucket::Change;
-use millstream_operations::{BackupStatus, RestorePlan, RestoreRequest, TierRow, Tiering};
+use millstream_operations::{
+    BackupStatus, ColdCheck, RestorePlan, RestoreRequest, TierRow, Tiering,
+};
 use millstream_router::tier_error;
-use millstream_task::Error;
+use millstream_task::{CheckReport, Error};
 use millstream_types::ErrorKind;
 
 #[async_trait]
@@ -27,6 +29,10 @@ impl Tiering for Backup {
 
     async fn accept_loss(&self, topic: &str) -> Result<i64, Error> {
         self.accept_loss_of(topic).await
+    }
+
+    async fn verify(&self, topic: &str, check: ColdCheck) -> Option<CheckReport> {
+        self.verify_cold(topic, check).await
     }
 
     async fn purge_table(&self, topic: &str) -> Result<(), Error> {

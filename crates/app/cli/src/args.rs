@@ -58,6 +58,7 @@ pub enum Command {
     Export(commands::project::Export),
     Wait(commands::wait::Wait),
     Cluster(commands::cluster::Cluster),
+    Verify(commands::verify::Verify),
     Alert(commands::alert::Alert),
     Doctor(commands::doctor::Doctor),
     Config(commands::config::Config),

@@ -37,6 +37,7 @@ pub mod tier;
 pub mod token;
 pub mod topic;
 pub mod user;
+pub mod verify;
 pub mod version;
 pub mod wait;
 pub mod webhook;

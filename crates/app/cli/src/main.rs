@@ -1,7 +1,7 @@
 //! The binary `millstream`: parses the command line and runs the command.
 //!
 //! Exit codes: 0 for success, 1 for a failure, 2 for wrong usage, 3 for changes with
-//! `diff --exit-code`.
+//! `diff --exit-code` and for a difference with `verify`.
 
 mod args;
 mod backend;
@@ -73,6 +73,7 @@ async fn dispatch(command: Command) -> Result<(), Error> {
         Command::Serve(command) => commands::serve::run(command).await,
         Command::Demo(command) => commands::demo::run(command).await,
         Command::Wait(command) => commands::wait::run(command).await,
+        Command::Verify(command) => commands::verify::run(command).await,
         Command::Init(command) => commands::project::init::run(&command),
         Command::Test(command) => commands::test::run(command).await,
         Command::Diff(command) => commands::project::diff(command).await,

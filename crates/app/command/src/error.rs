@@ -22,7 +22,7 @@ pub enum Error {
     /// An operation on this machine failed, for example on a file.
     #[error("{0}")]
     Local(String),
-    /// `diff --exit-code` has printed changes.
+    /// `diff --exit-code` has printed changes, or `verify` differences.
     #[error("the cluster differs from the project")]
     Differs,
     /// The reader of standard output closed the pipe.

@@ -9,6 +9,7 @@
 //! remote caller. A local call is not encoded.
 
 mod appends;
+mod cold_checks;
 mod conditional_appends;
 mod disks;
 mod error;

@@ -1,6 +1,7 @@
 //! Answers the calls of other nodes.
 
 use crate::appends::{Append, Empty};
+use crate::cold_checks::VerifyCold;
 use crate::conditional_appends::ConditionalAppend;
 use crate::disks::ReportDisks;
 use crate::figures::{Followers, Measure, Traffic};
@@ -62,6 +63,7 @@ impl Router {
         handlers.add::<Traffic>(node);
         handlers.add::<Offload>(node);
         handlers.add::<AcceptLoss>(node);
+        handlers.add::<VerifyCold>(node);
         handlers.add::<Acquire>(node);
         handlers.add::<AwaitMessages>(node);
         handlers.add::<SettleMessages>(node);

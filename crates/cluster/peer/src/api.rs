@@ -89,6 +89,7 @@ table! {
     Offload = 123 on Control,
     AcceptLoss = 124 on Control,
     GetEpochEnd = 125 on Control,
+    VerifyCold = 126 on Control,
     ReadIntact = 140 on Reads,
     ListProblems = 141 on Control,
     ConditionalAppend = 130 on Appends,

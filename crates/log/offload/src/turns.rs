@@ -148,7 +148,7 @@ impl Turns {
             }
             let source = PartitionSource::new(&self.quorum, handle);
             if !self.cold.tier.maintain(&source).await?.has_more {
-                return Ok(());
+                return Ok(self.cold.tier.verify_if_due(&source).await?);
             }
         }
     }

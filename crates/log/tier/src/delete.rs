@@ -21,7 +21,7 @@ use object_store::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Times of a leader's next deletions.
+/// Times of a leader's next deletions and comparisons.
 #[derive(Default)]
 pub(crate) struct Schedule {
     /// Log start at the last complete deletion.
@@ -31,6 +31,9 @@ pub(crate) struct Schedule {
     /// Consecutive attempts at which they did.
     pinned_attempts: u32,
     next_sweep: Duration,
+    pub next_comparison: Option<Duration>,
+    /// Result of the last comparison.
+    pub verified: Option<crate::Verified>,
 }
 
 impl Tier {

@@ -50,6 +50,7 @@ mod transactions;
 mod tree;
 mod turn;
 mod upload;
+mod verify;
 mod walk;
 
 pub use backup::{Cut, Garbage};
@@ -69,3 +70,4 @@ pub use tier::Tier;
 pub use times::TimestampMatch;
 pub use transactions::OpenTransaction;
 pub use turn::MaintenanceOutcome;
+pub use verify::{Absent, Verified};

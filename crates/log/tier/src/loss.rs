@@ -99,6 +99,7 @@ impl Tier {
         }
         turn.partition.succeeded(Work::Upload);
         turn.partition.succeeded(Work::Delete);
+        turn.partition.schedule.lock().verified = None;
         accepted
             .iter()
             .for_each(|lost| turn.partition.was_read(lost));
@@ -107,7 +108,7 @@ impl Tier {
 }
 
 impl Turn<'_> {
-    async fn commit_as_leader(&self, next: Manifest) -> Result<Arc<Manifest>, Error> {
+    pub async fn commit_as_leader(&self, next: Manifest) -> Result<Arc<Manifest>, Error> {
         self.require_leadership().await?;
         self.commit(next).await
     }
@@ -127,11 +128,7 @@ impl Turn<'_> {
             accepted.extend((!lost.is_empty()).then_some(lost));
             let is_local = entry.end > remote.end;
             if is_local {
-                self.shared.truncate(&self.partition, root, start).await?;
-                root.vacant_to = remote.end;
-                if root.entries.is_empty() {
-                    root.log_start = root.log_start.max(remote.end);
-                }
+                self.truncate_local(root, start, remote).await?;
             }
             let offsets = entry.base..entry.end.min(remote.end);
             match root.holes.last_mut() {
@@ -147,6 +144,21 @@ impl Turn<'_> {
         }
         self.shared.recount(&self.partition, root).await?;
         Ok(accepted)
+    }
+
+    /// Removes the records from `start` on, so that the next uploads copy the local ones again.
+    pub async fn truncate_local(
+        &self,
+        root: &mut Manifest,
+        start: Offset,
+        remote: &Range<Offset>,
+    ) -> Result<(), Error> {
+        self.shared.truncate(&self.partition, root, start).await?;
+        root.vacant_to = remote.end;
+        if root.entries.is_empty() {
+            root.log_start = root.log_start.max(remote.end);
+        }
+        Ok(())
     }
 
     /// Returns the transactions that are open before a lost entry, and that it may have aborted.

@@ -163,7 +163,19 @@ impl Uploader<'_> {
         Ok(crc.finish())
     }
 
-    async fn put_meta(&self, crc32c: u32) -> Result<Entry, Error> {
+    /// Reads the whole range, and returns whether an upload would give the objects of `segment`.
+    pub async fn matches(&mut self, segment: &Entry) -> Result<bool, Error> {
+        let mut crc = Crc32c::new();
+        while let Some(bytes) = self.read_chunk().await? {
+            crc.update(&bytes);
+        }
+        let index_bytes = self.whole_meta().await?.encode().len() as u64;
+        Ok(crc.finish() == segment.crc32c
+            && self.entry.bytes == segment.bytes
+            && index_bytes == segment.index_bytes)
+    }
+
+    async fn whole_meta(&self) -> Result<Meta, Error> {
         let Entry { base, end, .. } = self.entry;
         let mut meta = self.meta.clone();
         let aborted = self.log.aborted(base, end).await;
@@ -176,6 +188,11 @@ impl Uploader<'_> {
                 "have left the disk during their upload",
             ));
         }
+        Ok(meta)
+    }
+
+    async fn put_meta(&self, crc32c: u32) -> Result<Entry, Error> {
+        let meta = self.whole_meta().await?;
         let content = meta.encode();
         let entry = Entry {
             index_bytes: content.len() as u64,

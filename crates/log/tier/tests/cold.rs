@@ -21,5 +21,7 @@ mod reading;
 mod simulation;
 #[path = "cold/ten_years.rs"]
 mod ten_years;
+#[path = "cold/verifying.rs"]
+mod verifying;
 #[path = "cold/writers.rs"]
 mod writers;

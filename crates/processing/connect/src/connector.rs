@@ -2,7 +2,7 @@
 
 use crate::{
     Error, Finding, History, Outgoing, Refill, SchemaRegistry, SetupContext, SharedState,
-    SinkTarget, Table,
+    SinkTarget, Table, VerifyContext,
 };
 use async_trait::async_trait;
 use millstream_runtime::Runtime;
@@ -244,6 +244,26 @@ pub trait Connector: Send + Sync + 'static {
             self.about().name
         );
         Err(Refill::refusal(&reason).into())
+    }
+
+    /// Compares the connector's topics with the external system, under the contract of
+    /// [`Kind::verify`](millstream_task::Kind::verify).
+    async fn verify(
+        &self,
+        settings: &Self::Settings,
+        context: &VerifyContext<'_>,
+    ) -> Result<(), Error> {
+        let _ = settings;
+        let name = self.about().name;
+        let reason = format!("the connector type {name:?} cannot compare its rows");
+        context.check.not_checked(reason);
+        Ok(())
+    }
+
+    /// Returns whether a connector without `verify_every` is checked once a day.
+    fn is_verified_daily(&self, settings: &Self::Settings) -> bool {
+        let _ = settings;
+        false
     }
 }
 

@@ -5,8 +5,10 @@ mod masked;
 mod refill;
 mod setup;
 mod transform;
+mod verify;
 
 pub use folders::AllowedFolders;
+pub use verify::VerifyContext;
 
 use crate::types::{Factory, SinkFactory, SourceFactory};
 use crate::{
@@ -20,7 +22,7 @@ use millstream_secret::{self as secret, Environment, Secrets};
 use millstream_sender::Sender;
 use millstream_task::object::{Effect, Footprint, ObjectKind, RepeatPolicy, texts};
 use millstream_task::{
-    CallSite, Deployment, DeploymentKind, DeploymentSpec, Emptying, FunctionReference,
+    CallSite, Check, Deployment, DeploymentKind, DeploymentSpec, Emptying, FunctionReference,
     FunctionRunner, FunctionUse, Guarantee, Impact, Kind, Plan, SourcePlan, SourceProgress, Topics,
     Work,
 };
@@ -148,6 +150,22 @@ impl Kind for ConnectorHost {
         request: Emptying<'_>,
     ) -> Result<Vec<String>, millstream_task::Error> {
         self.refill(deployment, request).await
+    }
+
+    fn has_copies(&self, _: &Deployment) -> bool {
+        true
+    }
+
+    fn verify_every(&self, deployment: &Deployment) -> Option<std::time::Duration> {
+        self.schedule(deployment)
+    }
+
+    async fn verify(
+        &self,
+        deployment: &Deployment,
+        check: &Check,
+    ) -> Result<(), millstream_task::Error> {
+        self.compare(deployment, check).await
     }
 
     fn is_measured(&self, deployment: &Deployment) -> bool {

@@ -38,7 +38,7 @@ pub use connector::{
 pub use error::Error;
 pub use file_kind::FileKind;
 pub use history::{Branch, History};
-pub use host::{AllowedFolders, ConnectorHost};
+pub use host::{AllowedFolders, ConnectorHost, VerifyContext};
 pub use identity::TargetIdentity;
 pub use json_field::field_text;
 pub use outgoing::{Connections, Outgoing};

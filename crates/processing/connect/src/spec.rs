@@ -40,6 +40,10 @@ pub struct Spec {
     /// With "process", a sink also gets the unchanged rows that a snapshot of a captured table repeats.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeats: Option<RepeatPolicy>,
+    /// Time between two runs of `millstream verify`, such as "6h", or "off". The default is a day for
+    /// sinks that keep rows by key in PostgreSQL or MySQL, and "off" for the others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify_every: Option<String>,
     /// Settings of the connector type.
     #[serde(default)]
     pub settings: Map<String, Value>,
@@ -66,6 +70,7 @@ impl Spec {
             transform: None,
             from: StartAt::default(),
             repeats: None,
+            verify_every: None,
             settings: Map::new(),
         }
     }

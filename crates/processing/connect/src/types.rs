@@ -176,6 +176,15 @@ impl ConnectorTypes {
                 expected: format!("a topic name: the type {:?} takes no patterns", about.name),
             }]));
         }
+        if let Some(text) = &parsed.verify_every
+            && let Err(expected) = millstream_task::check_interval(text)
+        {
+            return Err(Error::Spec(vec![Problem {
+                field: "verify_every".to_owned(),
+                value: Some(format!("{text:?}")),
+                expected: expected.to_owned(),
+            }]));
+        }
         known.check(&Value::Object(parsed.settings.clone()))
     }
 }

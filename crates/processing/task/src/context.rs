@@ -21,6 +21,8 @@ pub(crate) struct Context {
     pub backfill: Arc<Backfill>,
     /// Set for the tasks of a deployment that a run of `reprocess` bounds.
     pub replay: Option<Arc<Replay>>,
+    /// The context of each deployment has its own.
+    pub checks: crate::Checks,
 }
 
 /// Reason why a task stopped before its work was complete.

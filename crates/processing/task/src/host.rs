@@ -17,9 +17,11 @@ mod room;
 mod sinks;
 mod standbys;
 mod stopped;
+mod verify;
 mod wait;
 
 pub use authors::AuthorRights;
+pub use verify::{CheckStart, CheckStatus};
 pub use wait::{Step, Wait};
 pub(crate) use wait::{Upstream, upstream};
 
@@ -44,7 +46,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
 /// Time for which readers of the gauges share one update.
 const GAUGES_LIFETIME: Duration = Duration::from_secs(1);
@@ -91,6 +93,8 @@ struct Inner {
     connector_stops: watch::Sender<()>,
     /// Time until which the gauges count as current. Its lock is held during an update.
     gauges_valid_until: tokio::sync::Mutex<Duration>,
+    /// One permit for each check that runs.
+    checks: Semaphore,
     tasks: Tasks,
 }
 
@@ -116,6 +120,7 @@ impl Host {
             metrics,
             author_rights: Arc::default(),
             replay: None,
+            checks: crate::Checks::default(),
         });
         let footprints = Arc::new(Footprints {
             gapless: Mutex::default(),
@@ -136,6 +141,7 @@ impl Host {
             owners_changed: watch::Sender::new(()),
             connector_stops: watch::Sender::new(()),
             gauges_valid_until: tokio::sync::Mutex::default(),
+            checks: Semaphore::new(verify::CHECKS_MAX),
             tasks,
         });
         Self { inner }
@@ -292,6 +298,7 @@ impl Host {
         };
         if let Some(entry) = entry {
             entry.show_measurement(deployment, &mut status);
+            status.rows_differ = entry.context.checks.problem();
         }
         Some(deployment.show_pending(status))
     }

@@ -42,6 +42,7 @@ mod supervisor;
 mod task;
 mod test_clock;
 mod topic_copy;
+mod verify;
 
 pub use bisection::Bisection;
 pub use config::Config;
@@ -55,7 +56,7 @@ pub use deployment::{
 };
 pub use error::Error;
 pub use fan_out::{FanOutPlan, Filter, Lane, ORIGIN_HEADERS, Selector, Span, TARGET_HEADER};
-pub use host::{AuthorRights, Host, Ports, Step, Wait};
+pub use host::{AuthorRights, CheckStart, CheckStatus, Host, Ports, Step, Wait};
 pub use input::backfill::{Backfill, History, HistoryOf, Starts};
 pub use input::pattern::{is_pattern, matches_pattern};
 pub use input::start::{ResetTo, after_next_record};
@@ -100,3 +101,6 @@ pub use status::report::Report;
 pub use status::{Counts, DeploymentStatus, LastError, Notice, State, TaskStatus};
 pub use test_clock::{Round, TestClock};
 pub use topic_copy::{LastValues, SortedRows, TopicCopy, TopicSource};
+pub use verify::check::{Check, CheckPart};
+pub use verify::report::{CheckOutcome, CheckReport, Difference, PartReport, RowDifference};
+pub use verify::{CheckRequest, Checks, check_interval, duration_ms};

@@ -87,6 +87,10 @@ impl Notes {
         shared
     }
 
+    pub fn checks(&self) -> &crate::Checks {
+        &self.context.checks
+    }
+
     pub async fn load<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Error> {
         if !self.exist() {
             return Ok(None);

@@ -332,6 +332,9 @@ pub struct DeploymentStatus {
     /// Writer upstream for which its windows, timers or first lookups wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<crate::Held>,
+    /// Differences that a check has found, or the reason why a necessary check did not finish.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rows_differ: Option<String>,
     /// Status of each task.
     pub tasks: Vec<TaskStatus>,
 }
@@ -594,6 +597,7 @@ impl StatusBoard {
             lake: None,
             waiting: None,
             held: None,
+            rows_differ: None,
             tasks: Vec::new(),
         };
         Self {

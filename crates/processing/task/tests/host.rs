@@ -31,6 +31,8 @@ mod sources;
 mod standbys;
 #[path = "host/stateful.rs"]
 mod stateful;
+#[path = "host/verify.rs"]
+mod verify;
 #[path = "host/wait.rs"]
 mod wait;
 #[path = "host/whole_transactions.rs"]

@@ -59,6 +59,7 @@ const CASES: &[(&str, &[&str])] = &[
             "--partitions 2",
             "--on-error dead-letter --dead-letter-topic dead | --unset on-error --unset dead-letter-topic",
             "--repeats process",
+            "--verify-every 6h | --verify-every off",
         ],
     ),
     (

@@ -399,6 +399,9 @@ pub fn cold(line: &CommandLine, folder: &Path) {
                     .ok(&["tier", "offload", "kept", "--drop-local"])
                     .contains(" copied, ")
             );
+            let verify = "verify kept --repair --delete-extra --load 50 --no-wait";
+            let reports = shell.rows(&Vec::from_iter(verify.split(' ')));
+            assert_eq!(reports[0]["outcome"], "equal");
             assert!(
                 shell
                     .ok(&["tier", "offload", "kept", "--accept-loss"])

@@ -1,6 +1,6 @@
-//! Passes on the few requests that one certain node must handle: actions and logs of a deployment,
-//! requests to a link, and events for a bus, whose duplicates one node detects. Every node answers
-//! all others itself.
+//! Passes on the few requests that one certain node must handle: actions, logs and checks of a
+//! deployment, requests to a link, and events for a bus, whose duplicates one node detects. Every
+//! node answers all others itself.
 
 use crate::middleware::authentication;
 use crate::ports::Node;
@@ -143,6 +143,11 @@ fn destination(node: &Node, method: &Method, path: &str) -> Destination {
     let ["", "v1", resource, name, action] = segments[..] else {
         return Destination::Any;
     };
+    if resource == "verify" {
+        let graph = node.access.graph();
+        let key = graph.find(name, action).and_then(|it| it.key.clone());
+        return key.map_or(Destination::Any, Destination::Owner);
+    }
     match DeploymentKind::DEPLOYED
         .into_iter()
         .find(|kind| resource.strip_suffix('s') == Some(kind.as_str()))

@@ -385,6 +385,9 @@ async fn snapshot_or_accept(
             key.name
         )));
     }
+    if !is_snapshot {
+        node.host.accept_differences(key, &tables).await?;
+    }
     Ok(())
 }
 

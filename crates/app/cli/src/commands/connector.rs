@@ -170,6 +170,9 @@ struct Routing {
     /// A deployed function that changes, drops or splits each record.
     #[arg(long, value_name = "FUNCTION")]
     transform: Option<String>,
+    /// The time between two runs of `millstream verify`, such as `6h`, or `off`.
+    #[arg(long, value_name = "DURATION")]
+    verify_every: Option<String>,
 }
 
 impl Options for Create {

@@ -31,7 +31,7 @@ use millstream_task::object::{
     Finding, FindingKind, Graph, Object, ObjectId, STORED_TIME_AHEAD_MS_MAX,
 };
 use millstream_tier::KeptTable;
-use millstream_types::{BrokerId, TimestampMs};
+use millstream_types::{BrokerId, PartitionIndex, TimestampMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -111,6 +111,7 @@ impl NodeProblems {
             tables.retain(|table| image.topic(table.id).is_none());
             problems.extend(tables.iter().map(of_kept_table));
             problems.extend(self.of_cold_storage());
+            problems.extend(self.cluster.log.absent_segments().iter().map(of_absent));
             if quorum.controller() == Some(quorum.node_id())
                 && image.bucket_standing().problem().is_none()
             {
@@ -371,6 +372,15 @@ fn of_backup(status: &BackupStatus, age_max: Duration) -> Option<Problem> {
     problem(Kind::BackupBehind, message)
 }
 
+fn of_absent((topic, partition, count): &(String, PartitionIndex, usize)) -> Problem {
+    let message = format!(
+        "topic {topic}: the object store can't serve {count} of the cold segments of partition {partition}"
+    );
+    let mut problem = Problem::new(Kind::RowsDiffer, format!("topic {topic}"), message);
+    problem.remedy = problem.remedy.replace("NAME", &format!("topic/{topic}"));
+    problem
+}
+
 fn of_kept_table(KeptTable { name, id, until }: &KeptTable) -> Problem {
     let message = format!(
         "topic {name:?} was deleted, and its Iceberg table stays until {}",
@@ -429,6 +439,7 @@ fn of_finding(object: &Object, finding: &Finding) -> Problem {
         FindingKind::Blocked if Shortage::is_cause_of(&finding.text) => Kind::MemoryShort,
         FindingKind::Blocked => Kind::DeploymentBlocked,
         FindingKind::CopyDiffers => Kind::TopicDiffers,
+        FindingKind::RowsDiffer => Kind::RowsDiffer,
         FindingKind::LogRetained => Kind::LogRetained,
         FindingKind::LakeTable => Kind::LakeTable,
         FindingKind::FailedRows => Kind::FailedRows,
@@ -441,6 +452,9 @@ fn of_finding(object: &Object, finding: &Finding) -> Problem {
     let mut problem = Problem::new(kind, subject, message);
     let late_topic = format!("{}-late", object.id.name);
     problem.remedy = problem.remedy.replace("NAME-late", &late_topic);
+    problem.remedy = problem
+        .remedy
+        .replace("verify NAME", &format!("verify {}", object.id));
     problem
 }
 

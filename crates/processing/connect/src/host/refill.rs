@@ -92,7 +92,7 @@ impl ConnectorHost {
     }
 
     /// Returns the topics of a sink with their targets.
-    async fn targets(&self, sink: &Deployment) -> Option<Vec<(TopicView, SinkTarget)>> {
+    pub(super) async fn targets(&self, sink: &Deployment) -> Option<Vec<(TopicView, SinkTarget)>> {
         let spec = Spec::of(sink)?;
         let resolved = self.resolve(&sink.key.name, &spec).await;
         let settings = resolved.map_or_else(|_| Value::Object(spec.settings.clone()), |it| it.0);

@@ -3,7 +3,7 @@
 use crate::problem;
 use crate::{
     About, Connector, ConnectorType, Direction, Error, Finding, LocalPath, Problem, Refill,
-    SetupContext, Sink, SinkContext, SinkTarget, Source, SourceContext, Table,
+    SetupContext, Sink, SinkContext, SinkTarget, Source, SourceContext, Table, VerifyContext,
 };
 use async_trait::async_trait;
 use millstream_task::{Operator, SourceProgress, SourceReader};
@@ -49,6 +49,8 @@ pub(crate) trait ErasedType: Send + Sync {
         context: &SetupContext,
         refill: &Refill,
     ) -> Result<(), Error>;
+    async fn verify(&self, settings: &Value, context: &VerifyContext<'_>) -> Result<(), Error>;
+    fn is_verified_daily(&self, settings: &Value) -> bool;
     fn snapshot(
         &self,
         settings: &Value,
@@ -208,6 +210,14 @@ impl<C: Connector> ErasedType for Registered<C> {
     ) -> Result<(), Error> {
         let settings = parse(settings)?;
         self.connector.empty(&settings, context, refill).await
+    }
+
+    async fn verify(&self, settings: &Value, context: &VerifyContext<'_>) -> Result<(), Error> {
+        self.connector.verify(&parse(settings)?, context).await
+    }
+
+    fn is_verified_daily(&self, settings: &Value) -> bool {
+        parse(settings).is_ok_and(|settings| self.connector.is_verified_daily(&settings))
     }
 
     fn snapshot(

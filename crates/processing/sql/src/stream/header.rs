@@ -19,7 +19,8 @@ use millstream_sql_dialect::{
     PositionedToken, identifier, refuse_foreign_definition, split_statements, tokens, unsupported,
 };
 use millstream_task::object::{RepeatPolicy, did_you_mean};
-use millstream_task::{ErrorPolicy, Guarantee, SHARDS_MAX, StartAt};
+use millstream_task::{ErrorPolicy, Guarantee, SHARDS_MAX, StartAt, check_interval};
+use std::time::Duration;
 
 const STREAM_OPTIONS: &[&str] = &[
     "partitions",
@@ -51,6 +52,7 @@ pub(crate) struct Header {
     pub(crate) guarantee: Guarantee,
     pub(crate) commit_interval_ms: Option<u64>,
     pub(crate) shards: Option<u32>,
+    pub(crate) verify_every: Option<Duration>,
     pub(crate) repeats: Option<RepeatPolicy>,
     pub(crate) query: String,
     pub(crate) partition_by: Vec<String>,
@@ -161,6 +163,7 @@ impl Header {
             guarantee: self.guarantee,
             commit_interval_ms: self.commit_interval_ms,
             shards: self.shards,
+            verify_every: self.verify_every,
             repeats: self.repeats,
             partition_by: self.partition_by.clone(),
             sets_timestamps: rows.num_columns() < columns.fields().len(),
@@ -239,6 +242,9 @@ impl Header {
             }
             "allow_history_loss" => self.state.allows_history_loss = flag()?,
             "inline" if self.is_view => self.state.inlines = flag()?,
+            "verify_every" if self.is_view => {
+                self.verify_every = check_interval(value).map_err(invalid)?;
+            }
             "topic" => {
                 check_name(value)?;
                 self.topic = Some(value.to_owned());

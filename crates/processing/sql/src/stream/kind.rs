@@ -99,6 +99,14 @@ impl Kind for StreamKind {
         Some(StreamSpec::of(deployment)?.starts(deployment.restarts > 0))
     }
 
+    fn has_copies(&self, deployment: &Deployment) -> bool {
+        deployment.spec.get("view").is_some()
+    }
+
+    fn verify_every(&self, deployment: &Deployment) -> Option<Duration> {
+        StreamSpec::of(deployment)?.verify_every
+    }
+
     fn output_partitions(&self, deployment: &Deployment) -> Option<i32> {
         StreamSpec::of(deployment)?.partitions
     }

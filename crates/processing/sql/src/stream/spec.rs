@@ -54,6 +54,9 @@ pub struct StreamSpec {
     /// 1, and more are only possible without state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
+    /// Time between two checks of a view against its query.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify_every: Option<std::time::Duration>,
     /// All topics that a query with state reads, including `input`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<String>,

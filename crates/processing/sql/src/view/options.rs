@@ -2,11 +2,12 @@
 
 use crate::Error;
 use crate::dataflow::{ColumnTimes, Emit, Options};
+use millstream_task::duration_ms;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Names of the options of a view.
-pub(crate) const VIEW_OPTIONS: [&str; 14] = [
+pub(crate) const VIEW_OPTIONS: [&str; 15] = [
     "key",
     "lateness",
     "emit",
@@ -21,10 +22,8 @@ pub(crate) const VIEW_OPTIONS: [&str; 14] = [
     "allow_history_loss",
     "inline",
     "repeats",
+    "verify_every",
 ];
-
-/// Ten years, so that sums of times do not overflow.
-const DURATION_MS_MAX: i64 = 3650 * 86_400_000;
 
 /// Format of the keys and values of a view's topic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,21 +116,4 @@ impl StateOptions {
             ..Options::default()
         }
     }
-}
-
-fn duration_ms(text: &str) -> Option<i64> {
-    let (count, unit) = text.split_at(text.find(|letter: char| !letter.is_ascii_digit())?);
-    let unit_ms = match unit.trim().to_ascii_lowercase().as_str() {
-        "ms" | "millisecond" | "milliseconds" => 1,
-        "s" | "second" | "seconds" => 1000,
-        "m" | "min" | "minute" | "minutes" => 60_000,
-        "h" | "hour" | "hours" => 3_600_000,
-        "d" | "day" | "days" => 86_400_000,
-        _ => return None,
-    };
-    count
-        .parse::<i64>()
-        .ok()?
-        .checked_mul(unit_ms)
-        .filter(|total| *total <= DURATION_MS_MAX)
 }

@@ -1,6 +1,7 @@
 //! A deployment on this node: its current run, and how it follows the store.
 
 use super::stopped::Measurement;
+use super::verify::Checker;
 use super::{Host, Inner, cluster};
 use crate::context::Context;
 use crate::deployment::shards::Shard;
@@ -68,6 +69,7 @@ impl Run {
 impl Entry {
     pub fn new(host: &Inner, key: &DeploymentKey, deployment: &Deployment, owner: Owner) -> Self {
         let mut context = Context::clone(&host.context);
+        context.checks = crate::Checks::default();
         if let Some(owners) = host.owners.get() {
             context.topics = owners.topics(key, owner);
         }
@@ -195,6 +197,7 @@ impl Inner {
             _ if deployment.pending.is_some() => self.stop_run(slot.take()).await,
             (DeploymentState::Running, _) if deployment.failure.is_some() => {
                 self.stop_run(slot.take()).await;
+                self.suspend_checks(entry, &deployment);
                 self.show_failure(entry, &deployment);
             }
             (DeploymentState::Running, _) if deployment.is_held() => {
@@ -217,6 +220,7 @@ impl Inner {
             }
             (DeploymentState::Paused, _) => {
                 self.stop_run(slot.take()).await;
+                self.suspend_checks(entry, &deployment);
                 self.show_paused(entry, &deployment);
             }
         }
@@ -291,10 +295,21 @@ impl Inner {
             restarts: deployment.restarts,
             tasks: tasks.clone(),
         };
+        let host = Host {
+            inner: self.this.upgrade()?,
+        };
+        if entry.shard.is_first() && kind.has_copies(&deployment) {
+            let checker = Checker {
+                host: host.clone(),
+                context: context.clone(),
+                notes: entry.notes(),
+                kind: kind.clone(),
+                deployment: deployment.clone(),
+            };
+            tasks.spawn_until_stopped("checks", checker.run());
+        }
         let runner = Runner {
-            host: Host {
-                inner: self.this.upgrade()?,
-            },
+            host,
             context,
             positions: entry.positions.clone(),
             lanes: entry.lanes.clone(),
@@ -383,6 +398,7 @@ impl Inner {
         let ports = (entry.context.topics.as_ref(), entry.positions.as_ref());
         latest::forget(ports, key, self.context.runtime.clock.now()).await?;
         entry.notes().forget(|_| true).await?;
+        entry.context.checks.forget().await;
         self.forget_state(entry).await
     }
 

@@ -40,6 +40,9 @@ impl Host {
         let topics = context.topics.as_ref();
         let group = key.group();
         let work = kind.work(&current).await?;
+        if !key.kind.is_external() {
+            self.accept_differences(key, &[]).await?;
+        }
         self.run_command(&current, Command::Move, async {
             let is_outdated = |name: &str| {
                 if Note::is_warnings(name) {

@@ -65,7 +65,9 @@ impl<K: ObjectKind> AnyKind for Erased<K> {
     }
 
     fn findings(&self, status: &DeploymentStatus) -> Vec<Finding> {
-        self.0.findings(status)
+        let mut findings = self.0.findings(status);
+        findings.extend(Finding::rows_differ(status));
+        findings
     }
 
     fn stored_time(&self, status: &DeploymentStatus) -> Option<TimestampMs> {

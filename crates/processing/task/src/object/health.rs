@@ -41,9 +41,10 @@ pub struct Health {
 impl Health {
     pub(super) fn of_tasks(
         status: &DeploymentStatus,
-        findings: Vec<Finding>,
+        mut findings: Vec<Finding>,
         probe: &dyn Probe,
     ) -> Self {
+        findings.extend(Finding::rows_differ(status));
         let unread = |task: &TaskStatus| {
             task.lag.as_ref().filter(|lag| lag.amount > 0)?;
             let (topic, index) = task.partition().rsplit_once('-')?;
@@ -79,6 +80,8 @@ pub enum FindingKind {
     Blocked,
     /// Its copy of a table or topic is incomplete.
     CopyDiffers,
+    /// A check has found rows that differ from their origin.
+    RowsDiffer,
     /// Its database keeps too much of its log.
     LogRetained,
     /// Its Iceberg table can't be written, or is incomplete.
@@ -102,6 +105,11 @@ impl FindingKind {
 }
 
 impl Finding {
+    pub(super) fn rows_differ(status: &DeploymentStatus) -> Option<Self> {
+        let text = status.rows_differ.as_ref()?;
+        Some(FindingKind::RowsDiffer.with(format!(": {text}")))
+    }
+
     /// Describes tasks that do not advance. A deployment that was paused on purpose has no error,
     /// and any other pause shows its reason as one.
     #[must_use]

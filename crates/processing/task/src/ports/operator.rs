@@ -392,6 +392,25 @@ pub trait Kind: Send + Sync + 'static {
         Err(Error::new(ErrorKind::Invalid, message))
     }
 
+    /// Returns whether the deployment keeps copies, for which the host calls [`Self::verify`].
+    fn has_copies(&self, _deployment: &Deployment) -> bool {
+        false
+    }
+
+    /// Returns the time from the end of one check to the next, if it has a schedule.
+    fn verify_every(&self, _deployment: &Deployment) -> Option<Duration> {
+        None
+    }
+
+    /// Compares each copy with its origin, beside the tasks, which need not run. It must be cancel
+    /// safe: each stop of the deployment drops it. After that or a retriable error, the check begins
+    /// again. Errors and reasons must quote no rows and no keys.
+    async fn verify(&self, deployment: &Deployment, check: &crate::Check) -> Result<(), Error> {
+        let kind = deployment.key.kind.as_str();
+        check.not_checked(format!("this {kind} cannot compare its rows"));
+        Ok(())
+    }
+
     /// Returns whether the deployment is a source that [`Self::measure`] can describe.
     fn is_measured(&self, deployment: &Deployment) -> bool {
         let _ = deployment;

@@ -45,6 +45,12 @@ pub struct OutputReader {
 }
 
 impl SourceHandle {
+    /// Returns the checks of the source.
+    #[must_use]
+    pub fn checks(&self) -> crate::Checks {
+        self.job.context.checks.clone()
+    }
+
     /// Adds an output topic, and returns its index for [`SourceOutput::topic`]. A missing topic is
     /// created with `configs`; an existing one is not changed.
     ///

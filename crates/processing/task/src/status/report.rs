@@ -3,7 +3,7 @@
 use crate::input::Input;
 use crate::notes::{Note, Notes};
 use crate::status::{NOTICES_MAX, Progress};
-use crate::{OperatorError, State};
+use crate::{Checks, OperatorError, State};
 use millstream_runtime::Clock;
 use millstream_telemetry::Counter;
 use millstream_types::TimestampMs;
@@ -140,6 +140,28 @@ impl Report {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Returns the checks of the deployment.
+    #[must_use]
+    pub fn checks(&self) -> Option<Checks> {
+        self.notes.as_ref().map(|notes| notes.checks().clone())
+    }
+
+    /// Stores a request for a check of the task's topic. If that check cannot run or finish, the
+    /// problem `rows_differ` begins with `reason`.
+    ///
+    /// # Errors
+    /// The store is unavailable.
+    pub async fn request_check(&self, reason: &str) -> Result<(), OperatorError> {
+        if let Some(notes) = &self.notes {
+            let request = (reason.to_owned(), self.clock.now());
+            let requested = notes.checks().update(notes, |history| {
+                history.requests.insert(self.input.topic.clone(), request);
+            });
+            requested.await?;
+        }
+        Ok(())
     }
 
     /// Returns a handle for the facts about a topic that all deployments of this kind share, and
