@@ -54,6 +54,12 @@ const JOBS = {
     await page.goto(`${base}/#/flow`)
     for (const hasText of [/database\s*shop/i, /database\s*reports/i, 'shop.public.orders']) await page.locator('.flow-node', { hasText }).waitFor()
   },
+  async 'compare the tables with their topics'() {
+    await page.goto(`${base}/#/connectors/shop`)
+    await see('No check has run yet')
+    await click('Verify')
+    await see('The last check ended at')
+  },
   async 'delete a connector whose database refuses it'() {
     execute('ALTER ROLE app NOLOGIN')
     await page.goto(`${base}/#/connectors/shop`)

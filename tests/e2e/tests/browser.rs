@@ -133,5 +133,5 @@ fn a_database_is_connected_in_the_console() {
     let command = std::iter::once(psql.get_program()).chain(psql.get_args());
     arguments.extend(command.map(|word| word.to_str().unwrap()));
     let jobs = run_script("console-database.js", &arguments, &[]);
-    assert_eq!(jobs.len(), 5, "{jobs:?}");
+    assert_eq!(jobs.len(), 6, "{jobs:?}");
 }

@@ -402,6 +402,11 @@ pub fn cold(line: &CommandLine, folder: &Path) {
             let verify = "verify kept --repair --delete-extra --load 50 --no-wait";
             let reports = shell.rows(&Vec::from_iter(verify.split(' ')));
             assert_eq!(reports[0]["outcome"], "equal");
+            let last = shell.ok(&["verify", "--last"]);
+            assert!(
+                last.contains("equal") && last.contains("checked at 2"),
+                "{last}"
+            );
             assert!(
                 shell
                     .ok(&["tier", "offload", "kept", "--accept-loss"])

@@ -5,7 +5,9 @@ use clap::Args;
 use millstream_command::Error;
 use millstream_command::http::{Client, json, rows, segment};
 use millstream_command::output::{Format, counted, print};
+use millstream_operations::utc_minute;
 use millstream_task::{CheckOutcome, CheckReport, PartReport};
+use millstream_types::TimestampMs;
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -50,6 +52,9 @@ pub struct Verify {
     /// Only start the checks. A difference then appears as the problem `rows_differ`.
     #[arg(long)]
     no_wait: bool,
+    /// Show the result and the time of the last check, and start none.
+    #[arg(long, conflicts_with_all = ["repair", "no_wait", "load"])]
+    last: bool,
 }
 
 /// Runs the command.
@@ -77,6 +82,9 @@ pub async fn run(command: Verify) -> Result<(), Error> {
             .map_err(|error| Error::Node(format!("the node's report is invalid: {error}")))?;
         if format == Format::Table {
             print_report(&format!("{object:width$}"), &report)?;
+            if let Some(time) = report.finished_at.filter(|_| command.last) {
+                writeln!(std::io::stdout(), "    checked at {}", utc_minute(time))?;
+            }
         }
         answers.push(answer);
         worst = worst.max(report.outcome);
@@ -112,9 +120,20 @@ async fn objects(client: &Client, names: &[String]) -> Result<Vec<String>, Error
 }
 
 impl Verify {
-    /// Returns the report of a new check, or `None` with `--no-wait`.
+    /// Returns the report of a new check or the last one, or `None` with `--no-wait`.
     async fn check(&self, client: &Client, object: &str) -> Result<Option<Value>, Error> {
         let path = format!("/v1/verify/{object}");
+        if self.last {
+            let mut last = client.get(&path).await?["last"].take();
+            if last.is_null() {
+                last = json!(CheckReport {
+                    reason: Some("no check has run yet".to_owned()),
+                    ..CheckReport::new(TimestampMs(0), false)
+                });
+                last["object"] = json!(object);
+            }
+            return Ok(Some(last));
+        }
         let body =
             json!({"repair": self.repair, "delete_extra": self.delete_extra, "load": self.load});
         let post = || async {

@@ -10,7 +10,7 @@ pub fn page() -> Page {
     let mut page = Page::new("Commands", "the help texts in `crates/app/cli/src`");
     page.paragraph(
         "All commands are part of the binary `millstream`, and `--help` after a command prints its text. The exit code is
-         0 for success, 1 for a failure, 2 for wrong usage, and 3 for changes with `diff --exit-code`. The last sections have the options that several commands
+         0 for success, 1 for a failure, 2 for wrong usage, and 3 for changes with `diff --exit-code` or a difference with `verify`. The last sections have the options that several commands
          share.",
     );
     let mut shared = BTreeMap::new();
