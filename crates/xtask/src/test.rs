@@ -367,6 +367,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SEEDS=200 cargo test --workspace --test e2e views::chains::",
     ),
     Check(
+        "all-reprocess",
+        "MILLSTREAM_SEEDS=100 cargo test --workspace --test e2e views::reprocess::",
+    ),
+    Check(
         "all-changes",
         "MILLSTREAM_SEEDS=50 cargo test --workspace --test e2e projects::generated::",
     ),

@@ -12,6 +12,7 @@ mod lost_copies;
 mod memory;
 mod on_disk;
 mod reads;
+mod reprocess;
 mod results;
 pub mod shop;
 mod streams;
