@@ -84,6 +84,17 @@ def watermark(name):
     return found and found[1]
 
 
+def verify(view):
+    """Returns the outcome of a check of the view against its query."""
+    url = f"http://{HTTP}/v1/verify/view/{view}"
+    requests.post(url, json={"load": 100}, timeout=120).raise_for_status()
+    deadline = time.monotonic() + 120
+    while (checks := requests.get(url, timeout=120).json())["running"] or not checks["last"]:
+        assert time.monotonic() < deadline, checks
+        time.sleep(0.05)
+    return checks["last"]["outcome"]
+
+
 def check(name, step, place, first_counted):
     tables = [f"events_{name}", f"rates_{name}"]
 
@@ -119,6 +130,8 @@ def check(name, step, place, first_counted):
     late = [sum(second < first_counted for second in behind), 0]
     for (kind, one, _), count in reversed(list(zip(queries, late))):
         until(statements, lambda: sql(f'SELECT count(*) FROM "{one}-late"'), [str(count)])
+        if kind != "STREAM":
+            assert verify(one) != "differs", statements
         sql(f"DROP {kind} {one}")
 
 

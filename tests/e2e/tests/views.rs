@@ -17,4 +17,5 @@ mod results;
 pub mod shop;
 mod streams;
 mod types;
+mod verify;
 mod workers;

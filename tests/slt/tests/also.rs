@@ -68,7 +68,20 @@ impl Also {
         let create = statement(create, StatementExpect::Ok);
         let drop = statement(format!("DROP {noun} {name}"), StatementExpect::Ok);
         match self {
-            Self::View => vec![create, read(format!("SELECT * FROM {name}"), None), drop],
+            Self::View => {
+                let verify = Record::System {
+                    loc: loc.clone(),
+                    conditions: Vec::new(),
+                    // A view whose result SQL leaves open may differ, and is then not checked.
+                    command: format!(
+                        "said=$(millstream verify view/{name} --load 100 2>&1) || \
+                         [[ $said =~ 'which can be right'|'it uses now()'|'s function' ]] || {{ echo \"$said\"; exit 1; }}"
+                    ),
+                    stdout: None,
+                    retry: None,
+                };
+                vec![create, read(format!("SELECT * FROM {name}"), None), verify, drop]
+            }
             Self::Stream => {
                 // `*` would add the columns that every topic has.
                 let names = Vec::from_iter(columns.iter().map(|it| format!("\"{}\"", it.name)));

@@ -145,7 +145,7 @@ fn check(
         _ => Vec::new(),
     };
     let mut records = also.iter().flat_map(|it| it.records(record, &columns));
-    records.try_for_each(|record| run(record).map(drop))
+    records.try_for_each(|record| run(with_command_line(record, node)).map(drop))
 }
 
 /// Replaces the expected rows of a query, and its letters unless they match.

@@ -22,6 +22,8 @@ mod watermark;
 
 pub(crate) use changes::Changes;
 pub(crate) use compile::{ColumnTimes, compile};
+pub(crate) use delta::conform;
+pub(crate) use operator::float_sum::FloatSum;
 pub(crate) use operator::unnest::Unnest;
 pub(crate) use program::{Emit, Key, Options, Program, Source};
 pub(crate) use store::unavailable;

@@ -4,6 +4,7 @@ mod whole_commits;
 
 use crate::uncommitted::Overlay;
 use crate::view::stored::MaterializedViews;
+use crate::view::verify::batch::SeenRecords;
 use crate::{Access, Error, Right, SystemTable, SystemTables};
 use async_trait::async_trait;
 use millstream_runtime::{Claimant, Compute};
@@ -28,6 +29,8 @@ pub(crate) struct Log {
     pub(crate) uncommitted: Option<Arc<Overlay>>,
     /// Topics whose scans fail at a repeat, because the query stands in for a view that skips it.
     pub(crate) event_inputs: Arc<[String]>,
+    /// Set if the query checks a view, and so reads only the records that the view has processed.
+    pub(crate) seen: Option<Arc<SeenRecords>>,
     /// Permissions of the caller; `None` for the node itself.
     access: Option<Arc<dyn Access>>,
     /// Topics that were found by name. Every kind of table over a topic begins with that lookup.
@@ -46,6 +49,7 @@ impl Log {
             bounds: Arc::default(),
             uncommitted: None,
             event_inputs: Arc::default(),
+            seen: None,
             access: None,
             referenced: Arc::default(),
             refused: Arc::default(),

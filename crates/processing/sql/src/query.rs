@@ -50,6 +50,9 @@ impl std::fmt::Debug for Context {
 impl Context {
     /// Fixes the end offsets of the named tables, so that the query sees whole transactions.
     pub(crate) async fn fix_offsets(&self) -> Result<(), Error> {
+        if self.log.seen.is_some() {
+            return Ok(());
+        }
         let views = &self.materialized;
         if !self.bindings.is_continuous.load(Ordering::Relaxed) {
             self.log.require_not_replaced()?;

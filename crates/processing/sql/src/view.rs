@@ -22,6 +22,7 @@ mod starts;
 pub(crate) mod stored;
 mod substitute;
 pub(crate) mod table;
+pub(crate) mod verify;
 
 pub use consistency::Lineage;
 pub use follow::Follower;

@@ -81,7 +81,7 @@ pub use ports::topics::{
     Bounds, CommittedOffset, Compaction, Fetched, Fork, RecordCount, TopicView, Topics,
     check_not_internal,
 };
-pub use repeats::{INITIAL_HEADER, MISSED_HEADER, REPEAT_HEADER};
+pub use repeats::{INITIAL_HEADER, MISSED_HEADER, REPEAT_HEADER, is_repeat};
 pub use source::barriers::Barrier;
 pub use source::handle::{OutputReader, SourceHandle};
 pub use source::progress::{Phase, SourceProgress, TableProgress};
@@ -90,10 +90,10 @@ pub use source::{
     SourceReader,
 };
 pub use stateful::{
-    ColumnNames, Condition, DiskOperator, DiskUsage, Frontier, Horizon, InputPartition, InputTime,
+    ColumnNames, Condition, DiskOperator, DiskUsage, Frontier, Horizon, InputEnds, InputPartition, InputTime,
     MergedBatch, MergedResult, MergedStop, MissingRows, QueryStatus, Rejection, StateSink,
     StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan, TimeChange,
-    TimerOperator, Waiting, WithTimers, committed_state, committed_waiting, stored_shards,
+    TimerOperator, ViewCommit, Waiting, WithTimers, committed_state, committed_waiting, stored_shards,
 };
 pub use status::error_log::LoggedError;
 pub use status::held::Held;

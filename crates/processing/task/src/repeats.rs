@@ -272,6 +272,12 @@ impl Footprints {
     }
 }
 
+/// Returns whether a record is a repeat.
+#[must_use]
+pub fn is_repeat(records: &Columns, at: usize) -> bool {
+    mark_of(records, at) == Some(REPEAT_HEADER)
+}
+
 fn has_any(records: &Columns, header: &str) -> bool {
     (records.headers.names().iter()).any(|name| name == Some(header.as_bytes()))
 }

@@ -39,6 +39,7 @@ mod task;
 mod timekeeper;
 mod timers;
 mod view;
+mod view_commit;
 mod waiting;
 mod whole;
 
@@ -52,6 +53,7 @@ pub use operator::{
     TimerOperator,
 };
 pub(crate) use skip::{accept_loss, move_checkpoint, plan_skip};
+pub use view_commit::{InputEnds, ViewCommit};
 pub use waiting::{Waiting, committed_waiting};
 
 use crate::commit::pending::{ErrorScope, error_scope};

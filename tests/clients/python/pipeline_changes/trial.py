@@ -161,6 +161,10 @@ class Trial(contextlib.ExitStack):
         self.oracle.check(self.project, written, found, losses, self.was_killed)
         self.payments = []
         self.was_killed = False
+        if views := [f"view/{step.name}" for step in self.project.declared() if step.kind == "view"]:
+            verified = self.node.attempt(f"verify --load 100 {' '.join(views)}")
+            assert verified.returncode in (0, 1), f"verify raises an alarm: {verified.stdout}{verified.stderr}"
+            self.counts["views not checked" if verified.returncode else "views verified"] += 1
 
     def rows(self, step):
         if step.kind == "view":

@@ -134,4 +134,6 @@ def add_step(step, source, topic, columns):
         case "rule", _:
             run(f"rule create {name} --topic {topic} --to-topic {name} --same-schema --pattern", '{"note": ["note"]}')
     run(f"wait {step}/{name}")
+    if step == "view":
+        run(f"verify view/{name} --load 100")
     return name

@@ -132,6 +132,11 @@ impl Pipeline {
         eventually(&format!("the view is {totals:?}"), PATIENCE, || {
             output(cli, &["sql", "-o", "json", "-c", query]).filter(|rows| *rows == totals)
         });
+        eventually("the view equals its query", PATIENCE, || {
+            let verified = cli().args(["verify", "view/totals", "--load", "100"]).output().unwrap();
+            assert_ne!(verified.status.code(), Some(3), "{verified:?}");
+            verified.status.success().then_some(())
+        });
         eventually("the sink has sent all orders", PATIENCE, || {
             (distinct_ids(&self.receiver.values()) == expected).then_some(())
         });

@@ -391,6 +391,7 @@ impl Shop {
         let sink = |table: &str| self.database.sql("reports", &sum(table));
         let expected = self.source(&sum("versions"));
         assert_eq!(self.sql("SELECT n FROM behind"), expected);
+        self.ok("verify view/revenue view/behind view/euros view/everything --load 100");
         assert_eq!(self.sql(&sum("events")), expected);
         assert_eq!(sink("history"), expected);
         assert_eq!(sink("appended"), expected);

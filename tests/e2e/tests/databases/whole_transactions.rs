@@ -144,6 +144,7 @@ impl Bank {
             let viewed = row(node, "SELECT * FROM sums")?;
             (viewed[0] == total && self.database.sql("reports", sink) == total).then_some(())
         });
+        crate::views::shop::Shop(node).verify(&["sums", "balances", "chain", "credits", "debits", "diamond"]);
         let records = |topic| {
             let values = node.ok(&["topic", "consume", topic, "-f", "%v"]);
             let parsed = values

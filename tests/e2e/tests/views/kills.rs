@@ -5,7 +5,7 @@ use millstream_e2e::{Cluster, Node, eventually};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-const VIEWS: [(&str, &str); 5] = [
+pub const VIEWS: [(&str, &str); 5] = [
     ("counted", "SELECT count(*) AS n FROM orders"),
     ("revenue", REVENUE),
     (
@@ -19,7 +19,7 @@ const VIEWS: [(&str, &str); 5] = [
     ),
 ];
 
-fn create_views(node: &Node) {
+pub fn create_views(node: &Node) {
     let shop = Shop::create(node);
     for (name, query) in VIEWS {
         shop.sql(&format!(
@@ -55,7 +55,7 @@ pub fn under_load(http: &str, work: impl FnOnce()) {
 }
 
 /// Waits until the count is above `seen`.
-fn progress(node: &Node, seen: u64) -> u64 {
+pub fn progress(node: &Node, seen: u64) -> u64 {
     eventually("the view counts more orders", TIMEOUT, || {
         let rows = node.run_if_alive(&["sql", "-o", "csv", "-c", "SELECT n FROM counted"])?;
         let count: u64 = rows.lines().nth(1)?.parse().unwrap();
@@ -71,6 +71,7 @@ fn assert_exact(node: &Node) {
         assert!(!expected.is_empty(), "{query}");
         shop.expect(&format!("SELECT * FROM {name}"), &expected);
     }
+    shop.verify(&VIEWS.map(|(name, _)| name));
     println!("{} orders", shop.rows("SELECT n FROM counted")[0]);
 }
 

@@ -44,6 +44,7 @@ fn assert_exact(node: &Node) {
     let moved = (0..23).map(|id| format!("{id}|{{\"country\":\"C{}\"}}\n", id % 5));
     shop.produce("customers", &moved.collect::<String>());
     shop.expect("SELECT * FROM v", &shop.rows(QUERY));
+    shop.verify(&["v"]);
 }
 
 fn entries(folder: &Path) -> Vec<PathBuf> {

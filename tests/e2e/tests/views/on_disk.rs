@@ -67,6 +67,7 @@ fn views_and_streams_move_to_disk_and_stay_exact() {
     );
     let small = "SELECT state_bytes <= 100000 FROM system.materialized_views";
     shop.expect(small, &["true"]);
+    shop.verify(&["v"]);
 }
 
 #[test]

@@ -109,6 +109,13 @@ impl<'a> Shop<'a> {
         });
     }
 
+    /// Requires that `verify` finds each view equal to its query.
+    pub fn verify(&self, views: &[&str]) {
+        let names = Vec::from_iter(views.iter().map(|view| format!("view/{view}")));
+        self.0
+            .verify_equal(&Vec::from_iter(names.iter().map(String::as_str)));
+    }
+
     pub fn refuses(&self, sql: &str, words: &str) {
         let error = self.0.fails(&["sql", "-c", sql]);
         assert!(error.contains(words), "{sql}: {error}");

@@ -59,6 +59,7 @@ fn each_record_counts_once_although_workers_are_killed() {
         shop.sql(&format!("INSERT INTO t (s, n) {ROWS}"));
         shop.expect(counts, &[format!("{rows},{rows},{rows}")]);
     }
+    shop.verify(&["total"]);
 }
 
 #[test]

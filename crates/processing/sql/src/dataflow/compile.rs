@@ -6,6 +6,7 @@ mod as_of;
 mod bounds;
 mod carriers;
 mod clock;
+mod doubt;
 mod grouping_sets;
 mod guests;
 mod join;

@@ -184,7 +184,7 @@ pub(super) fn take(columns: &[ArrayRef], rows: &[usize]) -> Result<Vec<ArrayRef>
 }
 
 /// Converts an array to a type, and fails if a value does not fit.
-pub(super) fn conform(array: ArrayRef, data_type: &DataType) -> Result<ArrayRef> {
+pub(crate) fn conform(array: ArrayRef, data_type: &DataType) -> Result<ArrayRef> {
     if array.data_type() == data_type {
         return Ok(array);
     }

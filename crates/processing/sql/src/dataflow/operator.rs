@@ -4,7 +4,7 @@
 pub(super) mod accumulator;
 pub(super) mod aggregate;
 pub(super) mod batch_aggregate;
-mod float_sum;
+pub(super) mod float_sum;
 pub(super) mod hold;
 pub(super) mod join;
 pub(super) mod latest;

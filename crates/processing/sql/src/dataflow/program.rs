@@ -127,6 +127,8 @@ pub(crate) struct Program {
     pub(crate) key: Key,
     /// Event times of the result, for the queries that read it.
     pub(crate) times: ColumnTimes,
+    /// Reason why the result can be right although a batch query of the same records has other rows.
+    pub(crate) doubt: Option<&'static str>,
     /// Distance by which a time in a new row of the result can be behind the watermark.
     pub(super) delay_ms: i64,
     /// Time after which a row of the result does not change.
@@ -195,7 +197,7 @@ impl Program {
             .any(|node| matches!(&node.operator, Operator::Join(join) if join.is_unbounded))
     }
 
-    pub(super) fn reads_clock(&self) -> bool {
+    pub(crate) fn reads_clock(&self) -> bool {
         self.nodes
             .iter()
             .any(|node| matches!(node.operator, Operator::Temporal(_)))

@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use millstream_schema::Encoder;
 use millstream_task::object::Footprint;
 use millstream_task::{
-    Deployment, DeploymentKind, DeploymentSpec, Error as TaskError, Kind, Operator, Plan, Work,
+    Check, Deployment, DeploymentKind, DeploymentSpec, Error as TaskError, Kind, Operator, Plan, Work,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,6 +93,10 @@ impl Kind for StreamKind {
             Some(earlier) => earlier.check_rollback(&view, host).await,
             None => view.check_history(&view, host).await,
         }?)
+    }
+
+    async fn verify(&self, deployment: &Deployment, check: &Check) -> Result<(), TaskError> {
+        Box::pin(crate::view::verify::run(&self.0, deployment, check)).await
     }
 
     fn starts(&self, deployment: &Deployment) -> Option<millstream_task::Starts> {

@@ -78,6 +78,7 @@ impl LatestTable {
         let is_compacted = topic.is_compacted() || is_sql_table(topic);
         if !is_compacted
             || layout.rows != Rows::Valid
+            || context.log.seen.is_some()
             || context.materialized.spec(&topic.name).is_some()
         {
             return None;
@@ -132,7 +133,9 @@ impl TableProvider for LatestTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
         let TopicTable { context, topic, .. } = &self.table;
-        Self::check(context, topic).await?;
+        if context.log.seen.is_none() {
+            Self::check(context, topic).await?;
+        }
         let columns = projection
             .cloned()
             .unwrap_or_else(|| (0..self.table.layout.parts.len()).collect());

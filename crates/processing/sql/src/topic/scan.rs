@@ -104,7 +104,8 @@ impl Scan {
         let state = ScanState {
             only_counts: row_builder.only_counts()
                 && self.scope == Scope::ALL
-                && self.log.event_inputs.is_empty(),
+                && self.log.event_inputs.is_empty()
+                && self.log.seen.is_none(),
             row_builder,
             scan: self.clone(),
             dynamic_filters,
@@ -229,11 +230,17 @@ impl ScanState {
         }
         let kept = self.scan.raw_filter.apply(records);
         let records = kept.as_ref().map_or(records, |(kept, _)| kept);
+        let seen = self.scan.log.seen.as_ref();
+        let skipped = seen.map_or(Vec::new(), |it| it.skipped(records, &self.scan.layout));
         // The last batch can contain records beyond the end of the range.
         let converted = self.row_builder.build_where(
             records,
             self.scan.partition.partition.0,
-            |offset, time| offset < self.chunk.end.0 && self.scan.scope.has(offset, time),
+            |offset, time| {
+                offset < self.chunk.end.0
+                    && self.scan.scope.has(offset, time)
+                    && skipped.binary_search(&offset).is_err()
+            },
         )?;
         // In a quarantine table the records that do not match the schema are the rows.
         let left_out = if self.scan.layout.rows == Rows::Valid {
@@ -430,7 +437,11 @@ impl ScanState {
         let bytes: usize = fetched.batches.iter().map(bytes::Bytes::len).sum();
         scan.counters.add_read(bytes);
         self.reservation.try_resize(bytes)?;
-        if bytes == 0 {
+        if bytes == 0 && scan.log.seen.is_some() {
+            let message = format!("{scan:?} is not readable to its end at the moment");
+            let kind = ErrorKind::Unavailable;
+            return Err(Error::Service { kind, message }.into());
+        } else if bytes == 0 {
             // Nothing is left below the planned high watermark, because the log was truncated.
             self.chunk.next = self.chunk.end;
         }

@@ -168,9 +168,11 @@ impl TopicTable {
     ) -> Result<Option<(Offset, Offset)>, Error> {
         let bounds = self.context.log.visible_bounds(partition).await?;
         let mut from = bounds.log_start.max(Offset(scope.offsets.0));
-        let to = bounds
-            .high_watermark
-            .min(Offset(scope.offsets.1.saturating_add(1)));
+        let end = match &self.context.log.seen {
+            Some(seen) => seen.end(partition, &self.layout),
+            None => bounds.high_watermark,
+        };
+        let to = end.min(Offset(scope.offsets.1.saturating_add(1)));
         if from < to && scope.times.0 > i64::MIN {
             // All records before that offset are older. There is no such upper bound, because
             // timestamps may decrease.

@@ -3,7 +3,7 @@
 use super::encoding::{RowEncoder, key_rows};
 use super::input_rows::InputRows;
 use super::late;
-use crate::dataflow::{Changes, Dataflow, Input, NotedTimes, Program, Source, unavailable};
+use crate::dataflow::{Changes, Dataflow, Input, Key, NotedTimes, Program, Source, unavailable};
 use crate::stream::{record_time, rekey};
 use crate::topic::source_columns::{SourceColumns, read_columns};
 use crate::{Error, StreamSpec};
@@ -98,30 +98,6 @@ impl DataflowOperator {
             times,
         };
         Ok(rekey::output(input, inputs, &encoded))
-    }
-
-    fn change_records(&self, changes: &Changes, now: TimestampMs) -> Result<Columns, Error> {
-        let (rows, times) = record_time::split(&changes.rows);
-        let values = RowEncoder::of(&self.spec, &self.spec.subject()).encode(&rows)?;
-        let keys = match key_rows(&self.program.key, changes)? {
-            Some(rows) => Some(
-                RowEncoder::of(&self.spec, &key_subject(&self.spec.output)).encode_keys(&rows)?,
-            ),
-            None => rekey::keys(&self.spec.partition_by, &changes.rows)?,
-        };
-        let mut records = Columns::default();
-        for row in 0..changes.deleted.len() {
-            records.push(times.get(row).unwrap_or(now.0), None, None, []);
-        }
-        records.keys = keys.unwrap_or(records.keys);
-        records.values = if changes.deleted.contains(&true) {
-            let rows = values.iter().zip(&changes.deleted);
-            rows.map(|(value, is_deleted)| value.filter(|_| !is_deleted))
-                .collect()
-        } else {
-            values
-        };
-        Ok(records)
     }
 }
 
@@ -231,7 +207,7 @@ impl StatefulOperator for DataflowOperator {
         }
         let changes = self.dataflow.take_changes()?;
         self.dataflow.take_state(state);
-        Ok(self.change_records(&changes, now)?)
+        Ok(change_records(&self.spec, &self.program.key, &changes, now)?)
     }
 
     fn next_flush(&self) -> Option<TimestampMs> {
@@ -300,6 +276,30 @@ impl DiskOperator for DataflowOperator {
         self.memory_bytes_max = self.memory_bytes_max.min(bytes_max);
     }
 }
+
+    pub(super) fn change_records(spec: &StreamSpec, key: &Key, changes: &Changes, now: TimestampMs) -> Result<Columns, Error> {
+        let (rows, times) = record_time::split(&changes.rows);
+        let values = RowEncoder::of(spec, &spec.subject()).encode(&rows)?;
+        let keys = match key_rows(key, changes)? {
+            Some(rows) => Some(
+                RowEncoder::of(spec, &key_subject(&spec.output)).encode_keys(&rows)?,
+            ),
+            None => rekey::keys(&spec.partition_by, &changes.rows)?,
+        };
+        let mut records = Columns::default();
+        for row in 0..changes.deleted.len() {
+            records.push(times.get(row).unwrap_or(now.0), None, None, []);
+        }
+        records.keys = keys.unwrap_or(records.keys);
+        records.values = if changes.deleted.contains(&true) {
+            let rows = values.iter().zip(&changes.deleted);
+            rows.map(|(value, is_deleted)| value.filter(|_| !is_deleted))
+                .collect()
+        } else {
+            values
+        };
+        Ok(records)
+    }
 
 /// Returns the error that ends a restore into the memory, so that the task restores on disk.
 pub(crate) fn outgrown(bytes_max: usize) -> TaskError {

@@ -5,6 +5,7 @@ use super::spec::PinnedSchemas;
 use super::substitute::Substitute;
 use crate::index::{IndexScan, IndexedTable};
 use crate::query::Context;
+use crate::topic::latest::LatestTable;
 use crate::topic::layout::{Layout, Rows};
 use crate::topic::table::TopicTable;
 use crate::{Error, StreamSpec};
@@ -138,6 +139,20 @@ impl TableProvider for ViewTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
         let context = &self.table.context;
+        let projection = projection
+            .cloned()
+            .unwrap_or_else(|| (0..self.schema.fields().len()).collect());
+        let limit = limit.filter(|_| filters.is_empty());
+        // Another view has read the records of this one, and its index has only recent states.
+        if context.log.seen.is_some() {
+            let table = TopicTable::clone(&self.table);
+            let records: Box<dyn TableProvider> = if self.has_key() {
+                Box::new(LatestTable { table })
+            } else {
+                Box::new(table)
+            };
+            return records.scan(state, Some(&projection), &[], limit).await;
+        }
         let on_partial = if Substitute::is_possible(&self.spec) {
             OnPartial::RunQuery
         } else {
@@ -145,10 +160,6 @@ impl TableProvider for ViewTable {
         };
         let health = context.view_health(&self.table.topic, on_partial).await?;
         context.counters.warn(health.warnings);
-        let projection = projection
-            .cloned()
-            .unwrap_or_else(|| (0..self.schema.fields().len()).collect());
-        let limit = limit.filter(|_| filters.is_empty());
         if health.is_partial {
             let schema = Arc::new(self.schema.project(&projection)?);
             let query = Arc::new(Substitute {

@@ -136,7 +136,7 @@ impl Workers {
     }
 
     /// Like [`Self::take`], and waits for other queries to end while it is refused.
-    pub(super) async fn take_in_turn(
+    pub(crate) async fn take_in_turn(
         self: &Arc<Self>,
         engine: &Engine,
         demand: &Demand,

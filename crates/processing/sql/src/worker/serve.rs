@@ -85,6 +85,7 @@ async fn handle(
         "spool" => super::spool::serve(request, channel).await,
         "statement" => statement::serve_call(session, request, channel).await,
         "follow" => follow::serve(session, request, channel).await,
+        "verify" => crate::view::verify::batch::serve(&session.engine, request, channel).await,
         "plan" => continuous::serve_plan(session, request, channel).await,
         "operator" => continuous::stateless::serve(request, channel).await,
         "stateful operator" => continuous::stateful::serve(request, channel).await,

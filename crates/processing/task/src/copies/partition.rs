@@ -146,6 +146,22 @@ impl PartitionCopy {
         read.await?.ok_or_else(not_built)
     }
 
+    /// Sets or removes entries beside those of the records. A copy that is built again lacks them.
+    ///
+    /// # Errors
+    /// The copy is not built, or the disk has failed.
+    pub async fn put(&mut self, entries: Vec<(Vec<u8>, Option<Vec<u8>>)>) -> Result<(), Error> {
+        self.change(move |state| {
+            let position = state.place.position();
+            let copy = state.copy()?;
+            for (key, value) in &entries {
+                copy.put(key, value.as_deref());
+            }
+            Ok(copy.advance(position)?)
+        })
+        .await
+    }
+
     /// Writes the buffer. After an error, the next holder reads those records again.
     pub async fn close(self) {
         if let Err(error) = self.hand_over().await {

@@ -90,6 +90,9 @@ pub(super) struct Checkpoint {
     /// Records after the offsets that a function has processed in the order of time.
     #[serde(default)]
     pub sorted: Vec<super::sorting::Sorted>,
+    /// End of the results that the state of a view has written to each partition of `output`.
+    #[serde(default)]
+    pub output_ends: Vec<Offset>,
 }
 
 /// Rows that the topic of a view lacks.
@@ -107,7 +110,7 @@ impl Checkpoint {
     /// Returns all fields without their names, in the order in which `Deserialize` reads them.
     pub fn short(&self) -> impl Serialize {
         let fields = |input: &Vec<_>| Vec::from_iter(input.iter().map(TombstoneWatch::fields));
-        (
+        serde_json::json!([
             self.id,
             &self.inputs,
             &self.epochs,
@@ -124,7 +127,8 @@ impl Checkpoint {
             self.names_id,
             &self.joined_origins,
             &self.sorted,
-        )
+            &self.output_ends,
+        ])
     }
 }
 

@@ -555,6 +555,7 @@ impl<M: Mode> StatefulTask<'_, M> {
             joined_origins: self.time.state.joined_origins(),
             waiting,
             sorted: Vec::new(),
+            output_ends: Vec::new(),
         };
         M::describe(self, &mut checkpoint);
         checkpoint

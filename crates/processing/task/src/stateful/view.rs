@@ -134,6 +134,16 @@ impl Mode for View {
         checkpoint.is_staging = task.mode.results == Results::Old;
         checkpoint.is_partial = task.mode.results == Results::Partial;
         checkpoint.names_id = task.names_id();
+        let last = task.store.committed.iter();
+        let ends = &mut checkpoint.output_ends;
+        ends.extend(last.flat_map(|last| &last.output_ends));
+        for (partition, end) in task.transaction.take_ends() {
+            if Some(partition.topic) == task.mode.output {
+                let at = partition.partition.0.unsigned_abs() as usize;
+                ends.resize(ends.len().max(at + 1), Offset::ZERO);
+                ends[at] = end;
+            }
+        }
     }
 
     /// The slower cursor is first.

@@ -57,6 +57,7 @@ impl Compiler<'_> {
         let plan = self.drafts[root].plan.clone();
         let lifetimes = (0..self.drafts.len()).map(|node| self.lifetime(node));
         let lifetimes = lifetimes.collect::<Result<Vec<_>>>()?;
+        let doubt = self.doubt();
         let declared = self.declared_key(&schema)?;
         let unique = self.unique(&declared, &properties, &schema)?;
         let errors = lifetimes.into_iter().zip(self.record_checks()?);
@@ -90,6 +91,7 @@ impl Compiler<'_> {
         Ok(Program {
             plan,
             times,
+            doubt,
             delay_ms,
             expiry,
             codec: (!properties.is_append_only)

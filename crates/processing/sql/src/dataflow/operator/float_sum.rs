@@ -7,8 +7,8 @@
 use crate::dataflow::store::Blob;
 use smallvec::SmallVec;
 
-#[derive(Default)]
-pub(super) struct FloatSum {
+#[derive(Debug, Default)]
+pub(crate) struct FloatSum {
     count: i64,
     /// Number of positive infinities. NaN counts as an infinity of both signs.
     positive_infinities: i64,
@@ -19,7 +19,7 @@ pub(super) struct FloatSum {
 }
 
 impl FloatSum {
-    pub(super) fn read(cell: &[u8]) -> Self {
+    pub(crate) fn read(cell: &[u8]) -> Self {
         let [count, positive_infinities, negative_infinities, parts @ ..] = cell.as_chunks::<8>().0
         else {
             return Self::default();
@@ -34,7 +34,7 @@ impl FloatSum {
         }
     }
 
-    pub(super) fn write(&self) -> Blob {
+    pub(crate) fn write(&self) -> Blob {
         let mut cell = Blob::with_capacity(8 * (3 + self.parts.len()));
         cell.extend_from_slice(
             [
@@ -52,7 +52,7 @@ impl FloatSum {
     }
 
     /// Adds `weight` copies of a value. Returns `None` if finite values overflow.
-    pub(super) fn add(&mut self, value: f64, weight: i64) -> Option<()> {
+    pub(crate) fn add(&mut self, value: f64, weight: i64) -> Option<()> {
         self.count += weight;
         if !value.is_finite() {
             self.positive_infinities += if value == f64::NEG_INFINITY {
@@ -70,10 +70,18 @@ impl FloatSum {
         self.grow(product)
     }
 
-    pub(super) fn total(&self) -> Option<f64> {
+    /// Adds the values of another sum. Returns `None` if finite values overflow.
+    pub(crate) fn merge(&mut self, other: &Self) -> Option<()> {
+        self.count += other.count;
+        self.positive_infinities += other.positive_infinities;
+        self.negative_infinities += other.negative_infinities;
+        other.parts.iter().try_for_each(|part| self.grow(*part))
+    }
+
+    pub(crate) fn total(&self) -> Option<f64> {
         (self.count != 0).then(
             || match (self.positive_infinities, self.negative_infinities) {
-                (0, 0) => self.parts.iter().rev().fold(0.0, |sum, part| sum + part),
+                (0, 0) => self.rounded(),
                 (_, 0) => f64::INFINITY,
                 (0, _) => f64::NEG_INFINITY,
                 _ => f64::NAN,
@@ -81,8 +89,27 @@ impl FloatSum {
         )
     }
 
-    pub(super) fn average(&self) -> Option<f64> {
+    pub(crate) fn average(&self) -> Option<f64> {
         Some(self.total()? / self.count as f64)
+    }
+
+    /// Returns the float nearest to the sum, which does not depend on the order of the values.
+    fn rounded(&self) -> f64 {
+        let mut parts = self.parts.iter().rev().copied();
+        let mut high = 0.0_f64;
+        while let Some(part) = parts.next() {
+            let sum = high + part;
+            let low = part - (sum - high);
+            high = sum;
+            if low != 0.0 {
+                // If `low` is half a unit of `high`, the next part breaks the tie.
+                let away = high + 2.0 * low;
+                let is_beyond = parts.next().is_some_and(|next| (next < 0.0) == (low < 0.0));
+                let is_tie = away - high == 2.0 * low;
+                return if is_tie && is_beyond { away } else { high };
+            }
+        }
+        high
     }
 
     fn grow(&mut self, mut carry: f64) -> Option<()> {
@@ -115,5 +142,25 @@ mod tests {
             .iter()
             .for_each(|value| sum.add(*value, -1).unwrap());
         assert_eq!(sum.total(), Some(0.1));
+    }
+
+    #[test]
+    fn the_total_is_the_nearest_float_in_any_order() {
+        use millstream_runtime::{Random, SeededRandom};
+        for seed in 0..2000 {
+            let random = SeededRandom::new(seed);
+            // Powers of two often add up to the middle between two floats.
+            let power = |_| (1_i128 << random.below(110)) * (1 - 2 * i128::from(random.below(2)));
+            let values = Vec::from_iter((0..12).map(power));
+            let mut sums = [FloatSum::default(), FloatSum::default()];
+            for value in &values {
+                let sum = &mut sums[random.below(2) as usize];
+                sum.add(*value as f64, 1).unwrap();
+            }
+            let [mut sum, other] = sums;
+            sum.merge(&other).unwrap();
+            let exact: i128 = values.iter().sum();
+            assert_eq!(sum.total(), Some(exact as f64), "{values:?}");
+        }
     }
 }
