@@ -24,6 +24,7 @@ mod scope;
 mod settings;
 mod sweep;
 mod table;
+mod verify;
 
 pub use connector::{SourceType, connector};
 pub use database::{

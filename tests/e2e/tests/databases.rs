@@ -9,6 +9,7 @@ mod readers;
 mod rebuild;
 mod repeats;
 mod text_types;
+mod verify_capture;
 mod wait;
 mod whole_transactions;
 pub mod workload;
@@ -144,6 +145,7 @@ impl Pipeline {
         self.change_rows();
         self.assert_equal_tables();
         self.assert_each_change_once();
+        self.node().ok(&["verify", "shop", "copy", "--load", "100"]);
         for node in &self.cluster.nodes {
             assert!(!node.log().contains(Database::PASSWORD));
         }

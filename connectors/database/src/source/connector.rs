@@ -2,12 +2,13 @@
 
 use super::position::{accept, snapshot, stored_progress};
 use super::reader::reader;
+use super::verify::verify;
 use super::{Database, Settings, Status};
 use crate::DatabaseUrl;
 use async_trait::async_trait;
 use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, OperatorError, SetupContext, Source,
-    SourceContext, SourceProgress, SourceReader, Table,
+    SourceContext, SourceProgress, SourceReader, Table, VerifyContext,
 };
 use millstream_runtime::Runtime;
 use serde_json::Value;
@@ -109,6 +110,10 @@ impl<D: SourceType> Connector for DatabaseSource<D> {
 
     async fn cleanup(&self, settings: &Settings, context: &SetupContext) -> Result<(), Error> {
         D::cleanup(settings, context).await
+    }
+
+    async fn verify(&self, settings: &Settings, context: &VerifyContext<'_>) -> Result<(), Error> {
+        Ok(verify(context.check, settings.format).await?)
     }
 }
 

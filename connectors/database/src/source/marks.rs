@@ -19,6 +19,15 @@ pub(super) type Mark = Option<&'static str>;
 
 type Members<'a> = BTreeMap<String, &'a RawValue>;
 
+/// The thing that a record has in place of a row's value.
+#[derive(PartialEq, Eq)]
+pub(super) enum Mismatch {
+    OtherValue,
+    NoValue,
+    /// Debezium's placeholder for a large value that an update did not change.
+    Placeholder,
+}
+
 impl Capture {
     /// Returns the mark of each row of a chunk. It must be called between two transactions of the
     /// log, with an empty batch. A mark stays true because a row that changes leaves its chunk.
@@ -136,24 +145,40 @@ fn keys_of(layout: &Layout, rows: &[Row]) -> Vec<Vec<u8>> {
     keys
 }
 
-/// Returns whether a record has all values of a row, or `None` if it only lacks some. The texts are
-/// compared, because parsed numbers would lose digits.
+/// Returns whether a record has all values of a row, or `None` if it only lacks some.
 fn equals(layout: &Layout, format: Format, row: &Row, record: &[u8]) -> Option<bool> {
     let mut text = Vec::new();
-    if layout.row(row, &mut text).is_err() || text == record {
-        return Some(text == record);
+    if layout.row(row, &mut text).is_err() {
+        return Some(false);
+    }
+    let columns = mismatches(format, &text, record)?;
+    let differs = columns.iter().any(|(_, it)| *it == Mismatch::OtherValue);
+    (differs || columns.is_empty()).then_some(!differs)
+}
+
+/// Returns the columns in which a record does not have the value of a row, or `None` if the record
+/// is no row. The texts are compared, because parsed numbers would lose digits.
+pub(super) fn mismatches(
+    format: Format,
+    row: &[u8],
+    record: &[u8],
+) -> Option<Vec<(String, Mismatch)>> {
+    let mut columns = Vec::new();
+    if row == record {
+        return Some(columns);
     }
     let mut last: Members<'_> = serde_json::from_slice(record).ok()?;
     if format == Format::Debezium {
         last = serde_json::from_str(last.remove("after")?.get()).ok()?;
     }
-    let mut is_equal = Some(true);
-    for (name, value) in serde_json::from_slice::<Members<'_>>(&text).ok()? {
-        match last.get(&name).map(|it| it.get()) {
-            old if old.unwrap_or("null") == value.get() => {}
-            Some(old) if !UNAVAILABLE.contains(&old.as_bytes()) => return Some(false),
-            _ => is_equal = None,
-        }
+    for (name, value) in serde_json::from_slice::<Members<'_>>(row).ok()? {
+        let mismatch = match last.get(&name).map(|it| it.get()) {
+            old if old.unwrap_or("null") == value.get() => continue,
+            Some(old) if UNAVAILABLE.contains(&old.as_bytes()) => Mismatch::Placeholder,
+            Some(_) => Mismatch::OtherValue,
+            None => Mismatch::NoValue,
+        };
+        columns.push((name, mismatch));
     }
-    is_equal
+    Some(columns)
 }

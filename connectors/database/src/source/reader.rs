@@ -7,7 +7,8 @@ use super::capture::Capture;
 use super::encoder::{Encoder, Target};
 use super::position::{Coverage, Position, Stage};
 use super::{
-    Change, Committed, Context, Database, Event, Operation, Row, Scope, Settings, Status, TableName,
+    Change, Committed, Context, Database, Event, Operation, Refused, Row, Scope, Settings, Status,
+    TableName,
 };
 use async_trait::async_trait;
 use millstream_connect::{
@@ -31,6 +32,8 @@ const CHECK_PAUSES: u32 = 20;
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Interval at which an idle reader looks for a barrier. A read of the log can't be cancelled.
 const BARRIER_INTERVAL: Duration = Duration::from_millis(50);
+/// Like [`BARRIER_INTERVAL`], while `verify` asks for one chunk after the other.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
 /// Distance from the clock above which the last timestamp came from a wrong clock, and is dropped.
 const AHEAD_MS_MAX: i64 = 600_000;
 
@@ -106,8 +109,8 @@ struct Session<D: Database> {
     time: i64,
     captures: Vec<Capture>,
     by_name: HashMap<TableName, usize>,
-    /// Warnings about the selected tables that could never be captured.
-    refusals: Vec<String>,
+    /// The selected tables that could never be captured.
+    refusals: Vec<Refused>,
     snapshots: Snapshots,
     /// The current batch, without its records and position.
     batch: SourceBatch,
@@ -178,6 +181,8 @@ impl<D: Database> Session<D> {
             session.database.close().await;
             return Err(error);
         }
+        let checks = context.handle.checks();
+        checks.offer(&session.snapshots.requests.sender);
         Ok(session)
     }
 
@@ -229,8 +234,13 @@ impl<D: Database> Session<D> {
                 _ => deadline,
             };
             let wait = until.saturating_sub(self.elapsed());
-            let Some(event) = self.database.next(wait.min(BARRIER_INTERVAL)).await? else {
-                if wait > BARRIER_INTERVAL && self.unmarked_barrier().is_none() {
+            let interval = if self.elapsed() < self.snapshots.requests.active_until {
+                REQUEST_INTERVAL
+            } else {
+                BARRIER_INTERVAL
+            };
+            let Some(event) = self.database.next(wait.min(interval)).await? else {
+                if wait > interval && self.unmarked_barrier().is_none() && !self.has_request() {
                     continue;
                 }
                 self.note_pause();
@@ -403,6 +413,7 @@ impl<D: Database> Session<D> {
             layout.place(after),
             capture.name
         ));
+        self.snapshots.discard_checked(index);
         Ok(before.take().filter(|_| has_new_key).map(Operation::Delete))
     }
 

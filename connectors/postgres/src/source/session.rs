@@ -20,11 +20,14 @@ use millstream_connector_database::source::{
 };
 use millstream_types::ErrorKind;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Time after which the status says that a snapshot waits.
 const WAIT_WARNING: Duration = Duration::from_secs(2);
+/// Time without a try after which a chunk no longer waits, because `verify` has given up.
+const WAIT_KEPT: Duration = Duration::from_secs(30);
 
 pub(super) struct Session {
     sql: Sql,
@@ -66,7 +69,7 @@ pub(super) struct Session {
     /// The transactions that the last chunk includes.
     chunk_snapshot: Option<Snapshot>,
     /// Tables whose chunks cannot be read, with the time of the first attempt.
-    waiting: BTreeMap<TableName, Duration>,
+    waiting: BTreeMap<TableName, Range<Duration>>,
 }
 
 #[async_trait]
@@ -183,7 +186,7 @@ impl Database for Session {
             self.waiting.remove(name);
         } else {
             let now = self.sql.server.runtime.clock.elapsed();
-            self.waiting.entry(name.clone()).or_insert(now);
+            self.waiting.entry(name.clone()).or_insert(now..now).end = now;
         }
         Ok(chunk)
     }
@@ -250,8 +253,10 @@ impl Session {
         let relations = self.catalog.selected(&self.sql).await?;
         let entry = |relation: &Relation| (relation.table.name.clone(), relation.clone());
         self.known.extend(relations.iter().map(entry));
-        self.waiting
-            .retain(|name, _| relations.iter().any(|other| other.table.name == *name));
+        let now = self.sql.server.runtime.clock.elapsed();
+        self.waiting.retain(|name, tries| {
+            now < tries.end + WAIT_KEPT && relations.iter().any(|other| other.table.name == *name)
+        });
         Ok(relations)
     }
 
@@ -319,7 +324,7 @@ impl Session {
         let long = self
             .waiting
             .iter()
-            .filter(move |(_, since)| now - **since >= WAIT_WARNING);
+            .filter(move |(_, tries)| now - tries.start >= WAIT_WARNING);
         long.map(|(table, _)| {
             let reason = match self.visibility.writers(table).as_slice() {
                 [] if self.visibility.is_current() => {

@@ -59,6 +59,7 @@ fn orders_wait_for_split_transactions_append_times_and_compacted_rows() {
     joins.ok(&format!("{alter} message.timestamp.type=LogAppendTime"));
     joins.insert(501..600);
     joins.assert_complete("joined", "with the times of appends");
+    joins.ok("verify shop --load 100");
 }
 
 #[test]
@@ -121,6 +122,7 @@ impl Joins {
         self.ok("wait --timeout 180");
         let rows = |name: &str| Shop(self.node()).rows(&format!("SELECT id, level FROM {name}"));
         assert_eq!(rows("replayed"), rows("joined"), "a later change is hidden");
+        self.ok("verify shop --load 100");
     }
 
     fn delay_marker(&self) {

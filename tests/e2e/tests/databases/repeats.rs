@@ -49,6 +49,7 @@ fn envelopes_are_compared_and_doubtful_rows_raise_a_warning() {
             .ok("connector describe shop")
             .contains("could not tell")
     );
+    shop.ok("verify shop --load 100");
 }
 
 #[test]
@@ -84,6 +85,7 @@ fn rows_with_other_keys_or_partitions_raise_a_warning() {
     shop.assert_revenue("revenue");
     let described = shop.ok("connector describe shop");
     assert!(described.contains("has gained partitions"), "{described}");
+    shop.ok("verify shop --load 100");
 
     let until_warning = |part: &str| {
         eventually(part, TIMEOUT, || {
@@ -125,6 +127,7 @@ fn changes_during_a_hold_of_the_first_snapshot_are_new_events() {
     });
     shop.ok("wait");
     assert_eq!(Vec::from_iter(requests.try_iter()), [100]);
+    shop.ok("verify shop --load 100");
 }
 
 #[test]
@@ -353,6 +356,7 @@ impl Shop {
         assert_eq!(sent, [2, 100, 101]);
         let described = self.ok("connector describe shop");
         assert!(!described.contains("could not tell"), "{described}");
+        self.ok("verify shop --load 100");
     }
 
     fn deploy(&self, url: &str) {

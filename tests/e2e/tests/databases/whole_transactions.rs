@@ -134,6 +134,7 @@ impl Bank {
             }
         });
         self.check_records();
+        self.cluster.nodes[0].ok(&["verify", "bank", "--load", "100"]);
     }
 
     fn check_records(&self) {
@@ -169,7 +170,7 @@ impl Bank {
     }
 }
 
-struct SetOnDrop<'a>(&'a AtomicBool);
+pub(super) struct SetOnDrop<'a>(pub &'a AtomicBool);
 
 impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {

@@ -1,5 +1,7 @@
 //! The reader's snapshots: chunks beside the log, and tombstones for stale keys.
 
+mod check;
+
 use super::Session;
 use crate::source::capture::Capture;
 use crate::source::encoder::Target;
@@ -42,6 +44,7 @@ pub(super) struct Snapshots {
     retry_at: Duration,
     chunk: Option<PendingChunk>,
     sweep: Option<PendingSweep>,
+    pub requests: check::Requests,
 }
 
 /// A chunk that waits for its marker.
@@ -58,6 +61,20 @@ struct PendingChunk {
     changed_bytes: usize,
     /// Events of a table without a key that the chunk does not include.
     later: Columns,
+}
+
+impl PendingChunk {
+    fn new(capture: usize, table: Arc<Table>, chunk: Chunk, marks: Vec<Mark>) -> Self {
+        Self {
+            capture,
+            table,
+            chunk: Some(chunk),
+            marks,
+            changed: HashSet::new(),
+            changed_bytes: 0,
+            later: Columns::default(),
+        }
+    }
 }
 
 struct PendingSweep {
@@ -173,6 +190,9 @@ impl<D: Database> Session<D> {
 
     /// Reads a chunk or continues a sweep, while the batch is empty. Returns `Break` during a sweep.
     pub(super) async fn advance_snapshots(&mut self) -> Result<ControlFlow<()>, OperatorError> {
+        if self.snapshots.sweep.is_none() && self.serve_check().await?.is_break() {
+            return Ok(Break(()));
+        }
         let count = self.captures.len();
         let now = self.elapsed();
         if self.snapshots.sweep.is_none()
@@ -271,15 +291,7 @@ impl<D: Database> Session<D> {
         } else {
             Vec::new()
         };
-        self.snapshots.chunk = Some(PendingChunk {
-            marks,
-            capture: index,
-            table,
-            chunk: Some(chunk),
-            changed: HashSet::new(),
-            changed_bytes: 0,
-            later: Columns::default(),
-        });
+        self.snapshots.chunk = Some(PendingChunk::new(index, table, chunk, marks));
         Ok(())
     }
 
@@ -356,6 +368,7 @@ impl<D: Database> Session<D> {
 
     /// Writes the pending chunk, whose marker the log has reached.
     pub(super) async fn write_chunk(&mut self) {
+        self.mark_checked().await;
         let Some(PendingChunk {
             capture: index,
             table,

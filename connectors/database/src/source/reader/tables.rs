@@ -164,7 +164,10 @@ impl<D: Database> Session<D> {
         let connector = &self.context.connector;
         let captures = self.captures.iter();
         let lasting = captures.flat_map(|it| it.position.warnings(connector, &it.name));
-        let mut warnings = Vec::from_iter(lasting.chain(self.refusals.iter().cloned()));
+        let refusals = self.refusals.iter().map(|Refused { name, reason }| format!(
+            "table {name} is not captured: {reason}. It is copied once that is corrected; `exclude_tables` takes it out of a *"
+        ));
+        let mut warnings = Vec::from_iter(lasting.chain(refusals));
         let differences = warnings.len();
         warnings.extend_from_slice(&self.status.warnings);
         SourceProgress {
@@ -198,9 +201,7 @@ impl<D: Database> Session<D> {
             };
             match index {
                 Ok(index) => drop(present.insert(index, found)),
-                Err(reason) => self.refusals.push(format!(
-                    "table {name} is not captured: {reason}. It is copied once that is corrected; `exclude_tables` takes it out of a *"
-                )),
+                Err(reason) => self.refusals.push(Refused { name, reason }),
             }
         }
         for index in 0..self.captures.len() {
@@ -267,7 +268,7 @@ impl<D: Database> Session<D> {
         self.invalidate(index, reason);
     }
 
-    fn opening(&self, name: &TableName, table: Option<&Table>) -> Opening {
+    pub(super) fn opening(&self, name: &TableName, table: Option<&Table>) -> Opening {
         let prefix = self.settings.prefix.as_ref();
         Opening {
             name: name.clone(),
