@@ -27,6 +27,7 @@ mod settings;
 mod setup;
 mod target;
 mod truncation;
+mod verify;
 mod writer;
 
 pub use connector::{SinkType, connector};

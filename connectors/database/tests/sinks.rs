@@ -27,3 +27,5 @@ mod sources;
 mod tables;
 #[path = "sinks/types.rs"]
 mod types;
+#[path = "sinks/verify.rs"]
+mod verify;

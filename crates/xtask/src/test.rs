@@ -401,7 +401,12 @@ const LONG: &[Check] = &[
         "all-databases",
         "MILLSTREAM_SCALE=8 \
          cargo test --workspace --test e2e databases:: -- --include-ignored \
-         --skip backup:: --skip wait:: --skip whole_transactions::",
+         --skip backup:: --skip wait:: --skip whole_transactions:: --skip verify_sink::",
+    ),
+    Check(
+        "all-verify-sinks",
+        "MILLSTREAM_SCALE=10 \
+         cargo test --workspace --test e2e verify_sink:: -- --include-ignored --nocapture --test-threads=1",
     ),
     Check(
         "all-wait",

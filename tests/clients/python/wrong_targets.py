@@ -133,6 +133,10 @@ class Sink:
         self.wait()
         assert stored(self.target) == sorted(rows.items()), f"the target has {stored(self.target)} for {rows}"
 
+    def verify(self):
+        if IS_DATABASE and self.mode in ("compacted", "envelopes"):
+            self.ok(f"verify connector/{self.name} --load 100")
+
 
 def drop(name):
     requests.delete(f"{URL}/{name}") if TYPE == "search" else sql(f"DROP TABLE {name}")
@@ -275,6 +279,8 @@ def stops(mode, event, way):
     rows = stored(sink.target)
     if way == "snapshot":
         assert dict(rows) == sink.rows, rows
+        if event is not policy_changed:
+            sink.verify()
     elif event is not column_lost:
         assert dict(rows) == dict(before) | NEW, rows
 

@@ -10,6 +10,7 @@ mod rebuild;
 mod repeats;
 mod text_types;
 mod verify_capture;
+mod verify_sink;
 mod wait;
 mod whole_transactions;
 pub mod workload;

@@ -2,12 +2,12 @@
 
 use super::refill::empty;
 use super::writer::writer;
-use super::{Session, Settings, setup};
+use super::{Session, Settings, setup, verify};
 use crate::DatabaseUrl;
 use async_trait::async_trait;
 use millstream_connect::{
     About, Connector, Error, Finding, LocalPath, Operator, Refill, SetupContext, Sink, SinkContext,
-    SinkTarget,
+    SinkTarget, VerifyContext,
 };
 use millstream_runtime::Runtime;
 use std::marker::PhantomData;
@@ -66,6 +66,15 @@ impl<S: SinkType> Connector for DatabaseSink<S> {
     async fn cleanup(&self, settings: &Settings, context: &SetupContext) -> Result<(), Error> {
         let server = server::<S>(settings, &context.runtime)?;
         setup::cleanup::<S>(&server, settings, context).await
+    }
+
+    async fn verify(&self, settings: &Settings, context: &VerifyContext<'_>) -> Result<(), Error> {
+        let server = server::<S>(settings, &context.setup.runtime)?;
+        Ok(verify::verify::<S>(&server, settings, context).await?)
+    }
+
+    fn is_verified_daily(&self, settings: &Settings) -> bool {
+        verify::obstacle(settings).is_none()
     }
 
     fn target(&self, settings: &Settings, topic: &str) -> Option<SinkTarget> {

@@ -3,7 +3,7 @@
 use super::{Lines, Session, Settings, TableName, definition};
 use millstream_connect::{History, OperatorError, SetupContext, SinkContext};
 use millstream_record::Columns;
-use millstream_types::{ErrorKind, LeaderEpoch, Offset};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicId};
 
 const DEFINITIONS: &str = "connector varchar(255) NOT NULL, topic_id varchar(36) NOT NULL, \
     topic_partition integer NOT NULL, topic varchar(255) NOT NULL, next_offset bigint NOT NULL, \
@@ -191,6 +191,18 @@ pub(super) async fn writers<S: Session>(
         S::literal(&table.name)
     );
     session.run("list the writers of a table", &sql).await
+}
+
+/// Returns a query for the partitions of a topic with their offsets.
+pub(super) fn positions<S: Session>(
+    settings: &Settings,
+    connector: &str,
+    topic: TopicId,
+) -> String {
+    let rows = rows_of::<S>(&settings.offsets_table(), connector);
+    format!(
+        "SELECT topic_partition, next_offset FROM {rows} AND topic_id = '{topic}' ORDER BY topic_partition"
+    )
 }
 
 /// Returns the FROM clause for the rows of a connector.

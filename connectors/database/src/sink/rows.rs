@@ -9,6 +9,7 @@ use millstream_connect::changes::{
 };
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::ops::Range;
 
 /// Maximum number of bytes of a value in a message.
 const SHOWN_BYTES_MAX: usize = 60;
@@ -99,7 +100,7 @@ impl Cell {
 pub(super) struct Rows<'a> {
     table: &'a Table,
     /// Written columns, those of the key first.
-    columns: Vec<&'a Column>,
+    pub columns: Vec<&'a Column>,
     key_len: usize,
     /// Indexes of the columns with the key of the records; empty unless the table has all of them.
     record_key: Vec<usize>,
@@ -109,6 +110,8 @@ pub(super) struct Rows<'a> {
     /// Columns that drop digits of a value.
     pub rounded: BTreeSet<&'a str>,
     cells: Vec<Cell>,
+    /// The index of each change, after [`Self::numbered`].
+    numbers: Vec<Cell>,
     text: Vec<u8>,
 }
 
@@ -141,6 +144,7 @@ impl<'a> Rows<'a> {
             has_former_keys: false,
             rounded: BTreeSet::new(),
             cells: Vec::new(),
+            numbers: Vec::new(),
             text: Vec::new(),
         };
         for change in changes.iter() {
@@ -205,6 +209,49 @@ impl<'a> Rows<'a> {
             self.statement(operation, &mask, cells)
         };
         groups.cells.into_iter().map(statement).collect()
+    }
+
+    /// Prepares for [`Self::copy`].
+    pub fn numbered(mut self) -> Self {
+        for at in 0..self.entries.len() {
+            let start = self.text.len();
+            self.text.extend_from_slice(at.to_string().as_bytes());
+            self.numbers.push(Cell {
+                form: Some(Form::Number),
+                start,
+                end: self.text.len(),
+            });
+        }
+        self
+    }
+
+    /// Returns a statement that inserts one row for each of these changes into a table with the same
+    /// columns. `into` describes only its further column, which gets the index of the change.
+    pub fn copy<'s>(&'s self, into: &'s Table, changes: Range<usize>) -> Statement<'s> {
+        let cells = changes.flat_map(|at| self.row(at).iter().chain([&self.numbers[at]]));
+        Statement {
+            operation: Operation::Insert,
+            table: into,
+            columns: self.columns.iter().copied().chain(&into.columns).collect(),
+            key_len: 0,
+            null_columns: Vec::new(),
+            record_key: Vec::new(),
+            cells: cells.copied().collect(),
+            text: &self.text,
+        }
+    }
+
+    /// Returns whether a change gives a column a value or NULL.
+    pub fn writes(&self, at: usize, column: usize) -> bool {
+        self.row(at)[column].form.is_some()
+    }
+
+    /// Returns for each column of a change's key whether it is NULL.
+    pub fn null_keys(&self, at: usize) -> Vec<bool> {
+        self.row(at)[..self.key_len]
+            .iter()
+            .map(Cell::is_null)
+            .collect()
     }
 
     fn appends(&self, order: &[usize]) -> Vec<Statement<'_>> {

@@ -224,6 +224,22 @@ pub trait Session: Send + Sized + 'static {
     /// and a text that changes when the table is created or rewritten.
     fn identity_query(table: &TableName) -> String;
 
+    /// Returns the statements that create a temporary table with the columns of a query, of which
+    /// `key` is unique. Its rows need not outlast a transaction.
+    fn create_temporary(name: &str, key: &str, select: &str) -> String;
+
+    /// Returns an expression that is equal only for identical values. `name` names the column.
+    fn exact(column: &Column, name: &str) -> String;
+
+    /// Returns an expression for a text from which [`Self::key_literal`] gets the value back.
+    fn key_text(column: &Column, name: &str) -> String;
+
+    /// Returns a constant that compares with the column in the order of its index.
+    fn key_literal(column: &Column, text: &str) -> String;
+
+    /// Returns a condition for the keys after one, for which the database uses their index.
+    fn follows(columns: &[String], literals: &[String]) -> String;
+
     async fn open(server: &Self::Server) -> Result<Self, OperatorError>;
 
     /// Returns the statements that create a table with [`Table::COMMENT`].
@@ -254,6 +270,9 @@ pub trait Session: Send + Sized + 'static {
 
     /// Returns the statements that let the user create a table, or `None` if the user can.
     async fn grant_create(&mut self, table: &TableName) -> Result<Option<String>, OperatorError>;
+
+    /// Returns the statement that lets the user create temporary tables, or `None` if the user can.
+    async fn grant_temporary(&mut self) -> Result<Option<String>, OperatorError>;
 
     /// Returns the user's name for a GRANT.
     async fn grantee(&mut self) -> Result<String, OperatorError>;

@@ -48,6 +48,10 @@ pub struct Settings {
     #[serde(default = "default_connections")]
     #[schemars(range(min = 1, max = 64))]
     pub connections: usize,
+    /// Columns that `millstream verify` does not compare, such as those that triggers change: a list,
+    /// or names separated by commas.
+    #[serde(default)]
+    verify_ignore: Option<Names>,
 }
 
 /// Effect of a record on the table.
@@ -70,6 +74,17 @@ pub enum Mode {
 enum Names {
     List(Vec<String>),
     Text(String),
+}
+
+impl Names {
+    fn list(&self) -> Vec<&str> {
+        let mut names: Vec<&str> = match self {
+            Self::List(names) => names.iter().map(String::as_str).collect(),
+            Self::Text(text) => text.split(',').map(str::trim).collect(),
+        };
+        names.retain(|name| !name.is_empty());
+        names
+    }
 }
 
 fn default_table() -> String {
@@ -122,13 +137,15 @@ impl Settings {
 
     /// Returns the names in `key`.
     pub(super) fn key(&self) -> Vec<&str> {
-        let mut names: Vec<&str> = match &self.key {
-            None => Vec::new(),
-            Some(Names::List(names)) => names.iter().map(String::as_str).collect(),
-            Some(Names::Text(text)) => text.split(',').map(str::trim).collect(),
-        };
-        names.retain(|name| !name.is_empty());
-        names
+        self.key.as_ref().map(Names::list).unwrap_or_default()
+    }
+
+    /// Returns the names in `verify_ignore`.
+    pub(super) fn verify_ignore(&self) -> Vec<&str> {
+        self.verify_ignore
+            .as_ref()
+            .map(Names::list)
+            .unwrap_or_default()
     }
 
     /// Returns the table of a topic.

@@ -1,6 +1,6 @@
 //! Checks the prerequisites of a sink in its database, and removes its offsets.
 
-use super::{Mode, Session, Settings, Table, TableName, foreign_keys, offsets};
+use super::{Mode, Session, Settings, Table, TableName, foreign_keys, offsets, verify};
 use millstream_connect::{Error, Finding, OperatorError, SetupContext};
 use millstream_task::is_pattern;
 use millstream_types::ErrorKind;
@@ -19,6 +19,9 @@ pub(super) async fn probe<S: Session>(
                 "the database is read-only: `url` must lead to the primary",
             ));
             return Ok(());
+        }
+        if verify::obstacle(settings).is_none() {
+            findings.extend(lacks_temporary_tables(&mut session).await?);
         }
         let offsets = settings.offsets_table();
         let mut tables = vec![offsets.clone()];
@@ -95,6 +98,14 @@ pub(super) fn lacks_transactions<S: Session>(table: &TableName) -> Finding {
         "ALTER TABLE {} ENGINE = InnoDB;",
         table.quoted::<S>()
     ))
+}
+
+pub(super) async fn lacks_temporary_tables<S: Session>(
+    session: &mut S,
+) -> Result<Option<Finding>, OperatorError> {
+    let message = "the user may not create temporary tables, which `millstream verify` needs";
+    let grant = session.grant_temporary().await?;
+    Ok(grant.map(|sql| Finding::warning(message).with_sql(sql)))
 }
 
 /// Returns whether a FROM clause has a row. Other checks report missing tables and privileges.

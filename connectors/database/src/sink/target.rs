@@ -6,7 +6,7 @@ use super::mapping::{Intent, Layout, Source, Unfit};
 use super::pool::Pool;
 use super::rows::Rows;
 use super::setup::has_rows;
-use super::{Mode, Session, Settings, Table, TableName, definition, offsets};
+use super::{Mode, Session, Settings, Table, TableName, definition, offsets, verify};
 use millstream_connect::changes::{Changes, ColumnNotes, RecordSchema, UNAVAILABLE};
 use millstream_connect::{OperatorError, SinkContext, TargetIdentity};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
@@ -21,7 +21,7 @@ pub(super) const IDENTITY_DELAY: Duration = Duration::from_millis(500);
 /// Name of the fact that lists the fields that the source excludes.
 const EXCLUDED: &str = "excluded";
 /// Name of the stored [`Identity`] of the table.
-const IDENTITY: &str = "identity";
+pub(super) const IDENTITY: &str = "identity";
 /// Name of the fact that a table has got records of the topic.
 pub(super) const WRITTEN: &str = "written";
 
@@ -140,7 +140,8 @@ impl<S: Session> Target<S> {
         Ok(self.read_identity(session).await? != self.identity)
     }
 
-    /// Stops if a table that has got records was replaced or truncated since the last comparison.
+    /// Stops if a table that has got records was replaced or emptied since the last comparison. Any
+    /// other new storage starts a check, because only the rows tell `TRUNCATE` from `VACUUM FULL`.
     pub async fn compare_identity(&mut self, session: &mut S) -> Result<(), OperatorError> {
         let (mut now, mut change) = self.find_change(session).await?;
         if change.is_some() {
@@ -156,17 +157,40 @@ impl<S: Session> Target<S> {
                 self.name, self.context.topic
             );
             // A table of appends may be emptied on purpose.
-            let is_emptied =
-                self.drift.is_keyed().await? && !has_rows(session, &self.name.quoted::<S>()).await;
-            if change == Some(Change::Replaced) || is_emptied {
+            let is_keyed = self.drift.is_keyed().await?;
+            let is_emptied = is_keyed && !has_rows(session, &self.name.quoted::<S>()).await;
+            if change == Some(Change::Replaced) {
                 self.drift
                     .stop(&self.drift.fact(WRITTEN), difference)
                     .await?;
+            } else if is_emptied {
+                self.stop_at_emptied_table(difference).await?;
+            } else if is_keyed && let Some(report) = &self.drift.report {
+                let reason = format!("table {} was truncated, replaced or rewritten", self.name);
+                report.request_check(&reason).await?;
             } else if change == Some(Change::Unknown) {
                 self.drift.warn(format!("{difference}. MySQL shows an ALTER TABLE or OPTIMIZE TABLE in the same way, which loses no rows")).await?;
             }
         }
         self.store_identity(now).await
+    }
+
+    /// Stops, and names the repair where there is one.
+    pub async fn stop_at_emptied_table(&self, difference: String) -> Result<(), OperatorError> {
+        let stopped = self.drift.stop(&self.drift.fact(WRITTEN), difference).await;
+        let context = &self.context;
+        let has_repair = context.is_compacted
+            && !context.is_transformed
+            && verify::obstacle(&self.settings).is_none();
+        stopped.map_err(|mut error| {
+            if has_repair && error.kind == ErrorKind::Invalid {
+                error.message += &format!(
+                    ". `millstream verify connector/{} --repair` writes only the missing rows, and ends this stop",
+                    context.connector
+                );
+            }
+            error
+        })
     }
 
     /// Stops at a missing table. A warning instead also covers the next table of that name.

@@ -6,7 +6,7 @@ use super::{Session, offsets};
 use millstream_connect::OperatorError;
 use millstream_types::ErrorKind;
 
-const FILLED: &str = "table has rows";
+pub(super) const FILLED: &str = "table has rows";
 
 impl<S: Session> Target<S> {
     /// Stops if the table is empty although the last commit has left rows. It only warns if the
@@ -33,8 +33,7 @@ impl<S: Session> Target<S> {
             let difference = format!("{difference}, or emptied by the deletes of another topic");
             self.drift.warn(difference).await?;
         } else {
-            let fact = self.drift.fact(WRITTEN);
-            self.drift.stop(&fact, difference).await?;
+            self.stop_at_emptied_table(difference).await?;
         }
         self.store_filled(false).await
     }

@@ -1,9 +1,10 @@
 //! A target that differs from its topic becomes equal again, or the status says so.
 
 use crate::rig::{Rig, assert_has, either};
+use crate::verify::last_check;
 use millstream_connect::testing::{key, until, until_state};
 use millstream_runtime::Runtime;
-use millstream_task::State;
+use millstream_task::{CheckOutcome, State};
 use millstream_types::Offset;
 use serde_json::json;
 use std::time::Duration;
@@ -192,14 +193,15 @@ async fn a_table_that_is_replaced_without_its_offsets_is_noticed() {
     replace(&rig, "t", "id < 5");
     rig.host = rig.node.start();
     rig.put("t", 21..22).await;
-    let message = if either(true, false) {
-        rig.failure().await
+    if either(true, false) {
+        assert_has(
+            &rig.failure().await,
+            &["replaced or truncated", "snapshot c t"],
+        );
     } else {
-        until("the row arrives", || rig.sql(COUNT) == "6").await;
-        restart(&mut rig).await;
-        rig.notices()
-    };
-    assert_has(&message, &["replaced or truncated", "snapshot c t"]);
+        let report = last_check(&rig, |it| it.outcome == CheckOutcome::Differs).await;
+        assert_eq!(report.parts[0].missing, 16);
+    }
     rig.host.refill(&key(), &[], false).await.unwrap();
     until("the table is complete", || rig.sql(COUNT) == "22").await;
     assert_eq!(rig.notices(), "");

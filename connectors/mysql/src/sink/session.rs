@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use millstream_connect::OperatorError;
 use millstream_connect::changes::ColumnType;
 use millstream_connector_database::sink::{
-    Lines, Refusal, Session, Statement, Table, TableName, Violation, time_limit,
+    Column, Lines, Refusal, Session, Statement, Table, TableName, Violation, time_limit,
 };
 use millstream_types::ErrorKind;
 use mysql_async::prelude::Queryable;
@@ -63,6 +63,49 @@ impl Session for MysqlSession {
 
     fn identity_query(table: &TableName) -> String {
         catalog::identity_query(table)
+    }
+
+    fn create_temporary(name: &str, key: &str, select: &str) -> String {
+        format!("CREATE TEMPORARY TABLE {name} (PRIMARY KEY ({key})) ENGINE = InnoDB {select}")
+    }
+
+    fn exact(column: &Column, name: &str) -> String {
+        match column.kind {
+            // Their text has only six digits.
+            ColumnType::Float32 | ColumnType::Float64 => name.to_owned(),
+            _ => format!("CAST({name} AS BINARY)"),
+        }
+    }
+
+    fn key_text(column: &Column, name: &str) -> String {
+        match column.kind {
+            ColumnType::Bytes => format!("HEX({name})"),
+            // `bit` is an integer too.
+            ColumnType::Integer(_) => format!("{name} + 0"),
+            ColumnType::Float32 | ColumnType::Float64 => format!("{name} + 0e0"),
+            _ => name.to_owned(),
+        }
+    }
+
+    fn key_literal(column: &Column, text: &str) -> String {
+        match (&column.kind, column.sql_type.strip_prefix("enum(")) {
+            (_, Some(symbols)) => format!("FIELD({}, {symbols}", Self::literal(text)),
+            (ColumnType::Bytes, _) => format!("X{}", Self::literal(text)),
+            // A comparison with a text would round both sides to doubles.
+            (ColumnType::Integer(_) | ColumnType::Decimal { .. }, _)
+                if text.parse::<f64>().is_ok() =>
+            {
+                text.to_owned()
+            }
+            _ => Self::literal(text),
+        }
+    }
+
+    fn follows(columns: &[String], literals: &[String]) -> String {
+        let pairs = columns.iter().zip(literals).rev();
+        pairs.fold("FALSE".to_owned(), |rest, (column, literal)| {
+            format!("{column} > {literal} OR {column} = {literal} AND ({rest})")
+        })
     }
 
     async fn open(server: &Server) -> Result<Self, OperatorError> {
@@ -152,6 +195,21 @@ impl Session for MysqlSession {
                 Ok(Some(format!(
                     "GRANT CREATE, ALTER, SELECT, INSERT, UPDATE, DELETE ON {}.* TO {user};",
                     quote(database)
+                )))
+            }
+            Err(error) if error.kind.is_retriable() => Err(error),
+            _ => Ok(None),
+        }
+    }
+
+    async fn grant_temporary(&mut self) -> Result<Option<String>, OperatorError> {
+        let sql = "CREATE TEMPORARY TABLE millstream_probe (id int PRIMARY KEY); DROP TEMPORARY TABLE millstream_probe";
+        match self.run("check a privilege", sql).await {
+            Err(error) if error.kind == ErrorKind::Unauthorized => {
+                let user = self.grantee().await?;
+                let database = quote(self.server.address().database());
+                Ok(Some(format!(
+                    "GRANT CREATE TEMPORARY TABLES ON {database}.* TO {user};"
                 )))
             }
             Err(error) if error.kind.is_retriable() => Err(error),

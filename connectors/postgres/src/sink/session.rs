@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use millstream_connect::OperatorError;
 use millstream_connect::changes::ColumnType;
 use millstream_connector_database::sink::{
-    Lines, Refusal, Session, Statement, Table, TableName, Violation, time_limit,
+    Column, Lines, Refusal, Session, Statement, Table, TableName, Violation, time_limit,
 };
 use tokio_postgres::SimpleQueryMessage;
 use tokio_postgres::error::DbError;
@@ -62,6 +62,29 @@ impl Session for PostgresSession {
 
     fn identity_query(table: &TableName) -> String {
         catalog::identity_query(table)
+    }
+
+    fn create_temporary(name: &str, _: &str, select: &str) -> String {
+        // The table has no statistics, and a join with it must not read the whole target.
+        format!(
+            "SET enable_hashjoin = off; SET enable_mergejoin = off; CREATE TEMPORARY TABLE {name} ON COMMIT DELETE ROWS AS {select}"
+        )
+    }
+
+    fn exact(_: &Column, name: &str) -> String {
+        format!("({name}::text COLLATE \"C\")")
+    }
+
+    fn key_text(_: &Column, name: &str) -> String {
+        format!("{name}::text")
+    }
+
+    fn key_literal(_: &Column, text: &str) -> String {
+        literal(text)
+    }
+
+    fn follows(columns: &[String], literals: &[String]) -> String {
+        format!("({}) > ({})", columns.join(", "), literals.join(", "))
     }
 
     async fn open(server: &Server) -> Result<Self, OperatorError> {
@@ -129,6 +152,13 @@ impl Session for PostgresSession {
              FROM (SELECT {schema}::text AS name) wanted LEFT JOIN pg_namespace n ON nspname = name"
         );
         let grant = self.text("check a privilege", &sql).await?;
+        Ok((!grant.is_empty()).then_some(grant))
+    }
+
+    async fn grant_temporary(&mut self) -> Result<Option<String>, OperatorError> {
+        let sql = "SELECT format('GRANT TEMPORARY ON DATABASE %I TO %I;', current_database(), current_user)
+                   WHERE NOT has_database_privilege(current_database(), 'TEMPORARY')";
+        let grant = self.text("check a privilege", sql).await?;
         Ok((!grant.is_empty()).then_some(grant))
     }
 

@@ -66,6 +66,9 @@ struct Origin {
 }
 
 impl TargetIdentity {
+    /// Name of the [`Self::fact`] that lists the columns that have got values.
+    pub const COLUMNS: &'static str = "fields";
+
     /// Creates the identity of a target that the task has yet to look at.
     #[must_use]
     pub fn new(context: &SinkContext) -> Self {
@@ -232,7 +235,9 @@ impl TargetIdentity {
         let count = columns.len();
         columns.extend(names.iter().map(ToString::to_string));
         if let Some(report) = self.report.as_ref().filter(|_| columns.len() > count) {
-            report.store_fact(&self.fact("fields"), &columns).await?;
+            report
+                .store_fact(&self.fact(Self::COLUMNS), &columns)
+                .await?;
         }
         self.known_columns = columns;
         Ok(())
@@ -252,7 +257,7 @@ impl TargetIdentity {
         let Some(report) = &self.report else {
             return Ok(BTreeSet::new());
         };
-        let stored = report.load_fact(&self.fact("fields")).await?;
+        let stored = report.load_fact(&self.fact(Self::COLUMNS)).await?;
         Ok(stored.unwrap_or_default())
     }
 
@@ -265,7 +270,7 @@ impl TargetIdentity {
             return Ok(());
         }
         let lost = lost.join(", ");
-        self.stop(&self.fact("fields"), format!("{target} has lost the columns ({lost}). When the sink adds them again, earlier rows have NULL there")).await
+        self.stop(&self.fact(Self::COLUMNS), format!("{target} has lost the columns ({lost}). When the sink adds them again, earlier rows have NULL there")).await
     }
 
     /// Returns whether the sink replaces rows by their key.
@@ -289,7 +294,7 @@ impl TargetIdentity {
         let (Some(report), true) = (&self.report, self.is_keyed().await?) else {
             return self.warn(difference).await;
         };
-        for fact in [fact, &self.fact("fields"), KEYED] {
+        for fact in [fact, &self.fact(Self::COLUMNS), KEYED] {
             report.propose(fact, Some(Value::Null)).await?;
         }
         let Self {

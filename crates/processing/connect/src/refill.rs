@@ -85,7 +85,8 @@ impl SinkTarget {
     }
 
     /// Returns the name with the server and the database. Facts store this text.
-    pub(crate) fn place(&self) -> String {
+    #[must_use]
+    pub fn place(&self) -> String {
         let (host, port) = self.server.clone().unwrap_or_default();
         format!("{:?} at {host}:{port}/{}", self.full_name(), self.database)
     }

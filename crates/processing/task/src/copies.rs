@@ -6,8 +6,10 @@
 
 mod partition;
 pub(crate) mod place;
+mod scratch;
 
 pub use partition::PartitionCopy;
+pub use scratch::Scratch;
 
 use crate::Error;
 use crate::context::Context;

@@ -46,7 +46,7 @@ mod verify;
 
 pub use bisection::Bisection;
 pub use config::Config;
-pub use copies::{Copies, CopySource, PartitionCopy};
+pub use copies::{Copies, CopySource, PartitionCopy, Scratch};
 pub use deployment::pending::Pending;
 pub use deployment::replay::{REPROCESSED_HEADER, Replay, ReplayStep};
 pub use deployment::shards::{SHARDS_MAX, ShardCounts, check_partitions};
@@ -90,10 +90,11 @@ pub use source::{
     SourceReader,
 };
 pub use stateful::{
-    ColumnNames, Condition, DiskOperator, DiskUsage, Frontier, Horizon, InputEnds, InputPartition, InputTime,
-    MergedBatch, MergedResult, MergedStop, MissingRows, QueryStatus, Rejection, StateSink,
-    StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan, TimeChange,
-    TimerOperator, ViewCommit, Waiting, WithTimers, committed_state, committed_waiting, stored_shards,
+    ColumnNames, Condition, DiskOperator, DiskUsage, Frontier, Horizon, InputEnds, InputPartition,
+    InputTime, MergedBatch, MergedResult, MergedStop, MissingRows, QueryStatus, Rejection,
+    StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan,
+    TimeChange, TimerOperator, ViewCommit, Waiting, WithTimers, committed_state, committed_waiting,
+    stored_shards,
 };
 pub use status::error_log::LoggedError;
 pub use status::held::Held;

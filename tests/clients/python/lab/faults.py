@@ -1,4 +1,5 @@
 """The long test: a producer, a function, a view and a tiered topic run through faults, in pods of 512 MiB."""
+import collections
 import contextlib
 import json
 import os
@@ -12,7 +13,7 @@ import time
 
 import confluent_kafka
 
-from shell import LAB, PODS, TIMEOUT_SECONDS, UPGRADE, attempt, consume, equal, guide, host, in_pod, login, pods, refused, sh, succeeds, until
+from shell import LAB, PODS, TIMEOUT_SECONDS, UPGRADE, consume, equal, guide, host, in_pod, login, pods, refused, sh, succeeds, until
 
 MIB = 1 << 20
 GROUPS = 4
@@ -59,7 +60,7 @@ def client():
 
 
 def query(sql):
-    return [json.loads(line) for line in in_pod(f"sql -o json '{sql}' 2>/dev/null").splitlines()]
+    return [json.loads(line) for line in in_pod(f"sql -o json -c '{sql}' 2>/dev/null").splitlines()]
 
 
 class Load:
@@ -98,16 +99,9 @@ class Load:
     def goes_on(self):
         """Waits until a record that is sent from now on has passed the function and the view."""
         target = self.sent + 1
-
-        def has_arrived():
-            assert not self.errors, self.errors[:3]
-            if self.acknowledged < target:
-                return False
-            code, output = attempt("""millstream sql -o csv 'SELECT coalesce(sum(records), 0) FROM totals' 2>/dev/null | tail -1""")
-            return code == 0 and int(output) >= target
-
-        use_login()
-        until(f"record {target} is acknowledged and in the view", has_arrived)
+        until(f"{target} records are acknowledged", lambda: self.errors or self.acknowledged >= target)
+        equal(self.errors[:3], [], "the errors of the producer")
+        succeeds(f"[ $(timeout 60 millstream sql -o csv -c 'SELECT coalesce(sum(records), 0) FROM totals' | tail -1) -ge {target} ]")
 
     def check(self):
         equal((self.producer.flush(TIMEOUT_SECONDS), self.errors), (0, []), "unacknowledged records")
@@ -115,19 +109,17 @@ class Load:
         in_pod("tier offload events --drop-local")
         assert any(file.is_file() for file in pathlib.Path("bucket").rglob("*")), "the bucket is empty"
         for topic in ("events", "copies"):
-            equal(sorted(json.loads(value)["id"] for value in consume(client(), topic)), list(range(self.sent)), f"the records of {topic}")
+            found = collections.Counter(json.loads(value)["id"] for value in consume(client(), topic))
+            sent = collections.Counter(range(self.sent))
+            equal((list(sent - found), list(found - sent)), ([], []), f"the lost and the repeated records of {topic}")
         parts = [range(part, self.sent, GROUPS) for part in range(GROUPS)]
         rows = [{"part": part, "records": len(ids), "ids": sum(ids)} for part, ids in enumerate(parts)]
         equal(query("SELECT * FROM totals ORDER BY part"), rows, "the view")
 
 
-def use_login():
-    """Lets the commands of this machine use the service as the user `app`."""
-    os.environ.update(MILLSTREAM_HTTP="https://millstream:9080", MILLSTREAM_CA_FILE="ca.crt", MILLSTREAM_USER="app", MILLSTREAM_PASSWORD=client()["sasl.password"])
-
-
 @contextlib.contextmanager
 def load():
+    os.environ.update(MILLSTREAM_HTTP="https://millstream:9080", MILLSTREAM_CA_FILE="ca.crt", MILLSTREAM_USER="app", MILLSTREAM_PASSWORD=client()["sasl.password"])
     running = Load()
     for thread in running.threads:
         thread.start()
@@ -138,6 +130,8 @@ def load():
         running.is_over.set()
         for thread in running.threads:
             thread.join()
+        # A gap would fail the next run of some steps.
+        running.producer.flush(30)
     running.check()
     print(json.dumps(running.figures | {"records": running.sent}))
     assert running.figures["peak_anonymous_mib"], "no cgroup of a pod was found"

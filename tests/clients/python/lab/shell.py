@@ -60,7 +60,12 @@ def until(what, probe):
 
 def succeeds(script):
     """Repeats a script until it succeeds."""
-    until(script, lambda: attempt(script)[0] == 0)
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while time.monotonic() < deadline:
+        if attempt(script)[0] == 0:
+            return
+        time.sleep(1)
+    sh(script)
 
 
 def equal(found, expected, what):
@@ -83,7 +88,7 @@ def pods(field):
     for pod in json.loads(sh("kubectl get pods -l app.kubernetes.io/name=millstream -o json"))["items"]:
         value = pod
         for key in field.split("."):
-            value = value and (value[int(key)] if key.isdigit() else value.get(key))
+            value = (value[int(key)] if key.isdigit() else value.get(key)) if value else None
         found[pod["metadata"]["name"]] = value
     return found
 

@@ -95,6 +95,7 @@ def read(target, columns):
     by_id = {int(row["id"]): row for row in rows}
     assert len(by_id) == len(rows), "rows are repeated"
     assert by_id.keys() >= set(range(6)), f"rows are missing: {target.refusals[:1]}"
+    target.verify()
     return by_id
 
 

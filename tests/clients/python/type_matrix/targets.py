@@ -48,6 +48,11 @@ class Target:
     def value(self, column, found):
         return found
 
+    def verify(self):
+        """Requires that `millstream verify` finds every row equal, where it can check."""
+        if self.label in ("postgres", "mysql") and self.is_compacted:
+            run(f"verify connector/{self.name} --load 100")
+
 
 class SqlTarget(Target):
     @property

@@ -201,6 +201,6 @@ fn a_pipeline_equals_its_source_after_two_disasters() {
         change("UPDATE orders SET amount = amount * 2 WHERE id = 500");
         until_equal(node);
         count_events(node, 10, round * 10 + 10);
-        ok(node, "verify shop --load 100");
+        ok(node, "verify shop copy report --load 100");
     }
 }

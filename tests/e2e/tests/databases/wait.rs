@@ -61,7 +61,7 @@ fn run(engine: Engine, size: usize, rounds: u64) {
             cluster.until_in_sync(size);
         }
     }
-    cluster.nodes[0].ok(&["verify", "shop", "--load", "100"]);
+    cluster.nodes[0].ok(&["verify", "shop", "copy", "--load", "100"]);
     if size == 1 {
         new_table_is_awaited(&database, &cluster.nodes[0]);
     }

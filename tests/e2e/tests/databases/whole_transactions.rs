@@ -134,7 +134,7 @@ impl Bank {
             }
         });
         self.check_records();
-        self.cluster.nodes[0].ok(&["verify", "bank", "--load", "100"]);
+        self.cluster.nodes[0].ok(&["verify", "bank", "copy", "--load", "100"]);
     }
 
     fn check_records(&self) {
@@ -145,7 +145,8 @@ impl Bank {
             let viewed = row(node, "SELECT * FROM sums")?;
             (viewed[0] == total && self.database.sql("reports", sink) == total).then_some(())
         });
-        crate::views::shop::Shop(node).verify(&["sums", "balances", "chain", "credits", "debits", "diamond"]);
+        crate::views::shop::Shop(node)
+            .verify(&["sums", "balances", "chain", "credits", "debits", "diamond"]);
         let records = |topic| {
             let values = node.ok(&["topic", "consume", topic, "-f", "%v"]);
             let parsed = values

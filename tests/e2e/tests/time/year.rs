@@ -251,6 +251,7 @@ impl Year {
         });
         let rows = "SELECT id, n FROM accounts ORDER BY id";
         assert_eq!(self.target.sql("shop", rows), self.source.sql("shop", rows));
+        node.verify_equal(&["connector/copy"]);
         let balances = self
             .source
             .sql("shop", "SELECT count(*) || ',' || sum(n) FROM accounts");
