@@ -6,5 +6,5 @@ use millstream_e2e::run_script;
 #[ignore = "needs helm and docker-compose"]
 fn values_are_rendered_or_refused() {
     let tools = std::env::var("MILLSTREAM_TEST_CONTAINER_TOOLS").unwrap();
-    run_script("chart.py", &[&tools], &[]);
+    let _ = run_script("chart.py", &[&tools], &[]);
 }

@@ -69,18 +69,19 @@ impl Also {
         let drop = statement(format!("DROP {noun} {name}"), StatementExpect::Ok);
         match self {
             Self::View => {
-                let verify = Record::System {
-                    loc: loc.clone(),
-                    conditions: Vec::new(),
-                    // A view whose result SQL leaves open may differ, and is then not checked.
-                    command: format!(
-                        "said=$(millstream verify view/{name} --load 100 2>&1) || \
-                         [[ $said =~ 'which can be right'|'it uses now()'|'s function' ]] || {{ echo \"$said\"; exit 1; }}"
-                    ),
-                    stdout: None,
-                    retry: None,
-                };
-                vec![create, read(format!("SELECT * FROM {name}"), None), verify, drop]
+                // A view whose result SQL leaves open may differ, and is then not checked.
+                let script = format!(
+                    "system ok\nsaid=$(millstream verify view/{name} --load 100 2>&1) || \
+                     [[ $said =~ 'which can be right'|'it uses now()'|'s function' ]] || {{ echo \"$said\"; exit 1; }}\n"
+                );
+                // Only the parser can create this kind of record.
+                let verify = sqllogictest::parse(&script).unwrap().remove(0);
+                vec![
+                    create,
+                    read(format!("SELECT * FROM {name}"), None),
+                    verify,
+                    drop,
+                ]
             }
             Self::Stream => {
                 // `*` would add the columns that every topic has.
