@@ -34,6 +34,7 @@ import { Source } from './function-code'
 import FunctionForm from './function-form'
 import { LastHour } from './last-hour'
 import { LinkStatus } from './link'
+import { Reprocess, Reprocessing } from './reprocess'
 import { Rows } from './rows'
 import { Deliveries, TraceCard } from './rule-deliveries'
 import RuleForm from './rule-form'
@@ -399,6 +400,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
   const one = useApi<DeploymentDetail>(path, 1500)
   const [resetting, setResetting] = useState<{ only?: string }>()
   const [removing, setRemoving] = useState(false)
+  const [correcting, setCorrecting] = useState(false)
   const { user } = useSession()
   // The spec at the time when the form was opened.
   const [editing, setEditing] = useState<DeploymentDetail['spec']>()
@@ -421,6 +423,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
   const shown = { ...data.spec }
   for (const key of ['sql', 'query', 'schema']) if (statement) delete shown[key]
   const view = data.spec.view as { key_columns?: string[] } | undefined
+  const id = `${view ? 'view' : words.one}/${name}`
   const sqlCard = statement && (
     <Card title="SQL" p={0}>
       <Block height={300} text={statement} />
@@ -558,6 +561,9 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
             </Menu.Target>
             <Menu.Dropdown>
               <Menu.Item onClick={act('restart', `${name} starts again.`)}>Restart all tasks</Menu.Item>
+              {data.may_change && (kind === 'functions' || kind === 'streams') && data.inputs.length > 0 && (
+                <Menu.Item onClick={() => setCorrecting(true)}>Correct past results…</Menu.Item>
+              )}
               {data.may_change && <Menu.Item onClick={() => setResetting({})}>Process records again…</Menu.Item>}
               {data.may_change && data.history.length > 0 && (
                 <Menu.Item onClick={act('rollback', `${name} is back at its previous generation.`)}>
@@ -576,7 +582,11 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
         )}
       </Heading>
       <Errors data={data} skip={mayMove ? skip : undefined} />
+      <Modal opened={correcting} onClose={() => setCorrecting(false)} title="Correct past results" size="lg">
+        <Reprocess id={id} close={() => setCorrecting(false)} />
+      </Modal>
       <Stack>
+        <Reprocessing id={id} mayChange={data.may_change} />
         {data.status.restore_percent != null && (
           <Alert color="blue" title={`The state is being restored: ${data.status.restore_percent} %`}>
             <Progress value={data.status.restore_percent} aria-label="Restore" />

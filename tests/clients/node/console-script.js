@@ -120,7 +120,18 @@ const JOBS = {
     await see('keep all.js')
     assert.deepEqual(await downloaded(), ['keep all.js', text])
   },
-  async 'script 9: try it on a phone'() {
+  async 'script 9: correct its past results'() {
+    await click('More')
+    await page.getByRole('menuitem', { name: 'Correct past results' }).click()
+    await see('runs again over 3 records')
+    assert(await page.getByRole('button', { name: 'Reprocess' }).isDisabled())
+    await page.getByLabel('Accept the loss of topic/large_orders').check()
+    await click('Reprocess')
+    await see('function/large is being reprocessed.')
+    await api('POST', 'wait', { names: ['function/large'] })
+    assert.equal((await api('GET', 'reprocess'))[0].phase, 'done')
+  },
+  async 'script 10: try it on a phone'() {
     await page.setViewportSize({ width: 400, height: 800 })
     await page.emulateMedia({ colorScheme: 'dark' })
     await page.reload()

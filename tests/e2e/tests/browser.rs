@@ -55,7 +55,7 @@ fn a_script_is_written_tried_and_deployed() {
     let chromium = chromium();
     let arguments = [&*node.http, &pictures, chromium.to_str().unwrap()];
     let jobs = run_script("console-script.js", &arguments, &[]);
-    assert_eq!(jobs.len(), 9, "{jobs:?}");
+    assert_eq!(jobs.len(), 10, "{jobs:?}");
 }
 
 /// Runs the demo in `folder` on the first rows of its data.

@@ -18,6 +18,7 @@ mod cold;
 mod cold_reads;
 mod connector_import;
 mod consumer_groups;
+mod corrections;
 mod crash;
 mod damage;
 mod databases;

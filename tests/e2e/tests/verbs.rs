@@ -19,6 +19,7 @@ mod projects;
 mod queues;
 mod records;
 mod repairs;
+mod reprocess;
 mod schemas;
 mod shell;
 mod wait;
@@ -125,6 +126,7 @@ fn every_command_and_option_is_run() {
             with_node(&line, &of("functions"), &[], |shell| {
                 function_state::state_and_tables(shell);
                 function_state::uses(shell);
+                reprocess::all(shell);
                 events::alerts(shell);
             });
         });

@@ -279,7 +279,7 @@ async fn new_storage_starts_a_check_and_only_a_replaced_table_stops() {
     let report = last_check(&rig, |it| it.outcome != CheckOutcome::Equal).await;
     assert_report(&report, CheckOutcome::Differs, &[r#"Missing {"id":5}"#]);
     if either(true, false) {
-        rig.sql("CREATE TABLE u (LIKE t INCLUDING ALL); DROP TABLE t; ALTER TABLE u RENAME TO t");
+        rig.sql("BEGIN; CREATE TABLE u (LIKE t INCLUDING ALL); DROP TABLE t; ALTER TABLE u RENAME TO t; COMMIT");
         assert_has(&rig.failure().await, &["replaced"]);
         let report = verify(&rig, DELETE).await;
         assert_has(&format!("{report:?}"), &["nothing was repaired"]);

@@ -22,6 +22,7 @@ mod permissions;
 mod projects;
 pub mod queues;
 mod records;
+mod reprocess;
 mod resend;
 mod reset;
 mod rules;
@@ -50,6 +51,7 @@ pub fn routes() -> Api {
         .merge(objects::routes())
         .merge(wait::routes())
         .merge(verify::routes())
+        .merge(reprocess::routes())
         .merge(functions::routes())
         .merge(connectors::routes())
         .merge(links::routes())

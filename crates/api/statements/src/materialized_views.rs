@@ -286,6 +286,7 @@ impl Streams {
             self.check_no_readers(caller, view, "be dropped", views)
                 .await?;
             if let Some(stored) = self.host.deployment(&StreamSpec::key(&view.name)) {
+                stored.check_not_member()?;
                 let topics = own_topics(view);
                 topics.iter().for_each(|topic| change.delete_schemas(topic));
                 change.put(&stored.deleted_with(&topics));

@@ -335,6 +335,9 @@ impl Streams {
             let message = format!("another command is changing {:?}: try again", spec.name);
             return Err(TaskError::new(ErrorKind::Unavailable, message));
         }
+        if rollout.starts_over || !rollout.deleted_topics.is_empty() {
+            current.iter().try_for_each(Deployment::check_not_member)?;
+        }
         let next = self
             .host
             .next_generation(current.as_ref(), key.clone(), value);

@@ -35,6 +35,7 @@ pub enum Command {
     Connector(commands::connector::Connector),
     Sql(commands::sql::Sql),
     Stream(commands::stream::Stream),
+    Reprocess(commands::reprocess::Reprocess),
     Tier(commands::tier::Tier),
     Lake(commands::lake::Lake),
     Serve(commands::serve::Serve),

@@ -125,6 +125,9 @@ pub async fn store(client: &Client, path: &str, request: &Value) -> Result<Value
             field => eprintln!("{name}: {field}: {old} -> {new}"),
         }
     }
+    if answer["has_old_results"] == true {
+        eprintln!("{name}: past results stay; `millstream reprocess {name}` corrects them");
+    }
     for grant in texts(&answer["inherits"]) {
         eprintln!("{name}: the new code inherits {grant}");
     }

@@ -25,6 +25,7 @@ pub mod profile;
 pub mod project;
 pub mod queue;
 pub mod quota;
+pub mod reprocess;
 pub mod rule;
 pub mod schedule;
 pub mod schema;

@@ -86,6 +86,7 @@ async fn dispatch(command: Command) -> Result<(), Error> {
         Command::Connector(command) => commands::connector::run(command).await,
         Command::Link(command) => commands::link::run(command).await,
         Command::Stream(command) => commands::stream::run(command).await,
+        Command::Reprocess(command) => commands::reprocess::run(command).await,
         Command::Sql(command) => commands::sql::run(command).await,
         Command::Bus(command) => commands::bus::run(command).await,
         Command::Rule(command) => commands::rule::run(command).await,

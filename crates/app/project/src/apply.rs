@@ -140,6 +140,9 @@ pub async fn apply(client: &Client, project: &Project, options: &Options) -> Res
         )));
     }
     wait::print_warnings(client, &changed).await;
+    for Step { id, .. } in plan.changes().filter(|step| step.leaves_old_results()) {
+        eprintln!("{id}: past results stay; `millstream reprocess {id}` corrects them");
+    }
     let summary = match changed.len() {
         0 => format!("{}: no changes", project.name),
         count => format!("{}: {} applied", project.name, counted(count, "change")),

@@ -40,6 +40,18 @@ impl Step {
         step
     }
 
+    /// Returns whether it gives new code to a function or stream that reads topics.
+    pub fn leaves_old_results(&self) -> bool {
+        let has_inputs = |object: &Object| object.spec["inputs"].get(0).is_some();
+        let code = match self.id.kind {
+            Kind::Function if self.object.as_ref().is_some_and(has_inputs) => "component",
+            Kind::Stream => "sql",
+            _ => return false,
+        };
+        self.change.action == Action::Update
+            && self.change.fields.iter().any(|field| field.path == code)
+    }
+
     pub const fn deletion(id: Id, change: Change) -> Self {
         Self {
             id,

@@ -10,6 +10,7 @@ mod lag;
 mod lake;
 mod lifecycle;
 mod loss;
+mod members;
 mod positions;
 mod purge;
 mod replay;

@@ -32,7 +32,8 @@ fn mysql_has_no_false_alarm_and_damage_is_repaired() {
 
 #[test]
 fn postgres_tables_that_cannot_be_checked_say_why() {
-    let grant = "CREATE ROLE ada SUPERUSER LOGIN PASSWORD 'secret-pw'";
+    let grant = "CREATE ROLE ada SUPERUSER LOGIN PASSWORD 'secret-pw';
+        ALTER TABLE events REPLICA IDENTITY FULL";
     let revoke = "ALTER ROLE ada NOSUPERUSER REPLICATION; GRANT SELECT ON fine, events TO ada";
     name_obstacles(Engine::Postgres, grant, revoke);
 }

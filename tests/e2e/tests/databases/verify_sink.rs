@@ -40,12 +40,12 @@ fn a_truncation_behind_a_new_row_is_a_problem_until_its_repair() {
     );
     produce(&node, 20..21);
     eventually("the rows differ", Duration::from_secs(60), || {
-        node.status("json").contains("rows_differ").then_some(())
+        node.status("table").contains("rows_differ").then_some(())
     });
     ok(&node, "verify copy --repair --load 100");
     let sums = database.sql("reports", "SELECT count(*), sum(n) FROM t");
     assert_eq!(sums, "21\t210");
-    assert!(!node.status("json").contains("rows_differ"));
+    assert!(!node.status("table").contains("rows_differ"));
 }
 
 #[test]

@@ -92,7 +92,7 @@ fn author_counts_as_deleted_when_no_node_has_it() {
     let node = &cluster.nodes[0];
     let [root, ann] = ["root", "ann"].map(|name| Curl::user(node, name));
     // With a role, permissions are enforced, so ann also needs the rights of an initial user.
-    root.create_user("bob", "none");
+    root.create_user("bob", "read-only");
     replace_users(node, first, &format!("{ROOT}ann:ann-password"));
     node.ok(&["topic", "create", "numbers"]);
     let names = ["a", "b", "c", "d"];

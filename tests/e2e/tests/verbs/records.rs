@@ -404,7 +404,7 @@ pub fn cold(line: &CommandLine, folder: &Path) {
             assert_eq!(reports[0]["outcome"], "equal");
             let last = shell.ok(&["verify", "--last"]);
             assert!(
-                last.contains("equal") && last.contains("checked at 2"),
+                last.contains("equal") && last.contains("ended at 2"),
                 "{last}"
             );
             assert!(

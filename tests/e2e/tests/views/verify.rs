@@ -131,6 +131,37 @@ fn fifty_checks_under_writes_and_kills_raise_no_alarm() {
     check_under_writes_and_kills(50);
 }
 
+/// Requires the differences of one changed value and one changed key, and returns their number.
+fn assert_damage(report: &Value, copies: usize, [changed, moved]: [u64; 2]) -> usize {
+    let part = &report["parts"][0];
+    assert_eq!(part["equal"], 898 * copies, "{report}");
+    let name = |it: &Value| {
+        format!("{} {} {}", it["kind"], it["key"]["k"], it["columns"]).replace('"', "")
+    };
+    let mut found = Vec::from_iter(part["keys"].as_array().unwrap().iter().map(name));
+    let mut expected = vec![
+        format!("missing key{moved} []"),
+        format!("extra new{moved} []"),
+    ];
+    match report["object"].as_str().unwrap() {
+        "view/keyless" => {
+            expected = ["missing null []", "extra null []"]
+                .repeat(2)
+                .into_iter()
+                .map(Into::into)
+                .collect()
+        }
+        _ if copies == 1 => expected.push(format!("changed key{changed} [v]")),
+        _ => expected.extend(["missing", "extra"].map(|kind| format!("{kind} key{changed} []"))),
+    }
+    let mut expected = vec![expected; copies].concat();
+    expected.sort();
+    found.sort();
+    assert_eq!(found, expected, "{report}");
+
+    found.len()
+}
+
 #[test]
 fn exactly_the_damaged_keys_are_named_and_repaired() {
     let mut node = Node::start(&[]);
@@ -167,34 +198,7 @@ fn exactly_the_damaged_keys_are_named_and_repaired() {
     node.restart();
     for (view, _, _, copies) in views {
         let report = verify(&node, view, &[]);
-        let part = &report["parts"][0];
-        assert_eq!(part["equal"], 898 * copies, "{report}");
-        let name = |it: &Value| {
-            format!("{} {} {}", it["kind"], it["key"]["k"], it["columns"]).replace('"', "")
-        };
-        let mut found = Vec::from_iter(part["keys"].as_array().unwrap().iter().map(name));
-        let mut expected = vec![
-            format!("missing key{moved} []"),
-            format!("extra new{moved} []"),
-        ];
-        match view {
-            "keyless" => {
-                expected = ["missing null []", "extra null []"]
-                    .repeat(2)
-                    .into_iter()
-                    .map(Into::into)
-                    .collect()
-            }
-            _ if copies == 1 => expected.push(format!("changed key{changed} [v]")),
-            _ => {
-                expected.extend(["missing", "extra"].map(|kind| format!("{kind} key{changed} []")))
-            }
-        }
-        let mut expected = vec![expected; copies].concat();
-        expected.sort();
-        found.sort();
-        assert_eq!(found, expected, "{report}");
-
+        let differences = assert_damage(&report, copies, [changed, moved]);
         let written = || Shop(&node).rows(&format!("SELECT 1 FROM {view}")).len();
         let records = || ok(&node, &format!("topic consume {view} -f %k"));
         let before = records().lines().count();
@@ -208,11 +212,7 @@ fn exactly_the_damaged_keys_are_named_and_repaired() {
             );
             ok(&node, "stream reset keyless --to earliest --yes");
         } else {
-            assert_eq!(
-                repaired["parts"][0]["repaired"],
-                expected.len(),
-                "{repaired}"
-            );
+            assert_eq!(repaired["parts"][0]["repaired"], differences, "{repaired}");
             let records = records();
             let keys = Vec::from_iter(records.lines().skip(before));
             let is_damaged = |key: &&str| {
@@ -221,7 +221,7 @@ fn exactly_the_damaged_keys_are_named_and_repaired() {
                     .any(|it| key.contains(&it.to_string()))
             };
             assert!(
-                keys.len() == expected.len() && keys.iter().all(is_damaged),
+                keys.len() == differences && keys.iter().all(is_damaged),
                 "{keys:?}"
             );
         }
@@ -338,7 +338,7 @@ fn disturb_inputs(node: &Node) {
     insert("later", 0, "10:00");
     insert("late", 1, "12:00");
     shop.expect(
-        "SELECT count(*) FROM system.materialized_views WHERE watermark > '2020-01-01 11:00'",
+        "SELECT count(*) FROM system.materialized_views WHERE watermark LIKE '2020-01-01T11:%'",
         &["1"],
     );
     insert("late", 1, "09:00");

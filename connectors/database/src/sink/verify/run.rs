@@ -60,6 +60,7 @@ impl<'a, S: Session> Run<'a, S> {
                 self.find_foreign_rows().await?;
             }
         }
+        self.read_positions("").await?;
         self.mark_changing().await?;
         self.comparison.require_same_columns().await?;
         if repairs && self.check.deletes_extra() && !self.is_shared {
@@ -164,7 +165,6 @@ impl<'a, S: Session> Run<'a, S> {
     /// Takes back the differences that a later record can explain. That includes the records beyond
     /// the position, because a batch that waits for another table commits a part of its rows.
     async fn mark_changing(&mut self) -> Result<(), OperatorError> {
-        self.read_positions("").await?;
         let ends = self.ledger.index().await?;
         if self.positions.iter().zip(&ends).any(|(at, end)| at > end) {
             return Err(again("the table has records that the topic lacks"));

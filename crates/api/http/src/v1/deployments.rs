@@ -249,6 +249,11 @@ async fn run_action(
     let mut result = json!({"name": key.name});
     let kind = node.access.kinds().named(key.kind.as_str());
     let has_verb = kind.is_some_and(|kind| kind.about.verbs.contains(&verb));
+    if matches!(verb, "reset" | "accept-loss" | "snapshot" | "purge")
+        && let Some(stored) = node.host.deployment(&key)
+    {
+        stored.check_not_member()?;
+    }
     match verb {
         "pause" => drop(node.host.pause(&key).await?),
         "resume" => drop(node.host.resume(&key).await?),
@@ -641,6 +646,12 @@ pub async fn deploy(
     }
     if let Some(old) = &current {
         answer["changes"] = changes::between(node, kind.as_str(), [&old.spec, &stored.spec]);
+        let functions = FunctionSpec::of(old).zip(FunctionSpec::of(&stored));
+        if functions
+            .is_some_and(|(old, new)| old.component != new.component && !old.inputs.is_empty())
+        {
+            answer["has_old_results"] = json!(true);
+        }
         answer["inherits"] = json!(changes::inherited(node, old, &stored).unwrap_or_default());
     }
     uses::extend_answer(node, caller, &stored, &mut answer);

@@ -4,6 +4,7 @@ use super::objects::graph_with_queries;
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::reprocess::run::Run;
 use crate::response::{ApiResult, JsonBody, invalid, not_found};
 use crate::route_doc::RouteDoc;
 use axum::extract::State;
@@ -11,7 +12,8 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_metadata::deployments::SAVED_VIEW;
 use millstream_task::object::Object;
-use millstream_task::{Step, Wait};
+use millstream_task::{Error, Step, Wait};
+use millstream_types::ErrorKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -23,6 +25,7 @@ const TIMEOUT_MS_DEFAULT: u64 = 60_000;
 const TIMEOUT_MS_MAX: u64 = 24 * 3_600_000;
 /// Maximum wait for deployments that write to a topic, before the topic is read to its end.
 const READ_WAIT_MAX: Duration = Duration::from_secs(1);
+const RUN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Request to wait for a part of the pipeline.
 #[derive(Deserialize, ToSchema)]
@@ -88,11 +91,36 @@ async fn wait(
         let visible = wait.steps.iter().filter(|step| step.name.is_some());
         wait.keys = visible.map(|step| step.key.clone()).collect();
     }
-    let passed = node.host.wait(&wait).await?;
-    let passed = Vec::from_iter(passed.into_iter().filter_map(|step| step.name.as_deref()));
+    let passed = pass(&node, wait).await?;
     let elapsed = node.runtime.clock.elapsed().saturating_sub(began);
     let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
     Ok(Json(json!({"passed": passed, "elapsed_ms": elapsed_ms})))
+}
+
+/// Returns the names of the passed steps. They can pass in the first and the last moment of their
+/// reprocessing, when only its run knows that they are members.
+async fn pass(node: &Node, mut wait: Wait) -> ApiResult<Vec<String>> {
+    let clock = &node.runtime.clock;
+    let deadline = clock.elapsed() + wait.timeout;
+    loop {
+        let passed = node.host.wait(&wait).await?;
+        let has_step = |run: &Run| {
+            let mut members = run.scope.members.iter();
+            members.any(|member| passed.iter().any(|step| step.key == member.key))
+        };
+        if !Run::all(node)
+            .iter()
+            .any(|run| run.is_active() && has_step(run))
+        {
+            return Ok(passed.iter().filter_map(|step| step.name.clone()).collect());
+        }
+        clock.sleep(RUN_POLL_INTERVAL).await;
+        wait.timeout = deadline.saturating_sub(clock.elapsed());
+        if wait.timeout.is_zero() {
+            let message = "not done in time: a step is being reprocessed";
+            return Err(Error::new(ErrorKind::Timeout, message).into());
+        }
+    }
 }
 
 /// Replaces each plain view by the topics that it reads.

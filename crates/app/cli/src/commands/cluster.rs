@@ -351,6 +351,7 @@ async fn print_status(node: &Node, client: &Client) -> Result<(), Error> {
         report_balancer(&nodes);
         print_memory(&nodes)?;
         print_moves(node, client).await?;
+        super::reprocess::print_runs(client).await?;
         if !lines.is_empty() {
             print_result(node.output, &format!("\nProblems:{lines}"), &Value::Null)?;
         }

@@ -83,7 +83,11 @@ pub async fn run(command: Verify) -> Result<(), Error> {
         if format == Format::Table {
             print_report(&format!("{object:width$}"), &report)?;
             if let Some(time) = report.finished_at.filter(|_| command.last) {
-                writeln!(std::io::stdout(), "    checked at {}", utc_minute(time))?;
+                writeln!(
+                    std::io::stdout(),
+                    "    the check ended at {}",
+                    utc_minute(time)
+                )?;
             }
         }
         answers.push(answer);

@@ -302,11 +302,12 @@ impl Parts {
         self.core.router.partitions.set_readers(Some(readers));
     }
 
-    /// Creates the routes of the API, and lets the controller finish their deletions of queues.
+    /// Creates the routes of the API, and lets the controller finish the work that they begin.
     fn routers(&self, api: Arc<Api>) -> Routers {
         let routers = Routers::new(&api);
         let quorum = self.core.quorum.clone();
         let tasks = api.runtime.tasks.clone();
+        tasks.spawn_until_stopped("reprocessing", reprocess(api.clone(), quorum.clone()));
         tasks.spawn_until_stopped("deleted queues", async move {
             let mut changes = quorum.changes();
             loop {
@@ -339,6 +340,26 @@ impl Parts {
             what: "oidc.issuer",
             reason: error.message,
         })
+    }
+}
+
+/// Advances the runs of `millstream reprocess` while this node is the controller.
+async fn reprocess(api: Arc<Api>, quorum: millstream_quorum::Handle) {
+    let mut changes = quorum.changes();
+    let mut deployments = api.host.watch();
+    loop {
+        if quorum.controller() == Some(quorum.node_id())
+            && quorum.reaches_majority()
+            && let Some(pause) = millstream_http::advance_reprocessing(&api).await
+        {
+            api.runtime.clock.sleep(pause).await;
+            continue;
+        }
+        tokio::select! {
+            biased;
+            _ = changes.wait(millstream_runtime::Deadline::NONE) => {}
+            Ok(()) = deployments.changed() => {}
+        }
     }
 }
 

@@ -620,6 +620,8 @@ impl<'a> Follower<'a> {
                 bytes: snapshot.bytes(),
                 rows: snapshot.rows(),
                 bad_records: snapshot.bad_records(),
+                has_erased: !form.is_upsert
+                    && progress.partitions.values().any(|it| it.erased_to.0 > 0),
             };
         }
         let mut has_former_rows = false;

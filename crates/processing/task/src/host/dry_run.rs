@@ -93,6 +93,7 @@ impl Host {
 
     /// Refuses a new deployment that would, by its default start, repeat the work of another cluster.
     pub(super) fn check_start(&self, next: &Deployment) -> Result<(), Error> {
+        self.check_runs(next)?;
         let footprint = self.kind(next.key.kind)?.footprint(next);
         let topics = &self.inner.context.topics;
         let mut written = footprint.owned.iter().chain(&footprint.outputs);

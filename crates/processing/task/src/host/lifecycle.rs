@@ -490,6 +490,7 @@ impl Host {
     pub(super) async fn remove(&self, key: &DeploymentKey, is_forced: bool) -> Result<(), Error> {
         let current = self.existing(key)?;
         let mut steps = Vec::new();
+        current.check_not_member()?;
         self.check_unused(key)?;
         self.inner.store.check_deletable(key)?;
         if !is_forced && let Ok(kind) = self.kind(key.kind) {

@@ -50,6 +50,9 @@ pub struct LakeContent {
     /// Ids of the snapshots that keep the rows of records which the log has lost.
     #[serde(default)]
     pub kept_snapshots: Vec<String>,
+    /// Set if rows were erased in the table.
+    #[serde(default)]
+    pub has_erased: bool,
 }
 
 /// The part of a deployment's status that the writer of a table reports.

@@ -6,6 +6,7 @@ mod ledger;
 mod lookups;
 mod pipeline;
 mod queue;
+mod reprocess;
 mod topics;
 mod transactions;
 mod windows;
@@ -19,7 +20,7 @@ use serde_json::{Value, json};
 pub const NOISE: &str = "noise";
 
 /// Events that enough seeds must have.
-pub const EVENTS: [&str; 10] = [
+pub const EVENTS: [&str; 11] = [
     "commit",
     "abort",
     "cold read",
@@ -27,6 +28,7 @@ pub const EVENTS: [&str; 10] = [
     "redelivery",
     "interrupted reset",
     "interrupted deletion",
+    "interrupted reprocessing",
     "stalled producer",
     "unknown commit of a sink",
     "restore",
@@ -80,6 +82,7 @@ pub async fn create(
     }
     if is_drawn() {
         all.push(Box::new(commands::Commands::new(cluster).await));
+        all.push(Box::new(reprocess::Reprocess::new(cluster).await));
     }
     if is_drawn() {
         all.push(Box::new(topics::TopicChanges::new(cluster)));

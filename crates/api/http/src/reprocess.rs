@@ -1,0 +1,14 @@
+//! Reprocessing: makes a pipeline look as if the deployed code of one step had always run.
+//!
+//! The [`scope`] of that step has its *members*: the deployments that run again or skip the replay.
+//! The [`plan`] shows the scope with its losses, once the [`history`] of the inputs has proved
+//! sufficient. A [`run`] is stored in the metadata, and the controller advances it.
+
+mod history;
+pub mod plan;
+pub mod run;
+mod scope;
+#[cfg(test)]
+mod tests;
+
+pub use run::advance_reprocessing;
