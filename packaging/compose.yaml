@@ -22,7 +22,7 @@ x-node: &node
   healthcheck:
     test: [CMD, millstream, cluster, status]
     interval: 5s
-    start_period: 1m
+    start_period: 3m
 
 services:
   # Creates the cluster's token once. It stays as long as the data does.

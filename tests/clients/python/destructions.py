@@ -151,6 +151,12 @@ def routes():
         verb = "purge" if kind == "delay" else "reset"
         route(f"POST /v1/{kind}s/{{}}/{{{verb}}}", name, f"{verb} {kind}:{name}", {"to": "latest"})
         route(f"DELETE /v1/{kind}s/{{}}", name, f"delete {kind}:{name}")
+    # The replay fails, so the run lasts until it is abandoned.
+    database.execute("CREATE TABLE zeros (n int); INSERT INTO zeros VALUES (0); CREATE STREAM ratios AS SELECT n FROM zeros")
+    http("POST /v1/wait", {"names": ["ratios"]})
+    database.execute("CREATE OR REPLACE STREAM ratios AS SELECT 1 / n AS n FROM zeros")
+    route("POST /v1/reprocess", "", "reprocess stream:ratios", {"name": "ratios", "accept_loss": ["topic/ratios"]})
+    route("DELETE /v1/reprocess/{}", "ratios", "abandon reprocess stream:ratios")
 
 
 def aws():

@@ -33,7 +33,7 @@ fn deploy(node: &Node, name: &str, body: &str, options: &str) -> String {
         format!("export function process(record, out) {{ const {{ n }} = record.json(); {body} }}");
     std::fs::write(&path, script).unwrap();
     let command = format!("function deploy {name} {} {options}", path.display());
-    let output = node.run(&Vec::from_iter(command.split(' ')));
+    let output = node.run(&Vec::from_iter(command.split_whitespace()));
     let said = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success(), "{said}");
     said
@@ -83,12 +83,22 @@ fn bad_requests_change_nothing() {
     let node = Node::start(&[]);
     pipeline(&node);
     assert!(parse(&node, RIGHT).contains("`millstream reprocess parse`"));
-    ok(&node, "connector create made --type generator --topic made");
+    deploy(&node, "called", RIGHT, "");
+    ok(&node, "bus create shop");
+    node.ok(&[
+        "schedule",
+        "create",
+        "made",
+        "rate(1 hour)",
+        "--bus",
+        "shop",
+    ]);
     for (command, expected) in [
         ("reprocess parse --yes", "needs --accept-loss topic/events"),
         ("reprocess parse --accept-loss topic/events", "add --yes"),
         ("reprocess missing", "no function, stream or view"),
         ("reprocess made", "for a source"),
+        ("reprocess called", "that reads topics"),
         ("reprocess fired", "only a function, stream or view"),
         ("reprocess parse --keep events", "expected topic/NAME"),
         ("reprocess parse --keep topic/raw", "does not write to it"),
@@ -109,6 +119,7 @@ fn bad_requests_change_nothing() {
 fn a_run_needs_the_rights_for_all_members() {
     let node = Node::start(&[crate::listeners::http::USERS]);
     let root = crate::listeners::http::Curl::user(&node, "root");
+    root.create_user("writer", "write");
     root.create_user("one", "none");
     let one = crate::listeners::http::Curl::user(&node, "one");
     ok(&node, "topic create raw");
@@ -273,7 +284,9 @@ fn a_failed_replay_holds_its_members_until_it_is_repeated() {
     assert_eq!(sql(&node, "SELECT n FROM total"), "n\n-6\n");
 
     // The replay has old timestamps, and must stay for the view, which has not started yet.
-    let written = numbers(&node, "events");
+    eventually("the replay is readable", TIMEOUT, || {
+        (numbers(&node, "events") == [1, 2]).then_some(())
+    });
     ok(&node, "topic alter events -c retention.ms=1");
     for _ in 0..2 {
         ok(&node, "topic create expiring -c retention.ms=1");
@@ -283,7 +296,7 @@ fn a_failed_replay_holds_its_members_until_it_is_repeated() {
         });
         ok(&node, "topic delete expiring");
     }
-    assert_eq!((numbers(&node, "events"), written.len()), (written, 2));
+    assert_eq!(numbers(&node, "events"), [1, 2]);
     ok(&node, "topic alter events -c retention.ms=-1");
 
     // The second cut has the bounds of the first, so the waiting records are no part of it.
@@ -370,6 +383,28 @@ fn kept_groups_and_queues_get_nothing_and_a_pause_stays() {
     refused(&node, "wait parse", &["is paused"]);
 }
 
+#[test]
+fn a_linked_copy_gets_the_deletion_and_its_table_keeps_the_old_rows() {
+    let (node, copy) = (Node::start(&[]), Node::start(&[]));
+    pipeline(&node);
+    ok(
+        &copy,
+        &format!("link create old --url {} --topics events", node.kafka),
+    );
+    ok(&copy, "topic alter events -c lake.enable=true");
+    ok(&copy, "lake commit events");
+    parse(&node, RIGHT);
+    ok(&node, RUN);
+    eventually("the copy has only the replay", TIMEOUT, || {
+        let lines = copy.run_if_alive(&["topic", "consume", "events"])?;
+        (lines == ok(&node, "topic consume events")).then_some(())
+    });
+    assert_eq!(
+        sql(&copy, r#"SELECT count(*) AS n FROM "events$history""#),
+        "n\n6\n"
+    );
+}
+
 /// Each pipeline is interrupted at another step of its run.
 #[test]
 fn a_restored_cluster_finishes_the_runs_of_its_backup() {
@@ -412,6 +447,11 @@ fn a_restored_cluster_finishes_the_runs_of_its_backup() {
 
     let node = Node::start(&settings);
     ok(&node, "tier restore --yes");
+    refused(&node, "wait", &["is paused", "resume it"]);
+    for (at, name) in names.iter().enumerate() {
+        ok(&node, &format!("function resume {name}"));
+        ok(&node, &format!("rule resume fired{at}"));
+    }
     ok(&node, "wait --timeout 120");
     for at in 0..names.len() {
         assert_eq!(numbers(&node, &format!("events{at}")), [1, 2, 3, 4], "{at}");

@@ -131,7 +131,7 @@ fn projects_test_preview_apply_and_export_scripts() {
             "[[step]]\nsend.raw = [{ value = {} }]\nexpect.out = [{ value = { version = 2 } }]";
         file(&node, "tests/version.toml", step);
         assert_contains(&ok(&node, "test"), &["1 passed"]);
-        ok(&node, "apply");
+        assert_contains(&ok(&node, "apply"), &["`millstream reprocess function/f`"]);
 
         ok(&node, "export copy --only p");
         let exported = node.folder().join("copy/functions/f").join(name);

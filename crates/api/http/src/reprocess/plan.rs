@@ -6,7 +6,9 @@ use crate::ports::Node;
 use millstream_access::{Caller, Intent, Right};
 use millstream_operations::GroupDetail;
 use millstream_task::object::{Graph, Harm, Loss};
-use millstream_task::{DeploymentSpec, DeploymentState, Error, LakeSpec, RecordCount, State};
+use millstream_task::{
+    DeploymentKey, DeploymentSpec, DeploymentState, Error, LakeSpec, RecordCount, State,
+};
 use millstream_types::ErrorKind;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +31,8 @@ pub struct Plan {
     pub warnings: BTreeSet<String>,
     /// Members that are paused or have failed.
     pub stopped: BTreeSet<String>,
+    /// Members that run again although they are paused.
+    pub paused: BTreeSet<String>,
 }
 
 pub struct Line {
@@ -111,7 +115,16 @@ pub async fn make(
             })?;
         }
     }
-    Ok(Plan::describe(&pipeline, scope, &facts, request))
+    let paused = scope.reruns().filter(|it| is_paused(node, &it.key));
+    Ok(Plan {
+        paused: paused.map(|member| member.id.clone()).collect(),
+        ..Plan::describe(&pipeline, scope, &facts, request)
+    })
+}
+
+pub fn is_paused(node: &Node, key: &DeploymentKey) -> bool {
+    let stored = node.host.deployment(key);
+    stored.is_some_and(|stored| stored.state == DeploymentState::Paused)
 }
 
 impl Request<'_> {

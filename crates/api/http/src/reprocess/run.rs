@@ -2,15 +2,14 @@
 //! whichever node is the controller advances it. An *attempt* does the work of one stage, and then
 //! stores the next. All that work can be repeated, and a stored change ends every older attempt.
 
-use super::plan::{self, Request};
+use super::plan::{self, Request, is_paused};
 use super::scope::{Member, Scope};
 use crate::ports::Node;
 use futures::future::{BoxFuture, join_all, try_join_all};
 use millstream_metadata::deployments::Put;
 use millstream_metadata::{DeploymentKey as StoredKey, DeploymentRecord};
 use millstream_task::{
-    CommittedOffset, Deployment, DeploymentKey, DeploymentState, Error, ReplayStep, Step,
-    between_steps,
+    CommittedOffset, Deployment, DeploymentKey, Error, ReplayStep, Step, between_steps,
 };
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
@@ -62,7 +61,8 @@ pub struct Run {
     /// Number of times that a run with this name was stored.
     pub generation: u32,
     pub modified_ms: i64,
-    /// Members that run only for the replay, because a user has paused them.
+    /// Members that run only for the replay, because they were paused in the plan. A later pause,
+    /// such as that of a restore, makes the run wait.
     pub paused: BTreeSet<String>,
     /// Generations of the members at the cut.
     pub generations: BTreeMap<String, u32>,
@@ -235,6 +235,10 @@ impl Run {
         self.mark()?;
         self.is_closing = !self.is_closing && !self.closers().is_empty();
         if self.current().next().is_none() {
+            let resumed = self.scope.reruns().filter(|it| !is_paused(node, &it.key));
+            for member in resumed {
+                self.paused.remove(&member.id);
+            }
             self.begin_cut(node);
         } else if !self.is_closing {
             self.stage += 1;
@@ -261,9 +265,6 @@ impl Run {
             if let Some(stored) = host.deployment(&member.key) {
                 self.generations
                     .insert(member.id.clone(), stored.generation);
-                if stored.state == DeploymentState::Paused {
-                    self.paused.insert(member.id.clone());
-                }
             }
         }
         self.mark()?;
@@ -319,7 +320,14 @@ impl Run {
                     .replay(&member.key, ReplayStep::Skip { topics })
                     .await?;
             }
-            if !member.refilled.is_empty() {
+            if !member.refilled.is_empty() && is_paused(node, &member.key) {
+                // After a restore, its table can belong to a cluster that still runs.
+                let reason = format!(
+                    "its topics were reprocessed while it was paused: run `millstream connector snapshot {}`, and resume it",
+                    member.key.name
+                );
+                node.host.suspend(&member.key, reason).await?;
+            } else if !member.refilled.is_empty() {
                 node.host
                     .refill_member(&member.key, &member.refilled)
                     .await?;
@@ -372,7 +380,7 @@ impl Run {
                 && member.reruns
                 && (member.has_effects || member.id == self.name);
             if stored.replay.is_some_and(|replay| replay.run == self.name) {
-                if is_unfinished || self.paused.contains(&member.id) {
+                if is_unfinished || self.cut > 0 && self.paused.contains(&member.id) {
                     node.host.pause(&member.key).await?;
                 }
                 node.host.replay(&member.key, ReplayStep::Leave).await?;

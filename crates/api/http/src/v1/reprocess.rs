@@ -129,6 +129,7 @@ async fn start(
         generation: last.map_or(0, |run| run.generation),
         ..Run::default()
     });
+    run.paused.extend(plan.paused);
     if running.is_some() {
         run.begin_cut(&node);
     }
