@@ -348,20 +348,21 @@ fn disturb_inputs(node: &Node) {
         "a|{\n"
     ));
     shop.sql("ALTER TABLE widened ADD COLUMN more bigint");
-    for line in [
-        "topic empty emptied --yes",
-        "topic alter altered --config cleanup.policy=compact",
-        "topic alter altered --config cleanup.policy=delete",
-        "topic alter grown --partitions 2",
-        "topic alter compacted --config cleanup.policy=compact --config segment.ms=1 --config min.cleanable.dirty.ratio=0",
-    ] {
-        ok(node, line);
+    ok(node, "topic empty emptied --yes");
+    ok(node, "topic alter grown --partitions 2");
+    for topic in ["compacted", "altered"] {
+        let options = "--config segment.ms=1 --config min.cleanable.dirty.ratio=0";
+        ok(
+            node,
+            &format!("topic alter {topic} --config cleanup.policy=compact {options}"),
+        );
+        eventually("the topic is compacted", TIMEOUT, || {
+            insert(topic, 1, "10:00");
+            let first = shop.rows(&format!("SELECT min(_offset) > 0 FROM {topic}"));
+            (first == ["true"]).then_some(())
+        });
     }
-    eventually("the topic is compacted", TIMEOUT, || {
-        insert("compacted", 1, "10:00");
-        let first = shop.rows("SELECT min(_offset) > 0 FROM compacted");
-        (first == ["true"]).then_some(())
-    });
+    ok(node, "topic alter altered --config cleanup.policy=delete");
 }
 
 #[test]

@@ -436,6 +436,9 @@ impl ScanState {
         }
         let bytes: usize = fetched.batches.iter().map(bytes::Bytes::len).sum();
         scan.counters.add_read(bytes);
+        if let Some(seen) = &scan.log.seen {
+            seen.note_gaps(&fetched, self.chunk.next, &scan.layout);
+        }
         self.reservation.try_resize(bytes)?;
         if bytes == 0 && scan.log.seen.is_some() {
             let message = format!("{scan:?} is not readable to its end at the moment");

@@ -174,15 +174,20 @@ impl ViewCheck<'_> {
         } = self.deployment;
         let topics = self.check.topics();
         let clock = &self.check.runtime().clock;
-        let patience = STALL_TIME_MAX + Duration::from_millis(self.spec.commit_interval_ms.unwrap_or(0));
+        let patience =
+            STALL_TIME_MAX + Duration::from_millis(self.spec.commit_interval_ms.unwrap_or(0));
         let mut progress = None;
         let mut deadline = clock.elapsed() + patience;
         while clock.elapsed() < deadline {
             let status = self.check.host().deployment_status(key);
-            let status = status.filter(|it| it.generation == *generation && it.restarts == *restarts);
+            let status =
+                status.filter(|it| it.generation == *generation && it.restarts == *restarts);
             let state = status.as_ref().map(|it| it.state);
             if state == Some(State::Failed) {
-                return Err(Stop::Failed(Error::new(ErrorKind::Invalid, "it has failed")));
+                return Err(Stop::Failed(Error::new(
+                    ErrorKind::Invalid,
+                    "it has failed",
+                )));
             }
             // Before the first commit of this run, the last one can be that of another query.
             if state == Some(State::Running)
@@ -192,7 +197,8 @@ impl ViewCheck<'_> {
             {
                 return Ok((output, commit));
             }
-            let is_behind = status.filter(|it| it.state != State::Running || it.recomputing || it.partial);
+            let is_behind =
+                status.filter(|it| it.state != State::Running || it.recomputing || it.partial);
             let now = is_behind.map(|it| (it.counts.records_in, it.restore_percent));
             if now > progress {
                 progress = now;
@@ -200,7 +206,9 @@ impl ViewCheck<'_> {
             }
             clock.sleep(POLL_INTERVAL).await;
         }
-        Err(unavailable("it has no complete results at the moment".to_owned()))
+        Err(unavailable(
+            "it has no complete results at the moment".to_owned(),
+        ))
     }
 
     /// Requires that the log still has the records on both sides of a commit.
@@ -263,7 +271,9 @@ impl ViewCheck<'_> {
             return Ok(());
         };
         let name = &topic.name;
-        Err(unavailable(format!("the topic {name:?} {flaw} the view's last commit")))
+        Err(unavailable(format!(
+            "the topic {name:?} {flaw} the view's last commit"
+        )))
     }
 
     /// Returns a doubt that follows from the past of the view or of its inputs.
@@ -277,18 +287,18 @@ impl ViewCheck<'_> {
         let mut ids = state.schema_ids.iter();
         let id_of = |name: &String| Some(topics.topic(name)?.id);
         let doubts = [
-            (self.has_records(spec.late_topic.clone()).await?, "it has left out late rows"),
             (
-                spec.on_error == ErrorPolicy::Skip || self.has_records(spec.dead_letter_topic()).await?,
+                self.has_records(spec.late_topic.clone()).await?,
+                "it has left out late rows",
+            ),
+            (
+                spec.on_error == ErrorPolicy::Skip
+                    || self.has_records(spec.dead_letter_topic()).await?,
                 "it skips records on which it fails",
             ),
             (
                 ids.any(|(subject, id)| schemas.latest(subject).map(|it| it.id) != *id),
                 "an input has got another schema since its statement",
-            ),
-            (
-                (state.record_inputs.iter().filter_map(id_of)).any(|id| topics.policy_changes(id) > 0),
-                "an input can have been compacted for a while",
             ),
             (
                 (state.table_inputs.iter().filter_map(id_of)).any(|id| topics.has_grown(id)),
@@ -337,8 +347,12 @@ async fn add_computed(channel: &Channel, pairs: &mut Pairs) -> Result<Option<Str
 /// apart.
 fn has_one_end_for_each_scan(inputs: &[InputEnds]) -> bool {
     inputs.iter().all(|one| {
-        let is_twin = |other: &&InputEnds| other.topic == one.topic && other.is_table == one.is_table;
-        inputs.iter().filter(is_twin).all(|twin| twin.ends == one.ends)
+        let is_twin =
+            |other: &&InputEnds| other.topic == one.topic && other.is_table == one.is_table;
+        inputs
+            .iter()
+            .filter(is_twin)
+            .all(|twin| twin.ends == one.ends)
     })
 }
 

@@ -16,10 +16,11 @@ use datafusion::error::DataFusionError;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use millstream_record::Columns;
-use millstream_task::{InputEnds, is_repeat};
+use millstream_task::{Fetched, InputEnds, is_repeat};
 use millstream_types::{Offset, TimestampMs, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Size at which a message with rows is complete.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -28,7 +29,9 @@ const CHUNK_BYTES: usize = 1 << 20;
 pub(super) enum Answer {
     /// The message has records. All copies of a row have the number 0 in their key.
     Rows,
-    End { doubt: Option<String> },
+    End {
+        doubt: Option<String>,
+    },
     Refused(String),
 }
 
@@ -36,15 +39,24 @@ pub(super) enum Answer {
 pub(crate) struct SeenRecords {
     inputs: Vec<InputEnds>,
     skips_repeats: bool,
+    /// Set if compaction, which may be switched off by now, has removed some that are no table's.
+    has_gaps: AtomicBool,
 }
 
 impl SeenRecords {
     /// Returns the end of a scan with these columns.
     pub(crate) fn end(&self, partition: TopicPartition, layout: &Layout) -> Offset {
         let mut inputs = self.inputs.iter();
-        let input = inputs.find(|it| it.topic == partition.topic && it.is_table == is_table(layout));
+        let input =
+            inputs.find(|it| it.topic == partition.topic && it.is_table == is_table(layout));
         let end = input.and_then(|it| it.ends.get(partition.partition.0.unsigned_abs() as usize));
         end.copied().unwrap_or_default()
+    }
+
+    pub(crate) fn note_gaps(&self, fetched: &Fetched, from: Offset, layout: &Layout) {
+        if !is_table(layout) && fetched.gaps_end(from).is_some() {
+            self.has_gaps.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Returns the offsets of the records that such a scan leaves out.
@@ -101,9 +113,8 @@ async fn send_rows(
     let plan = exact_sum::replace_sums(plan).map_err(explain)?;
     let rows = execute_plan(state, &context, plan, Purpose::Read).await;
     let mut rows = rows.map_err(explain)?;
-    let send = |chunk: &Columns| {
-        channel.send(Message::new(&Answer::Rows).with([encode_columns(chunk)]))
-    };
+    let send =
+        |chunk: &Columns| channel.send(Message::new(&Answer::Rows).with([encode_columns(chunk)]));
     let mut chunk = Columns::default();
     while let Some(batch) = rows.try_next().await.map_err(explain)? {
         let changes = insertions(&program, &batch).map_err(explain)?;
@@ -119,9 +130,13 @@ async fn send_rows(
     check_no_panic()?;
     send(&chunk).await?;
     let left_out = context.counters.left_out();
-    let has_bad = left_out.iter().any(|it| it.field.is_none() && it.records > 0);
+    let has_bad = left_out
+        .iter()
+        .any(|it| it.field.is_none() && it.records > 0);
     let bad = has_bad.then_some("the query leaves out records that do not fit their schema");
-    let doubt = program.doubt.or(bad).map(str::to_owned);
+    let has_gaps = (context.log.seen.iter()).any(|it| it.has_gaps.load(Ordering::Relaxed));
+    let gaps = has_gaps.then_some("an input was compacted for a while");
+    let doubt = program.doubt.or(bad).or(gaps).map(str::to_owned);
     Ok(Answer::End { doubt })
 }
 
@@ -133,6 +148,7 @@ fn context(engine: &Engine, spec: &StreamSpec, inputs: Vec<InputEnds>) -> Arc<Co
         context.log.seen = Some(Arc::new(SeenRecords {
             inputs,
             skips_repeats: !spec.processes_repeats(),
+            has_gaps: AtomicBool::new(false),
         }));
         context.schemas = Arc::new(PinnedSchemas {
             registry: engine.schemas(),
