@@ -5,6 +5,7 @@ use super::scope::{Member, Part, Pipeline, Scope};
 use crate::ports::Node;
 use millstream_access::{Caller, Intent, Right};
 use millstream_operations::GroupDetail;
+use millstream_task::function_spec::FunctionSpec;
 use millstream_task::object::{Graph, Harm, Loss};
 use millstream_task::{
     DeploymentKey, DeploymentSpec, DeploymentState, Error, LakeSpec, RecordCount, State,
@@ -329,6 +330,9 @@ impl Facts {
             {
                 stored.check_not_member()?;
             }
+            // Only the status of a function that runs shows whether it has timers.
+            let may_have_timers = status.state != State::Running
+                && FunctionSpec::of(&stored).is_some_and(|spec| spec.state.is_some());
             if let Some(reason) = stored.pause_reason.filter(|_| *reruns) {
                 let message =
                     format!("{id} can't run again until you take it over: it is {reason}");
@@ -341,7 +345,7 @@ impl Facts {
             // The event time of a function goes on with the clock while its inputs are idle.
             let follows_clock =
                 object.id.kind == "function" || object.footprint.timed_inputs.is_empty();
-            if follows_clock && object.kind.kind.stored_time(status).is_some() {
+            if may_have_timers || follows_clock && object.kind.kind.stored_time(status).is_some() {
                 self.clocked.insert(id.clone());
             }
         }
