@@ -95,26 +95,20 @@ fn author_counts_as_deleted_when_no_node_has_it() {
     root.create_user("bob", "read-only");
     replace_users(node, first, &format!("{ROOT}ann:ann-password"));
     node.ok(&["topic", "create", "numbers"]);
-    let names = ["a", "b", "c", "d"];
-    for name in names {
-        let rule = json!({"name": name, "spec": {"input": {"topic": "numbers"},
-            "pattern": {"n": [1]}, "target": {"topic": format!("copy-{name}")}}});
-        ann.expect(201, &format!("POST /v1/rules {rule}"));
-    }
-    let all_are = |state: &str| {
-        let path = |name| format!("GET /v1/rules/{name}");
-        names
-            .iter()
-            .all(|name| root.json(200, &path(name))["state"] == state)
-    };
-    eventually("both nodes run rules of ann", TIMEOUT, || {
-        let rows = cluster.status(0);
-        let owners = rows.iter().filter(|row| row["deployments"] != 0).count();
-        (owners == 2 && all_are("running")).then_some(())
+    let mut names = (0..50).map(|number| format!("copy{number}"));
+    let row = |name: &str| root.json(200, &format!("GET /v1/streams/{name}"));
+    let on_second_node = names.find(|name| {
+        let sql = format!("CREATE STREAM {name} AS SELECT _value FROM numbers");
+        ann.expect(201, &format!("POST /v1/streams {}", json!({"sql": sql})));
+        let running = eventually("the stream runs", TIMEOUT, || {
+            Some(row(name)).filter(|row| row["state"] == "running")
+        });
+        running["node"] == 2
     });
+    let name = on_second_node.unwrap();
     replace_users(node, first, ROOT);
-    eventually("all rules are paused", TIMEOUT, || {
-        all_are("paused").then_some(())
+    eventually("the stream is paused", TIMEOUT, || {
+        (row(&name)["state"] == "paused").then_some(())
     });
 }
 
