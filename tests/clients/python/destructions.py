@@ -121,6 +121,7 @@ def routes():
     http("POST /v1/queues", {"name": "jobs", "spec": {}})
     for name in "ab":
         http(f"POST /subjects/{name}/versions", {"schema": '"int"'})
+    route("POST /v1/verify/{topic}/{}", "input", "repair topic:input", {"repair": True, "delete_extra": True})
     for row in [
         ("POST /v1/lake/{}/rebuild?accept_loss=true", "lake", "lake/rebuild"),
         ("PATCH /v1/topics/{}", "lake", "retention.ms.*topic:lake", {"configs": {"retention.ms": "1"}}),
