@@ -132,7 +132,7 @@ fn skip(shell: &Shell<'_>) {
 /// A reset that goes back names each topic and reader that would get duplicates.
 fn go_back(shell: &Shell<'_>) {
     let view = "CREATE MATERIALIZED VIEW total AS SELECT sum(amount) AS amount FROM b";
-    shell.ok(&["sql", view]);
+    shell.ok(&["sql", "-c", view]);
     shell.ok(&words("wait total"));
     for place in ["--to earliest", "--to 0", "--partition orders:0 --to 0"] {
         let refusal = shell.fails(&words(&format!("stream reset b {place}")));
