@@ -225,12 +225,17 @@ pub fn serve_takes_its_options(line: &CommandLine, folder: &Path, work: impl FnO
         "info",
     ];
     let log = folder.join("served.log");
-    let node = Running::start(line, &args, &[], &log, "http");
-    let shell = Shell::new(line, folder, &node.after("http"));
+    let node = Running::start(line, &args, &[], &log, r#"{"listener":"http""#);
+    let printed = node.startup_output.iter();
+    let listeners: Vec<Value> = printed
+        .map(|one| serde_json::from_str(one).unwrap())
+        .collect();
+    let http = listeners.last().unwrap()["address"].as_str().unwrap();
+    let shell = Shell::new(line, folder, http);
     let status = shell.rows(&["cluster", "status"]);
     assert_eq!(
         (&status[0]["node"], &status[0]["address"]),
-        (&Value::from(7), &Value::from(node.after("kafka")))
+        (&Value::from(7), &listeners[0]["address"])
     );
     assert_eq!(
         shell.ok(&["topic", "create", "three"]),

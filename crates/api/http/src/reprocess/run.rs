@@ -209,15 +209,10 @@ impl Run {
     }
 
     async fn drain(&mut self, node: &Node) -> Result<Option<Left>, Error> {
+        if let Some(left) = self.taken(node) {
+            return Ok(Some(left));
+        }
         for Member { key, .. } in self.scope.members.iter().filter(|_| self.stage == 0) {
-            // Another command has come between the plan and this phase.
-            let is_taken = |one: Deployment| {
-                one.is_deleting() || one.replay.is_some_and(|it| it.run != self.name)
-            };
-            if node.host.deployment(key).is_none_or(is_taken) {
-                self.is_abandoned = true;
-                return Ok(None);
-            }
             let run = self.name.clone();
             node.host.replay(key, ReplayStep::Join { run }).await?;
         }
@@ -404,6 +399,9 @@ impl Run {
     }
 
     async fn left_of_drain(&self, node: &Node) -> Result<Option<Left>, Error> {
+        if let Some(left) = self.taken(node) {
+            return Ok(Some(left));
+        }
         if self.is_closing {
             for member in self.closers() {
                 let left = left_of(node, member, &[]).await?;
@@ -449,6 +447,24 @@ impl Run {
             }
         }
         Ok(None)
+    }
+
+    /// Finds a member that another command has taken between the plan and the start of the run.
+    /// It reads the image, because the host can know less than the run, such as after a restore.
+    fn taken(&self, node: &Node) -> Option<Left> {
+        let image = node.access.image();
+        let is_taken = |Member { key, .. }: &&Member| {
+            let stored = image.deployment(key.kind.as_str(), &key.name);
+            let stored = stored.and_then(|one| Deployment::deserialize(&*one.value).ok());
+            stored.is_none_or(|one| {
+                one.is_deleting() || one.replay.is_some_and(|it| it.run != self.name)
+            })
+        };
+        let member = self.scope.members.iter().find(is_taken)?;
+        Some(Left {
+            text: format!("{} was deleted, or belongs to another run", member.id),
+            is_blocked: true,
+        })
     }
 
     /// Makes the plan again before the cut, because retention and other users have gone on.

@@ -224,19 +224,28 @@ pub async fn run(command: Serve) -> Result<(), Error> {
             return Ok(());
         }
     };
-    let mut out = std::io::stdout();
-    for (_, address) in &node.bound().kafka {
-        writeln!(out, "kafka {address}")?;
-    }
-    writeln!(out, "cluster {}", node.bound().cluster)?;
-    if let Some(address) = node.bound().postgres {
-        writeln!(out, "postgres {address}")?;
-    }
-    // Scripts wait for this line, so it comes last.
-    writeln!(out, "http {}", node.bound().http)?;
-    out.flush()?;
+    print_addresses(&node, command.log_format)?;
     tracing::info!(data = %data_dir.display(), "serving");
     serve_until(node, interrupted).await
+}
+
+/// The log of a container includes standard output, so these lines have the format of the log.
+fn print_addresses(node: &Node, format: LogFormat) -> std::io::Result<()> {
+    let mut out = std::io::stdout();
+    let mut print = |name: &str, address: &dyn std::fmt::Display| match format {
+        LogFormat::Text => writeln!(out, "{name} {address}"),
+        LogFormat::Json => writeln!(out, r#"{{"listener":"{name}","address":"{address}"}}"#),
+    };
+    for (_, address) in &node.bound().kafka {
+        print("kafka", address)?;
+    }
+    print("cluster", &node.bound().cluster)?;
+    if let Some(address) = &node.bound().postgres {
+        print("postgres", address)?;
+    }
+    // Scripts wait for this line, so it comes last.
+    print("http", &node.bound().http)?;
+    out.flush()
 }
 
 async fn start(settings: Settings) -> Result<Node, Error> {

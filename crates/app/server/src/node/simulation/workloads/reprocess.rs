@@ -46,10 +46,6 @@ impl Reprocess {
         workload
     }
 
-    fn cut(&self) -> Option<u64> {
-        Some(self.cluster.image().topic_named(STEPS[0])?.beginning.cut)
-    }
-
     /// Restarts any node, which can be the controller that advances the run.
     async fn interrupt(&mut self) {
         world::pause(400).await;
@@ -68,8 +64,8 @@ impl Reprocess {
 #[async_trait(?Send)]
 impl Workload for Reprocess {
     async fn step(&mut self) {
-        let cut = self.cut();
-        let body = json!({"name": STEPS[0], "accept_loss": ["topic/numbered", "topic/forwarded"]});
+        let cut = cut(self.cluster);
+        let body = json!({"name": STEPS[0], "accept_loss": ["function/numbered", "topic/numbered", "topic/forwarded"]});
         let outcome = self.cluster.request("POST /v1/reprocess", &body).await;
         tracing::info!("COMMAND reprocess: {outcome:?}");
         if outcome.is_ok() {
@@ -82,7 +78,7 @@ impl Workload for Reprocess {
 
     async fn check(&mut self) {
         eventually(async || {
-            if self.old_cut.is_some() && self.cut() <= self.old_cut {
+            if self.old_cut.is_some() && cut(self.cluster) <= self.old_cut {
                 return Err("the run has made no cut".to_owned());
             }
             settled(self.cluster).await
@@ -91,12 +87,22 @@ impl Workload for Reprocess {
     }
 
     async fn check_restored(&mut self, restored: &'static Cluster) {
+        for (kind, name) in ["functions", "functions", "rules"].into_iter().zip(STEPS) {
+            restored
+                .post(&format!("/v1/{kind}/{name}/resume"), json!({}))
+                .await;
+        }
         eventually(async || settled(restored).await).await;
     }
 }
 
+fn cut(cluster: &Cluster) -> Option<u64> {
+    Some(cluster.image().topic_named(STEPS[0])?.beginning.cut)
+}
+
 /// Succeeds if no run is left, and each step has written one result for each input.
 async fn settled(cluster: &Cluster) -> Result<(), String> {
+    let before = cut(cluster);
     let runs = cluster.request("GET /v1/reprocess", &Value::Null).await?;
     if runs[0]["phase"]
         .as_str()
@@ -107,6 +113,9 @@ async fn settled(cluster: &Cluster) -> Result<(), String> {
     let count = values(cluster, INPUT).await?.len();
     for topic in STEPS {
         let found = values(cluster, topic).await?;
+        if cut(cluster) != before {
+            return Err("a late request has begun a run".to_owned());
+        }
         let is_right = |(at, value): (usize, &Value)| value["n"] == at && value["seen"] == at;
         assert!(
             found.iter().enumerate().all(is_right),
