@@ -68,6 +68,9 @@ impl Also {
         let create = statement(create, StatementExpect::Ok);
         let drop = statement(format!("DROP {noun} {name}"), StatementExpect::Ok);
         match self {
+            Self::View if !is_long() => {
+                vec![create, read(format!("SELECT * FROM {name}"), None), drop]
+            }
             Self::View => {
                 // A view whose result SQL leaves open may differ, and is then not checked.
                 let script = format!(
@@ -93,6 +96,11 @@ impl Also {
             }
         }
     }
+}
+
+/// A check waits for the first commit of its view, which adds minutes to all files.
+fn is_long() -> bool {
+    std::env::var("MILLSTREAM_SCALE").is_ok_and(|scale| scale != "1")
 }
 
 fn in_any_order(mut expected: QueryExpect<Column>) -> QueryExpect<Column> {
