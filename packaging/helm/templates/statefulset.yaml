@@ -1,4 +1,7 @@
 {{- $name := .Release.Name }}
+{{- if gt (len $name) 52 }}
+{{- fail "the release's name has over 52 characters, so Kubernetes would create no pods" }}
+{{- end }}
 {{- $secret := .Values.secret | default $name }}
 {{- $domain := include "millstream.domain" . }}
 {{- $rack := ternary "" .Values.rack .Values.sharedMachines }}
@@ -120,7 +123,7 @@ spec:
             - {name: MILLSTREAM_CA_FILE, value: /etc/millstream/tls/ca.crt}
             - {name: MILLSTREAM_LOGIN_FILE, value: /etc/millstream/login/users}
             {{- range $option, $value := merge (dict) $options $own }}
-            - {name: {{ print "MILLSTREAM_" ($option | upper | replace "." "_") | quote }}, value: {{ quote $value }}}
+            - {name: {{ include "millstream.variable" $option | quote }}, value: {{ quote $value }}}
             {{- end }}
           envFrom: {{ toJson .Values.envFrom }}
           ports:

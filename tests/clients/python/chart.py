@@ -1,6 +1,7 @@
 """Renders and validates the Helm chart and the Compose file: chart.py TOOLS. The folder TOOLS has bin/helm and bin/docker-compose."""
 import json
 import pathlib
+import re
 import subprocess
 import sys
 
@@ -9,6 +10,7 @@ import yaml
 PACKAGING = pathlib.Path(__file__).resolve().parents[3] / "packaging"
 CHART = PACKAGING / "helm"
 DEFAULTS = yaml.safe_load((CHART / "values.yaml").read_text())
+SECRETS = re.findall(r"`(\S+)`\*\* \(.*secret\)", (PACKAGING.parent / "docs/reference/options.md").read_text())
 POD = "StatefulSet/one spec template spec"
 NODE = f"{POD} containers 0"
 JOB = "Job/one-project spec template spec"
@@ -36,6 +38,7 @@ RENDERED = [
     ({"options": {"log.cleaner.min.cleanable.ratio": 0.25}}, f"{NODE} args 2", "--set=log.cleaner.min.cleanable.ratio=0.25"),
     ({"options": {"audit.log.enable": False}}, f"{NODE} env MILLSTREAM_AUDIT_LOG_ENABLE value", "false"),
     ({"options": {"postgres.listener": "off"}}, f"{NODE} env MILLSTREAM_POSTGRES_LISTENER value", "off"),
+    ({"options": {"postgres.listener": False}}, f"{NODE} args 2", "--set=postgres.listener=off"),
     ({"logFormat": "json"}, f"{NODE} args 1", "--log-format=json"),
     ({"resources": {"limits": {"memory": "512Mi"}}}, f"{NODE} resources", {"requests": {"cpu": "500m"}, "limits": {"memory": "512Mi"}}),
     ({"podSecurityContext": {"runAsUser": 1000680000}, **PROJECT}, f"{JOB} securityContext runAsUser", 1000680000),
@@ -71,6 +74,8 @@ REFUSED = [
     ({"image": ""}, "--set image=NAME"),
     ({"rack": "region"}, "rack"),
     ({"options": {"log.retention.ms": 2**63 - 1}}, "put it in quotes"),
+    ({"options": {"log.retention.hours": 1, "log": {"retention": {"hours": 2}}}}, r"--set 'options.log\.retention\.hours=VALUE'"),
+    *(({"options": {name: "hush"}}, f"{name} is secret") for name in SECRETS),
     ({"external": {"nodePort": "a", "loadBalancer": "b"}}, "either"),
     ({"external": {"nodePort": "a"}, "replicas": 11}, "10 replicas"),
     ({"external": {"firstPort": 30101}}, "firstPort"),
@@ -112,6 +117,9 @@ for values, path, expected in RENDERED:
 for values, expected in [*REFUSED, *misspellings(DEFAULTS)]:
     done = helm(values, "template", "one")
     assert done.returncode and expected in done.stderr, f"{values} should be refused with {expected!r}: {done.stderr}"
+
+assert "sasl.users" in SECRETS, SECRETS
+assert [helm({}, "template", "a" * length).returncode for length in (52, 53)] == [0, 1]
 
 # No value can make a selector miss the nodes, or match the project's job.
 labels = {"app.kubernetes.io/name": "other"}

@@ -77,7 +77,10 @@ fn process_one_stops_while_it_waits_for_its_cluster() {
 #[test]
 fn commands_beside_a_node_need_only_variables() {
     let secret = tempfile::tempdir().unwrap();
-    mount(secret.path(), &[("users", "# a: b\nroot:a:b\nann:c\n")]);
+    mount(
+        secret.path(),
+        &[("users", "# a: b\nroot:old\nroot:a:b\nann:c\n")],
+    );
     let users = secret.path().join("users");
     let node = Node::start(&[&format!("sasl.users.file={}", users.display())]);
     let command = |line: &str| {

@@ -133,8 +133,10 @@ fn login() -> Result<Option<(String, Option<String>)>, Error> {
     };
     let text = std::fs::read_to_string(&path)
         .map_err(|error| Error::file("read", Path::new(&path), &error))?;
-    let mut lines = text.lines().filter(|line| !line.starts_with('#'));
-    match lines.find_map(|line| line.split_once(':')) {
+    let lines = text.lines().filter(|line| !line.starts_with('#'));
+    let logins = lines.filter_map(|line| line.split_once(':'));
+    // As in a node's file of users, a later line replaces the password of the same user.
+    match logins.reduce(|first, later| if later.0 == first.0 { later } else { first }) {
         Some((user, password)) => Ok(Some((user.to_owned(), Some(password.to_owned())))),
         None => Err(Error::Usage(format!(
             "MILLSTREAM_LOGIN_FILE names {path}, which has no line NAME:PASSWORD"

@@ -597,6 +597,9 @@ mod tests {
             error.contains("entry 2 is malformed") && !error.contains("hunter2"),
             "{error}"
         );
+        std::fs::write(&path, "# nobody\n").unwrap();
+        let error = load(&[&file]).unwrap_err().to_string();
+        assert!(error.contains("at least one user"), "{error}");
         std::fs::write(&path, "bob:two\nhunter2\n").unwrap();
         let error = load(&[&file]).unwrap_err().to_string();
         assert!(

@@ -426,7 +426,7 @@ fn a_new_user_inherits_no_login_of_an_earlier_one() {
     let mut node = Node::start(&[USERS, &format!("sasl.users.file={}", users.display())]);
     let [root, ann] = ["root", "ann"].map(|name| Curl::user(&node, name));
     let token = ann.json(201, r#"POST /v1/tokens {"name": "old"}"#);
-    std::fs::write(&users, "").unwrap();
+    std::fs::write(&users, "other:password").unwrap();
     node.kill_and_restart();
     root.create_user("ann", "write");
     Curl::new(

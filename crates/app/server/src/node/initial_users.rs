@@ -50,10 +50,8 @@ impl NodeUsers {
         let file = users.file.clone();
         loop {
             if let Some(path) = &file
-                && let Some(found) = self.read(path).await
-                && found != users.from_file
+                && users.update(self.read(path).await)
             {
-                users.from_file = found;
                 self.replace(users.all()).await;
             }
             if self.announce(self.current.names()).await && file.is_none() {
@@ -66,10 +64,7 @@ impl NodeUsers {
     /// Returns the users of the file, or notes the problem.
     async fn read(&self, path: &Path) -> Option<Vec<(String, String)>> {
         let content = self.runtime.disk.read(path).await;
-        let found = match parse_users_file(content.map(Vec::from)) {
-            Ok(users) if users.is_empty() => Err("at least one user".to_owned()),
-            other => other,
-        };
+        let found = parse_users_file(content.map(Vec::from));
         let problem = found.as_ref().err().map(|expected| {
             format!(
                 "keeps its previous users, because it can't use {}: expected {expected}",

@@ -13,14 +13,30 @@ pub struct Secrets {
     pub given: Vec<(String, String)>,
     /// `sasl.users.file`.
     pub file: Option<PathBuf>,
-    /// The users of the file when it was last read.
+    /// The users of the file that are in force.
     pub from_file: Vec<(String, String)>,
+    /// The users that the last check has found in the file, if it was usable.
+    last_found: Option<Vec<(String, String)>>,
 }
 
 impl Secrets {
     #[must_use]
     pub fn all(&self) -> Vec<(String, String)> {
         [self.given.as_slice(), self.from_file.as_slice()].concat()
+    }
+
+    /// Takes the result of a check of the file, and returns whether the users have changed. Two
+    /// checks in a row must agree, because a program may still write the file: half of a password
+    /// would log in, and the deployments of a missing user would be paused.
+    pub(crate) fn update(&mut self, found: Option<Vec<(String, String)>>) -> bool {
+        let before = std::mem::replace(&mut self.last_found, found);
+        match before {
+            Some(users) if Some(&users) == self.last_found.as_ref() && users != self.from_file => {
+                self.from_file = users;
+                true
+            }
+            _ => false,
+        }
     }
 }
 
@@ -64,6 +80,28 @@ pub(crate) fn parse_users_file(
     let text = content
         .and_then(|bytes| io::read_to_string(bytes.as_slice()))
         .map_err(|error| format!("a readable file with one NAME:PASSWORD per line ({error})"))?;
-    read_users(&text)
-        .map_err(|number| format!("one NAME:PASSWORD per line; line {number} is malformed"))
+    let users = read_users(&text)
+        .map_err(|number| format!("one NAME:PASSWORD per line; line {number} is malformed"))?;
+    if users.is_empty() {
+        return Err("at least one user".to_owned());
+    }
+    Ok(users)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_part_of_a_growing_file_applies() {
+        let text = "root:first\nann:second";
+        let parse = |len| parse_users_file(Ok(text.as_bytes()[..len].to_vec())).ok();
+        for len in 0..text.len() {
+            let mut users = Secrets::default();
+            let checks = [len, text.len(), text.len(), text.len()];
+            let changes = checks.map(|len| users.update(parse(len)));
+            assert_eq!(changes, [false, false, true, false], "{len}");
+            assert_eq!(Some(users.all()), parse(text.len()));
+        }
+    }
 }

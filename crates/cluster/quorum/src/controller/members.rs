@@ -17,6 +17,8 @@ const VOTERS_MAX: usize = 5;
 pub(crate) struct Member {
     pub is_voter: bool,
     /// Set if the member's log is nearly complete and its broker is running.
+    pub is_following: bool,
+    /// Set if it also has the last change of members.
     pub is_ready: bool,
 }
 
@@ -75,7 +77,16 @@ pub(crate) fn next_change(
             .filter(|other| rack(id).is_some() && rack(other) == rack(id))
             .count()
     };
-    let successor = spare.iter().copied().min_by_key(neighbours);
+    // A demoted voter often has that change before a learner in another rack does. If its vote
+    // returned to it for that reason, the two changes would repeat without end.
+    let learners = members
+        .iter()
+        .filter(|(id, one)| !one.is_voter && one.is_following && !leaves(id));
+    let fewest = learners.map(|(id, _)| neighbours(id)).min();
+    let successor = spare
+        .iter()
+        .copied()
+        .find(|id| Some(neighbours(id)) == fewest);
     let promotion = successor.map(Change::Promote);
     let is_settled = voters.len() % 2 == 1 && voters.iter().all(is_ready);
     let is_crowded = |id: &ReplicaId| {
@@ -111,6 +122,14 @@ mod tests {
         ReplicaId::from(number)
     }
 
+    fn member(is_voter: bool, is_ready: bool) -> Member {
+        Member {
+            is_voter,
+            is_following: is_ready,
+            is_ready,
+        }
+    }
+
     /// Applies changes until there are none. All learners catch up at once.
     fn settle(members: &mut BTreeMap<ReplicaId, Member>, registered: &[u64]) -> Vec<Change> {
         let registered: Vec<_> = registered.iter().copied().map(id).collect();
@@ -118,20 +137,8 @@ mod tests {
         while let Some(change) = next_change(id(1), members, &registered, &Retiring::default()) {
             changes.push(change);
             match change {
-                Change::Add(id) => drop(members.insert(
-                    id,
-                    Member {
-                        is_voter: false,
-                        is_ready: true,
-                    },
-                )),
-                Change::Promote(id) => drop(members.insert(
-                    id,
-                    Member {
-                        is_voter: true,
-                        is_ready: true,
-                    },
-                )),
+                Change::Add(id) => drop(members.insert(id, member(false, true))),
+                Change::Promote(id) => drop(members.insert(id, member(true, true))),
                 Change::Remove(id) => drop(members.remove(&id)),
                 Change::Demote(_) | Change::Resign => panic!("no node retires"),
             }
@@ -146,13 +153,7 @@ mod tests {
 
     #[test]
     fn voters_go_from_one_to_three_to_five_and_no_further() {
-        let mut members = BTreeMap::from([(
-            id(1),
-            Member {
-                is_voter: true,
-                is_ready: true,
-            },
-        )]);
+        let mut members = BTreeMap::from([(id(1), member(true, true))]);
         assert_eq!(settle(&mut members, &[1]), []);
         for (brokers, expected) in (1..=8).zip([1, 1, 3, 3, 5, 5, 5, 5]) {
             settle(&mut members, &(1..=brokers).collect::<Vec<_>>());
@@ -165,24 +166,12 @@ mod tests {
 
     #[test]
     fn a_learner_gets_no_vote_before_it_has_caught_up() {
-        let voter = Member {
-            is_voter: true,
-            is_ready: true,
-        };
-        let learner = Member {
-            is_voter: false,
-            is_ready: true,
-        };
+        let voter = member(true, true);
+        let learner = member(false, true);
         let mut members = BTreeMap::from([
             (id(1), voter),
             (id(2), learner),
-            (
-                id(3),
-                Member {
-                    is_ready: false,
-                    ..learner
-                },
-            ),
+            (id(3), member(false, false)),
         ]);
         let registered = [id(1), id(2), id(3)];
         assert_eq!(
@@ -210,10 +199,7 @@ mod tests {
             ("VDVL", 0, 0, None),
             ("VDVL", 0, 2, Some(Change::Demote(id(2)))),
         ] {
-            let member = |kind| Member {
-                is_voter: kind != 'L',
-                is_ready: kind != 'D',
-            };
+            let member = |kind| member(kind != 'L', kind != 'D');
             let members: BTreeMap<_, _> = (1..).map(id).zip(kinds.chars().map(member)).collect();
             let registered: Vec<_> = members.keys().copied().collect();
             let retiring = Retiring {
@@ -243,10 +229,7 @@ mod tests {
         ] {
             let nodes = Vec::from_iter((1..).map(id).zip(racks.chars()));
             let registered = Vec::from_iter(nodes.iter().map(|(id, _)| *id));
-            let member = |is_voter| Member {
-                is_voter,
-                is_ready: true,
-            };
+            let member = |is_voter| member(is_voter, true);
             let votes = (0..).map(|index| member(index < count));
             let mut members: BTreeMap<_, _> = registered.iter().copied().zip(votes).collect();
             let retiring = Retiring {
@@ -258,7 +241,15 @@ mod tests {
             };
             for step in 0.. {
                 assert!(step < 20, "{racks}");
-                match next_change(id(1), &members, &registered, &retiring) {
+                // Each change reaches the leader's rack before the learners of other racks.
+                let mut early = members.clone();
+                for (id, rack) in &nodes {
+                    early
+                        .entry(*id)
+                        .and_modify(|one| one.is_ready = one.is_voter || *rack == 'a');
+                }
+                let next = |members| next_change(id(1), members, &registered, &retiring);
+                match next(&early).or_else(|| next(&members)) {
                     Some(Change::Promote(id)) => members.insert(id, member(true)),
                     Some(Change::Demote(id)) => members.insert(id, member(false)),
                     None => break,
@@ -274,10 +265,7 @@ mod tests {
 
     #[test]
     fn a_learner_replaces_a_removed_voter() {
-        let voter = Member {
-            is_voter: true,
-            is_ready: true,
-        };
+        let voter = member(true, true);
         let mut members = BTreeMap::from([(id(1), voter), (id(2), voter), (id(3), voter)]);
         // Broker 3 came back with a new data folder, which is member 9.
         assert_eq!(

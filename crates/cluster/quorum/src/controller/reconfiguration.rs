@@ -148,7 +148,7 @@ impl Handle {
         let membership = metrics.membership_config.membership();
         let voters: BTreeSet<ReplicaId> = membership.voter_ids().collect();
         let image = self.image();
-        let is_ready = |id: &ReplicaId| {
+        let member = |id: &ReplicaId| {
             let matched = metrics
                 .replication
                 .as_ref()
@@ -160,18 +160,14 @@ impl Handle {
             // members.
             let answers = heard
                 .iter()
-                .any(|one| one.node == id.node && one.silence < SUSPICIOUS_AFTER)
-                && matched
-                    >= metrics
-                        .membership_config
-                        .log_id()
-                        .as_ref()
-                        .map(|change| change.index);
-            is_near && answers && image.is_alive(id.node)
-        };
-        let member = |id: &ReplicaId| Member {
-            is_voter: voters.contains(id),
-            is_ready: is_ready(id),
+                .any(|one| one.node == id.node && one.silence < SUSPICIOUS_AFTER);
+            let is_following = is_near && answers && image.is_alive(id.node);
+            let last_change = metrics.membership_config.log_id().as_ref();
+            Member {
+                is_voter: voters.contains(id),
+                is_following,
+                is_ready: is_following && matched >= last_change.map(|change| change.index),
+            }
         };
         membership
             .nodes()
