@@ -10,6 +10,7 @@ secret: ""
 # Secret with the keys tls.crt, tls.key and ca.crt. Defaults to RELEASE-tls.
 tlsSecret: ""
 # Options of all nodes, as in docs/reference/options.md, for example `log.retention.hours: 24`.
+# Secret ones go into a Secret in envFrom. A `super.users` must include the first user.
 options: {}
 # text or json.
 logFormat: text
@@ -65,7 +66,8 @@ serviceAccount:
   # Defaults to the name of the release.
   name: ""
   annotations: {}
-# Any uid works. Set the three ids to null if your platform assigns them.
+# Any uid works. Set the three ids to null if your platform assigns them. To change runAsUser later,
+# change fsGroup too: only then does Kubernetes open the existing files to it.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10001

@@ -39,6 +39,13 @@ image: {{ required "image is empty; build the Dockerfile, push the image, and ad
 securityContext: {{ toJson .Values.securityContext }}
 {{- end }}
 
+{{- /* An empty keystore turns off TLS for HTTP, for example behind an Ingress. */}}
+{{- define "millstream.scheme" }}
+{{- $options := dict }}
+{{- include "millstream.flatten" (dict "options" .Values.options "prefix" "" "into" $options) }}
+{{- dig "listener.name.http.ssl.keystore.location" "secret" $options | empty | ternary "http" "https" }}
+{{- end }}
+
 {{- /* The variable of an option. */}}
 {{- define "millstream.variable" -}}
 MILLSTREAM_{{ . | upper | replace "." "_" }}

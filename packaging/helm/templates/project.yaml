@@ -36,7 +36,7 @@ spec:
             # The nodes' own names are the only ones that every certificate has.
             {{- $urls := list }}
             {{- range until (int (min 3 .Values.replicas)) }}
-            {{- $urls = append $urls (printf "https://%s-%d.%s:9080" $.Release.Name . (include "millstream.domain" $)) }}
+            {{- $urls = append $urls (printf "%s://%s-%d.%s:9080" (include "millstream.scheme" $) $.Release.Name . (include "millstream.domain" $)) }}
             {{- end }}
             - {name: MILLSTREAM_HTTP, value: {{ join "," $urls | quote }}}
             - {name: MILLSTREAM_CA_FILE, value: /etc/millstream/tls/ca.crt}

@@ -119,7 +119,7 @@ spec:
             - {{ toJson . }}
             {{- end }}
             # Commands in the container need no flags: these variables are their login, and the options for `doctor`.
-            - {name: MILLSTREAM_HTTP, value: "https://$(POD).{{ $domain }}:9080"}
+            - {name: MILLSTREAM_HTTP, value: "{{ include "millstream.scheme" . }}://$(POD).{{ $domain }}:9080"}
             - {name: MILLSTREAM_CA_FILE, value: /etc/millstream/tls/ca.crt}
             - {name: MILLSTREAM_LOGIN_FILE, value: /etc/millstream/login/users}
             {{- range $option, $value := merge (dict) $options $own }}

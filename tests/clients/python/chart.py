@@ -17,6 +17,7 @@ JOB = "Job/one-project spec template spec"
 PEER = {"namespaceSelector": {"matchLabels": {"team": "a"}}}
 AFFINITY = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": []}}}
 PROJECT = {"project": {"configMap": "shop"}}
+PLAIN_HTTP = {"options": {"listener.name.http.ssl.keystore.location": ""}, "replicas": 1, **PROJECT}
 
 # Values, a path into the rendered objects, and what is there. A word of the path selects an item of a list by its index or name.
 RENDERED = [
@@ -39,6 +40,9 @@ RENDERED = [
     ({"options": {"audit.log.enable": False}}, f"{NODE} env MILLSTREAM_AUDIT_LOG_ENABLE value", "false"),
     ({"options": {"postgres.listener": "off"}}, f"{NODE} env MILLSTREAM_POSTGRES_LISTENER value", "off"),
     ({"options": {"postgres.listener": False}}, f"{NODE} args 2", "--set=postgres.listener=off"),
+    ({}, f"{NODE} env MILLSTREAM_HTTP value", "https://$(POD).one-nodes.space.svc.cluster.local:9080"),
+    (PLAIN_HTTP, f"{NODE} env MILLSTREAM_HTTP value", "http://$(POD).one-nodes.space.svc.cluster.local:9080"),
+    (PLAIN_HTTP, f"{JOB} containers 0 env MILLSTREAM_HTTP value", "http://one-0.one-nodes.space.svc.cluster.local:9080"),
     ({"logFormat": "json"}, f"{NODE} args 1", "--log-format=json"),
     ({"resources": {"limits": {"memory": "512Mi"}}}, f"{NODE} resources", {"requests": {"cpu": "500m"}, "limits": {"memory": "512Mi"}}),
     ({"podSecurityContext": {"runAsUser": 1000680000}, **PROJECT}, f"{JOB} securityContext runAsUser", 1000680000),
