@@ -131,6 +131,14 @@ const LONG: &[Check] = &[
         "cargo test --workspace --test e2e views::large_reads:: -- --ignored",
     ),
     Check(
+        "all-verify-views",
+        "MILLSTREAM_SEEDS=200 cargo test --workspace --test e2e views::verify:: -- --include-ignored --nocapture",
+    ),
+    Check(
+        "all-verify-sql-cases",
+        "MILLSTREAM_SCALE=2 cargo test --workspace --test slt files_pass_on_a_node",
+    ),
+    Check(
         "all-projects",
         "cargo test --workspace --test e2e projects:: -- --ignored --nocapture",
     ),
