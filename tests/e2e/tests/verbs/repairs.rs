@@ -131,18 +131,22 @@ fn skip(shell: &Shell<'_>) {
 
 /// A reset that goes back names each topic and reader that would get duplicates.
 fn go_back(shell: &Shell<'_>) {
-    let view = "CREATE MATERIALIZED VIEW total AS SELECT sum(amount) AS amount FROM b";
+    shell.ok(&words("topic create fees"));
+    shell.ok_with_input(&words("topic produce fees -p 0"), "{\"amount\":1}\n");
+    let stream = format!("CREATE STREAM c {AMOUNTS} fees");
+    let view = "CREATE MATERIALIZED VIEW total AS SELECT sum(amount) AS amount FROM c";
+    shell.ok(&["stream", "create", &stream]);
     shell.ok(&["sql", "-c", view]);
     shell.ok(&words("wait total"));
-    for place in ["--to earliest", "--to 0", "--partition orders:0 --to 0"] {
-        let refusal = shell.fails(&words(&format!("stream reset b {place}")));
-        for word in ["topic/b", "view/total", "reprocess", "--yes"] {
+    for place in ["--to earliest", "--to 0", "--partition fees:0 --to 0"] {
+        let refusal = shell.fails(&words(&format!("stream reset c {place}")));
+        for word in ["topic/c", "view/total", "reprocess", "--yes"] {
             assert!(refusal.contains(word), "{place}: {refusal}");
         }
     }
-    shell.ok(&words("stream reset b --to latest"));
+    shell.ok(&words("stream reset c --to latest"));
     shell.ok(&words("wait total"));
-    assert_eq!(shell.lines_of("b", 2).len(), 2);
+    assert_eq!(shell.ok(&words("topic consume c")), "{\"amount\":1}\n");
 }
 
 fn empty(shell: &Shell<'_>) {
