@@ -448,11 +448,14 @@ fn a_restored_cluster_finishes_the_runs_of_its_backup() {
     let node = Node::start(&settings);
     ok(&node, "tier restore --yes");
     refused(&node, "wait", &["is paused", "resume it"]);
-    for (at, name) in names.iter().enumerate() {
-        ok(&node, &format!("function resume {name}"));
-        ok(&node, &format!("rule resume fired{at}"));
-    }
-    ok(&node, "wait --timeout 120");
+    // A write of a run can come between the read and the write of a resume.
+    eventually("the resumed members are done", TIMEOUT, || {
+        for (at, name) in names.iter().enumerate() {
+            node.run_if_alive(&["function", "resume", name])?;
+            node.run_if_alive(&["rule", "resume", &format!("fired{at}")])?;
+        }
+        node.run_if_alive(&["wait", "--timeout", "120"])
+    });
     for at in 0..names.len() {
         assert_eq!(numbers(&node, &format!("events{at}")), [1, 2, 3, 4], "{at}");
         assert_eq!(

@@ -268,4 +268,15 @@ fn a_schedule_raises_the_problem_and_users_see_only_their_keys() {
     ok(&node, "connector accept copy");
     assert!(!has_problem(&node));
     node.verify_equal(&["copy", "--repair", "--delete-extra"]);
+    // A reason can be an error that quotes a record.
+    database.sql("shop", "ALTER TABLE copied DROP note");
+    assert_eq!(node.verify(&["copy"]).0, 1);
+    for user in ["root", "lister"] {
+        let status = Curl::user(&node, user).expect(200, &format!("GET {path}"));
+        assert_eq!(
+            status.contains("lost the column"),
+            user == "root",
+            "{status}"
+        );
+    }
 }

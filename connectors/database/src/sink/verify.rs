@@ -26,7 +26,7 @@ use comparison::Comparison;
 use ledger::Ledger;
 use millstream_connect::changes::Reader;
 use millstream_connect::{OperatorError, Report, SinkTarget, Spec, TargetIdentity, VerifyContext};
-use millstream_task::{Check, CheckPart, DeploymentSpec, State, TopicView};
+use millstream_task::{CheckPart, DeploymentSpec, State, TopicView};
 use millstream_types::ErrorKind;
 use run::Run;
 
@@ -94,9 +94,7 @@ impl TableCheck<'_> {
     /// Returns whether it has repaired a table at which the sink may have stopped.
     async fn verify<S: Session>(&self, server: &S::Server) -> Result<bool, OperatorError> {
         let check = self.context.check;
-        let name = format!("verify-{}", self.context.setup.connector);
-        let copies = check.copies().await?;
-        let scratch = copies.scratch(&name, Check::MEMORY_BYTES / 2).await?;
+        let scratch = check.scratch(&self.context.setup.connector).await?;
         let mut ledger = Ledger::new(scratch, check.topics(), self.topic);
         let verified = async {
             let Some(mut comparison) = self.open::<S>(server, &ledger).await? else {
@@ -164,6 +162,7 @@ impl TableCheck<'_> {
             written: written.unwrap_or_default(),
             table: table.into(),
             key: Vec::new(),
+            has_placeholders: false,
         };
         if let Err(reason) = comparison.find_key(&sample) {
             self.part.not_checked(reason);
@@ -174,7 +173,11 @@ impl TableCheck<'_> {
             let message = format!("{}: {grant}", finding.message);
             return Err(OperatorError::new(ErrorKind::Unauthorized, message));
         }
-        comparison.create_scratch().await?;
+        if !comparison.create_scratch().await? {
+            let reason = "the domain of a column refuses NULL, so deletes cannot be compared";
+            self.part.not_checked(reason);
+            return Ok(None);
+        }
         Ok(Some(comparison))
     }
 

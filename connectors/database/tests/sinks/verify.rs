@@ -3,7 +3,7 @@
 use crate::rig::{Rig, assert_has, either};
 use millstream_connect::testing::{key, until};
 use millstream_connector_database::testing::Database;
-use millstream_task::{CheckOutcome, CheckReport, CheckRequest, CheckStart, State};
+use millstream_task::{CheckOutcome, CheckReport, CheckRequest, CheckStart, Kind, State};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -319,10 +319,56 @@ async fn rows_of_unknown_origin_are_not_extra() {
         }
         let before = rig.sql(COUNT);
         let report = verify(&rig, DELETE).await;
-        assert_report(&report, CheckOutcome::Equal, &[]);
-        assert_has(&format!("{report:?}"), &["extra rows were not looked for"]);
+        let (outcome, limit) = if is_shared {
+            (CheckOutcome::Equal, "extra rows were not looked for")
+        } else {
+            (CheckOutcome::NotChecked, "has lost its first records")
+        };
+        assert_report(&report, outcome, &[]);
+        assert_has(&format!("{report:?}"), &[limit]);
         assert_eq!(rig.sql(COUNT), before);
+        rig.sql("DELETE FROM t WHERE id = 4");
+        assert_eq!(verify(&rig, CHECK).await.outcome, CheckOutcome::Differs);
+        assert_report(
+            &verify(&rig, REPAIR).await,
+            outcome,
+            &[r#"Missing {"id":4} repaired"#],
+        );
+        assert_eq!(rig.status().rows_differ, None);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_leaves_rows_that_can_be_right() {
+    let rig = Rig::new();
+    rig.compacted("u").await;
+    start(
+        &rig,
+        &rows(0..3),
+        json!({"topics": ["t", "u"]}),
+        json!({"table": "t"}),
+    )
+    .await;
+    rig.produce("u", &[row(1, 7)]).await;
+    rig.settle("u").await;
+    assert_report(
+        &verify(&rig, DELETE).await,
+        CheckOutcome::Differs,
+        &[r#"Changed {"id":1}n"#],
+    );
+    assert_eq!(rig.sql("SELECT n FROM t WHERE id = 1"), "7");
+
+    let rig = Rig::new();
+    rig.sql("CREATE TABLE t (id int PRIMARY KEY, n int); CREATE TABLE child (id int, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)");
+    start(&rig, &rows(0..3), json!({}), json!({})).await;
+    rig.sql("INSERT INTO t (id) VALUES (9); INSERT INTO child VALUES (9)");
+    let report = verify(&rig, DELETE).await;
+    assert_report(&report, CheckOutcome::Differs, &[r#"Foreign {"id":9}"#]);
+    assert_has(
+        &format!("{report:?}"),
+        &["a foreign key would change", "child"],
+    );
+    assert_eq!(rig.sql("SELECT id FROM child"), "9");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -341,6 +387,24 @@ async fn a_table_that_cannot_be_checked_says_why() {
             json!({}),
             "ALTER TABLE t DROP COLUMN n",
             "lost the column n",
+        ),
+        (
+            true,
+            json!({}),
+            either(
+                "ALTER TABLE t ALTER note TYPE varchar(2) USING 'to'",
+                "UPDATE t SET note = 'to'; ALTER TABLE t MODIFY note varchar(2)",
+            ),
+            "3 of its records do not fit",
+        ),
+        (
+            true,
+            json!({}),
+            either(
+                "CREATE DOMAIN word AS text NOT NULL; ALTER TABLE t ALTER note TYPE word",
+                "ALTER TABLE t DROP COLUMN n",
+            ),
+            either("the domain of a column", "lost the column n"),
         ),
     ] {
         let rig = Rig::new();
@@ -374,4 +438,18 @@ async fn a_missing_privilege_is_named_with_its_grant() {
     assert_has(&report.reason.unwrap(), &["temporary tables", grant]);
     rig.sql(grant);
     assert_report(&verify(&rig, CHECK).await, CheckOutcome::Equal, &[]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_sink_with_all_rows_is_checked_daily() {
+    let rig = Rig::new();
+    rig.compacted("t").await;
+    for (from, is_daily) in [("earliest", true), ("latest", false)] {
+        rig.deploy(json!({"from": from}), json!({})).await;
+        let sink = rig.host.deployments().remove(0);
+        assert_eq!(
+            rig.node.connectors().verify_every(&sink).is_some(),
+            is_daily
+        );
+    }
 }

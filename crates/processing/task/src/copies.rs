@@ -14,6 +14,7 @@ pub use scratch::Scratch;
 use crate::Error;
 use crate::context::Context;
 use millstream_local_copy::Limits;
+use millstream_runtime::RESERVE_FREE_BYTES_MIN;
 use millstream_types::{ErrorKind, TopicPartition};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -54,13 +55,26 @@ impl CopySource {
 #[derive(Clone)]
 pub struct Copies {
     context: Arc<Context>,
+    /// Limit of the space that the copies leave to the log.
+    reserved_bytes_max: u64,
 }
 
 impl Copies {
     pub(crate) fn new(context: &Arc<Context>) -> Self {
         Self {
             context: context.clone(),
+            reserved_bytes_max: RESERVED_BYTES_MAX,
         }
+    }
+
+    /// Returns access for copies that are deleted soon. They may take an eighth of the space that is
+    /// free now, even of the log's share, so that small ones also fit on a full disk.
+    pub(crate) async fn temporary(mut self) -> Self {
+        if let Some((free, _)) = self.space().await {
+            let left = free - free / 8;
+            self.reserved_bytes_max = left.clamp(RESERVE_FREE_BYTES_MIN, RESERVED_BYTES_MAX);
+        }
+        self
     }
 
     /// Returns whether the host has a folder for copies.
@@ -95,16 +109,11 @@ impl Copies {
     /// Fails, with a kind that is not retriable, if the log needs the rest of the disk.
     pub(crate) async fn check_space(&self) -> Result<(), Error> {
         let root = self.root()?;
-        // The folder itself may not exist yet, and a failed disk fails the next write.
-        let space = self
-            .context
-            .runtime
-            .disk
-            .space(root.parent().unwrap_or(root));
-        let Ok((free, total)) = space.await else {
+        // A failed disk fails the next write.
+        let Some((free, total)) = self.space().await else {
             return Ok(());
         };
-        let reserved = (total / 10).min(RESERVED_BYTES_MAX);
+        let reserved = (total / 10).min(self.reserved_bytes_max);
         if free >= reserved {
             return Ok(());
         }
@@ -169,6 +178,14 @@ impl Copies {
             Err(error) => tracing::debug!(%error, "a local copy was not deleted"),
         });
         let _ = removal.await;
+    }
+
+    /// Returns the free and the total bytes of the disk.
+    async fn space(&self) -> Option<(u64, u64)> {
+        let root = self.root().ok()?;
+        // The folder itself may not exist yet.
+        let folder = root.parent().unwrap_or(root);
+        self.context.runtime.disk.space(folder).await.ok()
     }
 
     fn root(&self) -> Result<&PathBuf, Error> {

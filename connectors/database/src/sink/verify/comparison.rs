@@ -49,6 +49,8 @@ pub(super) struct Comparison<S> {
     pub table: Arc<Table>,
     /// Names of the key's columns, in the order of their index.
     pub key: Vec<String>,
+    /// Set once a record had Debezium's placeholder for a value, which is not compared.
+    pub has_placeholders: bool,
 }
 
 impl<S: Session> Comparison<S> {
@@ -74,17 +76,24 @@ impl<S: Session> Comparison<S> {
         Ok(())
     }
 
-    pub async fn create_scratch(&mut self) -> Result<(), OperatorError> {
+    /// Returns whether the scratch table takes a row with only a key, which stands for a delete.
+    pub async fn create_scratch(&mut self) -> Result<bool, OperatorError> {
         let columns = self.table.columns.iter().map(|it| of::<S>("t", it));
-        // After an outer join, every column takes NULL.
+        // After an outer join, a column takes NULL unless its type refuses that.
         let select = format!(
             "SELECT 0 AS {NUMBER}, {} FROM (SELECT 1) one LEFT JOIN {} t ON FALSE LIMIT 0",
             join(columns, ", "),
             self.table.name.quoted::<S>()
         );
         self.run(&S::create_temporary(SCRATCH, NUMBER, &select))
+            .await?;
+        match self
+            .run(&format!("INSERT INTO {SCRATCH} ({NUMBER}) VALUES (0)"))
             .await
-            .map(drop)
+        {
+            Err(error) if error.kind == ErrorKind::Invalid => Ok(false),
+            inserted => inserted.map(|_| true),
+        }
     }
 
     pub async fn run(&mut self, sql: &str) -> Result<Lines, OperatorError> {
@@ -251,6 +260,7 @@ impl<S: Session> Comparison<S> {
             }
             self.load(&rows).await?;
             let partial = with_placeholders(changes);
+            self.has_placeholders |= !partial.is_empty();
             for (at, key, differing) in self.join(&mapped, &rows).await? {
                 let entry = rows.entries[at];
                 let input = entry.input as usize;

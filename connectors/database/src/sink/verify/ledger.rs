@@ -80,12 +80,14 @@ impl Verdict {
 }
 
 /// The records that a read keeps.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Choice {
     /// Those that no later record with their key is known to replace.
     Last,
-    /// Those whose row differs.
+    /// Those of them whose row differs.
     Differing,
+    /// Those of them whose row is missing.
+    Missing,
 }
 
 /// A read of a part of a partition.
@@ -204,26 +206,26 @@ impl Ledger {
             let mut ids = Vec::new();
             for (at, (key, offset)) in records.keys.iter().zip(&records.offsets).enumerate() {
                 let place = offset.to_be_bytes();
-                let is_chosen = match choice {
-                    Choice::Last => {
-                        let last = copy.get(&entry(LAST, partition, key.unwrap_or_default()))?;
-                        key.is_none() || last.is_none_or(|last| last[..] <= place[..])
-                    }
-                    Choice::Differing => {
-                        let Some(id) = copy.get(&entry(SUSPECT, partition, &place))? else {
-                            continue;
-                        };
-                        let is_current = matches!(
-                            stored(copy.get(&id)?.as_deref())?,
-                            Some((_, Verdict::Differs { record, .. })) if record == Some((partition, *offset))
-                        );
-                        ids.extend(is_current.then(|| id.to_vec()));
-                        is_current
-                    }
-                };
-                if is_chosen {
-                    chosen.push_from(&records, at);
+                let last = copy.get(&entry(LAST, partition, key.unwrap_or_default()))?;
+                if key.is_some() && last.is_some_and(|last| last[..] > place[..]) {
+                    continue;
                 }
+                if choice != Choice::Last {
+                    let Some(id) = copy.get(&entry(SUSPECT, partition, &place))? else {
+                        continue;
+                    };
+                    let Some((_, Verdict::Differs { kind, record, .. })) =
+                        stored(copy.get(&id)?.as_deref())?
+                    else {
+                        continue;
+                    };
+                    let is_wanted = choice == Choice::Differing || kind == Difference::Missing;
+                    if !is_wanted || record != Some((partition, *offset)) {
+                        continue;
+                    }
+                    ids.push(id.to_vec());
+                }
+                chosen.push_from(&records, at);
             }
             Ok((chosen, ids))
         });

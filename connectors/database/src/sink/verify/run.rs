@@ -4,7 +4,7 @@ use super::TableCheck;
 use super::comparison::{Comparison, Look, Page};
 use super::ledger::{Choice, Chunks, Ledger, Verdict};
 use crate::sink::{Session, offsets};
-use millstream_connect::OperatorError;
+use millstream_connect::{ErrorPolicy, OperatorError};
 use millstream_record::Columns;
 use millstream_runtime::Backoff;
 use millstream_task::{Check, Difference, RowDifference};
@@ -63,7 +63,9 @@ impl<'a, S: Session> Run<'a, S> {
         self.read_positions("").await?;
         self.mark_changing().await?;
         self.comparison.require_same_columns().await?;
-        if repairs && self.check.deletes_extra() && !self.is_shared {
+        // Another topic may have begun to write while the keys were listed.
+        self.find_writers().await?;
+        if repairs && self.check.deletes_extra() {
             self.delete_extra_rows().await?;
         }
         if repairs {
@@ -172,29 +174,35 @@ impl<'a, S: Session> Run<'a, S> {
         self.judge(ends, Some(Verdict::Changing)).await
     }
 
-    async fn find_foreign_rows(&mut self) -> Result<(), OperatorError> {
+    async fn find_writers(&mut self) -> Result<(), OperatorError> {
         let TableCheck {
             settings,
-            part,
+            context,
             topic,
             ..
         } = self.table;
         let name = settings.table_name(&topic.name);
         let writers = offsets::writers(&mut self.comparison.session, settings, &name).await?;
-        let own = [
-            self.table.context.setup.connector.clone(),
-            topic.id.to_string(),
-        ]
-        .map(Some);
-        self.is_shared = writers.iter().any(|writer| *writer != own);
-        if self.is_shared {
-            part.advise("extra rows were not looked for, because other topics write to the table");
-            return Ok(());
+        let own = [context.setup.connector.clone(), topic.id.to_string()].map(Some);
+        self.is_shared |= writers.iter().any(|writer| *writer != own);
+        Ok(())
+    }
+
+    /// Returns whether a row that seems extra can come from another topic, or from a record that the
+    /// topic has lost, also during the check.
+    const fn is_excused(&self, verdict: &Verdict) -> bool {
+        match verdict {
+            Verdict::Differs {
+                kind: Difference::Foreign,
+                ..
+            } => self.is_shared || self.ledger.is_truncated,
+            _ => self.is_shared && verdict.is_extra(),
         }
-        if self.ledger.is_truncated {
-            part.advise(
-                "extra rows were not looked for, because the topic has lost its first records",
-            );
+    }
+
+    async fn find_foreign_rows(&mut self) -> Result<(), OperatorError> {
+        self.find_writers().await?;
+        if self.is_shared || self.ledger.is_truncated {
             return Ok(());
         }
         let mut page = Some(Page::After(None));
@@ -229,9 +237,16 @@ impl<'a, S: Session> Run<'a, S> {
         let check = self.check;
         let mut after = Vec::new();
         while let Some(mut page) = self.ledger.next_verdicts(&mut after).await? {
-            page.retain(|(_, verdict)| verdict.is_extra());
+            page.retain(|(_, verdict)| verdict.is_extra() && !self.is_excused(verdict));
             if page.is_empty() {
                 continue;
+            }
+            if let Some(cascade) = self.comparison.table.cascades.first() {
+                self.table.part.advise(format!(
+                    "no extra row was deleted, because a foreign key would change table {}, whose rows can be right",
+                    cascade.child
+                ));
+                break;
             }
             let transaction = async {
                 self.lock().await?;
@@ -249,11 +264,20 @@ impl<'a, S: Session> Run<'a, S> {
         Ok(())
     }
 
+    /// Returns the records that a repair writes. A changed row can be a newer one of another topic.
+    const fn repairable(&self) -> Choice {
+        if self.is_shared {
+            Choice::Missing
+        } else {
+            Choice::Differing
+        }
+    }
+
     async fn rewrite_rows(&mut self) -> Result<(), OperatorError> {
         let check = self.check;
         for partition in 0..self.judged.len() {
             let offsets = self.ledger.suspect_offsets(partition).await?;
-            let mut chunks = Chunks::new(partition, offsets, Choice::Differing);
+            let mut chunks = Chunks::new(partition, offsets, self.repairable());
             while let Some(chunk) = self.ledger.next_chunk(&mut chunks).await? {
                 check.paced(self.rewrite(partition, chunk)).await?;
             }
@@ -266,7 +290,7 @@ impl<'a, S: Session> Run<'a, S> {
         self.lock().await?;
         let (chunk, ids) = self
             .ledger
-            .choose(partition, chunk, Choice::Differing)
+            .choose(partition, chunk, self.repairable())
             .await?;
         self.comparison.write(&chunk).await?;
         let mut looks = self.comparison.compare(partition, &chunk).await?;
@@ -277,27 +301,27 @@ impl<'a, S: Session> Run<'a, S> {
 
     async fn report(&mut self, repairs: bool) -> Result<(), OperatorError> {
         let part = &self.table.part;
+        let deletes = self.check.deletes_extra() && self.comparison.table.cascades.is_empty();
         let mut after = Vec::new();
-        let mut has_failed_repairs = false;
+        let mut refused = 0;
         while let Some(page) = self.ledger.next_verdicts(&mut after).await? {
-            for (id, verdict) in page {
-                let is_extra = verdict.is_extra();
+            for (id, verdict) in page.into_iter().filter(|(_, it)| !self.is_excused(it)) {
+                let is_left = !repairs || verdict.is_extra() && !deletes;
                 match verdict {
                     Verdict::Equal | Verdict::Absent => {}
-                    Verdict::Differs {
-                        kind: Difference::Extra,
-                        ..
-                    } if self.is_shared => {}
                     Verdict::Changing => part.changing(1),
-                    Verdict::Refused => part.refused(1),
+                    Verdict::Refused => refused += 1,
                     Verdict::Differs {
                         kind,
                         columns,
                         is_repaired,
                         ..
                     } => {
-                        has_failed_repairs |=
-                            !is_repaired && (!is_extra || self.check.deletes_extra());
+                        if self.is_shared && kind == Difference::Changed {
+                            part.advise("a changed row can be a newer one of another topic, so delete it if a repair is to write it");
+                        } else if !is_left && !is_repaired {
+                            part.advise("a constraint or trigger of the table has prevented a repair, or the last record lacks a large value; `verify_ignore` leaves out columns that triggers change");
+                        }
                         part.differs(RowDifference {
                             kind,
                             key: self.comparison.shown(Ledger::key(&id)?),
@@ -308,11 +332,32 @@ impl<'a, S: Session> Run<'a, S> {
                 }
             }
         }
-        if has_failed_repairs && repairs {
-            part.advise("a constraint or trigger of the table has prevented a repair, or the last record lacks a large value; `verify_ignore` leaves out columns that triggers change");
-        }
+        part.refused(refused);
+        self.report_limits(refused);
         part.finish();
         Ok(())
+    }
+
+    /// Names the rows and values that were not compared.
+    fn report_limits(&self, refused: u64) {
+        let part = &self.table.part;
+        if self.is_shared {
+            part.advise("extra rows were not looked for, because other topics write to the table");
+        }
+        if self.comparison.has_placeholders {
+            part.advise(
+                "large values that a record has only as Debezium's placeholder were not compared",
+            );
+        }
+        // With this policy the sink has written these records, so the columns have changed since.
+        if refused > 0 && self.table.context.spec.on_error == ErrorPolicy::Fail {
+            part.not_checked(format!(
+                "{refused} of its records do not fit the table's columns, so only the others were compared"
+            ));
+        }
+        if self.ledger.is_truncated {
+            part.not_checked("its topic has lost its first records, so only the rows of the others were compared");
+        }
     }
 }
 

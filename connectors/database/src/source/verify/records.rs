@@ -3,7 +3,7 @@
 use crate::source::layout::Layout;
 use crate::source::marks::{Mismatch, mismatches};
 use crate::source::{Format, Row};
-use millstream_task::{Check, Error, TopicCopy, TopicSource, TopicView, partition_of};
+use millstream_task::{Check, Error, TopicCopy, TopicView, partition_of};
 use millstream_types::{ErrorKind, Offset};
 use std::sync::Arc;
 
@@ -64,18 +64,7 @@ impl<'a> Records<'a> {
             .topics()
             .topic(topic)
             .ok_or_else(|| Error::new(ErrorKind::NotFound, format!("topic {topic} was deleted")))?;
-        let source = TopicSource {
-            topic: topic.clone(),
-            prefix: b"",
-            purpose: "captured",
-            memory_bytes: Check::MEMORY_BYTES / 2,
-        };
-        let copies = check.copies().await?;
-        let is_used = source.has_copy(&copies);
-        let mut copy = TopicCopy::open(&copies, &source).await?;
-        for partition in copy.partitions.iter_mut().filter(|_| is_used) {
-            partition.rebuild("a check was interrupted").await?;
-        }
+        let copy = check.empty_copy(topic.clone()).await?;
         Ok(Self {
             check,
             topic,

@@ -193,14 +193,15 @@ fn target(caller: &Caller, object: Option<&Object>, name: &str) -> Target {
     }
 }
 
-/// Returns a report without the keys that the caller may not read.
+/// Returns a report without the keys and the errors that the caller may not read.
 fn shown(caller: &Caller, object: Option<&Object>, name: &str, mut report: CheckReport) -> Value {
     let is_admin = caller.may(Right::Admin);
+    let may_see_errors = object.map_or(is_admin, |it| caller.may_see_errors(it));
+    if !may_see_errors {
+        report.hide_reasons();
+    }
     // The keys of a view come from its inputs, also from those of an earlier generation.
-    let may_see = match object {
-        Some(object) => object.id.kind != "view" || caller.may_see_errors(object),
-        None => is_admin,
-    };
+    let may_see = may_see_errors || object.is_some_and(|it| it.id.kind != "view");
     report.hide_keys(|topic| may_see && caller.may(Right::Read(topic)), is_admin);
     let mut value = json!(report);
     value["object"] =

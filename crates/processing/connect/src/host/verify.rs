@@ -2,7 +2,9 @@
 
 use super::ConnectorHost;
 use crate::{SetupContext, SinkTarget, Spec};
-use millstream_task::{Check, Deployment, DeploymentSpec, Error, TopicView, check_interval};
+use millstream_task::{
+    Check, Deployment, DeploymentSpec, Error, StartAt, TopicView, check_interval,
+};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -51,6 +53,7 @@ impl ConnectorHost {
         }
         let known = self.types.get(&spec.kind).ok()?;
         let is_daily = known.is_verified_daily(&Value::Object(spec.settings));
-        (is_daily && spec.transform.is_none()).then_some(DAY)
+        // A sink that has begun at the end lacks the earlier rows on purpose.
+        (is_daily && spec.transform.is_none() && spec.from == StartAt::Earliest).then_some(DAY)
     }
 }

@@ -117,7 +117,6 @@ impl ViewCheck<'_> {
             return Err(Stop::Refused("it is a stream, not a view".to_owned()));
         };
         let refusals = [
-            (self.deployment.replay.is_some(), "it is being reprocessed"),
             (!spec.functions.is_empty(), "it calls a user's function"),
             (state.options.emits_final, "it has emit = 'final'"),
             (state.options.retention_ms.is_some(), "it has a retention"),

@@ -16,10 +16,7 @@ pub struct Scratch {
 
 impl Copies {
     /// Creates an empty scratch copy, in place of an earlier one with this name.
-    ///
-    /// # Errors
-    /// The earlier one is still held, or the disk has failed.
-    pub async fn scratch(&self, name: &str, memory_bytes: usize) -> Result<Scratch, Error> {
+    pub(crate) async fn scratch(&self, name: &str, memory_bytes: usize) -> Result<Scratch, Error> {
         let folder = self.root()?.join(format!("scratch-{name}"));
         // A buffer needs several times the size of its entries.
         let limits = Limits {

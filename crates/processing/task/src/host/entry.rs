@@ -201,7 +201,8 @@ impl Inner {
                 self.show_failure(entry, &deployment);
             }
             (DeploymentState::Running, _) if deployment.is_held() => {
-                self.stop_run(slot.take()).await
+                self.stop_run(slot.take()).await;
+                self.suspend_checks(entry, &deployment);
             }
             (DeploymentState::Running, Err(error)) => {
                 if slot.is_some() {
@@ -298,7 +299,10 @@ impl Inner {
         let host = Host {
             inner: self.this.upgrade()?,
         };
-        if entry.shard.is_first() && kind.has_copies(&deployment) {
+        // The copies differ during a replay, whose end starts a new run.
+        if deployment.replay.iter().any(|it| it.until.is_some()) {
+            self.suspend_checks(entry, &deployment);
+        } else if entry.shard.is_first() && kind.has_copies(&deployment) {
             let checker = Checker {
                 host: host.clone(),
                 context: context.clone(),

@@ -82,6 +82,9 @@ impl Host {
         if deployment.failure.is_some() {
             return refuse("it has failed");
         }
+        if deployment.replay.is_some() {
+            return refuse("it is being reprocessed");
+        }
         let at = checks.0.state.lock().request(request, clock.now());
         checks.0.changed.notify_waiters();
         Ok(CheckStart::At(at))

@@ -3,7 +3,7 @@
 use crate::input::Input;
 use crate::notes::{Note, Notes};
 use crate::status::{NOTICES_MAX, Progress};
-use crate::{Checks, OperatorError, State};
+use crate::{OperatorError, State};
 use millstream_runtime::Clock;
 use millstream_telemetry::Counter;
 use millstream_types::TimestampMs;
@@ -140,12 +140,6 @@ impl Report {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Returns the checks of the deployment.
-    #[must_use]
-    pub fn checks(&self) -> Option<Checks> {
-        self.notes.as_ref().map(|notes| notes.checks().clone())
     }
 
     /// Stores a request for a check of the task's topic. If that check cannot run or finish, the

@@ -2,7 +2,10 @@
 
 use crate::context::Context;
 use crate::notes::{Note, Notes};
-use crate::{CheckReport, CheckRequest, Copies, Error, Host, PartReport, RowDifference, Topics};
+use crate::{
+    CheckReport, CheckRequest, Error, Host, PartReport, RowDifference, Scratch, TopicCopy,
+    TopicSource, TopicView, Topics,
+};
 use millstream_runtime::Runtime;
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
@@ -42,7 +45,7 @@ impl Check {
     /// Limit of their size.
     pub const CHUNK_BYTES: usize = 2 << 20;
     /// Memory that is leased for the local copies and the chunks of one check.
-    pub const MEMORY_BYTES: usize = 32 << 20;
+    pub(crate) const MEMORY_BYTES: usize = 32 << 20;
 
     /// Returns whether the check writes the rows that differ.
     #[must_use]
@@ -95,17 +98,31 @@ impl Check {
         busy.saturating_mul(100 - load) / load
     }
 
-    /// Returns the local copies of the node.
+    /// Creates an empty copy of a topic, in place of one that an interrupted check has left.
     ///
     /// # Errors
-    /// The node has no room for them.
-    pub async fn copies(&self) -> Result<Copies, Error> {
-        let copies = self.host.copies();
-        if copies.has_room().await {
-            return Ok(copies);
+    /// Errors of the log, or the disk is short of space or has failed.
+    pub async fn empty_copy(&self, topic: TopicView) -> Result<TopicCopy, Error> {
+        let source = TopicSource {
+            topic,
+            prefix: &[],
+            purpose: "verify",
+            memory_bytes: Self::MEMORY_BYTES / 2,
+        };
+        let copies = self.host.copies().temporary().await;
+        if source.has_copy(&copies) {
+            TopicCopy::open(&copies, &source).await?.remove().await;
         }
-        let message = "the node's disk has no room for a sorted copy of the rows";
-        Err(Error::new(ErrorKind::Invalid, message))
+        TopicCopy::open(&copies, &source).await
+    }
+
+    /// Creates an empty scratch copy for the deployment with this name.
+    ///
+    /// # Errors
+    /// An earlier one is still held, or the disk has failed.
+    pub async fn scratch(&self, name: &str) -> Result<Scratch, Error> {
+        let copies = self.host.copies().temporary().await;
+        copies.scratch(name, Self::MEMORY_BYTES / 2).await
     }
 
     /// Returns the host of this node.

@@ -47,6 +47,8 @@ impl History {
         }
         let part_of = |topic: &str| report.parts.iter().find(|part| part.topic == topic);
         self.problems.retain(|topic, _| match part_of(topic) {
+            // The problem of a repaired part is replaced below, if any difference is left.
+            Some(part) if part.is_finished && part.repaired > 0 => false,
             Some(part) => part.outcome != CheckOutcome::Equal,
             // A whole check has no part for a table that the deployment no longer has.
             None => report.reason.is_some(),

@@ -199,6 +199,14 @@ impl CheckReport {
         }
     }
 
+    /// Replaces the reasons, which can be errors that quote records.
+    pub fn hide_reasons(&mut self) {
+        let reasons = self.parts.iter_mut().map(|part| &mut part.reason);
+        for reason in reasons.chain([&mut self.reason]).flatten() {
+            "the details need further permissions".clone_into(reason);
+        }
+    }
+
     /// Removes the keys of the topics that a user may not read, and foreign keys unless the user is
     /// an administrator.
     pub fn hide_keys(&mut self, may_read: impl Fn(&str) -> bool, is_admin: bool) {

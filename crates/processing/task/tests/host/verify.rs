@@ -2,10 +2,11 @@
 
 use crate::harness::{Node, TestKind, key, spec, state, until};
 use async_trait::async_trait;
+use millstream_runtime::Fault;
 use millstream_task::CheckOutcome::{Differs, Equal, NotChecked};
 use millstream_task::{
     Check, CheckReport, CheckRequest, CheckStart, Deployment, DeploymentKey, DeploymentKind,
-    Difference, Error, Host, Kind, Plan, Ports, RowDifference, State,
+    Difference, Error, Host, Kind, Plan, Ports, ReplayStep, RowDifference, State,
 };
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
@@ -49,8 +50,17 @@ impl Kind for Copying {
     async fn verify(&self, _: &Deployment, check: &Check) -> Result<(), Error> {
         self.calls.fetch_add(1, Ordering::SeqCst);
         let part = check.part("t", "out");
-        check.paced(sleep(Duration::from_secs(1))).await;
         let mode = *self.mode.lock();
+        if mode == "on disk" {
+            let copy = check
+                .empty_copy(check.topics().topic("in").unwrap())
+                .await?;
+            let scratch = check.scratch("t").await?;
+            sleep(HOUR).await;
+            scratch.with(|_| Ok(())).await?;
+            copy.remove().await;
+        }
+        check.paced(sleep(Duration::from_secs(1))).await;
         match mode {
             "differs" if !check.has_restarted() => {
                 for id in 0..150 {
@@ -89,7 +99,10 @@ fn start(node: &Node, kind: &Arc<Copying>) -> Host {
 }
 
 async fn deployed(more: serde_json::Value) -> (Node, Arc<Copying>, Host) {
-    let node = Node::new();
+    deployed_on(Node::new(), more).await
+}
+
+async fn deployed_on(node: Node, more: serde_json::Value) -> (Node, Arc<Copying>, Host) {
     node.topic("in", 1).await;
     let kind = Arc::new(Copying::default());
     let host = start(&node, &kind);
@@ -233,4 +246,59 @@ async fn a_node_runs_two_checks_at_a_tenth_of_the_time() {
     let mut seconds = futures::future::join_all(timed).await;
     seconds.sort_unstable();
     assert_eq!(seconds, [10, 10, 20]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_takes_at_most_an_eighth_of_a_full_disk() {
+    for (free_mib, later_mib, reason) in [
+        (5_120, 4_500, ""),
+        (40, 36, ""),
+        (
+            5_120,
+            4_400,
+            "has 4400 MiB free, and state on disk leaves 4480 MiB",
+        ),
+        (10, 10, "has 10 MiB free, and state on disk leaves 16 MiB"),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut node = Node::new();
+        node.config.copies = Some(folder.path().to_owned());
+        let (node, kind, host) = deployed_on(node, json!({})).await;
+        *kind.mode.lock() = "on disk";
+        node.disk.set_fault(Some(Fault::NearlyFull(free_mib << 20)));
+        host.start_check(&key(), CheckRequest::default())
+            .await
+            .unwrap();
+        sleep(HOUR / 2).await;
+        node.disk
+            .set_fault(Some(Fault::NearlyFull(later_mib << 20)));
+        sleep(HOUR).await;
+        let report = host.check_status(&key()).await.unwrap().last.unwrap();
+        assert_eq!(report.outcome == Equal, reason.is_empty(), "{report:?}");
+        assert!(format!("{report:?}").contains(reason), "{report:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_check_runs_or_waits_during_a_replay() {
+    let (_node, kind, host) = deployed(json!({"hourly": true})).await;
+    host.start_check(&key(), CheckRequest::default())
+        .await
+        .unwrap();
+    until("it begins", || kind.calls.swap(0, Ordering::SeqCst) == 1).await;
+    let run = "run".to_owned();
+    host.replay(&key(), ReplayStep::Join { run }).await.unwrap();
+    for step in [ReplayStep::Hold, ReplayStep::Start] {
+        host.replay(&key(), step).await.unwrap();
+        sleep(HOUR * 2).await;
+        assert_eq!(host.check_status(&key()).await.unwrap().running, None);
+        let report = check(&host, &key(), true).await;
+        assert_eq!(report.reason.unwrap(), "it is being reprocessed");
+    }
+    assert_eq!(kind.calls.load(Ordering::SeqCst), 0);
+    host.replay(&key(), ReplayStep::Leave).await.unwrap();
+    until("the schedule goes on", || {
+        kind.calls.load(Ordering::SeqCst) == 1
+    })
+    .await;
 }

@@ -12,8 +12,7 @@ use millstream_local_copy::Bytes;
 use millstream_record::Columns;
 use millstream_schema::{SchemaCache, wire};
 use millstream_task::{
-    Check, CheckPart, Difference, Error, RowDifference, SortedRows, TopicCopy, TopicSource,
-    TopicView,
+    Check, CheckPart, Difference, Error, RowDifference, SortedRows, TopicCopy, TopicView,
 };
 use millstream_types::{ErrorKind, Offset};
 use serde_json::Value;
@@ -66,19 +65,9 @@ impl Pairs {
             }
             Some(_) => KeyForm::Columns,
         };
-        let source = TopicSource {
-            topic,
-            prefix: &[],
-            purpose: "pairs",
-            memory_bytes: Check::MEMORY_BYTES / 2,
-        };
-        let copies = check.copies().await?;
-        if source.has_copy(&copies) {
-            TopicCopy::open(&copies, &source).await?.remove().await;
-        }
         Ok(Self {
             form,
-            copy: TopicCopy::open(&copies, &source).await?,
+            copy: check.empty_copy(topic).await?,
             computed: 0,
         })
     }
@@ -125,8 +114,13 @@ impl Pairs {
             differs: false,
         };
         loop {
-            let step = engine.runtime().compute.run(async move { (walk.step(), walk) });
-            let (has_more, rest) = step.await.map_err(|lost| Error::new(ErrorKind::Internal, lost.to_string()))?;
+            let step = engine
+                .runtime()
+                .compute
+                .run(async move { (walk.step(), walk) });
+            let (has_more, rest) = step
+                .await
+                .map_err(|lost| Error::new(ErrorKind::Internal, lost.to_string()))?;
             walk = rest;
             if !has_more? || (walk.differs && walk.report.is_none()) {
                 return Ok((!walk.differs).then_some(walk.equal));
@@ -183,9 +177,7 @@ impl Walk {
             let mut next = Some((first.clone(), value));
             while let Some((key, value)) = next {
                 counts.entry(value).or_default()[usize::from(key[shared.len()])] += 1;
-                let is_same = |entry: &Result<(Bytes, Bytes), Error>| {
-                    !matches!(entry, Ok((key, _)) if !key.starts_with(shared))
-                };
+                let is_same = |entry: &Result<(Bytes, Bytes), Error>| !matches!(entry, Ok((key, _)) if !key.starts_with(shared));
                 next = self.entries.next_if(is_same).transpose()?;
             }
             self.judge(&shared[LENGTH_BYTES..], &counts);
@@ -232,9 +224,8 @@ impl Walk {
     }
 
     fn changed_columns(&self, stored: &[u8], computed: &[u8]) -> Vec<String> {
-        let columns = |row: &[u8]| -> BTreeMap<String, Box<RawValue>> {
-            self.json(row).unwrap_or_default()
-        };
+        let columns =
+            |row: &[u8]| -> BTreeMap<String, Box<RawValue>> { self.json(row).unwrap_or_default() };
         let stored = columns(stored);
         let mut computed = columns(computed);
         computed.retain(|name, value| stored.get(name).is_none_or(|it| it.get() != value.get()));

@@ -87,12 +87,15 @@ impl Workload for Reprocess {
     }
 
     async fn check_restored(&mut self, restored: &'static Cluster) {
-        for (kind, name) in ["functions", "functions", "rules"].into_iter().zip(STEPS) {
-            restored
-                .post(&format!("/v1/{kind}/{name}/resume"), json!({}))
-                .await;
-        }
-        eventually(async || settled(restored).await).await;
+        // A write of the run can come between the read and the write of a resume.
+        eventually(async || {
+            for (kind, name) in ["functions", "functions", "rules"].into_iter().zip(STEPS) {
+                let line = format!("POST /v1/{kind}/{name}/resume");
+                restored.request(&line, &Value::Null).await?;
+            }
+            settled(restored).await
+        })
+        .await;
     }
 }
 
