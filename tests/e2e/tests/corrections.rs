@@ -97,6 +97,9 @@ fn bad_requests_change_nothing() {
         ("reprocess parse --yes", "needs --accept-loss topic/events"),
         ("reprocess parse --accept-loss topic/events", "add --yes"),
         ("reprocess missing", "no function, stream or view"),
+        ("reprocess events", "a topic, which function/parse writes"),
+        ("reprocess topic/events", "which function/parse writes"),
+        ("function reset parse --to earliest", "reprocess parse`"),
         ("reprocess made", "for a source"),
         ("reprocess called", "that reads topics"),
         ("reprocess fired", "only a function, stream or view"),
@@ -261,6 +264,7 @@ fn a_failed_replay_holds_its_members_until_it_is_repeated() {
         "function delete parse --yes",
         "rule reset fired --to earliest --yes",
         "reprocess total --yes",
+        "reprocess total --abandon --yes",
         "reprocess parse --yes --keep topic/events",
         &format!(
             "function deploy parse {} --input raw --to elsewhere",

@@ -280,3 +280,48 @@ fn a_schedule_raises_the_problem_and_users_see_only_their_keys() {
         );
     }
 }
+
+#[test]
+fn each_answer_names_the_next_step() {
+    let database = Database::start(Engine::Postgres);
+    database.create_database("shop");
+    database.sql("shop", "CREATE TABLE orders AS SELECT generate_series(1, 120) AS id; ALTER TABLE orders ADD PRIMARY KEY (id)");
+    let node = Node::start(&[]);
+    let url = database.url("shop");
+    ok(
+        &node,
+        &format!("connector create shop --type postgres-cdc --set url={url} --set tables=orders"),
+    );
+    ok(
+        &node,
+        &format!(
+            "connector create copy --type postgres --topic shop.public.orders --set url={url} --set table=copied"
+        ),
+    );
+    let view =
+        r#"CREATE MATERIALIZED VIEW v AS SELECT count(*) AS n FROM latest("shop.public.orders")"#;
+    node.ok(&["sql", "-c", view]);
+    ok(&node, "wait");
+    database.sql(
+        "shop",
+        "UPDATE copied SET id = -1 WHERE id = 1; DELETE FROM copied WHERE id > 10",
+    );
+    for (options, expected) in [
+        (
+            "copy",
+            "and 12 more\n    to repair: millstream verify connector/copy --repair\n",
+        ),
+        ("copy --repair", "connector/copy --repair --delete-extra\n"),
+        ("copy --repair --delete-extra", "equal now, 1 repaired\n"),
+        ("copy", "equal    120 rows\n"),
+        ("stream/v", "view/v  equal"),
+        ("shop.public.orders", "name the connector or view"),
+        ("copy --no-wait -o json", r#""outcome":"started""#),
+    ] {
+        let line = format!("verify --load 100 {options}");
+        let shown = node.run(&Vec::from_iter(line.split(' '))).stdout;
+        let shown = String::from_utf8(shown).unwrap();
+        assert!(shown.contains(expected), "{options}: {shown}");
+    }
+    assert!(ok(&node, "connector validate copy").contains("are valid"));
+}

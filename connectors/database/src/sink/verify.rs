@@ -151,7 +151,9 @@ impl TableCheck<'_> {
                 return Ok(None);
             }
             // The sink may be about to create it.
-            let message = format!("table {name} does not exist");
+            let message = format!(
+                "table {name} does not exist; `millstream connector snapshot` writes it again"
+            );
             return Err(OperatorError::new(ErrorKind::Unavailable, message));
         };
         let mut comparison = Comparison {

@@ -258,6 +258,10 @@ async fn a_repair_ends_the_stop_at_an_emptied_table() {
         );
         let report = verify(&rig, REPAIR).await;
         assert_eq!(report.outcome, CheckOutcome::Equal, "{report:?}");
+        assert!(
+            report.parts[0].equal + report.parts[0].repaired <= 20,
+            "{report:?}"
+        );
         until("the table is complete", || rig.sql(COUNT) == "20").await;
         rig.produce("t", &rows(20..21)).await;
         rig.settle("t").await;

@@ -51,7 +51,7 @@ impl Router {
                 "`--repair` uploads what the leader's disk still has; restore the others from a copy of the bucket, or give them up with `millstream tier offload {name} --accept-loss`"
             ));
         } else if !topic.config.lake_enable {
-            report.reason = Some("it has no remote storage".to_owned());
+            report.reason = Some("it has no remote storage; to compare its rows, name the connector or view that copies them".to_owned());
         }
         if topic.config.lake_enable {
             let index = report.add_part("Iceberg table", name);

@@ -24,7 +24,8 @@ pub fn all(shell: &Shell<'_>) {
     ok(&format!(
         "function deploy fixable {script} --input fixable --to fixed"
     ));
-    ok("reprocess fixable --accept-loss topic/fixed --yes --no-wait");
+    let lines = ok("reprocess fixable --accept-loss topic/fixed --yes --no-wait -o json");
+    assert!(lines.contains(r#""outcome":"accepted""#), "{lines}");
     assert!(ok("reprocess fixable --abandon --yes").contains("abandoned"));
     ok("function delete fixable --yes");
 }

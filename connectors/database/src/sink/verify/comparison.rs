@@ -316,7 +316,7 @@ impl<S: Session> Comparison<S> {
         };
         match mapped.layout.sources.iter().find(is_lost) {
             Some(lost) if self.settings.alter_table => Err(invalid(format!(
-                "table {name} has lost the column {}",
+                "table {name} has lost the column {}; `millstream connector snapshot` empties it and writes it again",
                 lost.name
             ))),
             _ => Ok(()),

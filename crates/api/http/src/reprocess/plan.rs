@@ -78,7 +78,7 @@ pub async fn make(
         is_compacted: &is_compacted,
     };
     if !pipeline.part(request.root).is_some_and(Part::is_step) {
-        return Err(refuse("only a function, stream or view that reads topics has inputs to run again; for a source, use `snapshot` or `reset`".to_owned()));
+        return Err(refuse("only a function, stream or view that reads topics has inputs to run again; for a rule or sink, name the step before it; for a source, use `snapshot` or `reset`".to_owned()));
     }
     let scope = pipeline.scope(request.root);
     if let Some(caller) = caller {
@@ -171,7 +171,7 @@ impl Plan {
                 plan.lose(
                     &id,
                     Harm::Duplicates,
-                    "it gets the corrected records as new ones",
+                    "it gets the corrected records as new ones, unless --keep names it",
                 );
             }
         }

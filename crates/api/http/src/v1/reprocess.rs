@@ -23,6 +23,8 @@ use utoipa::ToSchema;
 
 /// Time after its end from which the start of another run removes a run from the list.
 const LISTED_MS_MIN: i64 = 3_600_000;
+/// Kinds of the objects that can run again.
+const STEPS: [&str; 3] = ["function", "stream", "view"];
 
 /// Request to correct the past results of a function, stream or view.
 #[derive(Deserialize, ToSchema)]
@@ -188,7 +190,7 @@ async fn abandon(
         let found = Run::all(&node)
             .into_iter()
             .find(|run| run.name == root && run.is_active());
-        let mut run = found.ok_or_else(|| not_found(format!("{root} is not being reprocessed")))?;
+        let mut run = found.ok_or_else(|| not_found(no_run(&node, &caller, &root)))?;
         plan::check_rights(&caller, &run.scope, &run.request())?;
         if run.is_abandoned {
             return Ok(answer);
@@ -209,6 +211,19 @@ async fn abandon(
     }
 }
 
+/// Explains why no run has the name `id`.
+fn no_run(node: &Node, caller: &Caller, id: &str) -> String {
+    let has_it = |run: &Run| run.is_active() && run.scope.members.iter().any(|it| it.id == id);
+    match Run::all(node).into_iter().find(has_it) {
+        Some(Run { name, .. }) if caller.may_list_id(&name) => {
+            format!(
+                "{id} is a member of another run: `millstream reprocess {name} --abandon` ends that"
+            )
+        }
+        _ => format!("{id} is not being reprocessed"),
+    }
+}
+
 /// Returns the id of the visible deployment with a name. A stream can have the name of its sink.
 fn find(caller: &Caller, name: &str) -> ApiResult<String> {
     let graph = caller.graph();
@@ -226,7 +241,7 @@ fn find(caller: &Caller, name: &str) -> ApiResult<String> {
     };
     let mut found = Vec::from_iter(graph.objects().filter(is_named).map(|one| &one.id));
     if found.len() > 1 {
-        found.retain(|id| ["function", "stream", "view"].contains(&id.kind));
+        found.retain(|id| STEPS.contains(&id.kind));
     }
     match found[..] {
         [id] => Ok(id.to_string()),
@@ -236,8 +251,19 @@ fn find(caller: &Caller, name: &str) -> ApiResult<String> {
         [] => {
             // This audits a hidden name.
             let _ = caller.require(Right::Describe(name.rsplit('/').next().unwrap_or(name)));
+            let topic = name.strip_prefix("topic/").unwrap_or(name);
+            let writer = graph.objects().find(|one| {
+                STEPS.contains(&one.id.kind)
+                    && caller.may_list(one)
+                    && caller.may(Right::Describe(topic))
+                    && one.footprint.writes().any(|it| it == topic)
+            });
+            let next = writer.map_or_else(
+                || "`millstream function list` and `stream list` show the names".to_owned(),
+                |one| format!("that is a topic, which {} writes", one.id),
+            );
             Err(not_found(format!(
-                "there is no function, stream or view {name:?} that you may see"
+                "there is no function, stream or view {name:?} that you may see; {next}"
             )))
         }
     }

@@ -41,8 +41,10 @@ pub(super) async fn run(
         _ => Vec::new(),
     };
     if !harms.is_empty() && !reset.accept_duplicates {
+        let is_step = ["function", "stream"].contains(&key.kind.as_str());
+        let name = if is_step { key.name.as_str() } else { "NAME" };
         let message = format!(
-            "{}\nA reset adds results to the earlier ones, and `millstream reprocess` replaces those of a function or stream. To reset all the same, add --yes (\"accept_duplicates\": true)",
+            "{}\nA reset adds results to the earlier ones, and `millstream reprocess {name}` replaces those of a function or stream. To reset all the same, add --yes (\"accept_duplicates\": true)",
             harms.join("\n")
         );
         return Err(Error::new(ErrorKind::Conflict, message).into());

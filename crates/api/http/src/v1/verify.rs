@@ -94,7 +94,13 @@ async fn list(
         }
         return Ok(Json(all));
     };
-    let named = deployed.filter(|one| one.id.name == name || one.id.to_string() == name);
+    // `millstream stream` also operates views.
+    let view = name.strip_prefix("stream/");
+    let named = deployed.filter(|one| {
+        one.id.name == name
+            || one.id.to_string() == name
+            || one.id.kind == "view" && view.is_some_and(|view| one.id.name == view)
+    });
     let mut found = Vec::from_iter(named.map(|one| one.id.to_string()));
     let topic = name.strip_prefix("topic/").unwrap_or(&name);
     // The name of a view is also that of its topic.

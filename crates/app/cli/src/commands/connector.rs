@@ -48,6 +48,8 @@ enum Verb {
     },
     /// Check settings without creating anything. For a database, list every missing prerequisite
     /// with the SQL that fixes it.
+    ///
+    /// With only a name, it checks the settings of the connector that exists.
     Validate {
         #[command(flatten)]
         settings: Settings,
@@ -314,13 +316,14 @@ async fn validate(
     routing: &Routing,
 ) -> Result<(), Error> {
     let name = &settings.name;
-    let answer = client
-        .call(
-            Method::POST,
-            VALIDATE,
-            &body(client, settings, routing).await?,
-        )
-        .await?;
+    let mut request = body(client, settings, routing).await?;
+    let has_settings =
+        settings.kind.is_some() || settings.file.is_some() || !settings.set.is_empty();
+    if !has_settings && json!(routing) == json!(Routing::default()) {
+        // A replacement of no field has the stored settings, with their secrets.
+        request = json!({"name": name, "replace": true, "only": []});
+    }
+    let answer = client.call(Method::POST, VALIDATE, &request).await?;
     let text = findings::text(&answer);
     let problems = match findings::error_count(&answer) {
         0 => {

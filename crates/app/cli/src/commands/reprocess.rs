@@ -22,9 +22,10 @@ const EXAMPLES: &str = r"Examples:
 
 /// Correct past results: run a function, stream or view again over all its input.
 ///
-/// The pipeline then looks as if the deployed code had always run: its topics, tables, views, state
-/// and database sinks. Rules, other sinks and queues do not fire again. New records wait until the
-/// end. The command shows its plan, asks, and waits. The cluster goes on if you interrupt it.
+/// Deploy the corrected code first. The pipeline then looks as if that code had always run: its
+/// topics, tables, views, state and database sinks. Rules, other sinks and queues do not fire again.
+/// New records wait until the end. The command shows its plan, asks, and waits. The cluster goes on
+/// if you interrupt it.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Reprocess {
@@ -86,16 +87,23 @@ pub async fn run(command: Reprocess) -> Result<(), Error> {
         client.call(Method::POST, PATH, &body).await?["name"].take()
     };
     let name = name.as_str().unwrap_or_default();
-    let outcome = if command.no_wait {
-        "accepted; `millstream wait` waits for the end"
+    let (outcome, next) = if command.no_wait {
+        ("accepted", "`millstream wait` waits for the end")
     } else if follow(&client, name).await? == "done" {
-        "reprocessed"
+        (
+            "reprocessed",
+            "`millstream wait` waits for sinks and new records, and names what is paused",
+        )
     } else if command.abandon {
-        "abandoned"
+        (
+            "abandoned",
+            "if results are missing, `millstream cluster status` says how to go on",
+        )
     } else {
         return Err(Error::Node(format!("the run of {name} was abandoned")));
     };
-    print_result(format, &format!("{name}: {outcome}"), &Value::Null)
+    let answer = json!({"name": name, "outcome": outcome});
+    print_result(format, &format!("{name}: {outcome}; {next}"), &answer)
 }
 
 /// Prints the runs that have not ended, for `cluster status`.
@@ -147,6 +155,9 @@ fn print_plan(format: Format, plan: &Value, options: Option<&str>) -> Result<(),
 /// Shows the progress of a run, and returns its last phase.
 async fn follow(client: &Client, name: &str) -> Result<Value, Error> {
     let is_terminal = std::io::stderr().is_terminal();
+    if is_terminal {
+        eprintln!("The run goes on if you press Ctrl-C.");
+    }
     let mut phase = Value::Null;
     let mut failures = 0;
     loop {
@@ -191,7 +202,7 @@ fn blocked(name: &str, run: &Value) -> Error {
     let next = if run["phase"] == "drain" {
         "No result was changed yet. The run goes on once that is repaired"
     } else {
-        "Deploy corrected code and repeat this command, which starts the replay again"
+        "New records wait, and no member can be reset. Deploy corrected code and repeat this command, which starts the replay again"
     };
     Error::Node(format!(
         "the run of {name} waits in its {}\n{next}; `millstream reprocess {name} --abandon` ends it",

@@ -29,7 +29,8 @@ const STARTS_MAX: u32 = 4;
 /// Compare captured tables, views, database sinks and cold segments with their origins.
 ///
 /// Records keep flowing meanwhile. The exit code is 3 if a copy differs, and otherwise 1 if a named
-/// object could not be checked.
+/// object could not be checked. A check goes on if you interrupt the command, and `--last` shows its
+/// result. To schedule checks, give the connector or view `verify_every`.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Verify {
@@ -72,10 +73,11 @@ pub async fn run(command: Verify) -> Result<(), Error> {
     for object in &objects {
         let result = command.check(&client, object).await;
         show_progress("");
-        let Some(answer) = result? else {
+        let Some(mut answer) = result? else {
             if format == Format::Table {
                 writeln!(std::io::stdout(), "{object:width$}  started")?;
             }
+            answers.push(json!({"object": object, "outcome": "started"}));
             continue;
         };
         let report = CheckReport::deserialize(&answer)
@@ -89,6 +91,9 @@ pub async fn run(command: Verify) -> Result<(), Error> {
                     utc_minute(time)
                 )?;
             }
+        }
+        if format == Format::Csv && report.reason.is_none() {
+            answer["reason"] = json!(report.parts.iter().find_map(|part| part.reason.as_ref()));
         }
         answers.push(answer);
         worst = worst.max(report.outcome);
@@ -128,10 +133,14 @@ impl Verify {
     async fn check(&self, client: &Client, object: &str) -> Result<Option<Value>, Error> {
         let path = format!("/v1/verify/{object}");
         if self.last {
-            let mut last = client.get(&path).await?["last"].take();
+            let mut status = client.get(&path).await?;
+            if !status["running"].is_null() {
+                eprintln!("note: a check of {object} is running");
+            }
+            let mut last = status["last"].take();
             if last.is_null() {
                 last = json!(CheckReport {
-                    reason: Some("no check has run yet".to_owned()),
+                    reason: Some("no check has ended yet".to_owned()),
                     ..CheckReport::new(TimestampMs(0), false)
                 });
                 last["object"] = json!(object);
@@ -215,6 +224,11 @@ fn print_report(object: &str, report: &CheckReport) -> Result<(), Error> {
             let state = if row.repaired { "  (repaired)" } else { "" };
             writeln!(out, "{line}{state}")?;
         }
+        let found = part.missing + part.changed + part.extra + part.repaired;
+        let unlisted = found.saturating_sub(part.keys.len() as u64);
+        if unlisted > 0 && !part.keys.is_empty() {
+            writeln!(out, "    and {unlisted} more")?;
+        }
         if let Some(advice) = &part.advice {
             writeln!(out, "    {advice}")?;
         }
@@ -224,14 +238,38 @@ fn print_report(object: &str, report: &CheckReport) -> Result<(), Error> {
     {
         writeln!(out, "{object}  not checked: {reason}")?;
     }
+    if let Some(options) = repair_options(object, report) {
+        writeln!(
+            out,
+            "    to repair: millstream verify {} {options}",
+            object.trim_end()
+        )?;
+    }
     Ok(out.flush()?)
+}
+
+/// Returns the options that go further than those of this check.
+fn repair_options(object: &str, report: &CheckReport) -> Option<&'static str> {
+    // A repair that leaves extra rows for another reason than the missing option gives advice.
+    let has_extra = |part: &PartReport| part.extra > 0 && part.advice.is_none();
+    if report.outcome != CheckOutcome::Differs || object.starts_with("topic/") {
+        None
+    } else if !report.repair {
+        Some("--repair")
+    } else if object.starts_with("connector/") && report.parts.iter().any(has_extra) {
+        Some("--repair --delete-extra")
+    } else {
+        None
+    }
 }
 
 fn verdict(part: &PartReport, noun: &str) -> String {
     let reason = part.reason.as_deref();
     let first = match part.outcome {
         CheckOutcome::NotChecked => return format!("not checked: {}", reason.unwrap_or_default()),
-        CheckOutcome::Equal => format!("equal    {}", counted(part.equal + part.repaired, noun)),
+        // The total is unknown, because a repaired row can be one that was deleted.
+        CheckOutcome::Equal if part.repaired > 0 => "equal now".to_owned(),
+        CheckOutcome::Equal => format!("equal    {}", counted(part.equal, noun)),
         CheckOutcome::Differs => format!("DIFFERS  {}", part.summary()),
     };
     let others = [

@@ -192,7 +192,9 @@ impl CheckReport {
             };
             if let Some(part) = self.parts.iter_mut().find(is_repaired) {
                 part.repaired = old.differences() + old.repaired;
-                part.equal = part.equal.saturating_sub(old.missing + old.changed);
+                part.equal = part
+                    .equal
+                    .saturating_sub(old.missing + old.changed + old.repaired);
                 part.keys = old.keys;
                 part.keys.iter_mut().for_each(|row| row.repaired = true);
             }
