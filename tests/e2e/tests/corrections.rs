@@ -280,12 +280,20 @@ fn a_failed_replay_holds_its_members_until_it_is_repeated() {
     for statement in [
         "DROP MATERIALIZED VIEW total",
         "SELECT * FROM events",
+        "INSERT INTO events VALUES (9)",
         "CREATE STREAM s AS SELECT n FROM events",
     ] {
         let error = node.fails(&["sql", "-c", statement]);
         assert!(error.contains("reprocess"), "{error}");
     }
+    for command in ["topic empty events --yes", "topic delete events --yes"] {
+        refused(&node, command, &["reprocess"]);
+    }
     assert_eq!(sql(&node, "SELECT n FROM total"), "n\n-6\n");
+    sql(
+        &node,
+        "CREATE OR REPLACE MATERIALIZED VIEW total AS SELECT sum(n) AS n FROM events WHERE n <> 0",
+    );
 
     // The replay has old timestamps, and must stay for the view, which has not started yet.
     eventually("the replay is readable", TIMEOUT, || {
@@ -343,6 +351,59 @@ fn an_abandoned_run_fires_no_effect() {
         numbers(&node, "fired").contains(&9).then_some(())
     });
     assert_eq!(numbers(&node, "fired"), [-1, -2, -3, 4, 9]);
+
+    // The next run has the bounds of the abandoned one.
+    produce(&node, "raw", 5..6);
+    deploy(&node, "parse", RIGHT, "--input raw --to events --no-wait");
+    ok(&node, RUN);
+    assert_eq!(numbers(&node, "events"), [1, 2, 3, 4]);
+    ok(&node, "function resume parse");
+    ok(&node, "wait");
+    assert_eq!(numbers(&node, "fired"), [-1, -2, -3, 4, 9, 5]);
+}
+
+#[test]
+fn inputs_that_differ_from_those_of_the_results_are_losses() {
+    let node = Node::start(&[]);
+    pipeline(&node);
+    let options = "--input raw --to kept --on-error dead-letter --dead-letter-topic dead";
+    deploy(&node, "picky", FAILING, options);
+    ok(&node, "wait");
+    deploy(&node, "picky", RIGHT, options);
+    let plan = |name: &str| ok(&node, &format!("reprocess {name} --dry-run"));
+    assert!(plan("picky").contains("--accept-loss topic/dead,topic/kept"));
+    ok(&node, "topic resend dead --all");
+    assert!(plan("picky").contains("topic/raw has these records twice"));
+
+    assert!(plan("parse").contains("--accept-loss topic/events"));
+    ok(&node, "topic delete raw --yes");
+    ok(&node, "topic create raw -p 1");
+    produce(&node, "raw", 4..5);
+    assert!(plan("parse").contains("older than all its inputs"));
+}
+
+#[test]
+fn a_function_looks_up_the_corrected_rows_of_a_view() {
+    let node = Node::start(&[]);
+    pipeline(&node);
+    sql(
+        &node,
+        "CREATE MATERIALIZED VIEW total AS SELECT n * 0 AS k, sum(n) AS n FROM events GROUP BY 1",
+    );
+    let path = node.folder().join("lookup.js");
+    let script = "import { table } from 'millstream';
+        export function process(record, out) { out.json({ n: table('total').get(0)?.n ?? 0 }) }";
+    std::fs::write(&path, script).unwrap();
+    let options = "--input events --table total --to seen";
+    ok(
+        &node,
+        &format!("function deploy lookup {} {options}", path.display()),
+    );
+    produce(&node, "raw", 4..5);
+    ok(&node, "wait");
+    parse(&node, RIGHT);
+    ok(&node, &format!("{RUN},topic/seen"));
+    assert_eq!(numbers(&node, "seen"), [10; 4]);
 }
 
 #[test]
@@ -358,6 +419,8 @@ fn kept_groups_and_queues_get_nothing_and_a_pause_stays() {
             &format!("group reset {group} --topic events --to {position} --create --yes"),
         );
     }
+    // The groups have no offsets in the new partition.
+    ok(&node, "topic alter events --partitions 2");
     ok(&node, "function pause parse");
     parse(&node, RIGHT);
     refused(
@@ -384,6 +447,8 @@ fn kept_groups_and_queues_get_nothing_and_a_pause_stays() {
             "{listed}"
         );
     }
+    let billing = ok(&node, "group describe billing -o json");
+    assert_eq!(billing.matches("\"partition\"").count(), 2, "{billing}");
     refused(&node, "wait parse", &["is paused"]);
 }
 

@@ -82,13 +82,19 @@ impl Caller {
 }
 
 /// Returns the reason not to delete a topic that a link or a source would fill again. Positions
-/// are deleted with their topic, so its readers would take the old records for new ones.
+/// are deleted with their topic, so its readers would take the old records for new ones. A topic
+/// that is being reprocessed has a reason too.
 pub fn deletion_refusal(
     graph: &Graph,
     topic: &Topic,
     mention: impl Fn(&Object) -> String,
 ) -> Option<String> {
     let name = &*topic.name;
+    if topic.beginning.run.is_some() {
+        return Some(format!(
+            "topic {name:?} is being reprocessed: wait for the end with `millstream wait`, or end the run with `millstream reprocess --abandon`"
+        ));
+    }
     let is_linked = topic.link.as_ref().is_some_and(Link::is_copying);
     let mut captured = graph.objects().flat_map(|one| &one.footprint.chosen);
     let is_captured = captured.any(|pattern| matches_pattern(pattern, name));

@@ -252,8 +252,10 @@ impl Records {
     /// The topic does not exist, is internal, belongs to a view, or is only compacted.
     pub async fn empty(&self, name: &str, list: Option<&str>) -> Result<Vec<(i32, Offset)>, Error> {
         self.topics.check_writable(name)?;
+        let topic = self.topic(name)?;
+        topic.check_not_replaced()?;
         let mut starts = Vec::new();
-        for partition in partitions(&self.topic(name)?, list)? {
+        for partition in partitions(&topic, list)? {
             starts.push((partition.partition.0, self.topics.empty(partition).await?));
         }
         Ok(starts)

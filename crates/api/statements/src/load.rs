@@ -24,7 +24,7 @@ impl Load {
         transaction: &Transaction,
     ) -> Result<Self, Error> {
         caller.require(Right::Write(&insert.topic))?;
-        let topic = statements.writable_topic(&insert.topic)?;
+        let topic = statements.changeable_topic(&insert.topic)?;
         let schemas = statements.streams.lookup.as_ref();
         let columns = target_columns(insert, schemas)?;
         let writer = RecordWriter::new(insert, &Schema::new(columns.clone()), schemas)?;

@@ -384,6 +384,10 @@ impl Streams {
         let noun = spec.as_ref().map_or("stream", StreamSpec::noun);
         let deadline = self.clock.elapsed() + self.results_timeout;
         while self.clock.elapsed() < deadline {
+            // The run that holds it can be waiting for this very user.
+            if self.host.deployment(&key).is_some_and(|it| it.is_held()) {
+                return Ok(());
+            }
             let status = self
                 .host
                 .cluster_status_of(&key)

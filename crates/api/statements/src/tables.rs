@@ -249,7 +249,14 @@ impl Statements {
         Ok(true)
     }
 
-    pub(crate) fn writable_topic(&self, name: &str) -> Result<TopicView, Error> {
+    /// Returns a topic whose rows a statement may change now.
+    pub(crate) fn changeable_topic(&self, name: &str) -> Result<TopicView, Error> {
+        let topic = self.writable_topic(name)?;
+        topic.check_not_replaced()?;
+        Ok(topic)
+    }
+
+    fn writable_topic(&self, name: &str) -> Result<TopicView, Error> {
         check_not_internal(name)?;
         if self
             .streams

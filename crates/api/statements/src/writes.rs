@@ -264,7 +264,7 @@ impl Writing<'_> {
         let statements = self.statements;
         self.client.caller.require(Right::Write(name))?;
         let mut target = Target {
-            topic: statements.writable_topic(name)?,
+            topic: statements.changeable_topic(name)?,
             has_key: statements.has_key(name),
             offsets: Vec::new(),
         };

@@ -92,16 +92,7 @@ impl Log {
     pub(crate) fn require_not_replaced(&self) -> Result<(), Error> {
         let names = self.referenced.lock().clone();
         let mut topics = names.iter().filter_map(|name| self.topics.topic(name));
-        let Some(topic) = topics.find(|topic| topic.beginning.run.is_some()) else {
-            return Ok(());
-        };
-        let name = topic.name;
-        Err(Error::Service {
-            kind: millstream_types::ErrorKind::Unavailable,
-            message: format!(
-                "the records of {name:?} are being replaced by `millstream reprocess`; run the query again after `millstream wait {name}`"
-            ),
-        })
+        Ok(topics.try_for_each(|topic| topic.check_not_replaced())?)
     }
 
     pub(crate) fn claimant(&self) -> Option<Claimant> {

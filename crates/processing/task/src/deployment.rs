@@ -209,6 +209,10 @@ pub struct Deployment {
     /// Set while it is a member of a run of `millstream reprocess`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replay: Option<Replay>,
+    /// Its `replay` in the last run, if it was paused when it left. After an abandoned run, its
+    /// positions lie before records that have fired their effects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_replay: Option<Replay>,
     /// Number of changes of `pending` and `replay`. The controller refuses a write that has missed
     /// one.
     #[serde(default)]
@@ -249,6 +253,7 @@ impl Deployment {
             spans: Vec::new(),
             pending: None,
             replay: None,
+            last_replay: None,
             revision: 0,
         }
     }

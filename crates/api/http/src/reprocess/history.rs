@@ -8,8 +8,10 @@ use super::scope::{Part, Pipeline, Scope};
 use crate::ports::Node;
 use crate::v1::deployments::format_time;
 use millstream_record::{Columns, Limits, split};
+use millstream_task::object::{Harm, Loss};
 use millstream_task::{DeploymentKey, Error, TopicView};
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
+use std::collections::BTreeSet;
 
 const READ_BYTES_MAX: usize = 1 << 20;
 
@@ -51,6 +53,72 @@ pub async fn refusal(
         }
     }
     Ok(None)
+}
+
+/// Returns the losses for inputs that differ from those of the old results, although they have no gap.
+pub async fn losses(
+    node: &Node,
+    pipeline: &Pipeline<'_>,
+    scope: &Scope,
+) -> Result<BTreeSet<Loss>, Error> {
+    let parts = Vec::from_iter(scope.reruns().filter_map(|it| pipeline.part(&it.id)));
+    let mut inputs = Vec::new();
+    for part in &parts {
+        let read = part.footprint.inputs.iter().filter(|it| !part.looks_up(it));
+        inputs.extend(read.filter(|it| !scope.replaced.contains(it)));
+    }
+    let mut losses = BTreeSet::new();
+    for part in parts {
+        let id = part.id.as_str();
+        let footprint = part.footprint;
+        for topic in topics_named(node, &footprint.dead_letters) {
+            let sent = node.resends.sent(&node.records(), &topic).await?;
+            if let Some(input) = inputs.iter().find(|input| sent.has_target(input)) {
+                let text = format!(
+                    "its dead letters were sent again, so topic/{input} has these records twice, and both count unless the new code fails on the first"
+                );
+                losses.insert(Loss::new([id, id], Harm::Duplicates, text));
+            }
+        }
+        // A function can also choose older timestamps, so this is no reason for a refusal.
+        let mut read = topics_named(node, &footprint.inputs);
+        read.retain(|topic| !part.looks_up(&topic.name));
+        let mut written = topics_named(node, &footprint.outputs);
+        written.retain(|topic| scope.replaced.contains(&topic.name));
+        if footprint.timed_inputs.is_empty()
+            && read.iter().all(|topic| inputs.contains(&&topic.name))
+            && is_whole(node, &read).await?
+            && oldest_time(node, &written).await? < oldest_time(node, &read).await?
+        {
+            let text = "its outputs have records that are older than all its inputs. Those that stem from a deleted topic or another producer do not come back";
+            losses.insert(Loss::new([id, id], Harm::Deleted, text));
+        }
+    }
+    Ok(losses)
+}
+
+fn topics_named(node: &Node, names: &[String]) -> Vec<TopicView> {
+    Vec::from_iter(names.iter().filter_map(|name| node.topics.topic(name)))
+}
+
+async fn is_whole(node: &Node, topics: &[TopicView]) -> Result<bool, Error> {
+    for topic in topics {
+        if topic.is_compacted() || node.topics.has_lost_start(topic).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns the lowest timestamp at the starts of the logs, or `i64::MAX` if they are empty.
+async fn oldest_time(node: &Node, topics: &[TopicView]) -> Result<i64, Error> {
+    let mut oldest = i64::MAX;
+    for partition in Vec::from_iter(topics.iter().flat_map(TopicView::topic_partitions)) {
+        let start = node.topics.bounds(partition).await?.log_start;
+        let times = times_from(node, partition, start).await?;
+        oldest = times.into_iter().fold(oldest, i64::min);
+    }
+    Ok(oldest)
 }
 
 async fn find_gap(
@@ -113,24 +181,14 @@ async fn oldest_result(
     gap: &Gap,
     output: &TopicView,
 ) -> Result<Option<String>, Error> {
-    let mut firsts = Vec::new();
-    let mut is_truncated = false;
-    for partition in output.topic_partitions() {
-        let bounds = node.topics.bounds(partition).await?;
-        is_truncated |= bounds.is_truncated();
-        firsts.extend(
-            times_from(node, partition, bounds.log_start)
-                .await?
-                .into_iter()
-                .min(),
-        );
-    }
+    let is_truncated = node.topics.has_lost_start(output).await?;
     if is_truncated && has_table(output) {
         return Ok(Some("can still have their results in its table".to_owned()));
     }
-    let Some(oldest) = firsts.into_iter().min() else {
+    let oldest = oldest_time(node, std::slice::from_ref(output)).await?;
+    if oldest == i64::MAX {
         return Ok(None);
-    };
+    }
     let time = format_time(TimestampMs(oldest)).unwrap_or_default();
     // A lost record can have the same millisecond as the first one that is left.
     if oldest < gap.whole_since || oldest == gap.whole_since && !is_truncated {

@@ -54,6 +54,8 @@ pub struct Facts {
     pub stopped: BTreeSet<String>,
     /// Members with timers that can follow the clock.
     pub clocked: BTreeSet<String>,
+    /// Losses that the records of the members show.
+    pub losses: BTreeSet<Loss>,
 }
 
 /// Makes the plan of a request. With a caller, it also checks the rights.
@@ -108,6 +110,7 @@ pub async fn make(
     // Only a user reads the numbers. The run also has no need to ask the targets of sinks again.
     if caller.is_some() {
         facts.add_topics(node, &pipeline, &scope).await?;
+        facts.losses = history::losses(node, &pipeline, &scope).await?;
         for sink in scope.members.iter().filter(|it| !it.refilled.is_empty()) {
             let tables = Vec::from_iter(sink.refilled.iter().map(|name| format!("topic/{name}")));
             let checked = node.host.check_refill(&sink.key, &tables, &[]).await;
@@ -144,6 +147,7 @@ impl Plan {
     ) -> Self {
         let mut plan = Self {
             stopped: facts.stopped.clone(),
+            losses: facts.losses.clone(),
             ..Self::default()
         };
         for member in &scope.members {
@@ -178,6 +182,14 @@ impl Plan {
         if !scope.replaced.is_empty() {
             let text = "consumers that are not listed, such as those without a group, also get the corrected records as new ones";
             plan.warnings.insert(text.to_owned());
+        }
+        for topic in &scope.changed {
+            let mut readers = pipeline.parts.iter().filter(|part| part.looks_up(topic));
+            if readers.any(|part| part.is_step() && scope.reruns().all(|it| it.id != part.id)) {
+                plan.warnings.insert(format!(
+                    "functions and streams that only look up rows in topic/{topic} keep their past results; reprocess them afterwards"
+                ));
+            }
         }
         plan.scope = scope;
         plan
@@ -239,15 +251,12 @@ impl Plan {
 
     fn add_warnings(&mut self, pipeline: &Pipeline<'_>, part: &Part<'_>, scope: &Scope) {
         let Part { id, footprint, .. } = part;
-        for input in footprint
-            .inputs
-            .iter()
-            .filter(|it| !scope.replaced.contains(it))
-        {
+        for input in &footprint.inputs {
             let is_state = footprint.behavior.replaces && footprint.by_key.contains(input);
-            if part.looks_up(input) || (pipeline.is_compacted)(input) && !is_state {
+            let lacks_records = (pipeline.is_compacted)(input) && !scope.replaced.contains(input);
+            if part.looks_up(input) || lacks_records && !is_state {
                 self.warnings.insert(format!(
-                    "{id} gets the rows that topic/{input} has today, and not those of the past"
+                    "{id} can get the rows that topic/{input} has today, and not those of the past"
                 ));
             }
         }

@@ -201,6 +201,7 @@ impl Run {
             Phase::Drain => return self.drain(node).await,
             Phase::Cut => self.make_cut(node).await?,
             Phase::Replay => return self.replay(node).await,
+            Phase::Release if self.stage == 0 => self.skip(node).await?,
             Phase::Release => self.release(node).await?,
             Phase::Resume => self.resume(node).await?,
             Phase::Done | Phase::Abandoned => {}
@@ -306,8 +307,8 @@ impl Run {
         Ok(None)
     }
 
-    async fn release(&mut self, node: &Node) -> Result<(), Error> {
-        node.host.release_topics(&self.scope.replaced).await?;
+    /// This stage is stored before the release, after which it would skip the records of clients.
+    async fn skip(&mut self, node: &Node) -> Result<(), Error> {
         for member in &self.scope.members {
             if !member.skipped.is_empty() {
                 let topics = member.skipped.clone();
@@ -315,6 +316,17 @@ impl Run {
                     .replay(&member.key, ReplayStep::Skip { topics })
                     .await?;
             }
+        }
+        if !self.ends.is_empty() {
+            self.move_groups(node).await?;
+        }
+        self.stage += 1;
+        Ok(())
+    }
+
+    async fn release(&mut self, node: &Node) -> Result<(), Error> {
+        node.host.release_topics(&self.scope.replaced).await?;
+        for member in &self.scope.members {
             if !member.refilled.is_empty() && is_paused(node, &member.key) {
                 // After a restore, its table can belong to a cluster that still runs.
                 let reason = format!(
@@ -327,9 +339,6 @@ impl Run {
                     .refill_member(&member.key, &member.refilled)
                     .await?;
             }
-        }
-        if !self.ends.is_empty() {
-            self.move_groups(node).await?;
         }
         self.mark()?;
         self.enter(Phase::Resume);
@@ -344,18 +353,23 @@ impl Run {
                 continue;
             }
             let mut offsets = Vec::new();
-            for one in &group.offsets {
-                let topic = node.topics.topic(&one.topic);
-                let partitions = topic.into_iter().flat_map(|topic| topic.topic_partitions());
-                let mut ends = partitions.zip(self.ends.get(&one.topic).into_iter().flatten());
-                let found = ends
-                    .find(|(at, end)| at.partition.0 == one.partition && one.offset < Some(end.0));
-                offsets.extend(found.map(|(partition, end)| CommittedOffset {
-                    partition,
-                    offset: *end,
-                    leader_epoch: LeaderEpoch::NONE,
-                    metadata: String::new(),
-                }));
+            // The new code can write to a partition in which the group has no offset yet.
+            let names = BTreeSet::from_iter(group.offsets.iter().map(|one| &one.topic));
+            for topic in Vec::from_iter(names.into_iter().filter_map(|it| node.topics.topic(it))) {
+                let ends = self.ends.get(&topic.name).into_iter().flatten();
+                for (partition, end) in topic.topic_partitions().zip(ends) {
+                    let has_passed = group.offsets.iter().any(|one| {
+                        one.topic == topic.name
+                            && one.partition == partition.partition.0
+                            && one.offset >= Some(end.0)
+                    });
+                    offsets.extend((!has_passed).then(|| CommittedOffset {
+                        partition,
+                        offset: *end,
+                        leader_epoch: LeaderEpoch::NONE,
+                        metadata: String::new(),
+                    }));
+                }
             }
             if !offsets.is_empty() {
                 node.topics.commit(name, &offsets).await?;
@@ -383,7 +397,7 @@ impl Run {
             if is_unfinished {
                 let (kind, name) = (member.key.kind.as_str(), &member.key.name);
                 let reason = format!(
-                    "the reprocessing of {} was abandoned, so results are missing. `millstream {kind} restart {name}` and `resume` go on with the rest of the old records, which then fire their effects again",
+                    "the reprocessing of {0} was abandoned, so results are missing. `millstream reprocess {0}` writes them. `millstream {kind} restart {name}` and `resume` go on with the rest of the old records instead, which then fire their effects again",
                     self.name
                 );
                 node.host.suspend(&member.key, reason).await?;

@@ -94,6 +94,7 @@ struct Batch {
 pub async fn append_all(log: &Records, name: &str, produce: &Produce) -> Result<Appended, Error> {
     log.topics.check_writable(name)?;
     let topic = log.topic(name)?;
+    topic.check_not_replaced()?;
     let encoder = match produce.schema {
         Some(encode) => Encoder::new(name, encode, log.lookup.clone())?,
         None => None,

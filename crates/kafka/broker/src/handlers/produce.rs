@@ -233,6 +233,11 @@ impl Broker {
             ..*options.map_err(Clone::clone)?
         };
         topics::check_writable(&self.image(), &topic.name)?;
+        if topic.beginning.run.is_some() {
+            // Rules would skip the records with the replay. Producers retry after this code.
+            let message = "the topic's records are being replaced by `millstream reprocess`";
+            return Err(Failure::new(ResponseError::NotEnoughReplicas, message.to_owned()).into());
+        }
         if is_coordinator_topic(&topic.name) {
             let message = format!("only brokers write to {:?}", topic.name);
             return Err(Failure::new(ResponseError::InvalidTopicException, message).into());

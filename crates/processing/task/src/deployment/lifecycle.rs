@@ -101,6 +101,7 @@ pub(crate) fn restart(current: &Deployment) -> Deployment {
     Deployment {
         failure: None,
         restore_hold: None,
+        last_replay: None,
         restarts: current.restarts.wrapping_add(1),
         ..current.clone()
     }

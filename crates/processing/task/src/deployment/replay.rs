@@ -5,7 +5,7 @@
 //! started. It then *replays*: each input ends at `until` for it, so that all that it writes is a
 //! replacement. When it leaves the run, it continues with the later records.
 
-use crate::Deployment;
+use crate::{Deployment, DeploymentState};
 use millstream_types::{Offset, PartitionIndex};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -91,7 +91,10 @@ impl Deployment {
         let is_held = replay.iter().any(|it| it.is_held);
         let is_changed = self.replay != replay;
         let restarts = is_changed && was_limited && !is_held;
+        let is_paused = self.state == DeploymentState::Paused;
+        let left = (self.replay).filter(|it| replay.is_none() && it.cut > 0 && is_paused);
         Self {
+            last_replay: left.or(self.last_replay),
             revision: self.revision + u64::from(is_changed),
             restarts: self.restarts.wrapping_add(u32::from(restarts)),
             replay,

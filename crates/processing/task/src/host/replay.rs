@@ -156,10 +156,14 @@ impl Host {
             }
             Work::Source(_) | Work::FanOut(_) | Work::Lake(_) | Work::OnDemand => Vec::new(),
         };
+        // Only a member of an abandoned run is suspended, and has not read on since.
+        let abandoned = (stored.restore_hold.as_ref()).and(stored.last_replay.as_ref());
         for topic in inputs {
             let mut offsets = Vec::new();
             for partition in topic.topic_partitions() {
-                offsets.push(self.position(&stored.key, partition, false).await?);
+                let reached = abandoned.and_then(|it| it.end(&topic.name, partition.partition));
+                let position = self.position(&stored.key, partition, false).await?;
+                offsets.push(position.max(reached.unwrap_or_default()));
             }
             until.insert(topic.name, offsets);
         }

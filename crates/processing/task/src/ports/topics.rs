@@ -57,6 +57,21 @@ impl TopicView {
         )
     }
 
+    /// Refuses a query, which would see a part of a replay, and a client's write, which rules
+    /// would skip with that replay.
+    ///
+    /// # Errors
+    /// `Unavailable` while a run of `reprocess` replaces its records.
+    pub fn check_not_replaced(&self) -> Result<(), Error> {
+        let name = &self.name;
+        self.beginning.run.iter().try_for_each(|_| {
+            let message = format!(
+                "the records of {name:?} are being replaced by `millstream reprocess`; try again after `millstream wait {name}`"
+            );
+            Err(Error::new(ErrorKind::Unavailable, message))
+        })
+    }
+
     /// Returns whether its `cleanup.policy` includes `compact`.
     #[must_use]
     pub fn is_compacted(&self) -> bool {

@@ -196,9 +196,13 @@ impl Runner {
                 batch_bytes_max,
                 ..
             } => {
+                // The old versions in a compacted table can be gone, or be the wrong rows of a view.
+                let mut inputs = plan.inputs.iter().zip(&opening.topics);
+                let lacks_versions = self.context.replay.iter().any(|it| it.cut > 0)
+                    && inputs.any(|(input, topic)| input.is_table && topic.is_compacted());
                 let function = Function {
                     has_timers,
-                    current_tables,
+                    current_tables: current_tables || lacks_versions,
                     batch_bytes_max,
                     timers: None,
                 };

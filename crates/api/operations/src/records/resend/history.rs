@@ -45,6 +45,12 @@ struct SentRange {
 pub struct SentRanges(BTreeMap<(TopicPartition, i64), SentRange>);
 
 impl SentRanges {
+    /// Returns whether a dead letter was sent to this topic.
+    #[must_use]
+    pub fn has_target(&self, topic: &str) -> bool {
+        self.0.values().any(|range| range.sent.topic == topic)
+    }
+
     pub(crate) fn get(&self, partition: TopicPartition, offset: i64) -> Option<&Sent> {
         let ((found, _), range) = self.0.range(..=(partition, offset)).next_back()?;
         (*found == partition && offset < range.end).then_some(&range.sent)

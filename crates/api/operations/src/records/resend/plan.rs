@@ -223,7 +223,8 @@ impl<'a> Planner<'a> {
             .sender
             .require_write(name)
             .and_then(|()| self.log.topics.check_writable(name))
-            .and_then(|()| self.log.topic(name).map(Arc::new));
+            .and_then(|()| self.log.topic(name))
+            .and_then(|topic| topic.check_not_replaced().map(|()| Arc::new(topic)));
         self.targets.insert(name.to_owned(), checked.clone());
         checked
     }
