@@ -147,6 +147,9 @@ pub struct Column {
     pub has_default: bool,
     /// Set if the database computes the column, so that it cannot be written.
     pub is_generated: bool,
+    /// Set if texts that differ, as in case or accents, can be equal. A delete then also compares
+    /// exactly: a key that changes from `a` to `A` gives a tombstone and a row in any order.
+    pub is_caseless: bool,
 }
 
 /// Reason why a database has not written a statement.

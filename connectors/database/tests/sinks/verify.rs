@@ -342,6 +342,35 @@ async fn rows_of_unknown_origin_are_not_extra() {
     }
 }
 
+/// A source's repair writes the tombstone of a former key last, and so can two partitions.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tombstone_leaves_the_row_whose_key_differs_in_case() {
+    let caseless =
+        "CREATE COLLATION c (provider = icu, locale = 'und-u-ks-level1', deterministic = false);";
+    let mysql = "varchar(9) CHARACTER SET latin1";
+    for (setup, kind) in [
+        either(("CREATE EXTENSION citext;", "citext"), ("", mysql)),
+        either((caseless, "char(9) COLLATE c"), ("", "char(9)")),
+    ] {
+        let rig = Rig::new();
+        rig.sql(&format!(
+            "{setup} CREATE TABLE t (id int, name {kind}, PRIMARY KEY (id, name))"
+        ));
+        let row = |name: &str| json!({"id": 1, "name": name}).to_string();
+        let rows = |names: [&str; 2]| names.map(|name| (row(name), row(name)));
+        start(&rig, &rows(["aé", "bé"]), json!({}), json!({})).await;
+        let tombstones = ["aé", "Bé"].map(|name| (row(name), String::new()));
+        for records in [rows(["Aé", "Bé"]), tombstones] {
+            rig.produce("t", &records).await;
+            rig.settle("t").await;
+        }
+        assert_eq!(rig.sql("SELECT left(name, 1) FROM t"), "A", "{kind}");
+        rig.produce("t", &[(row("bé"), String::new())]).await;
+        rig.settle("t").await;
+        assert_report(&verify(&rig, DELETE).await, CheckOutcome::Equal, &[]);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repair_leaves_rows_that_can_be_right() {
     let rig = Rig::new();

@@ -23,6 +23,8 @@ pub(super) struct Statements<'a> {
     sql: Vec<u8>,
     head_len: usize,
     tail: String,
+    /// Start of a second condition of a delete, which repeats its keys and compares them exactly.
+    exact: Option<String>,
     packet_bytes_max: usize,
 }
 
@@ -68,6 +70,7 @@ impl<'a> Statements<'a> {
         };
         Self {
             rows,
+            exact: exact_condition(rows),
             next_row: 0,
             head_len: head.len(),
             sql: head.into_bytes(),
@@ -84,9 +87,12 @@ impl<'a> Statements<'a> {
         if is_union || self.rows.operation == Operation::Delete {
             end = end.min(first + LISTED_ROWS_MAX);
         }
-        let room = self
+        let mut room = self
             .packet_bytes_max
             .saturating_sub(self.tail.len() + PACKET_OVERHEAD);
+        if let Some(exact) = &self.exact {
+            room = room.saturating_sub(exact.len()) / 2;
+        }
         self.sql.truncate(self.head_len);
         while self.next_row < end
             && (self.next_row == first || self.sql.len() < STATEMENT_BYTES_MAX)
@@ -114,6 +120,11 @@ impl<'a> Statements<'a> {
                 break;
             }
             self.next_row += 1;
+        }
+        if let Some(exact) = &self.exact {
+            let keys = self.head_len..self.sql.len();
+            self.sql.extend_from_slice(exact.as_bytes());
+            self.sql.extend_from_within(keys);
         }
         self.sql.extend_from_slice(self.tail.as_bytes());
         Ok((self.next_row > first).then_some(&self.sql))
@@ -154,6 +165,18 @@ pub(super) fn quote_text(mut text: &[u8], out: &mut Vec<u8>) {
     }
     out.extend_from_slice(text);
     out.push(b'\'');
+}
+
+fn exact_condition(rows: &Statement<'_>) -> Option<String> {
+    if rows.operation != Operation::Delete || rows.columns.iter().all(|it| !it.is_caseless) {
+        return None;
+    }
+    // This collation ignores trailing spaces, which `char` does not store.
+    let exact = rows.columns.iter().map(|column| match quote(&column.name) {
+        name if column.is_caseless => format!("CONVERT({name} USING utf8mb4) COLLATE utf8mb4_bin"),
+        name => name,
+    });
+    Some(format!(") AND ({}) IN (", Vec::from_iter(exact).join(", ")))
 }
 
 fn on_duplicate_key(rows: &Statement<'_>, names: &[String]) -> String {

@@ -16,8 +16,9 @@ const DESCRIBE: &str = "
            CASE WHEN typtype = 'd' THEN format_type(typbasetype, typtypmod)
                 ELSE format_type(atttypid, atttypmod) END,
            format_type(CASE WHEN typtype = 'd' THEN typbasetype ELSE atttypid END, -1),
-           atthasdef OR attidentity <> '' OR typdefault IS NOT NULL, attgenerated <> ''
-    FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
+           atthasdef OR attidentity <> '' OR typdefault IS NOT NULL, attgenerated <> '',
+           typoutput::text LIKE '%citextout' OR NOT collisdeterministic
+    FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_collation c ON c.oid = attcollation
     WHERE attrelid = $TABLE AND attnum > 0 AND NOT attisdropped ORDER BY attnum;
     SELECT 'unique', indexrelid::regclass, attname, indisprimary,
            indisvalid AND indimmediate AND indpred IS NULL AND indexprs IS NULL
@@ -61,6 +62,7 @@ pub(super) async fn describe(
                 base_type,
                 has_default,
                 is_generated,
+                is_caseless,
             ] => table.columns.push(Column {
                 name: name.to_owned(),
                 sql_type: sql_type.to_owned(),
@@ -68,6 +70,7 @@ pub(super) async fn describe(
                 kind: types::column_type(sql_type),
                 has_default: has_default == "t",
                 is_generated: is_generated == "t",
+                is_caseless: is_caseless == "t",
             }),
             ["unique", index, column, is_primary, is_usable] => {
                 table.add_index_column(

@@ -6,7 +6,7 @@ use crate::connection::quote;
 use bytes::{Bytes, BytesMut};
 use futures::SinkExt;
 use millstream_connect::changes::Form;
-use millstream_connector_database::sink::{Operation, Statement, Value};
+use millstream_connector_database::sink::{Column, Operation, Session, Statement, Value};
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, Error};
 
@@ -52,13 +52,26 @@ pub(super) async fn write(client: &Client, statement: &Statement<'_>) -> Result<
                 same.join(" AND ")
             )
         }
-        Operation::Upsert => format!("{insert} {}", on_conflict(&names, statement.key_len)),
+        Operation::Upsert => format!("{insert} {}", on_conflict(statement, &names)),
         Operation::Delete => {
             let nulls = statement.null_columns.iter();
             let mut conditions: Vec<String> = nulls
                 .map(|column| format!("{} IS NULL", quote(&column.name)))
                 .collect();
             conditions.extend((!names.is_empty()).then(|| format!("({list}) IN ({rows})")));
+            if statement.columns.iter().any(|column| column.is_caseless) {
+                let exact = |(column, name): (&&Column, &String)| {
+                    if column.is_caseless {
+                        PostgresSession::exact(column, name)
+                    } else {
+                        name.clone()
+                    }
+                };
+                let [theirs, ours] = [&names, &casts].map(|expressions| {
+                    Vec::from_iter(statement.columns.iter().zip(expressions).map(exact)).join(", ")
+                });
+                conditions.push(format!("({theirs}) IN (SELECT {ours})"));
+            }
             format!("DELETE FROM {table} WHERE {}", conditions.join(" AND "))
         }
     };
@@ -72,16 +85,16 @@ pub(super) async fn write(client: &Client, statement: &Statement<'_>) -> Result<
     client.execute_typed(&sql, &parameters).await
 }
 
-fn on_conflict(names: &[String], key_len: usize) -> String {
-    let (key, others) = names.split_at(key_len);
-    let key = key.join(", ");
-    if others.is_empty() {
+fn on_conflict(statement: &Statement<'_>, names: &[String]) -> String {
+    let key = names[..statement.key_len].join(", ");
+    // An update of a key blocks the checks of foreign keys, so only one that can differ is written.
+    let updates: Vec<String> = (names.iter().enumerate())
+        .filter(|(at, _)| *at >= statement.key_len || statement.columns[*at].is_caseless)
+        .map(|(_, name)| format!("{name} = EXCLUDED.{name}"))
+        .collect();
+    if updates.is_empty() {
         return format!("ON CONFLICT ({key}) DO NOTHING");
     }
-    let updates: Vec<String> = others
-        .iter()
-        .map(|name| format!("{name} = EXCLUDED.{name}"))
-        .collect();
     format!("ON CONFLICT ({key}) DO UPDATE SET {}", updates.join(", "))
 }
 

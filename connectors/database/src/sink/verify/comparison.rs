@@ -354,7 +354,9 @@ impl<S: Session> Comparison<S> {
         rows: &Rows<'_>,
     ) -> Result<Vec<(usize, Key, Option<Vec<String>>)>, OperatorError> {
         let compared = self.compared(mapped, rows);
-        let flag = |(_, column): &(usize, &Column)| {
+        let caseless = self.key_columns().filter(|it| it.is_caseless);
+        let flagged = compared.iter().map(|(_, column)| *column).chain(caseless);
+        let flag = |column: &Column| {
             let [ours, theirs] = ["s", "t"].map(|it| S::exact(column, &of::<S>(it, column)));
             format!(
                 ", CASE WHEN {ours} = {theirs} OR {ours} IS NULL AND {theirs} IS NULL THEN NULL ELSE 1 END"
@@ -363,7 +365,7 @@ impl<S: Session> Comparison<S> {
         let select = format!(
             "SELECT s.{NUMBER}, {}{} FROM {SCRATCH} s JOIN {} t ON ",
             self.key_texts("t"),
-            join(compared.iter().map(flag), ""),
+            join(flagged.map(flag), ""),
             self.table.name.quoted::<S>()
         );
         // An index finds NULL only by IS NULL.
@@ -383,7 +385,12 @@ impl<S: Session> Comparison<S> {
         let mut found = Vec::new();
         let mut unmatched = BTreeSet::from_iter(0..rows.entries.len());
         for (at, mut key) in self.run(&sql).await?.into_iter().filter_map(numbered) {
-            let flags = compared.iter().zip(key.split_off(self.key.len()));
+            let flags = key.split_off(self.key.len());
+            let has_other_key = flags[compared.len()..].iter().any(Option::is_some);
+            if has_other_key && rows.entries[at].is_delete {
+                continue;
+            }
+            let flags = compared.iter().zip(flags);
             let differing =
                 flags.filter(|((column, _), flag)| flag.is_some() && rows.writes(at, *column));
             let names = differing.map(|((_, column), _)| column.name.clone());
@@ -475,6 +482,7 @@ fn scratch() -> Table {
         kind: ColumnType::Integer(32),
         has_default: false,
         is_generated: false,
+        is_caseless: false,
     };
     // Values must take the way of an upsert, and not that of COPY.
     Table {
