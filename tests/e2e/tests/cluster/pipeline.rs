@@ -133,7 +133,10 @@ impl Pipeline {
             output(cli, &["sql", "-o", "json", "-c", query]).filter(|rows| *rows == totals)
         });
         eventually("the view equals its query", PATIENCE, || {
-            let verified = cli().args(["verify", "view/totals", "--load", "100"]).output().unwrap();
+            let verified = cli()
+                .args(["verify", "view/totals", "--load", "100"])
+                .output()
+                .unwrap();
             assert_ne!(verified.status.code(), Some(3), "{verified:?}");
             verified.status.success().then_some(())
         });

@@ -13,7 +13,8 @@ use async_trait::async_trait;
 use millstream_schema::Encoder;
 use millstream_task::object::Footprint;
 use millstream_task::{
-    Check, Deployment, DeploymentKind, DeploymentSpec, Error as TaskError, Kind, Operator, Plan, Work,
+    Check, Deployment, DeploymentKind, DeploymentSpec, Error as TaskError, Kind, Operator, Plan,
+    Work,
 };
 use std::sync::Arc;
 use std::time::Duration;

@@ -207,7 +207,12 @@ impl StatefulOperator for DataflowOperator {
         }
         let changes = self.dataflow.take_changes()?;
         self.dataflow.take_state(state);
-        Ok(change_records(&self.spec, &self.program.key, &changes, now)?)
+        Ok(change_records(
+            &self.spec,
+            &self.program.key,
+            &changes,
+            now,
+        )?)
     }
 
     fn next_flush(&self) -> Option<TimestampMs> {
@@ -277,29 +282,32 @@ impl DiskOperator for DataflowOperator {
     }
 }
 
-    pub(super) fn change_records(spec: &StreamSpec, key: &Key, changes: &Changes, now: TimestampMs) -> Result<Columns, Error> {
-        let (rows, times) = record_time::split(&changes.rows);
-        let values = RowEncoder::of(spec, &spec.subject()).encode(&rows)?;
-        let keys = match key_rows(key, changes)? {
-            Some(rows) => Some(
-                RowEncoder::of(spec, &key_subject(&spec.output)).encode_keys(&rows)?,
-            ),
-            None => rekey::keys(&spec.partition_by, &changes.rows)?,
-        };
-        let mut records = Columns::default();
-        for row in 0..changes.deleted.len() {
-            records.push(times.get(row).unwrap_or(now.0), None, None, []);
-        }
-        records.keys = keys.unwrap_or(records.keys);
-        records.values = if changes.deleted.contains(&true) {
-            let rows = values.iter().zip(&changes.deleted);
-            rows.map(|(value, is_deleted)| value.filter(|_| !is_deleted))
-                .collect()
-        } else {
-            values
-        };
-        Ok(records)
+pub(super) fn change_records(
+    spec: &StreamSpec,
+    key: &Key,
+    changes: &Changes,
+    now: TimestampMs,
+) -> Result<Columns, Error> {
+    let (rows, times) = record_time::split(&changes.rows);
+    let values = RowEncoder::of(spec, &spec.subject()).encode(&rows)?;
+    let keys = match key_rows(key, changes)? {
+        Some(rows) => Some(RowEncoder::of(spec, &key_subject(&spec.output)).encode_keys(&rows)?),
+        None => rekey::keys(&spec.partition_by, &changes.rows)?,
+    };
+    let mut records = Columns::default();
+    for row in 0..changes.deleted.len() {
+        records.push(times.get(row).unwrap_or(now.0), None, None, []);
     }
+    records.keys = keys.unwrap_or(records.keys);
+    records.values = if changes.deleted.contains(&true) {
+        let rows = values.iter().zip(&changes.deleted);
+        rows.map(|(value, is_deleted)| value.filter(|_| !is_deleted))
+            .collect()
+    } else {
+        values
+    };
+    Ok(records)
+}
 
 /// Returns the error that ends a restore into the memory, so that the task restores on disk.
 pub(crate) fn outgrown(bytes_max: usize) -> TaskError {

@@ -8,7 +8,8 @@ use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, SortExpr, Windo
 
 const WATERMARK: &str = "its results depend on the watermark";
 const TIES: &str = "its results depend on the order of rows that tie";
-const ARRIVAL: &str = "the rounding or the estimate of an aggregate depends on the order of its rows";
+const ARRIVAL: &str =
+    "the rounding or the estimate of an aggregate depends on the order of its rows";
 
 /// Dependence of a function on the order of its rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -100,8 +101,8 @@ impl Compiler<'_> {
                 Dependence::None
             }
             "sum" if args.iter().all(is_exact) => Dependence::None,
-            "row_number" | "ntile" | "lag" | "lead" | "first_value" | "last_value" | "nth_value"
-            | "array_agg" | "string_agg" => Dependence::Ties,
+            "row_number" | "ntile" | "lag" | "lead" | "first_value" | "last_value"
+            | "nth_value" | "array_agg" | "string_agg" => Dependence::Ties,
             _ => Dependence::Arrival,
         }
     }

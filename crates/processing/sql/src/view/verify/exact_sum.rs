@@ -34,7 +34,11 @@ pub(super) fn replace_sums(plan: LogicalPlan) -> Result<LogicalPlan> {
                         && !call.params.distinct
                         && call.params.args[0].get_type(input.as_ref())? == DataType::Float64 =>
                 {
-                    call.func = Arc::clone(if call.func.name() == "sum" { &sum } else { &average });
+                    call.func = Arc::clone(if call.func.name() == "sum" {
+                        &sum
+                    } else {
+                        &average
+                    });
                     call.params.order_by.clear();
                     Ok(Transformed::yes(Expr::AggregateFunction(call)))
                 }
