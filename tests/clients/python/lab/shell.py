@@ -115,11 +115,15 @@ def consume(settings, topic):
     with contextlib.closing(confluent_kafka.Consumer(settings)) as consumer:
         remaining = set(consumer.list_topics(topic, TIMEOUT_SECONDS).topics[topic].partitions)
         consumer.assign([confluent_kafka.TopicPartition(topic, one, confluent_kafka.OFFSET_BEGINNING) for one in remaining])
+        # Only an empty fetch reports the end, and a steady producer leaves none empty.
+        ends = {one: consumer.get_watermark_offsets(confluent_kafka.TopicPartition(topic, one), TIMEOUT_SECONDS)[1] for one in remaining}
         while remaining:
             record = consumer.poll(TIMEOUT_SECONDS)
             assert record is not None, f"the partitions {remaining} of {topic} have not ended"
             if not record.error():
                 values.append(record.value())
+                if record.offset() >= ends[record.partition()]:
+                    remaining.discard(record.partition())
             else:
                 assert record.error().code() == confluent_kafka.KafkaError._PARTITION_EOF, record.error()
                 remaining.discard(record.partition())

@@ -87,8 +87,10 @@ impl<S: Session> Comparison<S> {
         );
         self.run(&S::create_temporary(SCRATCH, NUMBER, &select))
             .await?;
+        // MariaDB gives a column no default if its origin has none.
+        let nulls = ", NULL".repeat(self.table.columns.len());
         match self
-            .run(&format!("INSERT INTO {SCRATCH} ({NUMBER}) VALUES (0)"))
+            .run(&format!("INSERT INTO {SCRATCH} VALUES (0{nulls})"))
             .await
         {
             Err(error) if error.kind == ErrorKind::Invalid => Ok(false),

@@ -141,6 +141,7 @@ async fn undeliverable_and_unreadable_events_become_dead_letters() {
         causes["not json"].starts_with("the event is not JSON"),
         "{causes:?}"
     );
+    until("the last event", || endpoint.requests().len() >= 4).await;
     assert_eq!(endpoint.requests().len(), 4);
 }
 
