@@ -14,7 +14,7 @@ const DESCRIBE: &str = "
     FROM information_schema.tables t LEFT JOIN information_schema.engines e ON e.engine = t.engine
     WHERE $TABLE;
     SELECT 'column', column_name, column_type, coalesce(column_default, 'NULL') <> 'NULL', extra,
-           data_type LIKE '%char' AND collation_name NOT LIKE '%bin'
+           data_type LIKE '%char' AND collation_name NOT LIKE 'utf8mb4%bin'
     FROM information_schema.columns WHERE $TABLE ORDER BY ordinal_position;
     SELECT 'unique', index_name, column_name
     FROM information_schema.statistics WHERE $TABLE AND non_unique = 0

@@ -23,8 +23,8 @@ pub(super) struct Statements<'a> {
     sql: Vec<u8>,
     head_len: usize,
     tail: String,
-    /// Start of a second condition of a delete, which repeats its keys and compares them exactly.
-    exact: Option<String>,
+    /// Set for a delete with a condition for each key, instead of a list.
+    is_exact: bool,
     packet_bytes_max: usize,
 }
 
@@ -38,6 +38,8 @@ impl<'a> Statements<'a> {
             .collect();
         let list = names.join(", ");
         let insert = format!("INSERT INTO {table} ({list}) VALUES ");
+        let is_exact =
+            rows.operation == Operation::Delete && rows.columns.iter().any(|it| it.is_caseless);
         let (head, tail) = match rows.operation {
             Operation::Insert => (insert, String::new()),
             // The first part of the union gives it the table's names and collations.
@@ -60,7 +62,12 @@ impl<'a> Statements<'a> {
                 let mut conditions: Vec<String> = nulls
                     .map(|column| format!("{} IS NULL", quote(&column.name)))
                     .collect();
-                conditions.extend((!names.is_empty()).then(|| format!("({list}) IN (")));
+                let start = if is_exact {
+                    "(".to_owned()
+                } else {
+                    format!("({list}) IN (")
+                };
+                conditions.extend((!names.is_empty()).then_some(start));
                 let tail = if names.is_empty() { "" } else { ")" };
                 (
                     format!("DELETE FROM {table} WHERE {}", conditions.join(" AND ")),
@@ -70,11 +77,11 @@ impl<'a> Statements<'a> {
         };
         Self {
             rows,
-            exact: exact_condition(rows),
             next_row: 0,
             head_len: head.len(),
             sql: head.into_bytes(),
             tail,
+            is_exact,
             packet_bytes_max,
         }
     }
@@ -87,12 +94,9 @@ impl<'a> Statements<'a> {
         if is_union || self.rows.operation == Operation::Delete {
             end = end.min(first + LISTED_ROWS_MAX);
         }
-        let mut room = self
+        let room = self
             .packet_bytes_max
             .saturating_sub(self.tail.len() + PACKET_OVERHEAD);
-        if let Some(exact) = &self.exact {
-            room = room.saturating_sub(exact.len()) / 2;
-        }
         self.sql.truncate(self.head_len);
         while self.next_row < end
             && (self.next_row == first || self.sql.len() < STATEMENT_BYTES_MAX)
@@ -101,11 +105,16 @@ impl<'a> Statements<'a> {
             let (start, close) = match (is_union, self.next_row > first) {
                 _ if self.rows.columns.is_empty() => ("", ""),
                 (true, _) => (" UNION ALL SELECT ", ""),
+                (false, true) if self.is_exact => (" OR (", ")"),
                 (false, true) => (",(", ")"),
                 (false, false) => ("(", ")"),
             };
             self.sql.extend_from_slice(start.as_bytes());
-            self.push_row();
+            if self.is_exact {
+                self.push_condition();
+            } else {
+                self.push_row();
+            }
             self.sql.extend_from_slice(close.as_bytes());
             if self.sql.len() > room && self.next_row == first {
                 let reason = format!(
@@ -121,32 +130,49 @@ impl<'a> Statements<'a> {
             }
             self.next_row += 1;
         }
-        if let Some(exact) = &self.exact {
-            let keys = self.head_len..self.sql.len();
-            self.sql.extend_from_slice(exact.as_bytes());
-            self.sql.extend_from_within(keys);
-        }
         self.sql.extend_from_slice(self.tail.as_bytes());
         Ok((self.next_row > first).then_some(&self.sql))
     }
 
     fn push_row(&mut self) {
-        let out = &mut self.sql;
         for column in 0..self.rows.columns.len() {
-            out.extend((column > 0).then_some(b','));
-            let Value { form, bytes } = self.rows.value(self.next_row, column);
-            match form {
-                Form::Null => out.extend_from_slice(b"NULL"),
-                // The parser refuses a whole statement for a number beyond the range of a double.
-                Form::Number if bytes.len() <= 65 && !bytes.iter().any(u8::is_ascii_alphabetic) => {
-                    out.extend_from_slice(bytes);
-                }
-                Form::Number | Form::Text => quote_text(bytes, out),
-                Form::Bytes => {
-                    out.extend_from_slice(b"X'");
-                    Form::hex(bytes, out);
-                    out.push(b'\'');
-                }
+            self.sql.extend((column > 0).then_some(b','));
+            self.push_value(column);
+        }
+    }
+
+    /// In a list of rows, MariaDB would not convert a text to the character set of its column.
+    fn push_condition(&mut self) {
+        let mut separator = "";
+        for (at, column) in self.rows.columns.iter().enumerate() {
+            let name = quote(&column.name);
+            // This collation ignores trailing spaces, which `char` does not store.
+            let exact = format!("CONVERT({name} USING utf8mb4) COLLATE utf8mb4_bin");
+            for compared in [name]
+                .into_iter()
+                .chain(column.is_caseless.then_some(exact))
+            {
+                self.sql.extend(format!("{separator}{compared} = ").bytes());
+                self.push_value(at);
+                separator = " AND ";
+            }
+        }
+    }
+
+    fn push_value(&mut self, column: usize) {
+        let out = &mut self.sql;
+        let Value { form, bytes } = self.rows.value(self.next_row, column);
+        match form {
+            Form::Null => out.extend_from_slice(b"NULL"),
+            // The parser refuses a whole statement for a number beyond the range of a double.
+            Form::Number if bytes.len() <= 65 && !bytes.iter().any(u8::is_ascii_alphabetic) => {
+                out.extend_from_slice(bytes);
+            }
+            Form::Number | Form::Text => quote_text(bytes, out),
+            Form::Bytes => {
+                out.extend_from_slice(b"X'");
+                Form::hex(bytes, out);
+                out.push(b'\'');
             }
         }
     }
@@ -165,18 +191,6 @@ pub(super) fn quote_text(mut text: &[u8], out: &mut Vec<u8>) {
     }
     out.extend_from_slice(text);
     out.push(b'\'');
-}
-
-fn exact_condition(rows: &Statement<'_>) -> Option<String> {
-    if rows.operation != Operation::Delete || rows.columns.iter().all(|it| !it.is_caseless) {
-        return None;
-    }
-    // This collation ignores trailing spaces, which `char` does not store.
-    let exact = rows.columns.iter().map(|column| match quote(&column.name) {
-        name if column.is_caseless => format!("CONVERT({name} USING utf8mb4) COLLATE utf8mb4_bin"),
-        name => name,
-    });
-    Some(format!(") AND ({}) IN (", Vec::from_iter(exact).join(", ")))
 }
 
 fn on_duplicate_key(rows: &Statement<'_>, names: &[String]) -> String {
