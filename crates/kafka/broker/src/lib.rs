@@ -19,6 +19,7 @@ mod fetch;
 mod handlers;
 mod meters;
 mod quotas;
+mod refusals;
 mod replication;
 mod service;
 mod shares;

@@ -15,6 +15,7 @@ use crate::handlers::produce::Produced;
 use crate::handlers::{delegation_tokens, sasl};
 use crate::meters::Meters;
 use crate::quotas::{Client, Mutations, QuotaType, Quotas};
+use crate::refusals::Refusals;
 use crate::shares::{
     Registry, RegistryPorts, ShareFetchResponseBuilder, ShareSessions, watch_locks,
 };
@@ -70,6 +71,7 @@ pub(crate) struct Broker {
     pub(crate) follower_sessions: FollowerSessions,
     pub(crate) cold_reads: ColdReads,
     pub(crate) append_gate: AppendGate,
+    pub(crate) refusals: Refusals,
     pub(crate) share_sessions: Arc<Mutex<ShareSessions>>,
     pub(crate) shares: Arc<Registry>,
     pub(crate) quotas: Quotas,
@@ -195,6 +197,7 @@ impl Service {
             follower_sessions: FollowerSessions::default(),
             cold_reads: ColdReads::default(),
             append_gate: AppendGate::default(),
+            refusals: Refusals::default(),
             share_sessions,
             shares,
             quotas,
@@ -353,6 +356,7 @@ impl Handler for Service {
     fn closed(&self, connection: &ConnectionContext) {
         let _ = self.0.quotas.take_muted(connection.id);
         self.0.software.lock().remove(&connection.id);
+        self.0.refusals.forget(connection.id);
         self.0.share_disconnected(connection.id);
         self.0.follower_sessions.remove(connection.id);
         if connection.authentication.is_needed() {

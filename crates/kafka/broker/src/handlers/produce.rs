@@ -10,6 +10,7 @@
 
 use crate::codes::Failure;
 use crate::endpoints;
+use crate::refusals::Sent;
 use crate::service::{Broker, Call};
 use crate::topics;
 use crate::transactions::{VerifiedPartitions, is_transactional};
@@ -71,7 +72,13 @@ struct AppendParameters<'a> {
 struct PendingTopic {
     name: TopicName,
     id: uuid::Uuid,
-    partitions: Vec<(i32, Result<Appending, Refused>)>,
+    partitions: Vec<PendingPartition>,
+}
+
+struct PendingPartition {
+    index: i32,
+    sent: Option<Sent>,
+    found: Result<Appending, Refused>,
 }
 
 /// Error of one partition.
@@ -140,13 +147,13 @@ impl Broker {
             yield_once().await;
             let partitions = pending.iter_mut().flat_map(|topic| &mut topic.partitions);
             partitions
-                .filter_map(|(_, found)| found.as_mut().ok())
+                .filter_map(|partition| partition.found.as_mut().ok())
                 .for_each(write);
         }
         drop(appends);
         let mut responses = Vec::with_capacity(pending.len());
         for topic in pending {
-            responses.push(finish(topic).await);
+            responses.push(self.finish(topic).await);
         }
         if request.acks == 0 {
             return without_response(&responses);
@@ -176,17 +183,24 @@ impl Broker {
         };
         let partitions = data.partition_data.into_iter().map(|partition| {
             let index = partition.index;
+            let place = (data.name.as_str(), data.topic_id, index);
+            let records = partition.records.as_ref();
+            let sent = records.and_then(|records| Sent::of(call.connection, place, records));
+            let admitted = sent.map_or(Ok(()), |sent| self.refusals.admit(sent));
             let mut found = match (&topic, parameters.joined.of(&topic, index)) {
                 (Err(failure), _) | (_, Err(failure)) => Err(Refused::from(failure.clone())),
-                (Ok(topic), Ok(guard)) => {
+                (Ok(topic), Ok(guard)) => admitted.map_err(Refused::from).and_then(|()| {
                     self.begin_partition(call, topic, partition, (parameters.options, guard))
-                }
+                }),
             };
+            if let (Err(refused), Some(sent)) = (&mut found, sent) {
+                self.refusals.note(sent, &mut refused.failure);
+            }
             if let (Ok(appending), false) = (&mut found, call.more) {
                 // The append starts right after validation, while the batch is in the CPU cache.
                 (parameters.write)(appending);
             }
-            (index, found)
+            PendingPartition { index, sent, found }
         });
         PendingTopic {
             partitions: partitions.collect(),
@@ -253,6 +267,42 @@ impl Broker {
         handle
             .begin_append(batches, options)
             .map_err(|error| refuse(&handle, error.into()))
+    }
+
+    /// Awaits the appends of a topic and builds its response.
+    async fn finish(&self, topic: PendingTopic) -> TopicProduceResponse {
+        let mut responses = Vec::with_capacity(topic.partitions.len());
+        for PendingPartition { index, sent, found } in topic.partitions {
+            let found = match found {
+                Ok(appending) => self.finish_append(appending, sent).await,
+                Err(refused) => Err(refused),
+            };
+            responses.push(answer(index, found));
+        }
+        TopicProduceResponse::default()
+            .with_name(topic.name)
+            .with_topic_id(topic.id)
+            .with_partition_responses(responses)
+    }
+
+    async fn finish_append(
+        &self,
+        appending: Appending,
+        sent: Option<Sent>,
+    ) -> Result<Appended, Refused> {
+        let handle = appending.partition();
+        let mut refused = match appending.done().await {
+            Ok(appended) => return Ok(appended),
+            Err(error) => refuse_append(&handle, error),
+        };
+        if let Some(sent) = sent {
+            if refused.failure.code == ResponseError::OutOfOrderSequenceNumber {
+                // Earlier requests of the connection note their failures first.
+                yield_once().await;
+            }
+            self.refusals.note(sent, &mut refused.failure);
+        }
+        Err(refused)
     }
 
     /// Turns OUT_OF_ORDER_SEQUENCE_NUMBER into NOT_LEADER_OR_FOLLOWER, unless a majority confirms
@@ -352,28 +402,6 @@ async fn yield_once() {
         Poll::Pending
     })
     .await;
-}
-
-/// Awaits the appends of a topic and builds its response.
-async fn finish(topic: PendingTopic) -> TopicProduceResponse {
-    let mut responses = Vec::with_capacity(topic.partitions.len());
-    for (index, found) in topic.partitions {
-        let found = match found {
-            Ok(appending) => {
-                let handle = appending.partition();
-                appending
-                    .done()
-                    .await
-                    .map_err(|error| refuse_append(&handle, error))
-            }
-            Err(refused) => Err(refused),
-        };
-        responses.push(answer(index, found));
-    }
-    TopicProduceResponse::default()
-        .with_name(topic.name)
-        .with_topic_id(topic.id)
-        .with_partition_responses(responses)
 }
 
 /// Converts the error of an append, and names the records that the check on produce has rejected.

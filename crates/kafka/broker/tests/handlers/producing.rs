@@ -6,6 +6,8 @@ use kafka_protocol::messages::produce_request::ProduceRequest;
 use millstream_net::Answer;
 use millstream_protocol::ResponseError as E;
 use millstream_record::{BatchBuilder, Codec};
+use millstream_runtime::{Fault, SimDisk};
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// Returns the error code for the records of one partition.
@@ -181,6 +183,59 @@ async fn a_retry_of_an_idempotent_producer_is_answered_as_before() {
         code_of(&node, "t", 0, Some(sequenced(5, 9, &["x"]))).await,
         E::OutOfOrderSequenceNumber.code()
     );
+}
+
+/// Sends batches of producer 5 to `t`, each with one record, and returns their error codes.
+async fn codes_of(node: &Node, sequences: &[i32]) -> Vec<i16> {
+    let mut codes = Vec::new();
+    for sequence in sequences {
+        codes.push(code_of(node, "t", 0, Some(sequenced(5, *sequence, &["a"]))).await);
+    }
+    codes
+}
+
+/// A sequence error would make librdkafka write duplicates, and a success would lose a batch.
+#[tokio::test(start_paused = true)]
+async fn batches_behind_one_that_a_full_disk_refused_get_its_error() {
+    let full = E::KafkaStorageError.code();
+    // With `first` = 0, the partition does not know the producer yet.
+    for first in [0, 1, i32::MAX - 2] {
+        let disk = Arc::new(SimDisk::new());
+        let node = Node::on(3, disk.clone(), &[]).await;
+        node.topic("t", 1, &[]).await;
+        if first > 0 {
+            assert_eq!(codes_of(&node, &[first - 1]).await, [0]);
+        }
+        disk.set_fault(Some(Fault::NearlyFull(1_000)));
+        let large = sequenced(5, first, &[&"x".repeat(2_000)]);
+        assert_eq!(code_of(&node, "t", 0, Some(large)).await, full);
+        let behind = [1, 2, 3].map(|step| first.wrapping_add(step) & i32::MAX);
+        assert_eq!(codes_of(&node, &behind).await, [full; 3], "after {first}");
+        disk.set_fault(None);
+        assert_eq!(codes_of(&node, &[first]).await, [0]);
+        assert_eq!(codes_of(&node, &behind).await, [0; 3]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_does_not_overtake_one_that_came_before_its_topic() {
+    let node = Node::start().await;
+    let unknown = E::UnknownTopicOrPartition.code();
+    assert_eq!(codes_of(&node, &[0]).await, [unknown]);
+    node.topic("t", 1, &[]).await;
+    assert_eq!(codes_of(&node, &[1, 0, 1]).await, [unknown, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_producer_that_skips_a_refused_batch_learns_of_the_gap() {
+    let disk = Arc::new(SimDisk::new());
+    let node = Node::on(3, disk.clone(), &[]).await;
+    node.topic("t", 1, &[]).await;
+    assert_eq!(codes_of(&node, &[0]).await, [0]);
+    disk.set_fault(Some(Fault::Full));
+    let full = E::KafkaStorageError.code();
+    let gap = E::OutOfOrderSequenceNumber.code();
+    assert_eq!(codes_of(&node, &[1, 2, 2]).await, [full, full, gap]);
 }
 
 #[tokio::test(start_paused = true)]
