@@ -237,6 +237,41 @@ fn the_replay_reads_the_table_and_warns_of_erased_rows() {
     );
 }
 
+fn assert_members_are_held(node: &Node) {
+    let other = node.folder().join("script.js");
+    for command in [
+        "function reset parse --to latest --yes",
+        "function accept-loss parse",
+        "function delete parse --yes",
+        "rule reset fired --to earliest --yes",
+        "reprocess total --yes",
+        "reprocess total --abandon --yes",
+        "reprocess parse --yes --keep topic/events",
+        &format!(
+            "function deploy parse {} --input raw --to elsewhere",
+            other.display()
+        ),
+        &format!(
+            "function deploy reader {} --input events --to read",
+            other.display()
+        ),
+    ] {
+        refused(node, command, &["--abandon"]);
+    }
+    for statement in [
+        "DROP MATERIALIZED VIEW total",
+        "SELECT * FROM events",
+        "INSERT INTO events VALUES (9)",
+        "CREATE STREAM s AS SELECT n FROM events",
+    ] {
+        let error = node.fails(&["sql", "-c", statement]);
+        assert!(error.contains("reprocess"), "{error}");
+    }
+    for command in ["topic empty events --yes", "topic delete events --yes"] {
+        refused(node, command, &["reprocess"]);
+    }
+}
+
 #[test]
 fn a_failed_replay_holds_its_members_until_it_is_repeated() {
     let node = Node::start(&["log.retention.check.interval.ms=100"]);
@@ -257,38 +292,7 @@ fn a_failed_replay_holds_its_members_until_it_is_repeated() {
         node.status("table")
             .contains("Reprocessing function/parse: replay")
     );
-    let other = node.folder().join("script.js");
-    for command in [
-        "function reset parse --to latest --yes",
-        "function accept-loss parse",
-        "function delete parse --yes",
-        "rule reset fired --to earliest --yes",
-        "reprocess total --yes",
-        "reprocess total --abandon --yes",
-        "reprocess parse --yes --keep topic/events",
-        &format!(
-            "function deploy parse {} --input raw --to elsewhere",
-            other.display()
-        ),
-        &format!(
-            "function deploy reader {} --input events --to read",
-            other.display()
-        ),
-    ] {
-        refused(&node, command, &["--abandon"]);
-    }
-    for statement in [
-        "DROP MATERIALIZED VIEW total",
-        "SELECT * FROM events",
-        "INSERT INTO events VALUES (9)",
-        "CREATE STREAM s AS SELECT n FROM events",
-    ] {
-        let error = node.fails(&["sql", "-c", statement]);
-        assert!(error.contains("reprocess"), "{error}");
-    }
-    for command in ["topic empty events --yes", "topic delete events --yes"] {
-        refused(&node, command, &["reprocess"]);
-    }
+    assert_members_are_held(&node);
     assert_eq!(sql(&node, "SELECT n FROM total"), "n\n-6\n");
     sql(
         &node,

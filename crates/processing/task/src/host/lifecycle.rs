@@ -350,15 +350,15 @@ impl Host {
         to: ResetTo,
     ) -> Result<Deployment, Error> {
         let key = &current.key;
+        let kind = self.kind(key.kind)?;
         let entry = self.entry(&current)?;
-        let context = entry.context_of(self.kind(key.kind)?.as_ref(), &current);
+        let context = entry.context_of(kind.as_ref(), &current);
         let topics = context.topics.as_ref();
         let mut is_watched = false;
-        let offsets = match self.kind(key.kind)?.work(&current).await? {
+        let offsets = match kind.work(&current).await? {
             Work::Operator(plan) => {
                 is_watched = true;
-                let inputs =
-                    Subscription::of(&plan, self.kind(key.kind)?.as_ref()).topics(topics)?;
+                let inputs = Subscription::of(&plan, kind.as_ref()).topics(topics)?;
                 Some(start::reset(&context, &inputs, to).await?)
             }
             Work::Stateful(plan) if plan.is_view() => {
@@ -376,10 +376,8 @@ impl Host {
                 if to == ResetTo::Earliest || plan.inputs.iter().any(|input| !input.is_table) =>
             {
                 plan.inputs.retain(|input| !input.is_table);
-                Some(
-                    start::reset(&context, &start::inputs(topics, &plan.input_topics())?, to)
-                        .await?,
-                )
+                let inputs = start::inputs(topics, &plan.input_topics())?;
+                Some(start::reset(&context, &inputs, to).await?)
             }
             Work::Source(_) if to == ResetTo::Earliest => None,
             Work::FanOut(plan) => {
@@ -400,7 +398,7 @@ impl Host {
         };
         // After its cut a run can't be refused, so its plan has made the checks.
         if context.replay.is_none() {
-            self.kind(key.kind)?.check_rewind(&current, None).await?;
+            kind.check_rewind(&current, None).await?;
         }
         self.run_command(&current, Command::Reset, async {
             let Some(offsets) = offsets else {
