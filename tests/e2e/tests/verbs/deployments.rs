@@ -311,6 +311,8 @@ pub fn connectors(shell: &Shell<'_>) {
         "process",
         "--transform",
         "keep",
+        "--verify-every",
+        "off",
         "--file",
         &whole,
         "--set",
