@@ -15,7 +15,7 @@ use crate::{Error, Partitions};
 use async_trait::async_trait;
 use millstream_record::{Batch, Columns};
 use millstream_runtime::Publish;
-use millstream_txn::Verdict;
+use millstream_txn::{Sequenced, Verdict};
 use millstream_types::{PartitionIndex, ProducerEpoch, ProducerId, TopicConfig};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -72,8 +72,8 @@ pub(crate) struct CheckQueue {
     waiting: VecDeque<(Entry, Duration)>,
     bytes: usize,
     is_draining: bool,
-    /// Producers whose first batch could not be checked. The log accepts any sequence of an unknown
-    /// producer, so the next batch would overtake the retry.
+    /// Producers whose first batch could not be checked or written. The log accepts any sequence of an
+    /// unknown producer, so the next batch would overtake the retry.
     first_retries: VecDeque<(ProducerId, ProducerEpoch)>,
 }
 
@@ -122,8 +122,8 @@ impl CheckQueue {
         next.inspect(|(entry, _)| self.bytes -= entry.bytes)
     }
 
-    /// Remembers the producer of an append that could not be checked, if it was its first one.
-    fn expect_retry(&mut self, entry: &Entry) {
+    /// Remembers the producer of an append that it will send again, if it was its first one.
+    pub(crate) fn expect_retry(&mut self, entry: &Entry) {
         let batch = entry.batches.first().and_then(sequenced);
         if let Some(first) = batch.filter(|batch| batch.first_sequence == 0) {
             self.first_retries.push_front((first.producer, first.epoch));
@@ -202,6 +202,16 @@ fn check_producer(partition: &Partition, entry: &mut Entry) -> Result<(), CheckE
     }
     let is_known = producers.get(batch.producer).is_some();
     drop(producers);
+    check_order(partition, &batch, is_known)
+}
+
+/// Fails a batch that would overtake the retry of its producer's first one. A producer would take
+/// its success for that of both, and the first one would be lost.
+pub(crate) fn check_order(
+    partition: &Partition,
+    batch: &Sequenced,
+    is_known: bool,
+) -> Result<(), CheckError> {
     let producer = (batch.producer, batch.epoch);
     let mut queue = partition.check_queue.lock();
     if is_known || batch.first_sequence == 0 {
@@ -213,7 +223,7 @@ fn check_producer(partition: &Partition, entry: &mut Entry) -> Result<(), CheckE
     Ok(())
 }
 
-fn failed(partition: &Partition, source: CheckError) -> Error {
+pub(crate) fn failed(partition: &Partition, source: CheckError) -> Error {
     Error::Check {
         name: partition.name.clone(),
         source,

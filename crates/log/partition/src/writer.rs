@@ -476,6 +476,11 @@ fn check_producers(partition: &Partition, entry: &mut Entry) -> Result<(), Error
         if let Verdict::Duplicate(duplicate) = check(&producers, only)? {
             entry.duplicate = Some(duplicate);
             entry.batches.clear();
+        } else if let Some(batch) = sequenced(only) {
+            let is_known = producers.get(batch.producer).is_some();
+            drop(producers);
+            record_check::check_order(partition, &batch, is_known)
+                .map_err(|error| record_check::failed(partition, error))?;
         }
         return Ok(());
     }
@@ -570,8 +575,12 @@ async fn write_each(partition: &Arc<Partition>, entries: Vec<Entry>) {
 fn refuse(partition: &Partition, entries: Vec<Entry>, error: millstream_storage::Error) {
     let bytes = entries.iter().map(|entry| entry.bytes).sum();
     health::note_failed_write(partition, &error, bytes);
+    let is_retried = error.kind() != ErrorKind::Invalid;
     let error = partition.failed(error);
     for entry in entries {
+        if is_retried && entry.origin == Origin::Client {
+            partition.check_queue.lock().expect_retry(&entry);
+        }
         // The caller may be gone.
         let _ = entry.answer.send(Err(error.clone()));
     }
@@ -601,7 +610,12 @@ async fn try_write(
         .await
     {
         Ok(placed) => placed,
-        Err(error) => return Err((error, entries)),
+        Err(error) => {
+            if let [only] = entries.as_mut_slice() {
+                only.batches = batches;
+            }
+            return Err((error, entries));
+        }
     };
     match (Written {
         batches: &batches,

@@ -188,6 +188,23 @@ async fn a_full_disk_fails_only_the_append() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_small_batch_does_not_overtake_the_refused_first_one_of_its_producer() {
+    let disk = disk();
+    let node = Node::start(&disk, image(&[])).await;
+    disk.set_fault(Some(Fault::NearlyFull(1_000)));
+    let large = "x".repeat(2_000);
+    let batches = [sequenced(9, 0, 0, &[&large]), sequenced(9, 0, 1, &["b"])];
+    for batch in batches.clone() {
+        assert!(node.append(batch).await.unwrap_err().kind().is_retriable());
+    }
+    disk.set_fault(None);
+    for batch in batches {
+        node.append(batch).await.unwrap();
+    }
+    assert_eq!(values(&node.t0(), 0).await, pairs(&[&large, "b"]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_disk_without_room_for_a_large_batch_refuses_writes_until_it_has_room() {
     let disk = disk();
     let node = Node::start(&disk, image(&[])).await;

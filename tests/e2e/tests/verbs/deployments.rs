@@ -295,29 +295,9 @@ pub fn connectors(shell: &Shell<'_>) {
         "people.json",
         &json!({"type": "generator", "settings": {"key": "id"}}).to_string(),
     );
-    let given = [
-        "people",
-        "--type",
-        "file",
-        "--topic",
-        "people",
-        "--partitions",
-        "2",
-        "--on-error",
-        "dead-letter",
-        "--dead-letter-topic",
-        "broken",
-        "--repeats",
-        "process",
-        "--transform",
-        "keep",
-        "--verify-every",
-        "off",
-        "--file",
-        &whole,
-        "--set",
-        &path,
-    ];
+    let options = "people --type file --topic people --partitions 2 --on-error dead-letter \
+        --dead-letter-topic broken --repeats process --transform keep --verify-every off";
+    let given = Vec::from_iter(options.split(' ').chain(["--file", &whole, "--set", &path]));
     assert!(
         shell
             .ok(&[&["connector", "validate"], &given[..]].concat())
