@@ -1,0 +1,1 @@
+//! The singer and airbyte connectors.
