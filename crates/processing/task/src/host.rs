@@ -271,6 +271,14 @@ impl Host {
             .collect()
     }
 
+    /// Returns the last lines that a source has logged on this node.
+    #[must_use]
+    pub fn logged_lines(&self, key: &DeploymentKey) -> Vec<crate::LoggedLine> {
+        let entries = self.inner.entries.lock();
+        let lines = entries.get(key).map(|entry| entry.errors.lines());
+        lines.unwrap_or_default()
+    }
+
     fn keys(&self) -> Vec<DeploymentKey> {
         self.watch()
             .borrow()

@@ -96,7 +96,7 @@ pub use stateful::{
     TimeChange, TimerOperator, ViewCommit, Waiting, WithTimers, committed_state, committed_waiting,
     stored_shards,
 };
-pub use status::error_log::LoggedError;
+pub use status::error_log::{LoggedError, LoggedLine};
 pub use status::held::Held;
 pub use status::report::Report;
 pub use status::{Counts, DeploymentStatus, LastError, Notice, State, TaskStatus};

@@ -5,6 +5,7 @@
 use crate::middleware::authentication;
 use crate::ports::Node;
 use crate::response::error_response;
+use crate::v1::deployments::format_time;
 use crate::v1::session;
 use crate::{aws, sqs};
 use async_trait::async_trait;
@@ -58,6 +59,11 @@ impl NodeLog {
         let mut log = Self::default();
         if request.has_lines {
             log.guest = components.map_or_else(Vec::new, |all| all.logs(&key.name));
+            // A line with an empty topic can quote any topic.
+            log.guest.extend(host.logged_lines(key).into_iter().map(|line| {
+                let time = format_time(line.at);
+                serde_json::json!({"time": time, "level": "info", "message": line.text, "number": line.number, "topic": ""})
+            }));
             log.errors = host.errors(key);
         } else {
             log.usage = components.and_then(|all| Some(all.usage(&host.deployment(key)?)));

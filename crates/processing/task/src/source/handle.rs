@@ -150,6 +150,13 @@ impl SourceHandle {
         self.job.board.show_error(masked.as_ref(), now);
     }
 
+    /// Adds a line to the source's log. Only administrators can read it, because it may quote rows.
+    pub fn log(&self, line: &str) {
+        let now = self.job.context.runtime.clock.now();
+        let masked = self.job.plan.secrets.mask_in(line);
+        self.job.board.log_line(&masked, now);
+    }
+
     /// Returns the newest barrier if the reader has not passed it. The reader must then find the
     /// present end of its input, return everything before it, and call [`Self::pass`].
     #[must_use]

@@ -1,5 +1,5 @@
-//! In-memory log of a deployment's last errors, which survives restarts and new generations of the
-//! deployment.
+//! In-memory log of a deployment's last errors, and of the lines that a source has logged. It
+//! survives restarts and new generations of the deployment.
 
 use crate::{Error, LastError};
 use millstream_runtime::Publish;
@@ -11,6 +11,8 @@ use tokio::sync::watch;
 
 /// Maximum number of errors per deployment.
 const ERRORS_MAX: usize = 100;
+/// Maximum number of logged lines per source.
+const LINES_MAX: usize = 200;
 /// Maximum stored length of a message in bytes. Messages may quote the response of an external
 /// system.
 const MESSAGE_BYTES_MAX: usize = 4 << 10;
@@ -27,10 +29,23 @@ pub struct LoggedError {
     pub error: LastError,
 }
 
+/// A line that a source has logged.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LoggedLine {
+    /// Place among all lines of the source on this node, which shows a reader the evicted ones.
+    pub number: u64,
+    /// Time at which it was logged.
+    pub at: TimestampMs,
+    /// Text without the secrets of the settings.
+    pub text: String,
+}
+
 /// Bounded list of errors. A repeated error moves to the end instead of taking another entry.
 #[derive(Debug, Default)]
 pub(crate) struct ErrorLog {
     errors: Mutex<VecDeque<LoggedError>>,
+    /// Kept apart, so that a flood of lines evicts no error.
+    lines: Mutex<VecDeque<LoggedLine>>,
     /// Changes with each error that the status shows.
     pushed: Option<watch::Sender<()>>,
 }
@@ -39,6 +54,7 @@ impl ErrorLog {
     pub fn new(pushed: Option<watch::Sender<()>>) -> Self {
         Self {
             errors: Mutex::default(),
+            lines: Mutex::default(),
             pushed,
         }
     }
@@ -84,6 +100,11 @@ impl ErrorLog {
 
     pub fn clear(&self) {
         self.errors.lock().clear();
+        self.lines.lock().clear();
+    }
+
+    pub fn lines(&self) -> Vec<LoggedLine> {
+        self.lines.lock().iter().cloned().collect()
     }
 
     pub fn last(&self) -> Option<LastError> {
@@ -97,6 +118,16 @@ impl ErrorLog {
 }
 
 impl super::StatusBoard {
+    pub fn log_line(&self, text: &str, at: TimestampMs) {
+        let text = text[..text.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned();
+        let mut lines = self.errors.lines.lock();
+        let number = lines.back().map_or(0, |last| last.number + 1);
+        if lines.len() == LINES_MAX {
+            lines.pop_front();
+        }
+        lines.push_back(LoggedLine { number, at, text });
+    }
+
     /// Sets or clears the current error, and keeps the state.
     pub fn show_error(&self, error: Option<&Error>, at: TimestampMs) {
         let error = error.map(|error| self.errors.push(error, at));
