@@ -6,6 +6,9 @@
 //! A snapshot runs beside the log. The reader reads a chunk, follows the log up to the chunk's
 //! marker, and then writes the rows whose keys did not change in between. So no row of a snapshot
 //! overwrites a newer change, and the last key of the chunk is enough to resume.
+//!
+//! A source without a log writes the same records with [`Schemas`], [`Layout`], [`is_repeat`] and
+//! [`Sweep`], which need no [`Database`].
 
 mod capture;
 mod connector;
@@ -30,9 +33,13 @@ pub use connector::{SourceType, connector};
 pub use database::{
     Change, Chunk, ChunkRequest, Committed, Context, Database, Event, Operation, Refused, Status,
 };
+pub use layout::{BadValue, Layout};
+pub use marks::is_repeat;
 pub use millstream_schema::Comparison;
 pub use outline::Part;
 pub use row::{Row, Value};
+pub use schemas::Schemas;
 pub use scope::Scope;
-pub use settings::{Format, Settings, Tables};
-pub use table::{Column, Encoding, Table, TableName, Type, Unfit};
+pub use settings::{Format, Settings, Tables, prefix_problem};
+pub use sweep::Sweep;
+pub use table::{Column, Encoding, Table, TableName, Type, Unfit, topic_name};

@@ -8,7 +8,7 @@ use super::schemas::Schemas;
 use super::{Column, Database, Format, Scope, Table, TableName};
 use millstream_connect::{ErrorPolicy, OperatorError, SourceContext, TableProgress};
 use millstream_record::Columns;
-use millstream_schema::{SchemaType, key_subject, value_subject};
+use millstream_schema::value_subject;
 use millstream_task::TopicCopy;
 use millstream_task::object::TopicNeed;
 use millstream_types::ErrorKind;
@@ -281,13 +281,7 @@ impl Capture {
         let registered = context.schemas.latest(&value_subject(&self.topic));
         let registered = registered.as_ref().map(|schema| schema.text.as_str());
         let schemas = Schemas::new(&table, self.format, D::NAME, registered);
-        if !table.key.is_empty() {
-            self.register(context, &key_subject(&self.topic), &schemas.key())
-                .await?;
-        }
-        let value = schemas.value(scope, context.is_transformed);
-        self.register(context, &value_subject(&self.topic), &value)
-            .await?;
+        schemas.register(context, &self.topic, scope).await?;
         let mut shape = self.shape(&table, scope, D::LOGS_DDL);
         // The statement that drops a column starts no snapshot, so a new session must notice it.
         if D::LOGS_DDL && !table.key.is_empty() {
@@ -316,25 +310,6 @@ impl Capture {
         let is_keyless = self.position.is_keyless;
         self.catalog = Some(Layout::new(Arc::new(table), self.format, is_keyless));
         Ok(is_stale)
-    }
-
-    async fn register(
-        &self,
-        context: &SourceContext,
-        subject: &str,
-        text: &str,
-    ) -> Result<(), OperatorError> {
-        let registered = context
-            .schemas
-            .register(subject, SchemaType::Json, text)
-            .await;
-        registered.map(drop).map_err(|error| {
-            let message = format!(
-                "the columns of table {} cannot be registered: {error}",
-                self.name
-            );
-            OperatorError::new(error.kind, message)
-        })
     }
 
     /// Hashes all that determines the records of a table.

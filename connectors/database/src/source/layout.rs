@@ -9,7 +9,7 @@ use std::sync::Arc;
 const SHOWN_CHARS_MAX: usize = 100;
 
 /// A table with what is needed to write its rows.
-pub(super) struct Layout {
+pub struct Layout {
     pub table: Arc<Table>,
     format: Format,
     /// Set if the records are events without keys.
@@ -21,10 +21,17 @@ pub(super) struct Layout {
 }
 
 /// A value that has no form in a record.
-pub(super) struct BadValue<'a> {
+pub struct BadValue<'a> {
     row: &'a Row,
     column: usize,
     unfit: Unfit,
+}
+
+impl<'a> BadValue<'a> {
+    #[must_use]
+    pub const fn new(row: &'a Row, column: usize, unfit: Unfit) -> Self {
+        Self { row, column, unfit }
+    }
 }
 
 impl Layout {

@@ -136,6 +136,12 @@ impl Capture {
     }
 }
 
+/// Returns whether the last record of a key has all values of a row, both in the format `row`.
+#[must_use]
+pub fn is_repeat(row: &[u8], record: &[u8]) -> bool {
+    mismatches(Format::Row, row, record).is_some_and(|columns| columns.is_empty())
+}
+
 fn keys_of(layout: &Layout, rows: &[Row]) -> Vec<Vec<u8>> {
     let mut keys = vec![Vec::new(); rows.len()];
     for (row, key) in rows.iter().zip(&mut keys) {

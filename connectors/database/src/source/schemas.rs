@@ -5,13 +5,14 @@
 
 use super::{Column, Encoding, Format, Scope, Table, Type, debezium};
 use millstream_connect::changes::TRANSFORMED;
-use millstream_schema::{Comparison, keyword};
+use millstream_connect::{OperatorError, SourceContext};
+use millstream_schema::{Comparison, SchemaType, key_subject, keyword, value_subject};
 use serde_json::{Map, Value, json};
 
 const FORMAT_KEYWORD: &str = "millstream.format";
 
 /// Derives the schemas of one table.
-pub(super) struct Schemas<'a> {
+pub struct Schemas<'a> {
     table: &'a Table,
     format: Format,
     database: &'static str,
@@ -64,14 +65,37 @@ impl<'a> Schemas<'a> {
             .collect()
     }
 
-    pub fn key(&self) -> String {
+    /// Registers the schemas of a topic's keys, if the table has a key, and of its values.
+    ///
+    /// # Errors
+    /// `Invalid` if the registry refuses a schema.
+    pub async fn register(
+        &self,
+        context: &SourceContext,
+        topic: &str,
+        scope: &Scope,
+    ) -> Result<(), OperatorError> {
+        let key = (!self.table.key.is_empty()).then(|| (key_subject(topic), self.key()));
+        let value = self.value(scope, context.is_transformed);
+        for (subject, text) in key.into_iter().chain([(value_subject(topic), value)]) {
+            let registered = context.schemas.register(&subject, SchemaType::Json, &text);
+            registered.await.map_err(|error| {
+                let table = &self.table.name;
+                let message = format!("the columns of table {table} cannot be registered: {error}");
+                OperatorError::new(error.kind, message)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn key(&self) -> String {
         let columns = || self.table.key_columns();
         let properties = columns().map(|column| (&column.name, self.property(column, false)));
         let required = Value::from_iter(columns().map(|column| column.name.as_str()));
         self.document(&format!(r#"{},"required":{required}"#, closed(properties)))
     }
 
-    pub fn value(&self, scope: &Scope, is_transformed: bool) -> String {
+    fn value(&self, scope: &Scope, is_transformed: bool) -> String {
         let mark = if is_transformed || self.was_transformed {
             format!("{TRANSFORMED},")
         } else {

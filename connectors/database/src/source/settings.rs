@@ -1,6 +1,6 @@
 //! Settings of the database sources.
 
-use super::table::{split_unquoted, unquote};
+use super::table::{split_unquoted, topic_name, unquote};
 use super::{Database, Scope, TableName};
 use crate::DatabaseUrl;
 use millstream_connect::{Error, OperatorError, Problem, Tls};
@@ -63,7 +63,8 @@ pub enum Tables {
 }
 
 impl Tables {
-    fn texts(&self) -> impl Iterator<Item = &str> {
+    /// Returns the names as they are written, with their quotes.
+    pub fn texts(&self) -> impl Iterator<Item = &str> {
         let texts = match self {
             Self::List(texts) => texts.as_slice(),
             Self::Text(text) => std::slice::from_ref(text),
@@ -186,13 +187,7 @@ impl Settings {
             }
         }
         problems.extend(self.exclusion_problems());
-        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-        if let Some(prefix) = &self.prefix
-            && (prefix.is_empty() || is_hidden(prefix) || !prefix.chars().all(is_legal))
-        {
-            let expected = "letters, digits, '.', '_' and '-', without \"__\" at the start";
-            problems.push(problem("prefix", Some(prefix), expected.to_owned()));
-        }
+        problems.extend(self.prefix.as_deref().and_then(prefix_problem));
         if problems.is_empty() {
             return Ok(());
         }
@@ -220,6 +215,14 @@ impl Settings {
         }
         problems
     }
+}
+
+/// Validates the setting `prefix`.
+#[must_use]
+pub fn prefix_problem(prefix: &str) -> Option<Problem> {
+    let expected = "letters, digits, '.', '_' and '-', without \"__\" at the start";
+    (prefix.is_empty() || is_hidden(prefix) || topic_name(prefix) != prefix)
+        .then(|| problem("prefix", Some(prefix), expected.to_owned()))
 }
 
 /// Parses `*`, or `SCHEMA.*` to its schema.

@@ -16,7 +16,7 @@ const ENTRY_BYTES: usize = 48;
 const HASHES: u64 = 1 << 32;
 
 /// Search for the stale keys of one topic.
-pub(super) struct Sweep {
+pub struct Sweep {
     output: usize,
     keys: StaleKeys,
     /// Stale keys that are found and not yet returned.
@@ -25,6 +25,7 @@ pub(super) struct Sweep {
 
 impl Sweep {
     /// A key is stale unless it has a tombstone, or a record of the snapshot `id`.
+    #[must_use]
     pub fn new(output: usize, id: Option<String>) -> Self {
         Self {
             output,
@@ -34,6 +35,9 @@ impl Sweep {
     }
 
     /// Returns some stale keys, possibly none, or `None` at the end.
+    ///
+    /// # Errors
+    /// Those of [`SourceHandle::read`].
     pub async fn next(
         &mut self,
         handle: &SourceHandle,

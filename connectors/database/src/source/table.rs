@@ -4,7 +4,7 @@ use super::Part;
 use millstream_schema::Comparison;
 use std::fmt;
 
-/// Qualified name of a table. In MySQL the schema is the database.
+/// Qualified name of a table. In MySQL the schema is the database, and a tap's streams have none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TableName {
     pub schema: String,
@@ -32,14 +32,10 @@ impl TableName {
         }
     }
 
-    /// Returns the table's topic. Characters that a topic name cannot have become `_`.
+    /// Returns the table's topic.
     #[must_use]
     pub fn topic(&self, prefix: &str) -> String {
-        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-        format!("{prefix}.{}.{}", self.schema, self.name)
-            .chars()
-            .map(|letter| if is_legal(letter) { letter } else { '_' })
-            .collect()
+        topic_name(&format!("{prefix}.{}.{}", self.schema, self.name))
     }
 }
 
@@ -53,6 +49,9 @@ impl fmt::Display for TableName {
                 part.to_owned()
             }
         };
+        if self.schema.is_empty() {
+            return f.write_str(&part(&self.name));
+        }
         write!(f, "{}.{}", part(&self.schema), part(&self.name))
     }
 }
@@ -258,6 +257,13 @@ impl PartialEq for Encoding {
     fn eq(&self, other: &Self) -> bool {
         self.name == other.name
     }
+}
+
+/// Returns a text with `_` in place of each character that a topic name cannot have.
+#[must_use]
+pub fn topic_name(text: &str) -> String {
+    let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    text.replace(|letter| !is_legal(letter), "_")
 }
 
 /// Splits a text at each separator outside of quotes.

@@ -23,10 +23,8 @@ pub async fn add_options(
     stored: &[ExportedObject],
     may_probe: bool,
 ) -> Result<(), Error> {
-    // The topic of a table is PREFIX.SCHEMA.TABLE.
-    let may_be_table = |id: &Id| id.kind == Kind::Topic && id.name.matches('.').count() > 1;
     for at in 0..steps.len() {
-        let id = Some(&steps[at].id).filter(|id| may_be_table(id));
+        let id = Some(&steps[at].id).filter(|id| id.kind == Kind::Topic);
         let needed = id.and_then(|id| needed_options(&id.to_string(), steps, stored));
         let Some((writer, mut options)) = needed.filter(|_| steps[at].change.error.is_none())
         else {
@@ -105,9 +103,11 @@ async fn has_key(
         .client
         .call(Method::POST, "/v1/connectors/validate", &spec)
         .await;
-    let parts = Vec::from_iter(topic.rsplit('.'));
-    let table = format!("{}.{}", parts[1], parts[0]);
-    let cause = json!(FindingCause::NoPrimaryKey(table));
+    let prefix = spec["settings"]["prefix"].as_str();
+    let table = topic.strip_prefix(&format!("{}.", prefix.unwrap_or(&source.id.name)));
+    let cause = json!(FindingCause::NoPrimaryKey(
+        table.unwrap_or(topic).to_owned()
+    ));
     let findings = rows(probed.unwrap_or_default()["findings"].take());
     let lacks_key = findings.iter().any(|one| one["cause"] == cause);
     Ok(lacks_key.then_some(false))
@@ -119,13 +119,16 @@ fn needed_options(
     steps: &[Step],
     stored: &[ExportedObject],
 ) -> Option<(String, BTreeMap<String, String>)> {
+    // The topic of a table is PREFIX.SCHEMA.TABLE, and that of a program's stream PREFIX.STREAM.
+    let fills_table = |spec: &Value, writes: &[String]| {
+        (topic.matches('.').count() > 1 || spec["settings"]["program"].is_string())
+            && fills(spec, writes, topic)
+    };
     let declared = steps.iter().filter_map(|one| {
-        let writes = fills(&one.object.as_ref()?.spec, &one.change.writes, topic);
+        let writes = fills_table(&one.object.as_ref()?.spec, &one.change.writes);
         writes.then(|| (one.id.to_string(), one.change.flow.options.clone()))
     });
-    let stored = stored
-        .iter()
-        .filter(|it| fills(&it.spec, &it.writes, topic));
+    let stored = stored.iter().filter(|it| fills_table(&it.spec, &it.writes));
     let mut all = declared.chain(stored.map(|it| (it.id(), it.flow.options.clone())));
     all.find(|(_, options)| !options.is_empty())
 }
