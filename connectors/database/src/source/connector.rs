@@ -24,6 +24,12 @@ pub trait SourceType: Database {
     const TYPE_NAME: &'static str;
     const SUMMARY: &'static str;
 
+    /// Refuses settings that other databases support.
+    fn check(settings: &Settings) -> Result<(), Error> {
+        let _ = settings;
+        Ok(())
+    }
+
     async fn probe(
         settings: &Settings,
         context: &SetupContext,
@@ -70,7 +76,8 @@ impl<D: SourceType> Connector for DatabaseSource<D> {
     }
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
-        settings.check(D::Url::parse(&settings.url, &settings.tls).err())
+        settings.check(D::Url::parse(&settings.url, &settings.tls).err())?;
+        D::check(settings)
     }
 
     fn topic_options(&self, settings: &Settings) -> &'static [(&'static str, &'static str)] {

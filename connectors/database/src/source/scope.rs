@@ -12,9 +12,9 @@ pub struct Scope {
     pub names: Vec<TableName>,
     /// Schemas whose tables are all selected. `None` stands for every schema.
     pub wildcards: Vec<Option<String>>,
-    pub(super) excluded_tables: Vec<TableName>,
+    pub excluded_tables: Vec<TableName>,
     /// Columns with their table. `None` stands for every table.
-    pub(super) excluded_columns: Vec<(Option<TableName>, String)>,
+    pub excluded_columns: Vec<(Option<TableName>, String)>,
 }
 
 impl Scope {

@@ -15,8 +15,8 @@ use std::collections::HashMap;
 #[derive(Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
-    /// URL of the database with user, host and name, such as `postgres://app@db:5432/shop` or
-    /// `mysql://app@db:3306/shop`.
+    /// URL of the database with user, host and name, such as `postgres://app@db:5432/shop`,
+    /// `mysql://app@db:3306/shop` or `mongodb://app@db:27017/shop`.
     pub url: String,
     /// Password, if the URL has none. Refer to a secret: `${env:MILLSTREAM_SECRET_...}`.
     #[serde(default)]

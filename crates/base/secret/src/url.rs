@@ -14,11 +14,13 @@ const STORAGE_SCHEMES: [&str; 9] = [
     "file", "s3", "s3a", "gs", "az", "azure", "adl", "abfs", "abfss",
 ];
 /// Schemes of databases.
-const DATABASE_SCHEMES: [&str; 8] = [
+const DATABASE_SCHEMES: [&str; 10] = [
     "postgres",
     "postgresql",
     "mysql",
     "mariadb",
+    "mongodb",
+    "mongodb+srv",
     "redis",
     "rediss",
     "valkey",
@@ -279,7 +281,8 @@ fn bare_scheme(scheme: &str) -> &str {
 }
 
 fn is_secret_parameter(name: &str) -> bool {
-    has_secret_name(name) || ["pwd", "pass", "auth"].contains(&name.to_ascii_lowercase().as_str())
+    let others = ["pwd", "pass", "auth", "authmechanismproperties"];
+    has_secret_name(name) || others.contains(&name.to_ascii_lowercase().as_str())
 }
 
 /// Splits at the first `delimiter` outside of references.
