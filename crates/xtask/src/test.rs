@@ -18,7 +18,7 @@ struct Check(&'static str, &'static str);
 
 /// Servers and tools from conda-forge, which are installed for the checks that name them, as in
 /// `MILLSTREAM_TEST_MYSQL={mysql}`.
-const SERVERS: [(&str, &[&str]); 9] = [
+const SERVERS: [(&str, &[&str]); 10] = [
     ("actionlint", &["actionlint=1.7", "shellcheck"]),
     ("containers", &["kubernetes-helm=4", "docker-compose=5"]),
     // Exact versions, because other compilers give other bytes than the checked-in engine.
@@ -37,6 +37,7 @@ const SERVERS: [(&str, &[&str]); 9] = [
     ("opentofu", &["opentofu", "terraform-provider-aws=6"]),
     ("postgres", &["postgresql=18"]),
     ("prometheus", &["prometheus"]),
+    ("strace", &["strace"]),
 ];
 
 /// Programs in `tests/clients/java` that are installed in the same way, with their classes.
@@ -145,6 +146,11 @@ const LONG: &[Check] = &[
     Check(
         "all-year",
         "MILLSTREAM_SEEDS=3 MILLSTREAM_SCALE=4 cargo test --workspace --test e2e time::year::",
+    ),
+    Check(
+        "all-event-store",
+        "MILLSTREAM_TEST_STRACE={strace} MILLSTREAM_SCALE=20 \
+         cargo test --workspace --test e2e cluster::event_store:: -- --include-ignored --nocapture",
     ),
     Check(
         "all-moves",

@@ -5,6 +5,7 @@ mod balance;
 mod coordinators;
 mod delays;
 mod distributed;
+mod event_store;
 mod faults;
 mod follow;
 mod history;

@@ -345,6 +345,20 @@ fn table_writes_continue_after_a_crash_in_an_insert() {
 }
 
 #[test]
+fn table_writes_continue_without_a_node_that_died_in_an_insert() {
+    // The limit is below the timeout of the transaction.
+    let mut cluster = Cluster::start(3, &["sql.time.ms=40000"]);
+    script(&cluster.nodes[0], "unfinished_insert.py");
+    cluster.nodes[0].kill();
+    cluster.until_fenced(0);
+    let statements = "UPDATE t SET n = n + 1 WHERE id = 0; SELECT count(*) FROM t;";
+    assert_eq!(
+        run_program(&mut psql(&cluster.nodes[1], ""), statements),
+        "UPDATE 1\n1\n"
+    );
+}
+
+#[test]
 fn queries_and_views_use_their_time_zones() {
     script(&Node::start(&[]), "time_zones.py");
 }

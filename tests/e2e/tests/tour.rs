@@ -224,6 +224,11 @@ fn logs_example_runs_as_printed() {
 }
 
 #[test]
+fn event_store_example_runs_as_printed() {
+    run_page("examples/event-store/README.md");
+}
+
+#[test]
 fn database_example_runs_as_printed() {
     run_page("examples/postgres-to-postgres/README.md");
 }

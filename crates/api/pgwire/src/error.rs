@@ -6,6 +6,7 @@ use millstream_types::ErrorKind;
 pub(crate) mod code {
     pub const WARNING: &str = "01000";
     pub const CONNECTION_FAILURE: &str = "08006";
+    pub const UNKNOWN_OUTCOME: &str = "08007";
     pub const PROTOCOL_VIOLATION: &str = "08P01";
     pub const NOT_SUPPORTED: &str = "0A000";
     pub const DATA_EXCEPTION: &str = "22000";

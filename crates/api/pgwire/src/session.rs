@@ -146,7 +146,7 @@ impl<'a> Session<'a> {
         handled: Result<(), Error>,
     ) -> Result<(), Error> {
         let is_simple = tag == Message::QUERY || self.script.is_some();
-        match handled {
+        match self.with_commit_outcome(handled) {
             Ok(()) => {}
             Err(error) if error.is_fatal => return Err(error),
             Err(error) => {

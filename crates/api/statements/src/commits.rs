@@ -16,7 +16,7 @@ use millstream_task::{
     CommittedOffset, Error as TaskError, Fetched, Producer, Topics, between_steps,
 };
 use millstream_types::{BrokerId, ErrorKind, LeaderEpoch, Offset, TopicPartition};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub(crate) struct Commits {
 }
 
 /// The end of the checked records, for each partition whose writers can conflict.
-type Checked = BTreeMap<TopicPartition, Offset>;
+pub(crate) type Checked = BTreeMap<TopicPartition, Offset>;
 
 impl Commits {
     pub(crate) fn new(
@@ -68,27 +68,48 @@ impl Commits {
         }
     }
 
-    /// Aborts the transaction that a crash of this node has left open, which would hide all later
-    /// records of its topics until its timeout.
+    /// Aborts the transactions that crashes have left open, which would hide all later records of
+    /// their topics and stop their writers until the timeout. A node aborts its own at its start,
+    /// and the controller that of each node that is fenced.
     pub(crate) async fn abort_unfinished(self: Arc<Self>) {
-        let clock = &self.runtime.clock;
-        let deadline = clock.elapsed() + TRANSACTION_TIME_MAX;
-        while clock.elapsed() < deadline {
-            if self
-                .abort_of(self.remainders.quorum.node_id())
-                .await
-                .is_ok()
-            {
+        let quorum = &self.remainders.quorum;
+        let here = quorum.node_id();
+        self.abort_while(here, || true).await;
+        let mut images = quorum.watch();
+        let mut aborted = BTreeSet::new();
+        loop {
+            let image = images.borrow_and_update().clone();
+            aborted.retain(|node| !image.is_alive(*node));
+            for node in Vec::from_iter(image.brokers().map(|broker| broker.id)) {
+                let is_fenced = || node != here && !quorum.image().is_alive(node);
+                if is_fenced() && quorum.controller() == Some(here) && aborted.insert(node) {
+                    self.abort_while(node, is_fenced).await;
+                }
+            }
+            if images.changed().await.is_err() {
                 return;
             }
+        }
+    }
+
+    /// Retries the abort, because the coordinator may have failed with the node.
+    async fn abort_while(&self, node: BrokerId, is_needed: impl Fn() -> bool + Send) {
+        let clock = &self.runtime.clock;
+        let deadline = clock.elapsed() + TRANSACTION_TIME_MAX;
+        while is_needed() && clock.elapsed() < deadline && self.abort_of(node).await.is_err() {
             clock.sleep(ABORT_RETRY_INTERVAL).await;
         }
     }
 
     /// Aborts the transaction that a node has left open.
     pub(crate) async fn abort_of(&self, node: BrokerId) -> Result<(), TaskError> {
+        let id = transactional_id(node);
+        if id != self.transactional_id {
+            // The holder of the lock may wait for this transaction.
+            return self.topics.abort(&id).await;
+        }
         let _guard = self.transaction.lock().await;
-        self.topics.abort(&transactional_id(node)).await
+        self.topics.abort(&id).await
     }
 
     /// Makes this node's single statements on a table take turns, which saves them conflicts.
@@ -147,14 +168,12 @@ impl Commits {
         Ok(checked)
     }
 
-    /// Writes the changes. Once the first record is on its way, this continues even if the caller
-    /// goes away.
-    pub(crate) async fn commit(self: &Arc<Self>, changes: Changes) -> Result<(), Error> {
-        if changes.0.is_empty() {
-            return Ok(());
-        }
-        // Checking all partitions first leaves aborted records only after rare races.
-        let checked = self.check(&changes).await?;
+    /// Writes the changes, and continues even if the caller goes away.
+    pub(crate) async fn commit(
+        self: &Arc<Self>,
+        changes: Changes,
+        checked: Checked,
+    ) -> Result<(), Error> {
         let commits = self.clone();
         let (sender, written) = oneshot::channel();
         let tasks = &self.runtime.tasks;
@@ -165,10 +184,9 @@ impl Commits {
             // The caller may have gone.
             let _ = sender.send(result);
         });
-        written.await.map_err(|_| Error::Service {
-            kind: ErrorKind::Unavailable,
-            message: "the node stops; check whether the rows were written".to_owned(),
-        })?
+        written
+            .await
+            .map_err(|_| unknown_outcome("the node stops"))?
     }
 
     /// Deletes the old rows of tables without a key last, because that can't be undone.
@@ -256,7 +274,8 @@ impl Commits {
             metadata: String::new(),
         };
         let offsets = Vec::from_iter(truncated_ends(changes).into_iter().map(offset));
-        Ok(producer.commit(witness.unwrap_or(id), &offsets).await?)
+        let committed = producer.commit(witness.unwrap_or(id), &offsets).await;
+        committed.map_err(commit_error)
     }
 
     async fn append_all(
@@ -301,12 +320,14 @@ impl Commits {
                     .await?
             }
             (None, Some(seen)) => {
-                self.topics
-                    .append_unless_changed(partition, records, seen)
-                    .await?
+                let appended = self.topics.append_unless_changed(partition, records, seen);
+                appended.await.map_err(commit_error)?
             }
             (Some(producer), None) => producer.append(partition, records).await.map(|_| true)?,
-            (None, None) => self.topics.append(partition, records).await.map(|_| true)?,
+            (None, None) => {
+                let appended = self.topics.append(partition, records).await;
+                appended.map(|_| true).map_err(commit_error)?
+            }
         })
     }
 
@@ -469,6 +490,25 @@ fn decode(
         }
     }
     Ok((records, from))
+}
+
+/// Converts the error of the step that commits the rows. Only a refusal shows that it has not: a
+/// leader that loses its role or its followers fails a write that can still be in the log.
+fn commit_error(error: TaskError) -> Error {
+    match error.kind {
+        ErrorKind::Invalid
+        | ErrorKind::Unauthorized
+        | ErrorKind::NotFound
+        | ErrorKind::Throttled => error.into(),
+        _ => unknown_outcome(&error.message),
+    }
+}
+
+pub(crate) fn unknown_outcome(cause: &str) -> Error {
+    Error::Service {
+        kind: ErrorKind::Timeout,
+        message: format!("{cause}; check whether the rows were written"),
+    }
 }
 
 fn conflict(changes: &PartitionChanges) -> Error {

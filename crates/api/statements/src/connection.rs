@@ -5,6 +5,7 @@ use crate::{Load, Statements, Transaction};
 use millstream_access::Caller;
 use millstream_sql::{Error, Insert, Outcome, Request, Right, Session};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Runs the statements of one caller.
 pub struct Connection {
@@ -107,7 +108,13 @@ impl Connection {
 
     /// Writes the changes of a transaction, all or none.
     pub async fn commit(&self, transaction: Transaction) -> Result<(), Error> {
-        self.statements.commit(self.caller(), transaction).await
+        self.statements.commit(&self.client, transaction).await
+    }
+
+    /// Returns whether a commit has begun to write since the last call. After a timeout or a cancel,
+    /// its outcome is unknown.
+    pub fn take_begun_commit(&self) -> bool {
+        self.client.has_begun_commit.swap(false, Ordering::Relaxed)
     }
 
     fn may_describe(&self, name: &str) -> bool {

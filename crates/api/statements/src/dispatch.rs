@@ -144,6 +144,7 @@ impl Statements {
         Client {
             caller,
             warnings: Default::default(),
+            has_begun_commit: Arc::default(),
             session: Session {
                 engine: self.engine.clone(),
                 access,

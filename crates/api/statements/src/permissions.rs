@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// A caller with its view of the engine.
 #[derive(Clone)]
@@ -18,6 +19,8 @@ pub(crate) struct Client {
     pub(crate) session: Session,
     /// Warnings of the statements, such as about the views that they have read.
     pub(crate) warnings: Arc<Mutex<BTreeSet<String>>>,
+    /// Set when a commit begins to write, which a cancel does not stop.
+    pub(crate) has_begun_commit: Arc<AtomicBool>,
 }
 
 impl Client {

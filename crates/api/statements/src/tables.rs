@@ -1,6 +1,7 @@
 //! `CREATE TABLE` and `ALTER TABLE`.
 
 use crate::Statements;
+use crate::commits::Checked;
 use crate::dispatch::done;
 use crate::permissions::Client;
 use crate::queries::Destination;
@@ -130,7 +131,7 @@ impl Statements {
         };
         let changes = Changes::of(&Arc::new(Change::appending(target, records)));
         self.commits
-            .commit(changes)
+            .commit(changes, Checked::new())
             .await
             .map_err(|error| Error::Service {
                 kind: error.kind(),

@@ -1,6 +1,6 @@
 //! `INSERT`, `UPDATE`, `DELETE` and `TRUNCATE`, which add changes to a transaction, and `COMMIT`.
 
-use crate::commits::CONFLICT_BACKOFF;
+use crate::commits::{CONFLICT_BACKOFF, unknown_outcome};
 use crate::permissions::Client;
 use crate::queries::Destination;
 use crate::records::{Records, Usage};
@@ -20,6 +20,7 @@ use millstream_task::TopicView;
 use millstream_types::TopicConfig;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Size limit of the rows of `RETURNING`, which wait in memory until the statement has succeeded.
 const RETURNED_BYTES_MAX: usize = 16 << 20;
@@ -60,10 +61,7 @@ impl Statements {
         loop {
             let mut transaction = Transaction::default();
             let result = match self.write(client, request, write, &mut transaction).await {
-                Ok(outcome) => self
-                    .commit(&client.caller, transaction)
-                    .await
-                    .map(|()| outcome),
+                Ok(outcome) => self.commit(client, transaction).await.map(|()| outcome),
                 Err(error) => Err(error),
             };
             if !matches!(result, Err(Error::ConcurrentUpdate { .. })) || clock.elapsed() > deadline
@@ -113,10 +111,14 @@ impl Statements {
     /// Writes the changes of a transaction, if the caller may still make them.
     pub(crate) async fn commit(
         &self,
-        caller: &Caller,
+        client: &Client,
         transaction: Transaction,
     ) -> Result<(), Error> {
+        let caller = &client.caller;
         let changes = transaction.changes();
+        if changes.0.is_empty() {
+            return Ok(());
+        }
         let deletions = transaction.deletions();
         drop(transaction);
         let mut last = None;
@@ -142,11 +144,13 @@ impl Statements {
                 self.check_truncation(caller, topic)?;
             }
         }
-        if deletions.is_empty() {
-            return self.commits.commit(changes).await;
-        }
-        // The client can still cancel while the check waits for other writers.
+        // Checking all partitions first leaves aborted records only after rare races. The client can
+        // still cancel while the check waits for other writers.
         let checked = self.commits.check(&changes).await?;
+        client.has_begun_commit.store(true, Ordering::Relaxed);
+        if deletions.is_empty() {
+            return self.commits.commit(changes, checked).await;
+        }
         let commits = self.commits.clone();
         let committed = caller.perform_steps(|steps| async move {
             let written = commits.write_and_truncate(&changes, &checked).await;
@@ -155,7 +159,9 @@ impl Statements {
             }
             Ok(written)
         });
-        committed.await?
+        committed
+            .await
+            .map_err(|_| unknown_outcome("the node stops"))?
     }
 
     /// Converts all rows to records for a topic with these partitions and options.

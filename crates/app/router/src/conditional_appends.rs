@@ -3,9 +3,12 @@
 //! starve a statement.
 
 use crate::appends::Append;
+use crate::error::partition_error;
 use crate::{Failure, Router};
 use bytes::Bytes;
+use millstream_partition::{AppendOptions, Origin, PartitionHandle};
 use millstream_peer::{Api, Call};
+use millstream_replica::Acks;
 use millstream_types::{LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -48,11 +51,12 @@ impl Call for ConditionalAppend {
         let partition = self.append.partition;
         let lock = node.0.last_appends.of(node, partition);
         let mut last = lock.lock().await;
-        let bounds = node.led(partition)?.bounds();
-        let epoch = bounds.leader_epoch;
-        // A new leader must take every record for a conditional append.
-        let known = last.take().filter(|(of, _)| *of == epoch);
-        let end = known.map_or(bounds.log_end, |(_, end)| end);
+        let handle = node.led(partition)?;
+        let (epoch, end) = match last.take() {
+            Some((epoch, end)) if epoch == handle.bounds().leader_epoch => (epoch, end),
+            // A new leader must take every record for a conditional append.
+            _ => end_after_writes(&handle).await?,
+        };
         if end > self.seen {
             *last = Some((epoch, end));
             return Ok(false);
@@ -69,4 +73,16 @@ impl Call for ConditionalAppend {
     fn set_batches(&mut self, batches: Vec<Bytes>) {
         self.append.set_batches(batches);
     }
+}
+
+/// Returns the leader epoch and the log end after the writes that are in progress. A node can be
+/// elected while its disk still writes the former leader's last batch, which its bounds lack.
+async fn end_after_writes(handle: &PartitionHandle) -> Result<(LeaderEpoch, Offset), Failure> {
+    let options = AppendOptions {
+        acks: Acks::Leader,
+        ..AppendOptions::new(Origin::Internal)
+    };
+    let appended = handle.append(Vec::new(), options).await;
+    let appended = appended.map_err(|error| Failure::before_effect(partition_error(&error)))?;
+    Ok((appended.leader_epoch, appended.next_offset))
 }

@@ -32,7 +32,22 @@ impl Session<'_> {
         if self.is_last() {
             self.commit_implicit().await?;
         }
+        // The tag reports the outcome, so a later cancel concerns only the next statement.
+        self.connection.take_begun_commit();
         self.writer.send(&CommandComplete::new(tag))
+    }
+
+    /// Replaces the code of a cancel or a timeout if a commit had begun to write. Clients take that
+    /// code for a rollback.
+    pub(super) fn with_commit_outcome(&self, handled: Result<(), Error>) -> Result<(), Error> {
+        let has_begun = self.connection.take_begun_commit();
+        match handled {
+            Err(error) if has_begun && error.code == code::CANCELLED => {
+                let message = format!("the commit may still complete: {error}");
+                Err(Error::new(code::UNKNOWN_OUTCOME, message))
+            }
+            handled => handled,
+        }
     }
 
     pub(super) async fn commit_implicit(&mut self) -> Result<(), Error> {
