@@ -39,6 +39,9 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<(), Error> {
+    if let Some(guarded) = millstream_server::run_as_guard() {
+        return Ok(guarded?);
+    }
     #[cfg(feature = "sql")]
     if let Some(served) = millstream_server::run_as_sql_worker() {
         return Ok(served?);

@@ -16,7 +16,7 @@ pub use error::Error;
 pub use kinds::connectors::types as connector_types;
 #[cfg(feature = "sql")]
 pub use kinds::sql::run_as_sql_worker;
-pub use millstream_connect::Environment;
+pub use millstream_connect::{Environment, run_as_guard};
 #[cfg(feature = "sql")]
 pub use millstream_sql::{Listed, SystemTable, list_signatures};
 pub use node::{Bound, Node, Testing, check_bucket};

@@ -30,9 +30,11 @@ pub use portable::*;
 pub use procfs::*;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, setrlimit};
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 
 /// Set if this build uses the portable forms.
 pub const IS_PORTABLE: bool = cfg!(any(not(target_os = "linux"), feature = "portable"));
@@ -96,6 +98,61 @@ pub fn ignores_hangup() -> bool {
         libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut action) == 0
             && action.sa_sigaction == libc::SIG_IGN
     }
+}
+
+/// Prepares the start of this binary with a hidden command.
+pub fn own_command(name: &str) -> io::Result<Command> {
+    let mut command = Command::new(own_program()?);
+    command
+        .arg0("millstream")
+        .arg(name)
+        // The environment has secrets.
+        .env_clear()
+        .envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"))
+        // Ctrl-C must reach only the node, which then stops in order.
+        .process_group(0);
+    Ok(command)
+}
+
+/// Replaces the standard output and error by `/dev/null`, so that their readers see their end.
+#[expect(
+    unsafe_code,
+    reason = "the library needs another feature for this call"
+)]
+pub fn close_outputs() -> io::Result<()> {
+    let null = std::fs::File::options().write(true).open("/dev/null")?;
+    for output in [libc::STDOUT_FILENO, libc::STDERR_FILENO] {
+        // SAFETY: the call takes no pointers, and both descriptors stay open.
+        if unsafe { libc::dup2(null.as_raw_fd(), output) } < 0 {
+            return Err(io::Error::last_os_error());
+        }
+    }
+    Ok(())
+}
+
+/// Kills a process, unless it has ended already.
+pub fn kill(process: u32) {
+    let _ = pid(process).map(|pid| rustix::process::kill_process(pid, Signal::KILL));
+}
+
+/// Kills the processes of a group, unless they have ended already.
+pub fn kill_group(group: u32) {
+    let _ = pid(group).map(|pid| rustix::process::kill_process_group(pid, Signal::KILL));
+}
+
+fn descendants_by(process: u32, mut children_of: impl FnMut(u32) -> Vec<u32>) -> Vec<u32> {
+    let mut found = children_of(process);
+    let mut next = 0;
+    while let Some(&parent) = found.get(next) {
+        found.extend(children_of(parent));
+        next += 1;
+    }
+    found
+}
+
+/// Refuses 1, which as a group means all processes.
+fn pid(process: u32) -> Option<Pid> {
+    Pid::from_raw(process.try_into().ok().filter(|raw| *raw > 1)?)
 }
 
 /// Counts the entries of a folder of descriptors. A process at its limit cannot open that folder.

@@ -146,6 +146,11 @@ pub fn become_worker(name: &str) {
     let _ = lower_limit(Resource::Core, 1);
 }
 
+/// Makes this process the parent of all its descendants whose own parents end. A sandbox may forbid it.
+pub fn adopt_orphans() {
+    let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
+}
+
 /// Makes allocations fail after this process has grown by `bytes`. Linux counts whole stacks as
 /// data, so all threads must exist by now.
 pub fn limit_memory_growth(bytes: usize) -> io::Result<()> {

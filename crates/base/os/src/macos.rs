@@ -2,7 +2,7 @@
 
 #![expect(unsafe_code, reason = "no library has these calls")]
 
-use std::ffi::{CStr, OsString, c_int};
+use std::ffi::{CStr, OsStr, OsString, c_int};
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
@@ -44,6 +44,21 @@ pub fn cpu_time(process: u32) -> Option<Duration> {
 
 pub fn anonymous_bytes(process: u32) -> Option<usize> {
     usage(process)?.ri_phys_footprint.try_into().ok()
+}
+
+pub fn descendants(process: u32) -> Vec<u32> {
+    crate::descendants_by(process, |parent| {
+        let mut ids = [0_u32; 1024];
+        let size = c_int::try_from(size_of_val(&ids)).unwrap_or(0);
+        // SAFETY: the call writes at most `size` bytes.
+        unsafe { libc::proc_listchildpids(parent.cast_signed(), ids.as_mut_ptr().cast(), size) };
+        ids.into_iter().take_while(|id| *id != 0).collect()
+    })
+}
+
+/// Finds none; [`crate::LIMITATIONS`] names the consequence.
+pub fn processes_with_variable(_name: &str, _value: &OsStr) -> Vec<u32> {
+    Vec::new()
 }
 
 pub fn resident_bytes() -> Option<usize> {

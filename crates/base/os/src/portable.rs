@@ -17,6 +17,7 @@ pub const LIMITATIONS: &[&str] = &[
     "segments are not preallocated",
     "a connection to a dead machine can take minutes to fail",
     "a node must restart after its binary is replaced, or SQL workers run the new one",
+    "a daemon that a connector's program starts can outlive the connector",
     "topic names must differ in more than case",
 ];
 
@@ -101,6 +102,8 @@ pub fn own_program() -> io::Result<PathBuf> {
 pub fn become_worker(_name: &str) {
     let _ = lower_limit(Resource::Core, 0);
 }
+
+pub fn adopt_orphans() {}
 
 /// Does nothing, because the data limit of POSIX need not count mapped memory.
 pub fn limit_memory_growth(_bytes: usize) -> io::Result<()> {

@@ -1,5 +1,6 @@
 //! Facts about the machine and its processes, from Linux's `/proc`.
 
+use std::ffi::OsStr;
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io;
@@ -49,9 +50,9 @@ pub fn path_of(file: &File) -> io::Result<PathBuf> {
 
 /// Returns the user and system time of a process.
 pub fn cpu_time(process: u32) -> Option<Duration> {
-    let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The program's name, in parentheses, may contain spaces. A tick is 10 ms in Linux's ABI.
-    let user_and_system = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
+    let stat = stat(process)?;
+    // A tick is 10 ms in Linux's ABI.
+    let user_and_system = stat.split(' ').skip(11).take(2);
     let ticks: Option<u64> = user_and_system.map(|ticks| ticks.parse::<u64>().ok()).sum();
     Some(Duration::from_millis(ticks? * 10))
 }
@@ -59,6 +60,25 @@ pub fn cpu_time(process: u32) -> Option<Duration> {
 /// Returns the memory that a process occupies, without mapped files such as its program.
 pub fn anonymous_bytes(process: u32) -> Option<usize> {
     status_bytes(process, "RssAnon:")
+}
+
+/// Returns the children of a process, their children, and so on.
+pub fn descendants(process: u32) -> Vec<u32> {
+    let parent = |id| stat(id)?.split(' ').nth(1)?.parse::<u32>().ok();
+    let mut others = Vec::from_iter(processes().filter_map(|id| Some((id, parent(id)?))));
+    crate::descendants_by(process, |id| {
+        let children = others.extract_if(.., |(_, parent)| *parent == id);
+        children.map(|(child, _)| child).collect()
+    })
+}
+
+/// Returns the processes of this user that were started with this value of a variable.
+pub fn processes_with_variable(name: &str, value: &OsStr) -> Vec<u32> {
+    let wanted = [name.as_bytes(), b"=", value.as_encoded_bytes()].concat();
+    Vec::from_iter(processes().filter(|id| {
+        let variables = fs::read(format!("/proc/{id}/environ")).unwrap_or_default();
+        variables.split(|byte| *byte == 0).any(|one| one == wanted)
+    }))
 }
 
 /// Returns the resident memory of this process.
@@ -78,6 +98,22 @@ pub fn threads() -> Option<usize> {
 
 pub(crate) fn status_bytes(process: impl Display, field: &str) -> Option<usize> {
     Some(status(process, field)? << 10)
+}
+
+fn processes() -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+/// Returns the fields after the program's name, which is in parentheses and may contain any bytes.
+fn stat(process: u32) -> Option<String> {
+    let stat = fs::read(format!("/proc/{process}/stat")).ok()?;
+    Some(
+        String::from_utf8_lossy(&stat)
+            .rsplit_once(") ")?
+            .1
+            .to_owned(),
+    )
 }
 
 fn status(process: impl Display, field: &str) -> Option<usize> {

@@ -1,7 +1,7 @@
 //! Traits and descriptions of connector types.
 
 use crate::{
-    Error, Finding, History, Outgoing, Refill, SchemaRegistry, SetupContext, SharedState,
+    Error, Finding, History, Outgoing, Programs, Refill, SchemaRegistry, SetupContext, SharedState,
     SinkTarget, Table, VerifyContext,
 };
 use async_trait::async_trait;
@@ -107,6 +107,8 @@ pub struct SourceContext {
     pub handle: SourceHandle,
     /// The schema registry.
     pub schemas: Arc<dyn SchemaRegistry>,
+    /// Starts the programs that the node allows.
+    pub programs: Programs,
 }
 
 /// Parameters for creating a sink's writer.
@@ -160,6 +162,19 @@ pub trait Connector: Send + Sync + 'static {
     /// I/O. The host refuses to deploy or start the connector unless all of them are below
     /// `connector.folders`.
     fn local_paths(&self, settings: &Self::Settings) -> Vec<LocalPath>;
+
+    /// Returns the name of the program that a connector with these settings runs. The host refuses
+    /// to deploy the connector unless `connector.programs` has it.
+    fn program<'a>(&self, settings: &'a Self::Settings) -> Option<&'a str> {
+        let _ = settings;
+        None
+    }
+
+    /// Returns the JSON Schema of a program's own settings, or `None` if it has none.
+    async fn form(&self, program: &str, programs: &Programs) -> Result<Option<Value>, Error> {
+        let _ = (program, programs);
+        Ok(None)
+    }
 
     /// Validates what the JSON Schema of the settings cannot express, without I/O.
     ///

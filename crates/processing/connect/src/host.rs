@@ -12,8 +12,8 @@ pub use verify::VerifyContext;
 
 use crate::types::{Factory, SinkFactory, SourceFactory};
 use crate::{
-    Connections, ConnectorTypes, Direction, Error, History, LocalPath, Outgoing, SchemaRegistry,
-    SharedState, SinkContext, SourceContext, Spec,
+    Connections, ConnectorTypes, Direction, Error, History, LocalPath, Outgoing, Programs,
+    SchemaRegistry, SharedState, SinkContext, SourceContext, Spec,
 };
 use async_trait::async_trait;
 use masked::MaskedOperator;
@@ -38,7 +38,7 @@ use transform::Transform;
 const SINK_BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum size of a file with a secret.
-const SECRET_FILE_BYTES_MAX: u64 = 64 << 10;
+const SECRET_FILE_BYTES_MAX: usize = 64 << 10;
 
 /// Runs the connectors of a node.
 pub struct ConnectorHost {
@@ -62,6 +62,8 @@ pub struct ConnectorHost {
     pub connections: Connections,
     /// Limits the local paths of connectors. They are checked at each deploy and each start.
     pub folders: AllowedFolders,
+    /// Starts the programs that the node allows.
+    pub programs: Programs,
 }
 
 #[async_trait]
@@ -72,6 +74,7 @@ impl Kind for ConnectorHost {
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {
         let spec = self.types.check(&deployment.spec)?;
+        self.check_program(&spec)?;
         self.transform(&spec).await?;
         if !self.folders.are_enforced() {
             return Ok(());
@@ -320,12 +323,8 @@ impl ConnectorHost {
     async fn read_secret_file(&self, name: &str, file: &str) -> Result<String, Error> {
         self.check_secret_file(name, file).await?;
         let read = async {
-            let metadata = tokio::fs::metadata(file).await?;
-            if !metadata.is_file() || metadata.len() > SECRET_FILE_BYTES_MAX {
-                let reason = format!("expected a file of at most {SECRET_FILE_BYTES_MAX} bytes");
-                return Err(std::io::Error::other(reason));
-            }
-            tokio::fs::read_to_string(file).await
+            let bytes = read_small_file(Path::new(file), SECRET_FILE_BYTES_MAX).await?;
+            String::from_utf8(bytes).map_err(std::io::Error::other)
         };
         let text = read.await.map_err(|error| {
             if millstream_runtime::is_file_shortage(&error) {
@@ -368,6 +367,7 @@ impl ConnectorHost {
         let runtime = self.runtime.clone();
         let dead_letter_topic = spec.dead_letters(&connector);
         let schemas = self.schemas.clone();
+        let programs = self.programs.clone();
         let cluster = self.cluster;
         let is_transformed = spec.transform.is_some();
         let topics = spec.topics;
@@ -391,6 +391,7 @@ impl ConnectorHost {
                     is_transformed,
                     handle,
                     schemas: schemas.clone(),
+                    programs: programs.clone(),
                 };
                 Ok(create(context)?)
             }),
@@ -466,6 +467,16 @@ impl ConnectorHost {
             }),
         }
     }
+}
+
+/// Reads a regular file of at most `bytes_max` bytes.
+pub(crate) async fn read_small_file(path: &Path, bytes_max: usize) -> std::io::Result<Vec<u8>> {
+    let metadata = tokio::fs::metadata(path).await?;
+    if !metadata.is_file() || metadata.len() > bytes_max as u64 {
+        let reason = format!("expected a file of at most {bytes_max} bytes");
+        return Err(std::io::Error::other(reason));
+    }
+    tokio::fs::read(path).await
 }
 
 /// Returns the columns that a database source no longer captures.

@@ -1,7 +1,7 @@
 //! Parameters and results of the calls that reach an external system outside of a connector's
 //! tasks, such as the probe of its prerequisites and the discovery of its tables.
 
-use crate::Outgoing;
+use crate::{Outgoing, Programs};
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
 use millstream_task::TopicView;
@@ -30,6 +30,8 @@ pub struct SetupContext {
     pub schemas: Arc<dyn SchemaLookup>,
     /// The HTTP sender and the stored connections.
     pub outgoing: Outgoing,
+    /// Starts the programs that the node allows.
+    pub programs: Programs,
 }
 
 impl SetupContext {

@@ -24,7 +24,7 @@ pub use sinks::{Compacted, Guarantees, Row, Target, check_sink};
 
 use crate::{
     About, AllowedFolders, Connector, ConnectorHost, ConnectorTypes, Error, LocalPath, Outgoing,
-    SetupContext, Source, SourceContext, SourceReader,
+    Programs, SetupContext, Source, SourceContext, SourceReader,
 };
 use millstream_record::Columns;
 use millstream_runtime::{Runtime, SimDisk};
@@ -133,6 +133,7 @@ impl TestNode {
             cluster: self.cluster,
             sender: Arc::new(Sender::new(runtime.clock.clone())),
             connections: Arc::new(move |name| connections.get(name).cloned()),
+            programs: no_programs(&runtime),
             runtime,
             topics: self.topics.clone(),
             schemas: self.schemas.clone(),
@@ -321,6 +322,12 @@ pub fn setup_context() -> SetupContext {
             connections: Arc::new(|_| None),
             environment: Arc::new(|_| None),
         },
+        programs: no_programs(&runtime),
         runtime,
     }
+}
+
+/// A guard is a process of the real binary, so only end-to-end tests can run programs.
+fn no_programs(runtime: &Runtime) -> Programs {
+    Programs::new(runtime.clone(), Vec::new(), "programs".as_ref())
 }

@@ -67,6 +67,27 @@ pub fn routes() -> Api {
                 .response_like(json!({"name": "people", "valid": true, "findings": [finding]})),
         )
         .post("/v1/connectors/discover", discover, discover_doc)
+        .post("/v1/connectors/form", form, form_doc())
+}
+
+fn form_doc() -> RouteDoc {
+    let config =
+        json!({"type": "object", "properties": {"auth_token": {"type": "string", "secret": true}}});
+    RouteDoc::new("List the programs that connectors may start, and get the JSON Schema of one program's settings.")
+        .request::<FormRequest>(json!({"type": "singer", "program": "tap-github"}))
+        .response_like(json!({"programs": ["tap-github"], "config": config}))
+}
+
+/// Names the program whose settings are wanted.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct FormRequest {
+    /// Connector type.
+    #[serde(rename = "type")]
+    kind: String,
+    /// File name of the program. Without it, the response has only the list.
+    #[serde(default)]
+    program: Option<String>,
 }
 
 /// A connector as users write it: its name next to the fields of its spec (`type`, `topics`,
@@ -176,6 +197,23 @@ async fn discover(
     let (key, spec) = authorized_spec(&node, &caller, connector)?;
     let tables = node.connectors.discover(&key.name, &spec).await;
     Ok(Json(tables.map_err(Error::from)?))
+}
+
+async fn form(
+    State(node): State<Arc<Node>>,
+    JsonBody(request): JsonBody<FormRequest>,
+) -> ApiResult<Json<Value>> {
+    let host = &node.connectors;
+    let config = match &request.program {
+        Some(program) => host
+            .form(&request.kind, program)
+            .await
+            .map_err(Error::from)?,
+        None => None,
+    };
+    Ok(Json(
+        json!({"programs": host.programs.names(), "config": config}),
+    ))
 }
 
 /// Checks the rights to deploy a connector, and returns its spec with its stored secrets.

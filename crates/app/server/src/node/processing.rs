@@ -20,7 +20,7 @@ use crate::cluster::{Forwarder, Links, NodeOwners, ProcessingCalls, ProcessingSe
 use crate::kinds;
 use crate::{Error, Settings, Testing};
 use millstream_access::Access;
-use millstream_connect::{AllowedFolders, ConnectorHost, Environment};
+use millstream_connect::{AllowedFolders, ConnectorHost, Environment, Programs};
 use millstream_events::{Connections, RulePorts, Rules};
 use millstream_http::{DevNode, Node as Api, Oidc, Traffic, TrafficSources};
 use millstream_runtime::{Runtime, Tasks};
@@ -132,6 +132,12 @@ impl Parts {
             folders: self.settings.http_security.connector_folders.clone(),
             has_users: Arc::new(move || access.needs_login()),
         };
+        let paths = self.settings.http_security.connector_programs.clone();
+        let folder = self.settings.data_dir.join("programs");
+        let programs = Programs::new(runtime.clone(), paths, &folder);
+        if self.stand_ins.is_none() {
+            programs.remove_remains();
+        }
         let types = self.core.connector_types.clone();
         let stored = self.access.clone();
         ConnectorHost {
@@ -145,6 +151,7 @@ impl Parts {
             sender: Arc::new(Sender::new(runtime.clock.clone())),
             connections: Arc::new(move |name| stored.connection(name)),
             folders,
+            programs,
         }
     }
 

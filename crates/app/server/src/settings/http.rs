@@ -18,6 +18,12 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
         "Folders below which connectors may read and write files, separated by commas. If it is empty, a node with users allows no folder, and a node without users all.",
     ),
     ConfigDef::new(
+        "connector.programs",
+        List,
+        "",
+        "Absolute paths of the programs that singer and airbyte connectors may start, separated by commas. They run as the node's user, outside of any sandbox. If it is empty, no program can start.",
+    ),
+    ConfigDef::new(
         "http.max.connections.per.ip",
         Int,
         "0",
@@ -68,6 +74,8 @@ pub struct HttpSecurity {
     pub connections_per_address_max: Option<usize>,
     /// `connector.folders`.
     pub connector_folders: Vec<PathBuf>,
+    /// `connector.programs`.
+    pub connector_programs: Vec<PathBuf>,
 }
 
 impl HttpSecurity {
@@ -110,7 +118,26 @@ pub(super) fn read(
             .into_iter()
             .map(PathBuf::from)
             .collect(),
+        connector_programs: programs(values)?,
     })
+}
+
+fn programs(values: &Values<'_>) -> Result<Vec<PathBuf>, SettingsError> {
+    let mut paths: Vec<PathBuf> = Vec::new();
+    for text in values.list("connector.programs") {
+        let path = PathBuf::from(text);
+        let name = path.file_name();
+        let is_taken = paths.iter().any(|other| other.file_name() == name);
+        if !path.is_absolute() || name.is_none() || is_taken {
+            return Err(SettingsError::Value {
+                name: "connector.programs",
+                value: path.display().to_string(),
+                expected: "absolute paths with different file names".to_owned(),
+            });
+        }
+        paths.push(path);
+    }
+    Ok(paths)
 }
 
 fn oidc(values: &Values<'_>) -> Result<OidcConfig, SettingsError> {

@@ -13,7 +13,7 @@ pub enum MemoryUse {
     Query,
     /// A worker of a view or stream.
     View,
-    /// An instance or a compilation.
+    /// An instance, a compilation, or the program of a connector.
     Function,
     /// An instance that a query calls, or a compilation beyond the deployments' share. It makes no
     /// deployment give way.

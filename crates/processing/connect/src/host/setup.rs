@@ -1,5 +1,5 @@
-//! Calls of a connector to its external system outside of its tasks: probe, discover, measure and
-//! cleanup.
+//! Calls of a connector to its external system outside of its tasks: probe, discover, form, measure
+//! and cleanup.
 
 use super::ConnectorHost;
 use crate::identity::committed;
@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// Time limit of one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time limit of a call that starts a program, which can take several starts of an interpreter.
+const PROGRAM_CALL_TIMEOUT: Duration = Duration::from_mins(2);
 
 impl ConnectorHost {
     /// Returns the missing prerequisites and the risks of a spec, errors first. A secret that the
@@ -21,6 +23,7 @@ impl ConnectorHost {
     /// The spec is invalid.
     pub async fn probe(&self, name: &str, spec: &Value) -> Result<Vec<Finding>, Error> {
         let spec = self.types.check(spec)?;
+        let timeout = self.call_timeout(&spec)?;
         let (settings, secrets) = match self.resolve(name, &spec).await {
             Ok(resolved) => resolved,
             // The secret may still be provided before the connector starts.
@@ -29,7 +32,7 @@ impl ConnectorHost {
         let mut context = self.setup_context(name, &spec);
         context.is_new = self.is_new(&context).await;
         let probe = self.types.get(&spec.kind)?.probe(&settings, &context);
-        let mut findings = match self.limited(probe, &secrets).await {
+        let mut findings = match self.within(timeout, probe, &secrets).await {
             Ok(findings) => findings,
             Err(error) => vec![Finding::error(error.to_string())],
         };
@@ -47,10 +50,40 @@ impl ConnectorHost {
     /// The type has no tables, or the database cannot be read.
     pub async fn discover(&self, name: &str, spec: &Value) -> Result<Vec<Table>, Error> {
         let spec = self.types.check_form(spec)?;
+        let timeout = self.call_timeout(&spec)?;
         let (settings, secrets) = self.resolve(name, &spec).await?;
         let context = self.setup_context(name, &spec);
         let discover = self.types.get(&spec.kind)?.discover(&settings, &context);
-        self.limited(discover, &secrets).await
+        self.within(timeout, discover, &secrets).await
+    }
+
+    /// Returns the JSON Schema of a program's own settings, as a connector of this type reads it.
+    ///
+    /// # Errors
+    /// The node does not allow the program, or cannot run it.
+    pub async fn form(&self, kind: &str, program: &str) -> Result<Option<Value>, Error> {
+        self.programs.path(program, ErrorKind::Unauthorized)?;
+        let form = self.types.get(kind)?.form(program, &self.programs);
+        self.within(PROGRAM_CALL_TIMEOUT, form, &Secrets::default())
+            .await
+    }
+
+    /// Refuses a program that this node does not allow. Returns whether the spec names one.
+    pub(super) fn check_program(&self, spec: &Spec) -> Result<bool, Error> {
+        let settings = Value::Object(spec.settings.clone());
+        let Some(program) = self.types.get(&spec.kind)?.program(&settings) else {
+            return Ok(false);
+        };
+        self.programs.path(&program, ErrorKind::Unauthorized)?;
+        Ok(true)
+    }
+
+    fn call_timeout(&self, spec: &Spec) -> Result<Duration, Error> {
+        Ok(if self.check_program(spec)? {
+            PROGRAM_CALL_TIMEOUT
+        } else {
+            CALL_TIMEOUT
+        })
     }
 
     pub(super) async fn clean_up(&self, key: &DeploymentKey, spec: &Value) -> Result<(), Error> {
@@ -121,6 +154,7 @@ impl ConnectorHost {
                 .map(|topic| (topic.name.clone(), topic))
                 .collect(),
             outgoing: self.outgoing(),
+            programs: self.programs.clone(),
             runtime: self.runtime.clone(),
             connector: name.to_owned(),
             topics,
@@ -141,11 +175,20 @@ impl ConnectorHost {
         call: impl Future<Output = Result<T, Error>>,
         secrets: &Secrets,
     ) -> Result<T, Error> {
+        self.within(CALL_TIMEOUT, call, secrets).await
+    }
+
+    async fn within<T>(
+        &self,
+        timeout: Duration,
+        call: impl Future<Output = Result<T, Error>>,
+        secrets: &Secrets,
+    ) -> Result<T, Error> {
         tokio::select! {
             result = call => result.map_err(|error| error.mask_secrets(secrets)),
-            () = self.runtime.clock.sleep(CALL_TIMEOUT) => {
+            () = self.runtime.clock.sleep(timeout) => {
                 let message = format!(
-                    "the external system did not answer within {CALL_TIMEOUT:?}: check its address, its load and its locks"
+                    "the external system did not answer within {timeout:?}: check its address, its load and its locks"
                 );
                 Err(Error::external(ErrorKind::Timeout, message))
             }

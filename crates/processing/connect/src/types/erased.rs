@@ -2,8 +2,9 @@
 
 use crate::problem;
 use crate::{
-    About, Connector, ConnectorType, Direction, Error, Finding, LocalPath, Problem, Refill,
-    SetupContext, Sink, SinkContext, SinkTarget, Source, SourceContext, Table, VerifyContext,
+    About, Connector, ConnectorType, Direction, Error, Finding, LocalPath, Problem, Programs,
+    Refill, SetupContext, Sink, SinkContext, SinkTarget, Source, SourceContext, Table,
+    VerifyContext,
 };
 use async_trait::async_trait;
 use millstream_task::{Operator, SourceProgress, SourceReader};
@@ -36,6 +37,8 @@ pub(crate) trait ErasedType: Send + Sync {
     fn problems(&self, settings: &Value) -> Vec<Problem>;
     fn check(&self, settings: &Value) -> Result<(), Error>;
     fn local_paths(&self, settings: &Value) -> Result<Vec<LocalPath>, Error>;
+    fn program(&self, settings: &Value) -> Option<String>;
+    async fn form(&self, program: &str, programs: &Programs) -> Result<Option<Value>, Error>;
     fn topic_options(&self, settings: &Value) -> BTreeMap<String, String>;
     fn claim(&self, settings: &Value) -> Option<String>;
     fn target(&self, settings: &Value, topic: &str) -> Option<SinkTarget>;
@@ -168,6 +171,15 @@ impl<C: Connector> ErasedType for Registered<C> {
 
     fn local_paths(&self, settings: &Value) -> Result<Vec<LocalPath>, Error> {
         Ok(self.connector.local_paths(&parse(settings)?))
+    }
+
+    fn program(&self, settings: &Value) -> Option<String> {
+        let settings = parse(settings).ok()?;
+        self.connector.program(&settings).map(str::to_owned)
+    }
+
+    async fn form(&self, program: &str, programs: &Programs) -> Result<Option<Value>, Error> {
+        self.connector.form(program, programs).await
     }
 
     fn target(&self, settings: &Value, topic: &str) -> Option<SinkTarget> {

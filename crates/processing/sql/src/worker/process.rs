@@ -5,7 +5,7 @@ use super::link::Side;
 use super::services::Services;
 use super::{Channel, Link, Message};
 use crate::{Error, Limits};
-use millstream_runtime::{Holder, Lease, Shutdown, Tasks};
+use millstream_runtime::{CLOCK_OFFSET_VARIABLE, Holder, Lease, Shutdown, Tasks};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -125,19 +125,12 @@ impl Drop for Process {
 
 /// Starts the process with its ends of the link and of the socket for requests of memory.
 fn spawn(setup: &Setup, [link, requests]: [OwnedFd; 2]) -> io::Result<Child> {
-    Command::new(millstream_os::own_program()?)
-        .arg0("millstream")
-        .args([WORKER_COMMAND, &serde_json::to_string(setup)?])
-        // The environment has secrets.
-        .env_clear()
-        .envs(std::env::vars_os().filter(|(name, _)| {
-            name == "LD_LIBRARY_PATH" || name == millstream_runtime::CLOCK_OFFSET_VARIABLE
-        }))
+    Command::from(millstream_os::own_command(WORKER_COMMAND)?)
+        .arg(serde_json::to_string(setup)?)
+        .envs(std::env::vars_os().filter(|(name, _)| name == CLOCK_OFFSET_VARIABLE))
         // `malloc_trim` leaves up to 16 MiB at the end of each further arena, and an idle view must
         // be small.
         .envs((!setup.is_pooled).then_some(("MALLOC_ARENA_MAX", "1")))
-        // Ctrl-C must reach only the node, which then stops in order.
-        .process_group(0)
         .stdin(link)
         .stdout(requests)
         .stderr(Stdio::piped())
