@@ -73,7 +73,7 @@ func (t Table) Bytes(key []byte) ([]byte, error) {
 	if running == nil {
 		return nil, errNotRunning
 	}
-	index, err := indexOf(context.Tables, string(t), "table", "--table")
+	index, err := tableIndex(string(t))
 	if err != nil {
 		return nil, err
 	}
@@ -93,12 +93,11 @@ func configure(settings, contextText []byte) error {
 	return onConfigure(settings)
 }
 
-// indexOf returns the index of an output or a table. The option flag of a deploy adds one.
-func indexOf(names []string, name, kind, flag string) (int, error) {
-	if index := slices.Index(names, name); index >= 0 {
+func tableIndex(name string) (int, error) {
+	if index := slices.Index(context.Tables, name); index >= 0 {
 		return index, nil
 	}
-	return 0, fmt.Errorf("the function has no %s %q, only %q; deploy it with %s %s", kind, name, names, flag, name)
+	return 0, fmt.Errorf("the function has no table %q, only %q; deploy it with --table %s", name, context.Tables, name)
 }
 
 func unmarshal(text []byte, into any, name string) error {

@@ -2,6 +2,9 @@ package millstream
 
 import (
 	"bytes"
+	"fmt"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -19,6 +22,8 @@ type Output struct {
 
 type row struct {
 	topic uint16
+	// name is the topic if the output is a prefix.
+	name string
 	// own has the bits of the parts that the row does not inherit.
 	own        byte
 	timestamp  int64
@@ -32,12 +37,14 @@ const (
 	partHeaders
 	partTimestamp
 	allParts = 1<<iota - 1
+	// namedTopic is no part: the name of the row's first header is its topic.
+	namedTopic = 16
 )
 
 // Keep writes the input's value.
 func (o Output) Keep() error {
 	// The packed batch keeps a record once, before its rows.
-	if o.row.own != 0 || o.row.topic != 0 || o.record.isKept || len(o.record.rows) > 0 {
+	if o.row.own != 0 || o.row.topic != 0 || o.row.name != "" || o.record.isKept || len(o.record.rows) > 0 {
 		o.record.rows = append(o.record.rows, o.row)
 	} else {
 		o.record.isKept = true
@@ -51,10 +58,21 @@ func (o Output) Value(value []byte) error { return o.write(bytes.Clone(value), n
 // JSON writes the value as JSON.
 func (o Output) JSON(value any) error { return o.write(Marshal(value)) }
 
-// To selects an output topic by name. An unknown name fails the record.
+// To selects an output topic by name. The record fails if the deployment has neither that name nor
+// a prefix of it.
 func (o Output) To(topic string) Output {
-	index, err := indexOf(context.Outputs, topic, "output", "--to")
-	o.record.fail(err)
+	o.row.name = ""
+	index := slices.Index(context.Outputs, topic)
+	if index < 0 {
+		o.row.name = topic
+		index = slices.IndexFunc(context.Outputs, func(output string) bool {
+			prefix, isPrefix := strings.CutSuffix(output, "*")
+			return isPrefix && strings.HasPrefix(topic, prefix)
+		})
+	}
+	if index < 0 {
+		o.record.fail(fmt.Errorf("the function has no output %q, only %q; deploy it with --to %s, or with a prefix of that name, as in --to 'events.*'", topic, context.Outputs, topic))
+	}
 	o.row.topic = uint16(index)
 	return o
 }

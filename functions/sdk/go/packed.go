@@ -164,7 +164,13 @@ func (w *writer) add(record *Record) {
 	for _, row := range record.rows {
 		w.inputs = little.AppendUint32(w.inputs, uint32(record.index))
 		w.topics = little.AppendUint16(w.topics, row.topic)
-		w.inherits = append(w.inherits, allParts&^row.own)
+		inherits := allParts &^ row.own
+		if row.name != "" {
+			inherits |= namedTopic
+			w.headerNames.add(validUTF8(row.name))
+			w.headerValues.add(nil)
+		}
+		w.inherits = append(w.inherits, inherits)
 		w.timestamps = little.AppendUint64(w.timestamps, uint64(row.timestamp))
 		w.keys.add(row.key)
 		w.values.add(row.value)

@@ -80,7 +80,7 @@ export interface Context {
 
 /** An output record. Key, value, headers and timestamp are copied from the input if they are omitted. */
 export interface Row {
-  /** Name of the output topic, or its index starting at 0. */
+  /** Name of the output topic, or its index starting at 0. With `--to 'events.*'`, any name with that prefix. */
   topic?: string | number;
   key?: Content;
   value?: Content;

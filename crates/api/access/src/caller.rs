@@ -58,6 +58,8 @@ pub(crate) struct Need {
     name: String,
     /// Set if it takes an administrator, or an ACL for the name or a prefix of it.
     pub(crate) is_by_name: bool,
+    /// Set if a `*` at the end of the name stands for every topic with that prefix.
+    is_output: bool,
 }
 
 impl From<Right<'_>> for Need {
@@ -74,6 +76,15 @@ impl Need {
             kind,
             name: name.to_owned(),
             is_by_name,
+            is_output: false,
+        }
+    }
+
+    /// Creates the need of a right on an output, which can be a prefix.
+    pub(crate) fn of_output(right: Right<'_>) -> Self {
+        Self {
+            is_output: true,
+            ..right.into()
         }
     }
 
@@ -90,8 +101,11 @@ impl Need {
         }
         // As in Kafka, Create on the cluster covers every topic.
         let creates = self.operation == Operation::Create && self.name != AUDIT_TOPIC;
-        permissions.allows(self.operation, self.resource())
-            || (creates && permissions.allows(Operation::Create, Resource::CLUSTER))
+        let is_allowed = match self.name.strip_suffix('*') {
+            Some(prefix) if self.is_output => permissions.allows_prefix(self.operation, prefix),
+            _ => permissions.allows(self.operation, self.resource()),
+        };
+        is_allowed || (creates && permissions.allows(Operation::Create, Resource::CLUSTER))
     }
 }
 

@@ -18,6 +18,8 @@ pub struct Target {
     pub(crate) is_unknown: bool,
     /// Reason why the new spec does not parse.
     pub(crate) parse_error: Option<String>,
+    /// Reason why the new spec can't exist beside another object.
+    pub(crate) conflict: Option<String>,
 }
 
 impl Target {
@@ -28,6 +30,7 @@ impl Target {
             needs: Vec::new(),
             is_unknown: false,
             parse_error: None,
+            conflict: None,
         }
     }
 
@@ -64,12 +67,13 @@ impl Caller {
     /// # Errors
     /// `Unauthorized`, with the first missing right. A user with the right on the name gets
     /// `Invalid` for a spec that does not parse, because no administrator could store it either.
+    /// A user with all rights gets it for a spec that conflicts with another object.
     pub fn check(&self, target: &Target) -> Result<(), Error> {
+        let (kind, name) = target.id.split_once(':').unwrap_or_default();
         for need in &target.needs {
             let Err(error) = self.require_need(need) else {
                 continue;
             };
-            let (kind, name) = target.id.split_once(':').unwrap_or_default();
             let is_admin =
                 need.resource() == Resource::CLUSTER && self.access.kinds().named(kind).is_some();
             if is_admin && let Some(reason) = &target.parse_error {
@@ -90,7 +94,10 @@ impl Caller {
                 format!("{kind} {name:?} {needs}: {}", error.message),
             ));
         }
-        Ok(())
+        target.conflict.iter().try_for_each(|reason| {
+            let message = format!("{kind} {name:?}: {reason}");
+            Err(Error::new(ErrorKind::Invalid, message))
+        })
     }
 
     /// Checks the rights of `target`, runs `work` to its end even if the returned future is

@@ -87,12 +87,13 @@ impl Caller {
                     .writes()
                     .chain(next.own_input())
                     .filter(|topic| !exists(topic));
-                needs.extend(new.map(|topic| Need::from(Right::Create(topic))));
+                needs.extend(new.map(|topic| Need::of_output(Right::Create(topic))));
                 needs.extend(
                     next.own_input()
                         .map(|topic| Need::from(Right::Delete(topic))),
                 );
                 needs.extend(read_before);
+                target.conflict = self.prefix_conflict(&next);
                 target.is_unknown = next.is_unknown;
                 target.parse_error = kind
                     .filter(|_| next.is_unknown)
@@ -136,6 +137,23 @@ impl Caller {
     pub fn may_change(&self, deployment: &Deployment) -> bool {
         self.allows(&self.target_of(Intent::Control, &deployment.key))
     }
+
+    /// Describes a topic that one object owns and another's prefix matches, if `next` is one of them.
+    fn prefix_conflict(&self, next: &Footprint) -> Option<String> {
+        self.graph().objects().find_map(|other| {
+            if let Some((prefix, _)) = next.intrusion(&other.footprint) {
+                let owner = self.mention(other);
+                return Some(format!(
+                    "its output {prefix:?} can match a topic that belongs to the {owner}: choose another prefix"
+                ));
+            }
+            let (prefix, topic) = other.footprint.intrusion(next)?;
+            let writer = self.mention(other);
+            Some(format!(
+                "it must own {topic:?}, where the {writer} can write by its output {prefix:?}: choose another name, or change that output first"
+            ))
+        })
+    }
 }
 
 /// Returns the rights that the author needs for as long as the object works. They leave out the
@@ -143,8 +161,10 @@ impl Caller {
 pub(crate) fn to_run(noun: &str, footprint: &Footprint) -> Vec<Need> {
     let mut rights = Vec::from_iter(footprint.needs_admin().then_some(Right::Admin));
     rights.extend(footprint.inputs.iter().map(|topic| Right::Read(topic)));
-    rights.extend(footprint.writes().map(|topic| Right::Write(topic)));
     let mut needs = Vec::from_iter(rights.into_iter().map(Need::from));
+    let writes = footprint.writes().map(|topic| Right::Write(topic));
+    let creates = footprint.prefixes().map(|prefix| Right::Create(prefix));
+    needs.extend(writes.chain(creates).map(Need::of_output));
     // SQL reaches a function through a signature, which a user with control over it has created.
     let is_sql = ["stream", "view", "sql-function"].contains(&noun);
     needs.extend(footprint.uses.iter().filter_map(|used| match used.kind {
@@ -163,11 +183,12 @@ fn specs(stored: &Value) -> impl Iterator<Item = &Value> {
 
 /// The errors of a source quote its outputs.
 fn to_inspect(footprint: &Footprint) -> Vec<Need> {
-    let mut quoted = Vec::from_iter(&footprint.inputs);
-    if quoted.is_empty() {
-        quoted.extend(footprint.writes());
+    let inputs = footprint.inputs.iter();
+    let mut needs = Vec::from_iter(inputs.map(|topic| Need::from(Right::Read(topic))));
+    if needs.is_empty() {
+        let reads = footprint.writes().map(|topic| Right::Read(topic));
+        needs.extend(reads.map(Need::of_output));
     }
-    let mut needs = Vec::from_iter(quoted.iter().map(|topic| Need::from(Right::Read(topic))));
     needs.extend(
         footprint
             .chosen

@@ -212,7 +212,7 @@ fn derived_copies(caller: &Caller, name: &str) -> Option<String> {
             let reads = footprint
                 .inputs
                 .iter()
-                .any(|input| matches_pattern(input, &topic));
+                .any(|input| matches_pattern(input, &topic) || matches_pattern(&topic, input));
             let is_table = object
                 .key
                 .as_ref()

@@ -285,7 +285,8 @@ impl<'a> Exporter<'a> {
 /// Returns whether an object sets the options and schemas of its outputs: a view or a database
 /// source.
 fn manages_topics(object: &ExportedObject) -> bool {
-    object.kind == "view" || object.writes.iter().any(|name| name.ends_with('*'))
+    let has_pattern = object.writes.iter().any(|name| name.ends_with('*'));
+    object.kind == "view" || object.kind == "connector" && has_pattern
 }
 
 /// Returns the path and the content of a file for which an apply uploads `stored` again. A script

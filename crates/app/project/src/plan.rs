@@ -271,7 +271,8 @@ impl Plan {
                 _ => continue,
             };
             let uses = |one: &&Step| {
-                let writes = step.id.kind == Kind::Topic && one.change.writes.contains(&name);
+                let writes = step.id.kind == Kind::Topic
+                    && writes_topic(one.id.kind.as_str(), &one.change.writes, &name);
                 let reads = one.change.reads.contains(&name);
                 let is_reported = reads && step.is_blocked_by(one);
                 let stays = !one.is_deletion() && one.id.kind != Kind::Schema;
@@ -349,6 +350,12 @@ pub fn is_same(one: &str, other: &str) -> bool {
     let covers =
         |pattern: &str, name: &str| pattern.contains('*') && matches_pattern(pattern, name);
     one == other || covers(one, other) || covers(other, one)
+}
+
+/// Returns whether an object of this kind needs `topic/NAME` as an output. A source does not need
+/// each topic of its pattern, because its settings choose among them.
+pub fn writes_topic(kind: &str, writes: &[String], topic: &str) -> bool {
+    (writes.iter()).any(|name| name == topic || kind == "function" && is_same(name, topic))
 }
 
 /// Returns whether two lists can have the same name.

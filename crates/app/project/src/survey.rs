@@ -156,7 +156,10 @@ impl<'a> Survey<'a> {
                 change.losses.push("its records".to_owned());
                 let name = id.to_string();
                 let mut users = self.stored_objects().await?;
-                users.retain(|one| one.reads.contains(&name) || one.writes.contains(&name));
+                users.retain(|one| {
+                    one.reads.contains(&name)
+                        || crate::plan::writes_topic(&one.kind, &one.writes, &name)
+                });
                 let users = users.iter().map(ExportedObject::id);
                 change.blockers.extend(users);
                 let all = self.client.get("/v1/objects?health=false").await?;

@@ -14,15 +14,17 @@ use crate::report::partitions_of;
 use crate::{Failure, Router, retention};
 use async_trait::async_trait;
 use millstream_metadata::beginnings::SetBeginnings;
-use millstream_metadata::topics::{Create, Created, Delete, Ensure, Layout, Renew, TopicRef};
+use millstream_metadata::topics::{
+    Create, Created, Delete, Ensure, EnsureWithin, Layout, Renew, TopicRef,
+};
 use millstream_metadata::{AUTOMATIC, Batch, Request, Topic};
 use millstream_partition::{CheckTarget, validation_rules};
 use millstream_peer::{Api, Call};
 use millstream_record::{Codec, Columns, encode};
 use millstream_runtime::Runtime;
 use millstream_task::{
-    Bounds, CommittedOffset, Compaction, Error, Fetched, Fork, Producer, RecordCount, TopicView,
-    Topics, check_not_internal,
+    Bounds, CommittedOffset, Compaction, Error, Fetched, Fork, NewTopic, Producer, RecordCount,
+    TopicView, Topics, check_not_internal,
 };
 use millstream_types::{
     Beginning, ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
@@ -214,6 +216,18 @@ impl Topics for Router {
         configs: &BTreeMap<String, String>,
     ) -> Result<TopicView, Error> {
         self.create_replicated(name, (partitions, AUTOMATIC), configs)
+            .await
+    }
+
+    async fn create_within(&self, topic: &NewTopic<'_>) -> Result<TopicView, Error> {
+        let create = self.creation(topic.name, (topic.partitions, AUTOMATIC), &topic.configs);
+        let id = create.id;
+        let request = EnsureWithin {
+            create,
+            prefixes: topic.prefixes.to_vec(),
+            topics_max: topic.topics_max,
+        };
+        self.await_own(topic.name, id, self.quorum.ask(request).await)
             .await
     }
 

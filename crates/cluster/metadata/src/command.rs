@@ -102,6 +102,7 @@ commands! {
     CreateTopic: topics::Create => topics::Created = topics::create;
     EnsureTopic: topics::Ensure => topics::Created = |image, it| topics::ensure(image, &it.0);
     RenewTopic: topics::Renew => topics::Created = |image, it| topics::ensure(&image.without_file_limits(), &it.0);
+    EnsureTopicWithin: topics::EnsureWithin => topics::Created = topics::ensure_within;
     ChangeBucket: bucket::Change => () = bucket::change;
     BeginRestore: restore::Begin => () = restore::begin;
     FinishRestore: restore::Finish => () = restore::finish;

@@ -72,6 +72,14 @@ pub struct Ensure(pub Create);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renew(pub Create);
 
+/// Like [`Ensure`], unless `topics_max` topics already start with one of the `prefixes`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EnsureWithin {
+    pub create: Create,
+    pub prefixes: Vec<String>,
+    pub topics_max: usize,
+}
+
 /// Request to create a topic from its copy in remote storage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recover {
@@ -194,6 +202,24 @@ pub fn ensure(image: &Image, request: &Create) -> Result<Decision<Created>, Erro
         partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
         replication_factor: i16::try_from(replication_factor).unwrap_or(i16::MAX),
     }))
+}
+
+/// Like [`ensure`], within a limit on the topics with some prefixes.
+///
+/// # Errors
+/// The limit is reached, or those of [`create`].
+pub fn ensure_within(image: &Image, request: &EnsureWithin) -> Result<Decision<Created>, Error> {
+    let prefixes = &request.prefixes;
+    let names = image.topics().map(|topic| &*topic.name);
+    let count = names
+        .filter(|name| prefixes.iter().any(|prefix| name.starts_with(prefix)))
+        .count();
+    if count >= request.topics_max && image.topic_named(&request.create.name).is_none() {
+        return Err(Error::InvalidRequest {
+            reason: format!("{count} topics already start with one of {prefixes:?}"),
+        });
+    }
+    ensure(image, &request.create)
 }
 
 /// Creates a topic.

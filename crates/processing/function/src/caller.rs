@@ -2,8 +2,9 @@
 
 use crate::logs::Label;
 use crate::pool::{Mode, Pool};
+use crate::prefixes::Prefixes;
 use crate::spec::{component_hash, instance_limits};
-use crate::values::Codec;
+use crate::values::{Codec, fail};
 use crate::{Error, FunctionSpec, HttpClient, Input, Ports, Session};
 use millstream_record::Columns;
 use millstream_runtime::Clock;
@@ -37,6 +38,7 @@ pub struct Caller {
     registry: Arc<dyn Registry>,
     /// Set for a function with decoded values.
     pub(crate) codec: Option<Codec>,
+    pub(crate) prefixes: Prefixes,
     http: Option<Arc<HttpClient>>,
     /// Records per call; it has a limit only with HTTP.
     records_max: AtomicUsize,
@@ -93,6 +95,7 @@ impl Caller {
         let script = compiled.script().map(str::as_bytes).and_then(Script::parse);
         Ok(Self {
             script_name: script.map(|script| script.name.to_owned()),
+            prefixes: Prefixes::new(&ports.topics, spec, &config.context.outputs),
             pool: Pool::new(ports, compiled, config, secrets.clone(), spec),
             secrets,
             validators,
@@ -187,18 +190,16 @@ impl Caller {
             None => self.pool.call(input.records(), call, mode).await,
         };
         let mut processed = result.map_err(|error| self.masked(&error))?;
-        if let Some(codec) = &self.codec
-            && let Some(message) = codec
-                .encode(call.topic, input, &mut processed.outcome)
-                .await?
-            && !processed.states.is_empty()
-        {
-            // The states contain the changes of the failed record.
-            return Err(OperatorError::new(
-                ErrorKind::Guest,
-                self.secrets.mask_in(&message),
-            ));
+        if let Some(codec) = &self.codec {
+            let outcome = &mut processed.outcome;
+            let failed = codec.encode(call.topic, input, outcome).await?;
+            self.fail_records(&mut processed, failed)?;
         }
+        let failed = self.prefixes.admit(&processed.outcome).await;
+        let failed = failed.map_err(|error| {
+            OperatorError::new(error.kind, self.secrets.mask_in(&error.message))
+        })?;
+        self.fail_records(&mut processed, failed)?;
         input.restore(&mut processed.outcome);
         for failure in &mut processed.outcome.failures {
             failure.message = self.secrets.mask_in(&failure.message);
@@ -251,6 +252,24 @@ impl Caller {
             max.fetch_max((len * 2).min(HTTP_RECORDS_MAX), Ordering::Relaxed);
         }
         result
+    }
+
+    /// Fails records after the call. With states the whole call fails, because they contain the
+    /// changes of these records.
+    fn fail_records(
+        &self,
+        processed: &mut Processed,
+        failed: BTreeMap<u32, String>,
+    ) -> Result<(), OperatorError> {
+        let Some(message) = failed.values().next() else {
+            return Ok(());
+        };
+        if !processed.states.is_empty() {
+            let message = self.secrets.mask_in(message);
+            return Err(OperatorError::new(ErrorKind::Guest, message));
+        }
+        fail(&mut processed.outcome, failed);
+        Ok(())
     }
 
     fn masked(&self, error: &millstream_wasm::Error) -> OperatorError {

@@ -6,7 +6,7 @@ use crate::stateful::{self, StatefulFunction};
 use crate::values::latest_ids;
 use crate::{Caller, Error, FunctionSpec, KeyState, LogLine, Ports, Values};
 use async_trait::async_trait;
-use millstream_record::{Columns, Failure, Outcome, Output};
+use millstream_record::{Columns, Failure, Outcome};
 use millstream_secret as secret;
 use millstream_task::object::{Footprint, ObjectKind, parse_spec};
 use millstream_task::script::Script;
@@ -153,6 +153,7 @@ impl Functions {
         if let Some(codec) = &mut caller.codec {
             codec.is_preview = true;
         }
+        caller.prefixes.is_preview = true;
         caller.prepare().await?;
         Ok((ports, Arc::new(caller)))
     }
@@ -223,6 +224,7 @@ impl Functions {
             ..self.0.clone()
         };
         let mut caller = Caller::open(&ports, function, &spec, None).await?;
+        caller.prefixes.check_writable()?;
         caller.prepare().await?;
         if let Some(codec) = &mut caller.codec {
             codec.is_preview = is_dry_run;
@@ -244,10 +246,7 @@ fn without_timers(result: MergedResult) -> Outcome {
         failure.input = 0;
     }
     for output in &mut outcome.outputs {
-        let mut own = Output {
-            topic: output.topic,
-            ..Output::default()
-        };
+        let mut own = output.without_records();
         for row in (0..output.inputs.len()).filter(|row| is_record(output.inputs[*row])) {
             own.records.push_from(&output.records, row);
             own.inputs.push(0);

@@ -17,6 +17,7 @@ mod object;
 mod operator;
 mod pool;
 mod ports;
+mod prefixes;
 pub mod project;
 mod runner;
 mod spec;

@@ -1,8 +1,8 @@
 //! Functions as a kind of objects.
 
 use crate::{FunctionSpec, Start, Time, Values};
-use millstream_task::DeploymentSpec;
 use millstream_task::object::{About, Footprint, ObjectKind, Repeats};
+use millstream_task::{DeploymentSpec, is_pattern};
 use millstream_types::internal_topics::COMPONENTS_TOPIC;
 use serde_json::{Value, json};
 
@@ -22,7 +22,10 @@ impl ObjectKind for FunctionObjects {
 
     fn footprint(&self, name: &str, spec: &FunctionSpec) -> Footprint {
         let has_http = !spec.http.is_empty();
-        let repeats = if spec.state.is_none() && spec.tables.is_empty() && !has_http {
+        // The readers that need repeats are known only for the names of topics.
+        let has_prefix = spec.outputs.iter().any(|output| is_pattern(output));
+        let repeats = if spec.state.is_none() && spec.tables.is_empty() && !has_http && !has_prefix
+        {
             Repeats::Pass
         } else {
             Repeats::Skip

@@ -2,12 +2,14 @@
 
 use crate::{Error, FunctionSpec, LimitsSpec, Time};
 use millstream_task::object::parse_spec;
-use millstream_task::{Deployment, ErrorPolicy, Guarantee, SHARDS_MAX};
+use millstream_task::{Deployment, ErrorPolicy, Guarantee, SHARDS_MAX, is_pattern};
+use millstream_types::internal_topics::is_hidden;
 use millstream_wasm::{ComponentHash, EngineLimits, Limits};
 use std::time::Duration;
 
 /// Maximum number of input topics, of output topics, and of tables.
 const TOPICS_MAX: usize = 64;
+pub(crate) const TOPIC_NAME: &str = "a topic name: 1 to 249 letters, digits, '.', '_' and '-'";
 /// Maximum duration in a spec: ten years.
 const DURATION_MS_MAX: u64 = 3650 * 86_400_000;
 
@@ -49,12 +51,10 @@ fn check(spec: &FunctionSpec, function: &str, engine: EngineLimits) -> Result<()
                 &format!("at most {TOPICS_MAX}"),
             ));
         }
-        if let Some(topic) = topics.iter().find(|topic| !is_valid_topic_name(topic)) {
-            return Err(field(
-                name,
-                format!("\"{topic}\""),
-                "a topic name: 1 to 249 letters, digits, '.', '_' and '-'",
-            ));
+        let is_prefix = |topic: &str| name == "outputs" && is_pattern(topic);
+        let is_invalid = |topic: &&String| !is_valid_topic_name(topic) && !is_prefix(topic);
+        if let Some(topic) = topics.iter().find(is_invalid) {
+            return Err(field(name, format!("\"{topic}\""), TOPIC_NAME));
         }
         let repeated = (0..topics.len()).find(|at| topics[..*at].contains(&topics[*at]));
         if let Some(at) = repeated.filter(|_| name != "outputs") {
@@ -74,6 +74,11 @@ fn check(spec: &FunctionSpec, function: &str, engine: EngineLimits) -> Result<()
     }
     check_combinations(spec, function)?;
     check_topics(spec, function)?;
+    for output in spec.outputs.iter().filter(|output| is_pattern(output)) {
+        if let Some(expected) = prefix_fault(spec, output) {
+            return Err(field("outputs", format!("{output:?}"), &expected));
+        }
+    }
     check_ranges(spec, function, engine)
 }
 
@@ -224,6 +229,27 @@ fn check_topics(spec: &FunctionSpec, function: &str) -> Result<(), Error> {
     }
 }
 
+/// Describes the expected output, if one with a `*` is no prefix that the function may have.
+fn prefix_fault(spec: &FunctionSpec, output: &str) -> Option<String> {
+    let Some(prefix) = output
+        .strip_suffix('*')
+        .filter(|it| is_valid_topic_name(it))
+    else {
+        return Some("the start of a topic's name and one `*`, such as \"events.*\"".to_owned());
+    };
+    if is_hidden(&format!("{prefix}_")) {
+        return Some(
+            "a prefix that cannot match an internal topic, which starts with __".to_owned(),
+        );
+    }
+    let inputs = spec.inputs.iter().map(|topic| ("input", topic));
+    let tables = spec.tables.iter().map(|topic| ("table", topic));
+    let dead_letters = (spec.dead_letter_topic.iter()).map(|topic| ("dead-letter topic", topic));
+    let mut own = inputs.chain(tables).chain(dead_letters);
+    let (role, topic) = own.find(|(_, topic)| topic.starts_with(prefix))?;
+    Some(format!("a prefix that does not match its {role} {topic:?}"))
+}
+
 /// Parses the component's hash.
 ///
 /// # Errors
@@ -247,7 +273,7 @@ pub(crate) fn instance_limits(spec: &FunctionSpec) -> Limits {
 }
 
 /// Returns whether Kafka accepts this topic name.
-fn is_valid_topic_name(topic: &str) -> bool {
+pub(crate) fn is_valid_topic_name(topic: &str) -> bool {
     let characters = topic
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));

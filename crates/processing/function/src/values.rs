@@ -7,7 +7,7 @@ mod outputs;
 
 use crate::{Error, FunctionSpec, Input, Values};
 use batch::Batch;
-use millstream_record::{BinaryColumn, Columns, Failure, Outcome, Output};
+use millstream_record::{BinaryColumn, Columns, Failure, Outcome};
 use millstream_schema::{
     Error as SchemaError, IdHeader, JsonForm, Registry, SchemaCache, Validator, value_subject, wire,
 };
@@ -148,18 +148,21 @@ impl Codec {
         Ok(input)
     }
 
-    /// Encodes the guest's outputs. A record with an output that does not fit loses all its outputs
-    /// and fails. Returns the message of the first such record.
+    /// Encodes the guest's outputs. Returns the records with an output that does not fit, each with
+    /// the reason.
     pub(crate) async fn encode(
         &self,
         topic: &str,
         input: &Input<'_>,
         outcome: &mut Outcome,
-    ) -> Result<Option<String>, OperatorError> {
+    ) -> Result<BTreeMap<u32, String>, OperatorError> {
         let mut batch = Batch::new(self, topic);
         let mut failed = BTreeMap::new();
         for output in &mut outcome.outputs {
-            let encoding = self.encoding(&self.outputs[output.topic]).await;
+            let encoding = match &output.name {
+                Some(name) => self.latest_encoding(name),
+                None => self.encoding(&self.outputs[output.topic]).await,
+            };
             let encoding = encoding.map_err(|error| self.failure(&error))?;
             let texts = &output.records.values;
             let mut values = BinaryColumn::with_capacity(texts.len(), texts.data().len());
@@ -182,11 +185,7 @@ impl Codec {
             }
             IdHeader::Value.reconcile(&mut output.records, self.cache.lookup());
         }
-        let first = failed.values().next().cloned();
-        if first.is_some() {
-            fail(outcome, failed);
-        }
-        Ok(first)
+        Ok(failed)
     }
 
     fn failure(&self, error: &SchemaError) -> OperatorError {
@@ -195,13 +194,9 @@ impl Codec {
 }
 
 /// Replaces the outputs of some input records by failures.
-fn fail(outcome: &mut Outcome, failed: BTreeMap<u32, String>) {
+pub(crate) fn fail(outcome: &mut Outcome, failed: BTreeMap<u32, String>) {
     for output in &mut outcome.outputs {
-        let mut kept = Output {
-            topic: output.topic,
-            records: Columns::default(),
-            inputs: Vec::new(),
-        };
+        let mut kept = output.without_records();
         for (at, input) in output.inputs.iter().enumerate() {
             if !failed.contains_key(input) {
                 kept.records.push_from(&output.records, at);

@@ -119,6 +119,7 @@ async fn typescript_builds_and_writes_every_kind_of_output() {
         input: Some(input),
         timestamp: TIME,
         topic,
+        name: None,
         key: None,
         value: value.map(str::to_owned),
         headers: Vec::new(),
@@ -126,6 +127,7 @@ async fn typescript_builds_and_writes_every_kind_of_output() {
     let routed = TrialRow::Written {
         input: Some(0),
         topic: 2,
+        name: None,
         timestamp: 5,
         key: Some("k\u{eb}".into()),
         value: Some("snow \u{2603} \u{1f600}".into()),

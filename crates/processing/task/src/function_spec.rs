@@ -39,6 +39,7 @@ pub struct FunctionSpec {
     /// neither runs no task, and only serves SQL, connectors, rules and checks on produce.
     pub inputs: Vec<String>,
     /// Output topics, which the function addresses by name or index. Missing topics are created.
+    /// A prefix, such as `events.*`, lets it name any topic that starts so.
     pub outputs: Vec<String>,
     /// Settings for the function's `configure`, a JSON object. Strings may contain
     /// `${env:MILLSTREAM_SECRET_NAME}`.

@@ -58,7 +58,7 @@ pub use error::Error;
 pub use fan_out::{FanOutPlan, Filter, Lane, ORIGIN_HEADERS, Selector, Span, TARGET_HEADER};
 pub use host::{AuthorRights, CheckStart, CheckStatus, Host, Ports, Step, Wait};
 pub use input::backfill::{Backfill, History, HistoryOf, Starts};
-pub use input::pattern::{is_pattern, matches_pattern};
+pub use input::pattern::{expand_pattern, is_pattern, matches_pattern};
 pub use input::start::{ResetTo, after_next_record};
 pub use input::tombstones::TombstoneWatch;
 pub use interruption::between_steps;
@@ -78,7 +78,7 @@ pub use ports::operator::{
 pub use ports::owners::{Owner, OwnerRequest, Owners};
 pub use ports::producer::Producer;
 pub use ports::topics::{
-    Bounds, CommittedOffset, Compaction, Fetched, Fork, RecordCount, TopicView, Topics,
+    Bounds, CommittedOffset, Compaction, Fetched, Fork, NewTopic, RecordCount, TopicView, Topics,
     check_not_internal,
 };
 pub use repeats::{INITIAL_HEADER, MISSED_HEADER, REPEAT_HEADER, is_repeat};

@@ -70,6 +70,7 @@ mod tests {
         ] {
             let output = Output {
                 topic: 0,
+                name: None,
                 records: record(after),
                 inputs: vec![0],
             };

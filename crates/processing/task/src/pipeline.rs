@@ -3,7 +3,7 @@
 
 use crate::host::upstream;
 use crate::object::Footprint;
-use crate::{Deployment, DeploymentKey, Step, Topics, is_pattern, matches_pattern};
+use crate::{Deployment, DeploymentKey, Step, Topics, expand_pattern, matches_pattern};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub(crate) struct Pipeline {
     footprints: BTreeMap<DeploymentKey, (u64, Arc<Footprint>)>,
     /// All deployments, without the tables in which they only look up rows.
     steps: Vec<Step>,
-    /// For each topic, the names and patterns of the topics whose origins its records keep.
+    /// For each output, the names and patterns of the topics whose origins its records keep.
     parents: BTreeMap<String, BTreeSet<String>>,
     /// Names and patterns of the topics whose origins a reader with event time needs.
     timed: BTreeSet<String>,
@@ -54,7 +54,7 @@ impl Pipeline {
                 let matching = next
                     .parents
                     .iter()
-                    .filter(|it| matches_pattern(&name, it.0));
+                    .filter(|it| matches_pattern(&name, it.0) || matches_pattern(it.0, &name));
                 left.extend(matching.flat_map(|(_, parents)| parents.clone()));
             }
         }
@@ -71,7 +71,7 @@ impl Pipeline {
 
     /// Returns whether a writer of a topic keeps the origins of its records.
     pub fn has_origins(&self, topic: &str) -> bool {
-        self.parents.contains_key(topic)
+        self.parents_of(topic).next().is_some()
     }
 
     /// Returns whether a topic has the results of a deployment with event time.
@@ -108,19 +108,19 @@ impl Pipeline {
     /// Returns whether records are known to enter the cluster at a topic. Clients can also write to
     /// any other.
     pub fn is_entry(&self, topic: &str) -> bool {
-        let mut starting = self.footprints().filter(|it| it.origin_inputs.is_empty());
-        !self.has_origins(topic) || starting.any(|it| it.outputs.iter().any(|name| name == topic))
+        let starting = self.footprints().filter(|it| it.origin_inputs.is_empty());
+        let mut outputs = starting.flat_map(|it| &it.outputs);
+        !self.has_origins(topic) || outputs.any(|name| matches_pattern(name, topic))
     }
 
     /// Returns the topics whose records can reach `topic` with their origins.
     pub fn ancestors(&self, topic: &str, topics: &dyn Topics) -> BTreeSet<String> {
-        let parents = |name: &str| self.parents.get(name).into_iter().flatten().cloned();
         let mut found = BTreeSet::new();
-        let mut left = Vec::from_iter(parents(topic));
+        let mut left = Vec::from_iter(self.parents_of(topic).cloned());
         while let Some(name) = left.pop() {
-            for name in expand(&name, topics) {
+            for name in expand_pattern(&name, topics) {
                 if found.insert(name.clone()) {
-                    left.extend(parents(&name));
+                    left.extend(self.parents_of(&name).cloned());
                 }
             }
         }
@@ -135,7 +135,7 @@ impl Pipeline {
         let topics = Vec::from_iter(read.cloned());
         // The spec of a link does not name its topics.
         let mut links: BTreeMap<DeploymentKey, Vec<String>> = BTreeMap::new();
-        for topic in topics.iter().flat_map(|name| expand(name, log)) {
+        for topic in topics.iter().flat_map(|name| expand_pattern(name, log)) {
             if let Some(link) = log.link_of(&topic) {
                 links.entry(link).or_default().push(topic);
             }
@@ -160,6 +160,12 @@ impl Pipeline {
         is_upstream(&Vec::from_iter(steps), reader, inputs)
     }
 
+    fn parents_of(&self, topic: &str) -> impl Iterator<Item = &String> {
+        let all = self.parents.iter();
+        all.filter(move |(output, _)| matches_pattern(output, topic))
+            .flat_map(|(_, parents)| parents)
+    }
+
     fn add(&mut self, key: &DeploymentKey, footprint: &Footprint) {
         let mut step = Step::new(key.clone(), footprint);
         if !footprint.origin_inputs.is_empty() {
@@ -176,12 +182,4 @@ impl Pipeline {
 fn is_upstream(steps: &[Step], key: &DeploymentKey, topics: &[String]) -> bool {
     let found = upstream(steps, &BTreeSet::new(), topics);
     found.iter().any(|step| step.key == *key)
-}
-
-fn expand(name: &str, topics: &dyn Topics) -> Vec<String> {
-    if !is_pattern(name) {
-        return vec![name.to_owned()];
-    }
-    let all = topics.topics().into_iter().map(|topic| topic.name);
-    all.filter(|topic| matches_pattern(name, topic)).collect()
 }

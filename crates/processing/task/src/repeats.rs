@@ -112,10 +112,7 @@ impl TaskHandle {
         }
         let is_passing = self.job.repeats.own.repeats == Repeats::Pass;
         let is_needed = self.passed_to().iter().any(|it| it == topic);
-        let mut marked = Output {
-            topic: output.topic,
-            ..Output::default()
-        };
+        let mut marked = output.without_records();
         for (at, from) in output.inputs.iter().enumerate() {
             let mark = mark_of(input, *from as usize);
             // Under another key, an old row could replace a newer one.

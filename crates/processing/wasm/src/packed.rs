@@ -56,7 +56,9 @@ mod inherits {
     pub const VALUE: u8 = 2;
     pub const HEADERS: u8 = 4;
     pub const TIMESTAMP: u8 = 8;
-    pub const ALL: u8 = KEY | VALUE | HEADERS | TIMESTAMP;
+    /// No part: the name of the row's first header is its topic.
+    pub const NAMED: u8 = 16;
+    pub const ALL: u8 = KEY | VALUE | HEADERS | TIMESTAMP | NAMED;
     /// Default for an absent section: only the value is new.
     pub const DEFAULT: u8 = KEY | HEADERS | TIMESTAMP;
 }

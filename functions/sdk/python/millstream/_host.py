@@ -39,7 +39,7 @@ class Table:
     def get_bytes(self, key) -> bytes | None:
         """Returns the row unparsed, or None."""
         tables = interface("tables")
-        index = index_of(context.tables, self.name, "table", "--table")
+        index = _table_index(self.name)
         if key is None:
             return None
         if not isinstance(key, bytes):
@@ -53,11 +53,11 @@ def interface(name):
     return getattr(imports, name)
 
 
-def index_of(names, name, kind, flag):
-    """Returns the index of an output or a table. The option `flag` of a deploy adds one."""
+def _table_index(name):
+    names = context.tables
     if name not in names:
         raise LookupError(
-            f'the function has no {kind} "{name}", only {names}; deploy it with {flag} {name}'
+            f'the function has no table "{name}", only {names}; deploy it with --table {name}'
         )
     return names.index(name)
 

@@ -8,12 +8,14 @@ from itertools import accumulate
 from operator import itemgetter
 from typing import NamedTuple
 
-from ._host import context, index_of
+from ._host import context
 from ._json import dumps
 
 _HEADER = struct.Struct("<4sHH6I")
 # Bits for the parts that a row inherits from its input.
 _KEY, _VALUE, _HEADERS, _TIMESTAMP = 1, 2, 4, 8
+# The bit of a row whose first header is the name of its topic.
+_NAMED = 16
 
 
 class _Parts(NamedTuple):
@@ -117,8 +119,6 @@ def pack(batch, rows, failures):
 def _with(base, *, topic=..., key=..., headers=..., timestamp=...):
     own = {}
     inherits = base.inherits
-    if topic is not ...:
-        own["topic"] = index_of(context.outputs, topic, "output", "--to")
     if key is not ...:
         own["key"] = content(key)
         inherits ^= _KEY
@@ -129,7 +129,25 @@ def _with(base, *, topic=..., key=..., headers=..., timestamp=...):
     if timestamp is not ...:
         own["timestamp"] = milliseconds(timestamp)
         inherits ^= _TIMESTAMP
+    if topic is not ...:
+        own["topic"] = _output_of(topic)
+        if context.outputs[own["topic"]] != topic:
+            own["headers"] = [(topic.encode(), None), *own.get("headers", ())]
+            inherits |= _NAMED
     return _Parts(inherits=inherits, **own)
+
+
+def _output_of(topic):
+    """Returns the index of the output with this name, or of the first that is a prefix of it."""
+    if topic in context.outputs:
+        return context.outputs.index(topic)
+    for index, output in enumerate(context.outputs):
+        if output.endswith("*") and isinstance(topic, str) and topic.startswith(output[:-1]):
+            return index
+    raise LookupError(
+        f'the function has no output "{topic}", only {context.outputs}; deploy it with --to {topic},'
+        " or with a prefix of that name, as in --to 'events.*'"
+    )
 
 
 def _bitmap(indexes, length):

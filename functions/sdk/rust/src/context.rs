@@ -16,7 +16,7 @@ pub struct Context {
     pub used_for: String,
     /// Input topics of a task.
     pub inputs: Vec<String>,
-    /// Output topics of a task.
+    /// Output topics of a task. One that ends in `*` is a prefix.
     pub outputs: Vec<String>,
     /// Tables of a task.
     pub tables: Vec<String>,
@@ -25,6 +25,27 @@ pub struct Context {
     /// Source text, for the engine of scripts.
     #[doc(hidden)]
     pub script: String,
+}
+
+impl Context {
+    /// Returns the index of the output that takes a topic, and whether that output is a prefix.
+    #[doc(hidden)]
+    pub fn output(&self, topic: &str) -> Result<(u16, bool), String> {
+        let outputs = &self.outputs;
+        if let Some(index) = outputs.iter().position(|output| output == topic) {
+            return Ok((index as u16, false));
+        }
+        let is_prefix = |output: &String| {
+            let prefix = output.strip_suffix('*');
+            prefix.is_some_and(|prefix| topic.starts_with(prefix))
+        };
+        match outputs.iter().position(is_prefix) {
+            Some(index) => Ok((index as u16, true)),
+            None => Err(format!(
+                "the function has no output {topic:?}, only {outputs:?}; deploy it with --to {topic}, or with a prefix of that name, as in --to 'events.*'"
+            )),
+        }
+    }
 }
 
 /// Returns the description of the place where the function runs.

@@ -51,6 +51,8 @@ pub mod inherits {
     pub const VALUE: u8 = 2;
     pub const HEADERS: u8 = 4;
     pub const TIMESTAMP: u8 = 8;
+    /// No part: the name of the row's first header is its topic.
+    pub const NAMED: u8 = 16;
     /// Meaning of an absent section: only the value is new.
     pub const DEFAULT: u8 = KEY | HEADERS | TIMESTAMP;
 }

@@ -201,15 +201,11 @@ impl Output {
     /// Like [`Self::row`], for the output topic with this name.
     ///
     /// # Errors
-    /// Returns an error if the deployment does not name the topic.
+    /// Returns an error if the deployment names neither the topic nor a prefix of it.
     pub fn to(&mut self, topic: &str) -> Result<Row<'_>, String> {
-        let outputs = &crate::context().outputs;
-        match outputs.iter().position(|output| output == topic) {
-            Some(index) => Ok(self.row().topic(index as u16)),
-            None => Err(format!(
-                "the function has no output {topic:?}, only {outputs:?}; deploy it with --to {topic}"
-            )),
-        }
+        let (index, is_prefix) = crate::context().output(topic)?;
+        let row = self.row().topic(index);
+        Ok(if is_prefix { row.named(topic) } else { row })
     }
 
     /// Starts a new record. Its key, value, headers and timestamp are those of the input until they
@@ -434,6 +430,15 @@ impl<'a> Row<'a> {
     /// Sets the index of the output topic, starting at 0.
     pub fn topic(mut self, topic: u16) -> Self {
         self.topic = topic;
+        self
+    }
+
+    /// Names the topic of an output that is a prefix. The call must precede [`Self::header`].
+    #[doc(hidden)]
+    pub fn named(mut self, topic: &str) -> Self {
+        self.inherits |= inherits::NAMED;
+        self.out.header_names.push(Some(topic.as_bytes()));
+        self.out.header_values.push(None);
         self
     }
 

@@ -142,6 +142,11 @@ impl<'a> Pipeline<'a> {
         for member in &scope.members {
             let part = self.part(&member.id)?;
             let id = &member.id;
+            if let Some(prefix) = part.footprint.prefixes().next() {
+                return Some(format!(
+                    "{id} writes to the prefix {prefix:?}, so the topics of its replay are not known: deploy it with their names, or add --keep for its input"
+                ));
+            }
             if member.stage >= scope.members.len() {
                 return Some(format!(
                     "{id} is part of a cycle, or behind one, so its replay would have no end"

@@ -547,7 +547,9 @@ fn untyped_warning(node: &Node, stored: &Deployment) -> Option<String> {
     };
     let is_typed = |topic: &&String| node.lookup.latest(&value_subject(topic)).is_some();
     let input = inputs.iter().find(is_typed)?;
-    let output = outputs.iter().find(|topic| !is_typed(topic))?;
+    let output = outputs
+        .iter()
+        .find(|topic| !is_typed(topic) && !topic.ends_with('*'))?;
     Some(format!(
         "{input:?} has a schema and {output:?} has none, so SQL finds no columns there and sinks guess the types: add --same-schema (same_schema in a file) if the fields stay the same, or register a schema"
     ))

@@ -256,7 +256,7 @@ fn find(caller: &Caller, name: &str) -> ApiResult<String> {
                 STEPS.contains(&one.id.kind)
                     && caller.may_list(one)
                     && caller.may(Right::Describe(topic))
-                    && one.footprint.writes().any(|it| it == topic)
+                    && one.footprint.writes_to(topic)
             });
             let next = writer.map_or_else(
                 || "`millstream function list` and `stream list` show the names".to_owned(),

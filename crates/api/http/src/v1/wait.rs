@@ -12,7 +12,7 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_metadata::deployments::SAVED_VIEW;
 use millstream_task::object::Object;
-use millstream_task::{Error, Step, Wait};
+use millstream_task::{DeploymentKind, Error, Step, Wait, matches_pattern};
 use millstream_types::ErrorKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -175,8 +175,12 @@ fn select(node: &Node, caller: &Caller, name: &str, wait: &mut Wait) -> ApiResul
     let named = wait.steps.iter().filter(is_named);
     let keys = Vec::from_iter(named.map(|step| step.key.clone()));
     let topic = name.strip_prefix("topic/").unwrap_or(name);
-    // A deployment creates its outputs only when it starts.
-    let is_output = |step: &Step| step.writes.iter().any(|written| written == topic);
+    // A deployment creates its outputs only when it starts, and those of a prefix even later.
+    let is_output = |step: &Step| {
+        let is_function = step.key.kind == DeploymentKind::Function;
+        let mut writes = step.writes.iter();
+        writes.any(|written| written == topic || is_function && matches_pattern(written, topic))
+    };
     let is_topic = (node.topics.topic(topic).is_some() || wait.steps.iter().any(is_output))
         && caller.may(Right::Describe(topic));
     if keys.is_empty() && !is_topic {

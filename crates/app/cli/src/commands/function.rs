@@ -87,6 +87,7 @@ struct Deploy {
     #[arg(long, short)]
     input: Vec<String>,
     /// An output topic. Can be repeated: the function addresses its outputs by name or position.
+    /// With a prefix, such as 'events.*', it can name any topic that starts so.
     #[arg(long = "to", short = 't', value_name = "TOPIC")]
     outputs: Vec<String>,
     /// Settings for the function, in JSON. Strings may contain `${env:MILLSTREAM_SECRET_NAME}`.

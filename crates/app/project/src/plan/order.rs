@@ -208,11 +208,12 @@ fn phase(step: &Step) -> Phase {
     let flow = &step.change.flow;
     let is_source = flow.inputs.is_empty() && !flow.outputs.is_empty();
     let is_storage = step.id.kind.is_storage() || step.id.kind == Kind::Acl;
+    let has_pattern = step.change.writes.iter().any(|name| name.ends_with('*'));
     match step.object {
         None if is_storage => Phase::Cleanup,
         None => Phase::Deletion,
         _ if is_storage => Phase::Storage,
-        _ if step.change.writes.iter().any(|name| name.ends_with('*')) => Phase::Database,
+        _ if step.id.kind == Kind::Connector && has_pattern => Phase::Database,
         _ if is_source => Phase::Source,
         _ => Phase::Processing,
     }

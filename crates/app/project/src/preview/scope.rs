@@ -259,6 +259,9 @@ fn own_obstacle(step: &Part) -> Option<&'static str> {
         Kind::Function if function.settings.to_string().contains("${env:") => {
             "its settings have a secret, which only the cluster knows"
         }
+        Kind::Function if function.outputs.iter().any(|name| name.ends_with('*')) => {
+            "it chooses its topics by a prefix"
+        }
         _ if has_word("lateness") => "it has a lateness, and the late rows depend on timing",
         _ if function.from == Some(Start::History) || spec.to_string().contains("$history") => {
             "it reads an Iceberg table"
@@ -369,6 +372,7 @@ mod tests {
                 json!({"tables": ["s"]}),
                 "joins topic/s",
             ),
+            ("function/x", "in", json!({"outputs": ["e.*"]}), "prefix"),
             ("view/x", "in", json!("WITH (LATENESS='1s')"), "lateness"),
             ("stream/x", "in s", json!(""), "joins topic/s"),
             ("stream/x", "plain", json!(""), "changes of view/v"),

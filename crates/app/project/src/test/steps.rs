@@ -241,7 +241,7 @@ impl Run<'_> {
             // A task creates some of its topics only with their first record.
             let writes = |one: &DeploymentStatus| {
                 let mut outputs = one.outputs.iter().chain(&one.dead_letter_topic);
-                outputs.any(|output| output == topic)
+                outputs.any(|output| millstream_task::matches_pattern(output, topic))
             };
             let is_output = self.node.deployments().iter().any(writes);
             return is_output.then(Vec::new).ok_or_else(|| no_topic(topic));

@@ -26,10 +26,10 @@ use millstream_operations::{
 use millstream_peer::{Api, Call, Service};
 use millstream_router::{Failure, partitions_of};
 use millstream_runtime::Shortage;
-use millstream_task::Host;
 use millstream_task::object::{
     Finding, FindingKind, Graph, Object, ObjectId, STORED_TIME_AHEAD_MS_MAX,
 };
+use millstream_task::{Host, matches_pattern};
 use millstream_tier::KeptTable;
 use millstream_types::{BrokerId, PartitionIndex, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -413,7 +413,10 @@ fn of_dropped_deletes(stream: &Object, count: u64, graph: &Graph) -> Option<Prob
     }
     let mut topics = BTreeSet::from_iter(&stream.footprint.outputs);
     let reader = loop {
-        let reads = |inputs: &[String]| inputs.iter().any(|input| topics.contains(input));
+        let reads = |inputs: &[String]| {
+            let is_read = |topic: &&String| inputs.iter().any(|it| matches_pattern(topic, it));
+            topics.iter().any(is_read)
+        };
         if let Some(reader) = graph
             .objects()
             .find(|one| reads(&one.footprint.state_inputs))

@@ -111,6 +111,21 @@ impl Permissions {
             && acls.any(|acl| acl.name != WILDCARD && acl.applies(&self.caller, operation))
     }
 
+    /// Returns whether the operation is allowed on every possible topic with this prefix.
+    #[must_use]
+    pub fn allows_prefix(&self, operation: Operation, prefix: &str) -> bool {
+        let inner = self
+            .state
+            .acls()
+            .filter(|acl| acl.resource_type == ResourceType::Topic && acl.name.starts_with(prefix));
+        // The answer can change only at the name of an ACL. With a null character, a name stands
+        // for all longer names that have no ACL of their own.
+        inner.map(|acl| &*acl.name).chain([prefix]).all(|name| {
+            self.allows(operation, Resource::topic(name))
+                && self.allows(operation, Resource::topic(&format!("{name}\0")))
+        })
+    }
+
     /// Checks Read on a share group. The role `read-only` does not give it, because a member takes
     /// records away from the other members.
     ///

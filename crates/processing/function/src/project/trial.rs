@@ -102,6 +102,7 @@ pub async fn test(runtime: &Runtime, trial: Trial) -> Result<TrialReport, Error>
         .iter()
         .chain(&spec.outputs)
         .chain(&spec.tables)
+        .filter(|name| !millstream_task::is_pattern(name))
         .collect();
     for name in names {
         ports.topics.create(name, 1, &BTreeMap::new()).await?;

@@ -13,6 +13,9 @@ pub enum TrialRow {
         input: Option<i64>,
         /// Index of the output topic, from 0.
         topic: usize,
+        /// Name of the topic, if that output is a prefix.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        name: Option<String>,
         key: Option<String>,
         value: Option<String>,
         headers: Vec<(String, Option<String>)>,
@@ -58,6 +61,7 @@ fn written(input: Option<i64>, output: &Output, row: usize) -> TrialRow {
     TrialRow::Written {
         input,
         topic: output.topic,
+        name: output.name.clone(),
         key: text(records.keys.get(row)),
         value: text(records.values.get(row)),
         headers: records

@@ -153,7 +153,7 @@ impl StatefulFunction {
     /// too, but only when the state contains it.
     async fn check_outputs(&self, outcome: &Outcome) -> Result<(), Rejection> {
         for output in &outcome.outputs {
-            let topic = &self.spec.outputs[output.topic];
+            let topic = output.topic_name(&self.spec.outputs);
             if let Some((_, reason)) = self
                 .ports
                 .topics

@@ -103,10 +103,10 @@ impl<'a> Results<'a> {
         }
         rows.sort_by_key(|(place, ..)| *place);
         failures.sort_by_key(|failure: &Failure| failure.input);
-        let mut outputs: BTreeMap<usize, Output> = BTreeMap::new();
+        let mut outputs: BTreeMap<_, Output> = BTreeMap::new();
         for (place, from, row) in rows {
-            let output = outputs.entry(from.topic).or_default();
-            output.topic = from.topic;
+            let entry = outputs.entry((from.topic, from.name.as_deref()));
+            let output = entry.or_insert_with(|| from.without_records());
             output.records.push_from(&from.records, row);
             output.inputs.push(place);
         }

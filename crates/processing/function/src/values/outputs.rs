@@ -3,6 +3,7 @@
 use super::{Codec, Version};
 use crate::{Error, FunctionSpec, OutputSchema, Values};
 use millstream_schema::{Error as SchemaError, JsonForm, Schema, value_subject};
+use millstream_task::is_pattern;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::{Mutex, OnceCell};
@@ -56,15 +57,22 @@ pub(super) fn check_spec(function: &str, spec: &FunctionSpec) -> Result<(), Erro
             "false, because there is no input",
         );
     }
+    if spec.same_schema && spec.outputs.iter().any(|name| is_pattern(name)) {
+        return refuse(
+            "same_schema",
+            "true".to_owned(),
+            "false, because an output is a prefix; register the schemas of its topics",
+        );
+    }
     match spec
         .output_schemas
         .keys()
-        .find(|topic| !spec.outputs.contains(topic))
+        .find(|topic| !spec.outputs.contains(topic) || is_pattern(topic))
     {
         Some(topic) => refuse(
             "output_schemas",
             format!("for {topic:?}"),
-            "one of the outputs",
+            "one of the outputs, and no prefix",
         ),
         None => Ok(()),
     }
@@ -154,6 +162,17 @@ impl Codec {
                 Ok(Encoding::OfInput)
             }
         }
+    }
+
+    /// Returns the format of a topic under a prefix, which the deploy may not have known.
+    pub(super) fn latest_encoding(&self, topic: &str) -> Result<Encoding, SchemaError> {
+        let Some(latest) = self.registry.latest(&value_subject(topic)) else {
+            return Ok(Encoding::Json);
+        };
+        Ok(Encoding::Schema(Version {
+            id: latest.id,
+            form: self.cache.by_id(latest.id)?,
+        }))
     }
 
     fn compile(&self, declared: &OutputSchema) -> Result<Arc<JsonForm>, SchemaError> {

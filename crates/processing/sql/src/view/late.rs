@@ -74,6 +74,7 @@ pub(super) fn output(
     millstream_schema::IdHeader::Value.remove(&mut records);
     Ok(Output {
         topic: OUTPUT,
+        name: None,
         records,
         inputs: late.iter().map(|late| late.row).collect(),
     })

@@ -57,6 +57,7 @@ pub(super) fn decode(head: Head, parts: Vec<Bytes>) -> Result<Outcome, Error> {
             .ok_or_else(|| malformed("an output is missing"))?;
         outputs.push(Output {
             topic,
+            name: None,
             records: decode_columns(records)?,
             inputs: inputs
                 .as_chunks::<4>()

@@ -2,7 +2,7 @@
 
 use super::Host;
 use crate::object::{Effect, Flow, TopicFact, TopicFacts};
-use crate::{Deployment, DeploymentKey, Error, Impact, TopicView};
+use crate::{Deployment, DeploymentKey, Error, Impact, TopicView, expand_pattern};
 use millstream_types::ErrorKind;
 
 impl Host {
@@ -52,11 +52,16 @@ impl Host {
     /// Returns the facts about the topics of an object. Only a change needs those that the leaders
     /// must be asked for.
     pub async fn topic_facts(&self, flow: &Flow, is_change: bool) -> TopicFacts {
+        let topics = self.inner.context.topics.as_ref();
         let mut facts = TopicFacts::new();
         for name in [flow.inputs.clone(), flow.outputs.clone()].concat() {
             let mut found = Vec::from_iter(crate::is_pattern(&name).then_some(TopicFact::Written));
-            found.retain(|_| flow.inputs.contains(&name));
-            if let Some(topic) = self.inner.context.topics.topic(&name) {
+            // The topics of a source have the facts of their own names.
+            found.retain(|_| {
+                flow.inputs.contains(&name)
+                    || !flow.inputs.is_empty() && !expand_pattern(&name, topics).is_empty()
+            });
+            if let Some(topic) = topics.topic(&name) {
                 found.extend(topic.is_compacted().then_some(TopicFact::Compacted));
                 if flow.shards.contains_key(&name) {
                     found.push(TopicFact::Partitions(topic.partitions));
@@ -96,13 +101,14 @@ impl Host {
         self.check_runs(next)?;
         let footprint = self.kind(next.key.kind)?.footprint(next);
         let topics = &self.inner.context.topics;
-        let mut written = footprint.owned.iter().chain(&footprint.outputs);
+        let written = footprint.owned.iter().chain(&footprint.outputs);
+        let mut written = written.flat_map(|name| expand_pattern(name, topics.as_ref()));
         let copy = written.find(|topic| topics.is_copy(topic));
         let unstated = copy.zip(footprint.unstated_start);
         let Some((topic, ways)) = unstated.filter(|_| self.deployment(&next.key).is_none()) else {
             return Ok(());
         };
-        topics.check_writable(topic)?;
+        topics.check_writable(&topic)?;
         let message = format!(
             "{} {:?} must state its start, because topic {topic:?} is a copy from another cluster, which may have done its work already: {ways}",
             next.key.kind.as_str(),

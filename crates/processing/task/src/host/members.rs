@@ -80,7 +80,7 @@ impl Host {
         }
         for topic in self.inner.context.topics.topics() {
             if let Some(run) = &topic.beginning.run
-                && (new.reads(&topic.name) || new.writes().any(|name| *name == topic.name))
+                && (new.reads(&topic.name) || new.writes_to(&topic.name))
             {
                 return Err(refusal(&format!("topic {:?}", topic.name), run));
             }

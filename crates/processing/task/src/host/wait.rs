@@ -16,7 +16,7 @@ pub(crate) use writers::Upstream;
 use super::Host;
 use crate::{
     DeploymentKey, DeploymentState, DeploymentStatus, Error, OwnerRequest, State, TopicView,
-    is_pattern, matches_pattern,
+    expand_pattern, is_pattern, matches_pattern,
 };
 use futures::future::{join_all, try_join_all};
 use graph::Stage;
@@ -223,7 +223,9 @@ impl<'a> Waiter<'a> {
                         .extend(step.writes.first().cloned().zip(watermark));
                     let frontiers = status.frontiers.clone();
                     self.frontiers.insert(step.key.clone(), frontiers);
-                    let written = status.outputs.iter().chain(&step.writes);
+                    // The status has the topics of a source's pattern, and a function's prefixes.
+                    let named = step.writes.iter().filter(|name| !is_pattern(name));
+                    let written = status.outputs.iter().chain(named);
                     for name in written.filter(|_| self.reader.is_none()) {
                         outputs.insert(name.clone(), step.name.is_some());
                     }
@@ -238,13 +240,15 @@ impl<'a> Waiter<'a> {
         }
         // Another node may have created an output a moment ago.
         if let Some(owners) = self.host.inner.owners.get()
-            && outputs
-                .keys()
-                .any(|name| !is_pattern(name) && self.topic(name).is_none())
+            && outputs.keys().any(|name| self.topic(name).is_none())
         {
             owners.catch_up().await;
         }
-        self.outputs.append(&mut outputs);
+        for (name, is_shown) in outputs {
+            let topics = expand_pattern(&name, self.host.inner.context.topics.as_ref());
+            self.outputs
+                .extend(topics.into_iter().map(|topic| (topic, is_shown)));
+        }
         Ok(ends)
     }
 

@@ -37,6 +37,16 @@ pub fn matches_pattern(pattern: &str, topic: &str) -> bool {
     after_parts.is_some() && !is_hidden(topic)
 }
 
+/// Returns the existing topics that match a pattern. A name stands for itself.
+#[must_use]
+pub fn expand_pattern(name: &str, topics: &dyn Topics) -> Vec<String> {
+    if !is_pattern(name) {
+        return vec![name.to_owned()];
+    }
+    let all = topics.topics().into_iter().map(|topic| topic.name);
+    all.filter(|topic| matches_pattern(name, topic)).collect()
+}
+
 /// Inputs of a plan.
 pub(crate) struct Subscription {
     /// Topics that are named in full.

@@ -81,6 +81,8 @@ pub(crate) async fn create_topics(
     inputs: &[TopicView],
 ) -> Result<(), Error> {
     let topics = context.topics.as_ref();
+    // A function creates the topics of a prefix when it names them.
+    let names = Vec::from_iter(names.iter().filter(|name| !crate::is_pattern(name)));
     names
         .iter()
         .try_for_each(|name| topics.check_writable(name))?;

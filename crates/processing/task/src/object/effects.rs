@@ -576,6 +576,6 @@ fn shares_table(old: &Flow, new: &Flow) -> bool {
     old == new || !old.is_disjoint(&new)
 }
 
-fn overlaps(one: &str, other: &str) -> bool {
+pub(super) fn overlaps(one: &str, other: &str) -> bool {
     one == other || matches_pattern(one, other) || matches_pattern(other, one)
 }

@@ -31,7 +31,7 @@ pub struct Footprint {
     pub changes_keys: bool,
     /// Set if it can give its results timestamps of its own choice, such as a time in the record.
     pub sets_timestamps: bool,
-    /// Topics that get its results.
+    /// Topics that get its results. A function can also have prefixes, such as `events.*`.
     pub outputs: Vec<String>,
     /// Patterns of the outputs that a source chooses while it runs.
     pub chosen: Vec<String>,
@@ -81,6 +81,29 @@ impl Footprint {
     /// Returns the outputs and the dead-letter topics.
     pub fn writes(&self) -> impl Iterator<Item = &String> {
         self.outputs.iter().chain(&self.dead_letters)
+    }
+
+    /// Returns whether a topic is among [`Self::writes`], or has one of its prefixes.
+    #[must_use]
+    pub fn writes_to(&self, topic: &str) -> bool {
+        self.writes()
+            .any(|output| crate::matches_pattern(output, topic))
+    }
+
+    /// Returns the outputs that are prefixes, each with its `*`.
+    pub fn prefixes(&self) -> impl Iterator<Item = &String> {
+        self.outputs.iter().filter(|output| output.ends_with('*'))
+    }
+
+    /// Returns one of its prefixes that can match a topic of `owner`, and the name or pattern of
+    /// that topic.
+    #[must_use]
+    pub fn intrusion<'a>(&'a self, owner: &'a Self) -> Option<(&'a String, &'a String)> {
+        self.prefixes().find_map(|prefix| {
+            let mut owned = owner.owned.iter().chain(&owner.chosen);
+            let found = owned.find(|topic| super::effects::overlaps(prefix, topic))?;
+            Some((prefix, found))
+        })
     }
 
     /// Returns the names and patterns of all outputs.

@@ -1,7 +1,7 @@
 //! The stored objects at one moment, and their dependencies.
 
 use super::{Footprint, Registered};
-use crate::{Author, DeploymentKey};
+use crate::{Author, DeploymentKey, matches_pattern};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -136,12 +136,16 @@ impl Graph {
         while let Some((step, path)) = paths.pop_front() {
             for topic in step.footprint.writes().filter(|topic| seen.insert(*topic)) {
                 let path = format!("{path} -> topic {topic:?}");
-                if start.footprint.inputs.contains(topic) {
+                let reads = |one: &Object| {
+                    let mut inputs = one.footprint.inputs.iter();
+                    inputs.any(|input| matches_pattern(topic, input))
+                };
+                if reads(start) {
                     return Some(path);
                 }
                 for next in self.objects() {
                     let next: &Object = next;
-                    if next.footprint.inputs.contains(topic) && is_step(next) {
+                    if reads(next) && is_step(next) {
                         paths.push_back((next, format!("{path} -> {}", name(next))));
                     }
                 }

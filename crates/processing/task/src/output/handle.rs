@@ -83,8 +83,8 @@ impl TaskHandle {
         mut outcome: Outcome,
     ) -> Result<Option<(Offset, Error)>, Halt> {
         for output in &mut outcome.outputs {
-            let topic = &self.job.outputs[output.topic];
-            self.mark_origins(input, output, topic, |_| &self.input);
+            let topic = output.topic_name(&self.job.outputs).to_owned();
+            self.mark_origins(input, output, &topic, |_| &self.input);
         }
         let origin = self.origin();
         let outcome = self.fail_rejected_outputs(input, outcome).await;
@@ -198,7 +198,7 @@ impl TaskHandle {
             times
                 .filter(|(time, _)| **time < 0)
                 .for_each(|(time, from)| *time = input.timestamps[*from as usize]);
-            let topic = &self.job.outputs[output.topic];
+            let topic = output.topic_name(&self.job.outputs);
             for (at, message) in self
                 .job
                 .context
@@ -218,7 +218,7 @@ impl TaskHandle {
     async fn predicts_refusal(&self, outputs: &[Output]) -> bool {
         let topics = &self.job.context.topics;
         for output in outputs {
-            let topic = &self.job.outputs[output.topic];
+            let topic = output.topic_name(&self.job.outputs);
             if !topics.refusals(topic, &output.records).await.is_empty() {
                 return true;
             }
@@ -291,7 +291,7 @@ impl TaskHandle {
         output: &Output,
         partition: &(dyn Fn(u32) -> i32 + Sync),
     ) -> Result<Vec<Failure>, Halt> {
-        let topic = &self.job.outputs[output.topic];
+        let topic = output.topic_name(&self.job.outputs);
         let marked = self.carry_marks(input, output, topic);
         let output = marked.as_ref().unwrap_or(output);
         let timestamp = |at: usize| input.timestamps[output.inputs[at] as usize];

@@ -122,10 +122,7 @@ fn filter_by_input(output: Output, is_wanted: impl Fn(u32) -> bool) -> Output {
     if output.inputs.iter().all(|from| is_wanted(*from)) {
         return output;
     }
-    let mut kept = Output {
-        topic: output.topic,
-        ..Output::default()
-    };
+    let mut kept = output.without_records();
     for (at, from) in output
         .inputs
         .iter()

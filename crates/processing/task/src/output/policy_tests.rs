@@ -33,6 +33,7 @@ fn outcome() -> Outcome {
     Outcome {
         outputs: vec![Output {
             topic: 0,
+            name: None,
             records,
             inputs: vec![0, 2],
         }],
@@ -153,6 +154,7 @@ fn an_outcome_outside_its_batch_is_invalid() {
     let output = |topic, inputs: &[u32]| Outcome {
         outputs: vec![Output {
             topic,
+            name: None,
             records: record(),
             inputs: inputs.into(),
         }],

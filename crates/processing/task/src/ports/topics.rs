@@ -86,6 +86,20 @@ impl TopicView {
     }
 }
 
+/// Argument of [`Topics::create_within`].
+pub struct NewTopic<'a> {
+    /// Topic name.
+    pub name: &'a str,
+    /// Number of partitions.
+    pub partitions: i32,
+    /// Options that differ from the defaults.
+    pub configs: BTreeMap<String, String>,
+    /// Starts of the names that count for the limit.
+    pub prefixes: &'a [String],
+    /// Maximum number of topics with such names.
+    pub topics_max: usize,
+}
+
 /// Readable range of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Bounds {
@@ -262,6 +276,13 @@ pub trait Topics: Send + Sync + 'static {
         partitions: i32,
         configs: &BTreeMap<String, String>,
     ) -> Result<TopicView, Error>;
+
+    /// Like [`Self::create`], but `Invalid` at a limit that the caller has checked before. Only a
+    /// port whose callers can run at the same time must check it again.
+    async fn create_within(&self, topic: &NewTopic<'_>) -> Result<TopicView, Error> {
+        self.create(topic.name, topic.partitions, &topic.configs)
+            .await
+    }
 
     /// Like [`Self::create`], in the place of a topic that was deleted for it. It is never refused
     /// because a node has too many replicas.

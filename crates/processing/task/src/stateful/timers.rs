@@ -315,8 +315,10 @@ impl<T: TimerMode> StatefulTask<'_, T> {
         } = result.outcome;
         let partition = |input: u32| T::partition(handles[origin(input)], records, input as usize);
         for mut output in outputs {
-            let topic = &self.job.outputs[output.topic];
-            handles[0].mark_origins(records, &mut output, topic, |at| &handles[origin(at)].input);
+            let topic = output.topic_name(&self.job.outputs).to_owned();
+            handles[0].mark_origins(records, &mut output, &topic, |at| {
+                &handles[origin(at)].input
+            });
             failures.extend(handles[0].write(records, &output, &partition).await?);
         }
         failures.sort_by_key(|failure| (origin(failure.input), failure.input));

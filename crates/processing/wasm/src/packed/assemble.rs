@@ -5,6 +5,7 @@ use super::unpack::{Chunk, Malformed};
 use crate::{Processed, STATE_BYTES_MAX, StateChange};
 use millstream_record::{BinaryColumn, Columns, Failure, Outcome, Output};
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 /// Reason why the output of a guest is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -73,6 +74,8 @@ const FAILED: u8 = u8::MAX - 1;
 pub const OUTPUTS_MAX: usize = FAILED as usize;
 /// Maximum length of a message in bytes. Longer messages are cut.
 const MESSAGE_BYTES_MAX: usize = 4096;
+/// Length at which the name of a topic is cut. It is invalid then, and only appears in a message.
+const NAME_BYTES_MAX: usize = 256;
 
 /// Assembles the output of a call within limits.
 pub struct Assembler<'a> {
@@ -146,6 +149,7 @@ impl Assembler<'_> {
         };
         (records.payload_bytes() <= self.bytes_max).then(|| Output {
             topic: 0,
+            name: None,
             records,
             inputs: (0..).take(rows).collect(),
         })
@@ -232,7 +236,10 @@ fn set_bits(bitmap: &[u8]) -> impl Iterator<Item = usize> {
 /// Writes the output records within the limits.
 struct Writer<'a> {
     limits: &'a Assembler<'a>,
+    /// The outputs of the deployment, and then one for each topic that a row has named.
     outputs: Vec<Output>,
+    /// Indexes of the latter, by name.
+    named: BTreeMap<String, usize>,
     records: usize,
     bytes: usize,
     /// Set if any record has a header. Otherwise headers are skipped.
@@ -258,6 +265,7 @@ impl<'a> Writer<'a> {
         Self {
             limits,
             outputs,
+            named: BTreeMap::new(),
             records: 0,
             bytes: 0,
             headers: limits.input.headers.header_count() > 0,
@@ -307,7 +315,7 @@ impl<'a> Writer<'a> {
             if usize::from(verdicts[input]) < self.limits.outputs {
                 let from = self.limits.input;
                 let bytes = self.payload_of(input);
-                let output = self.reserve_record(u16::from(verdicts[input]), input, bytes)?;
+                let output = self.reserve_record(usize::from(verdicts[input]), input, bytes)?;
                 output.timestamps.push(from.timestamps[input]);
                 output.keys.push(from.keys.get(input));
                 output.values.push(from.values.get(input));
@@ -332,14 +340,17 @@ impl<'a> Writer<'a> {
             from.values.get(input).map(Cow::Borrowed)
         };
         let own_headers = bits & inherits::HEADERS == 0;
+        let is_named = bits & inherits::NAMED != 0;
+        let row_headers = || chunk.row_headers(row).skip(usize::from(is_named));
         let mut bytes =
             key.as_ref().map_or(0, |key| key.len()) + value.as_ref().map_or(0, |value| value.len());
         if own_headers {
-            bytes += header_bytes(chunk.row_headers(row));
+            bytes += header_bytes(row_headers());
         } else if headers {
             bytes += header_bytes(from.headers.get(input));
         }
-        let output = self.reserve_record(chunk.row_topic(row), input, bytes)?;
+        let index = self.output_of(chunk, row, is_named)?;
+        let output = self.reserve_record(index, input, bytes)?;
         output.timestamps.push(if bits & inherits::TIMESTAMP == 0 {
             chunk.row_timestamp(row)
         } else {
@@ -348,25 +359,56 @@ impl<'a> Writer<'a> {
         output.keys.push(key.as_deref());
         output.values.push(value.as_deref());
         if own_headers {
-            output.headers.push(chunk.row_headers(row));
+            output.headers.push(row_headers());
         } else {
             output.headers.push(from.headers.get(input));
         }
         Ok(())
     }
 
+    /// Returns the index of a row's output.
+    #[inline]
+    fn output_of(
+        &mut self,
+        chunk: &Chunk<'_>,
+        row: usize,
+        is_named: bool,
+    ) -> Result<usize, InvalidOutput> {
+        let found = chunk.row_topic(row);
+        let topic = usize::from(found);
+        let outputs = self.limits.outputs;
+        if topic >= outputs {
+            return Err(InvalidOutput::Topic { found, outputs });
+        }
+        if !is_named {
+            return Ok(topic);
+        }
+        let name = chunk.row_headers(row).next().map_or("", |(name, _)| name);
+        let name = truncate(name, NAME_BYTES_MAX);
+        if let Some(index) = self.named.get(&*name) {
+            return Ok(*index);
+        }
+        let index = self.outputs.len();
+        self.named.insert(name.to_string(), index);
+        self.outputs.push(Output {
+            topic,
+            name: Some(name.into_owned()),
+            ..Output::default()
+        });
+        Ok(index)
+    }
+
     /// Counts one record, or returns an error if a limit is exceeded.
     #[inline]
     fn reserve_record(
         &mut self,
-        topic: u16,
+        index: usize,
         input: usize,
         bytes: usize,
     ) -> Result<&mut Columns, InvalidOutput> {
         self.records += 1;
         self.bytes = self.bytes.saturating_add(bytes);
         let Assembler {
-            outputs,
             bytes_max,
             records_max,
             ..
@@ -383,13 +425,7 @@ impl<'a> Writer<'a> {
                 unit: "bytes",
             });
         }
-        let output = self
-            .outputs
-            .get_mut(usize::from(topic))
-            .ok_or(InvalidOutput::Topic {
-                found: topic,
-                outputs,
-            })?;
+        let output = &mut self.outputs[index];
         output.inputs.push(u32::try_from(input).unwrap_or(u32::MAX));
         output
             .records

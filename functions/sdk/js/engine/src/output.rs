@@ -49,6 +49,8 @@ enum Entry {
 #[derive(Default)]
 struct Row {
     topic: u16,
+    /// Name of the topic, if the output is a prefix.
+    name: Option<String>,
     key: Option<Content>,
     value: Option<Content>,
     headers: Option<Vec<(String, Content)>>,
@@ -82,6 +84,9 @@ impl Rows {
 impl Row {
     fn send(&self, out: &mut Output) {
         let mut row = out.row().topic(self.topic);
+        if let Some(name) = &self.name {
+            row = row.named(name);
+        }
         if let Some(key) = &self.key {
             row = row.key(key.as_deref());
         }
@@ -135,15 +140,16 @@ fn only<'a>(call: &'a Arguments) -> Result<&'a Value> {
     }
 }
 
-fn keep(name: &Value) -> Result<Entry> {
-    let topic = topic_index(name)?;
-    let row = |_| {
-        Entry::Row(Box::new(Row {
+fn keep(topic: &Value) -> Result<Entry> {
+    let (topic, name) = output(topic)?;
+    Ok(match (u8::try_from(topic), name) {
+        (Ok(topic), None) => Entry::Keep(topic),
+        (_, name) => Entry::Row(Box::new(Row {
             topic,
+            name,
             ..Row::default()
-        }))
-    };
-    Ok(u8::try_from(topic).map_or_else(row, Entry::Keep))
+        })),
+    })
 }
 
 fn row(fields: &Value, task: &Task) -> Result<Entry> {
@@ -166,8 +172,10 @@ fn row(fields: &Value, task: &Task) -> Result<Entry> {
             )?
             .is_true()
         };
+        let (topic, name) = output(&fields.get(topic)?)?;
         Ok(Entry::Row(Box::new(Row {
-            topic: topic_index(&fields.get(topic)?)?,
+            topic,
+            name,
             key: optional(fields.get(key)?, content)?,
             value: if has_json {
                 Some(to_json(&fields.get(json)?, "out.row", task)?)
@@ -184,21 +192,15 @@ fn optional<T>(value: Value, convert: fn(&Value) -> Result<T>) -> Result<Option<
     (!value.is_undefined()).then(|| convert(&value)).transpose()
 }
 
-fn topic_index(topic: &Value) -> Result<u16> {
+/// Returns the index of an output, with the name of the topic if the output is a prefix.
+fn output(topic: &Value) -> Result<(u16, Option<String>)> {
     match topic.kind() {
-        Kind::Undefined => Ok(0),
-        Kind::Number(index) if f64::from(index as u16) == index => Ok(index as u16),
+        Kind::Undefined => Ok((0, None)),
+        Kind::Number(index) if f64::from(index as u16) == index => Ok((index as u16, None)),
         Kind::String => {
             let name = topic.to_text()?;
-            let outputs = &millstream::context().outputs;
-            let index = outputs.iter().position(|output| *output == name);
-            let unknown = || {
-                format!(
-                    "the function has no output {name:?}, only [{}]; deploy it with --to {name}",
-                    outputs.join(", ")
-                )
-            };
-            Ok(index.ok_or_else(unknown)? as u16)
+            let (index, is_prefix) = millstream::context().output(&name)?;
+            Ok((index, is_prefix.then_some(name)))
         }
         _ => Err(refusal("topic", std::slice::from_ref(topic))),
     }

@@ -110,7 +110,7 @@ async fn test(
 fn outputs(node: &Node, topics: &[String], outcome: &Outcome) -> Vec<Value> {
     let mut rows = Vec::new();
     for output in &outcome.outputs {
-        let topic = topics.get(output.topic).map_or("", String::as_str);
+        let topic = output.topic_name(topics);
         let mut decoder = Decoder::new(topic, Decode::Text, node.lookup.clone());
         for at in 0..output.records.len() {
             let mut row = decoder.record(&output.records, at);

@@ -82,7 +82,7 @@ pub struct Test {
     /// Settings for the function, in JSON.
     #[arg(long, default_value = "{}")]
     settings: String,
-    /// The name of an output. Can be repeated.
+    /// The name of an output, or a prefix such as 'events.*'. Can be repeated.
     #[arg(long = "to", short = 't', value_name = "TOPIC")]
     outputs: Vec<String>,
     #[command(flatten)]
