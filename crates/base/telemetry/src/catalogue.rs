@@ -155,5 +155,9 @@ catalogue! {
 
     CounterDef HTTP_REQUESTS = "millstream_http_requests_total", Count, ["route", "status"], "Answered HTTP requests.";
     HistogramDef HTTP_TIME = "millstream_http_request_ms", Milliseconds, ["route"], "Duration of HTTP requests.";
+    CounterDef LIVE_REQUESTS = "millstream_live_requests_total", Count, ["status"], "Answered requests of web pages for live rows, without preflights.";
+    GaugeDef LIVE_POLLS = "millstream_live_polls", Count, [], "Requests of web pages that wait for a change.";
+    CounterDef LIVE_WAKEUPS = "millstream_live_wakeups_total", Count, [], "Waiting requests of web pages that a change of their rows has woken.";
+    GaugeDef LIVE_MEMORY = "millstream_live_memory_bytes", Bytes, [], "Memory of live rows: recent changes, requests and unsent answers.";
     GaugeDef START_TIME = "millstream_start_time_seconds", Seconds, [], "Start time of the node in Unix seconds.";
 }

@@ -12,6 +12,7 @@
 mod as_of;
 mod bind;
 mod budget;
+mod client_values;
 mod coercion;
 mod error;
 mod error_messages;
@@ -46,6 +47,7 @@ pub mod walk;
 pub use as_of::as_of_versions;
 pub use bind::Targets;
 pub use budget::QueryBudget;
+pub use client_values::ClientValues;
 pub use error::{Error, SqlState};
 pub use error_messages::{ErrorContext, explain_error};
 pub use foreign::refuse_foreign_definition;

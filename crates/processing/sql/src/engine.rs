@@ -62,7 +62,7 @@ pub struct EngineConfig {
 /// Plans and runs statements.
 pub struct Engine {
     config: EngineConfig,
-    materialized: Arc<MaterializedViews>,
+    pub(crate) materialized: Arc<MaterializedViews>,
     /// Calls [`States::take`]. The closure hides its type: the compiler would walk the whole syntax
     /// tree for each future that holds an engine, to prove that it is `Send`.
     new_state: Box<dyn Fn() -> Result<SessionState, Error> + Send + Sync>,

@@ -25,7 +25,7 @@ pub(crate) use exec::IndexScan;
 pub(crate) use reader::{Page, Pages};
 pub(crate) use rules::IndexRule;
 pub(crate) use selection::Selection;
-pub(crate) use update::decode;
+pub use update::decode;
 
 use crate::Error;
 use crate::counters::Source;

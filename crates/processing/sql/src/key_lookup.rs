@@ -6,7 +6,7 @@
 //! compares the table's [`Definition`], and takes rights, offsets, the open transaction and the
 //! health of a view from its own context. A run that meets anything unusual goes to a worker.
 
-mod operand;
+pub(crate) mod operand;
 mod plan;
 
 pub(crate) use plan::LookupPlan;

@@ -49,6 +49,7 @@ pub use counters::{LeftOut, Stats};
 pub use distributed::{NodeStream, Nodes};
 pub use engine::{Engine, EngineConfig};
 pub use files::{BucketConnections, BucketKeys};
+pub use index::decode as decode_fetched;
 pub use limits::Limits;
 pub use millstream_sql_dialect::{Error, Listed, list_signatures, parse_instant, split_statements};
 pub use output::{Format, encode};
@@ -71,7 +72,7 @@ pub use uncommitted::{EXCLUDED, Tail, Uncommitted};
 pub use user_function::{SqlFunction, SqlFunctions};
 pub use view::health::OUT_OF_DATE;
 pub use view::{
-    Follower, Lineage, OwnedSchema, StateSpec, ViewCreation, ViewSpec, decide as decide_view,
-    refuse_if_read,
+    Audience, Follower, KeyValue, Lineage, LiveRows, LiveSnapshot, LiveView, OwnedSchema,
+    StateSpec, ViewCreation, ViewSpec, decide as decide_view, refuse_if_read,
 };
 pub use worker::{Spool, WORKER_COMMAND, run_worker};

@@ -55,6 +55,9 @@ pub(crate) fn footprint(name: &str, spec: &StreamSpec) -> Footprint {
         footprint.needs.push((spec.output.clone(), rows));
         let late = spec.late_topic.clone().map(|topic| (topic, LATE_ROWS));
         footprint.needs.extend(late);
+        // Web pages get its rows without any ACL, which only an administrator may allow.
+        let live = view.live.iter().map(|_| "/view/live".to_owned());
+        footprint.addresses.extend(live);
     } else if Header::parse(&spec.sql).is_ok_and(|header| header.start_at.is_none()) {
         footprint.unstated_start = Some(
             "WITH (start = 'earliest') processes all rows again, and start = 'latest' only new ones",

@@ -4,6 +4,7 @@
 //! Queries read an index of the committed records of that topic, so they never wait for the task
 //! and also work while it is stopped.
 
+mod audience;
 pub(crate) mod bindings;
 pub(crate) mod compile;
 mod consistency;
@@ -12,6 +13,7 @@ mod follow;
 pub(crate) mod health;
 mod input_rows;
 mod late;
+mod live;
 pub(crate) mod operator;
 pub(crate) mod options;
 mod ownership;
@@ -24,8 +26,10 @@ mod substitute;
 pub(crate) mod table;
 pub(crate) mod verify;
 
+pub use audience::Audience;
 pub use consistency::Lineage;
 pub use follow::Follower;
+pub use live::{KeyValue, LiveRows, LiveSnapshot, LiveView};
 pub use ownership::{ViewCreation, decide, refuse_if_read};
 pub(crate) use spec::PinnedSchemas;
 pub use spec::{OwnedSchema, StateSpec, ViewSpec};

@@ -1,6 +1,6 @@
 //! PostgreSQL's types, and the type that a client sees for each column.
 
-use arrow::datatypes::{DataType, Field, FieldRef};
+use arrow::datatypes::{DataType, Field};
 use millstream_schema::FREE_NUMERIC;
 use millstream_sql_dialect::Type as SqlType;
 use pgwire::api::Type;
@@ -81,15 +81,16 @@ pub(crate) static ALL: [Definition; 21] = [
 ];
 
 pub(crate) fn of_field(field: &Field) -> Type {
-    announced(&SqlType::of(field))
+    of_announced(&SqlType::of(field).announced())
 }
 
-pub(crate) const fn list_item(data_type: &DataType) -> Option<&FieldRef> {
-    match data_type {
-        DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) => {
-            Some(item)
-        }
-        _ => None,
+/// Converts a result of [`SqlType::announced`].
+pub(crate) fn of_announced(kind: &SqlType) -> Type {
+    let name = kind.catalog_name();
+    match (ALL.iter().find(|known| known.scalar.name() == name), kind) {
+        (Some(known), SqlType::Array(_)) => known.array.clone(),
+        (Some(known), _) => known.scalar.clone(),
+        (None, _) => Type::TEXT,
     }
 }
 
@@ -137,33 +138,6 @@ pub(crate) fn named(name: &str) -> Option<&'static Type> {
     ALL.iter()
         .flat_map(|known| [&known.scalar, &known.array])
         .find(|one| one.name() == name || sql_name(one, -1) == name)
-}
-
-/// Arrays of plain values are arrays. All other nested values are `jsonb`.
-fn announced(kind: &SqlType) -> Type {
-    use SqlType as T;
-    match kind {
-        T::Boolean => Type::BOOL,
-        T::SmallInt => Type::INT2,
-        T::Integer => Type::INT4,
-        T::BigInt => Type::INT8,
-        T::Numeric => Type::NUMERIC,
-        T::Real => Type::FLOAT4,
-        T::Double => Type::FLOAT8,
-        T::Unknown | T::Text | T::RecordKey | T::RecordValue | T::Captured(_) => Type::TEXT,
-        T::Bytea => Type::BYTEA,
-        T::Date => Type::DATE,
-        T::Time => Type::TIME,
-        T::Timestamp => Type::TIMESTAMP,
-        T::TimestampTz => Type::TIMESTAMPTZ,
-        T::Interval => Type::INTERVAL,
-        T::Json => Type::JSON,
-        T::Uuid => Type::UUID,
-        T::Array(item) if !matches!(**item, T::Array(_) | T::Struct(_) | T::Map(_)) => {
-            definition(&announced(item)).map_or(Type::JSONB, |known| known.array.clone())
-        }
-        T::Jsonb | T::Array(_) | T::Struct(_) | T::Map(_) => Type::JSONB,
-    }
 }
 
 fn definition(scalar: &Type) -> Option<&'static Definition> {

@@ -73,7 +73,7 @@ impl KeyColumn {
 
     /// Encodes a value that a query converts to the type `via` and then compares with the column.
     /// Returns `None` if either step can change it.
-    pub(super) fn encode_exactly(&self, value: &ArrayRef, via: &DataType) -> Option<Vec<u8>> {
+    pub(crate) fn encode_exactly(&self, value: &ArrayRef, via: &DataType) -> Option<Vec<u8>> {
         let key = match self.comparison {
             Some(Comparison::Uuid | Comparison::UnorderedUuid) => {
                 Some(uuid_key(value.as_string_opt::<i32>()?.value(0))?)

@@ -72,6 +72,18 @@ impl Selection {
         }
     }
 
+    /// Selects the rows whose encoded key columns start with one of `prefixes`.
+    pub(crate) fn with_prefixes(prefixes: Vec<Vec<u8>>) -> Self {
+        if prefixes.iter().any(Vec::is_empty) {
+            return Self::default();
+        }
+        let points = prefixes.into_iter().map(Interval::Point);
+        Self {
+            keys: Keys::Ranges(points.map(|point| point.range()).collect()),
+            ..Self::default()
+        }
+    }
+
     pub(crate) const fn is_all(&self) -> bool {
         matches!(self.keys, Keys::All)
     }

@@ -372,7 +372,10 @@ pub(super) const fn copy_source(topic: TopicView, memory_bytes: usize) -> TopicS
 
 /// Decodes a fetch that started at `from`, below the end of the partition. Returns the records and
 /// the next offset.
-pub(crate) fn decode(fetched: Fetched, from: Offset) -> Result<(Columns, Offset), Error> {
+///
+/// # Errors
+/// A batch is damaged, or the fetch has none.
+pub fn decode(fetched: Fetched, from: Offset) -> Result<(Columns, Offset), Error> {
     let corrupt = |error: millstream_record::Error| Error::Service {
         kind: error.kind(),
         message: error.to_string(),

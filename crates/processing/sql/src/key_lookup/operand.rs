@@ -54,7 +54,7 @@ pub(super) fn key<'a>(
 }
 
 /// `field` has the type that the statement gives to a parameter without one.
-fn value(parameter: &Parameter, field: &Field) -> Option<ScalarValue> {
+pub(crate) fn value(parameter: &Parameter, field: &Field) -> Option<ScalarValue> {
     let (text, sql_type) = match (&parameter.value, parameter.sql_type.as_deref()) {
         (Value::Number(number), None) => return number.as_i64().map(ScalarValue::from),
         (Value::String(text), None) => (text.as_str(), inferred_type(text, field)),

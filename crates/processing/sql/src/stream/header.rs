@@ -10,7 +10,7 @@
 use super::{record_time, rekey};
 use crate::session::topic_of;
 use crate::view::options::{RecordFormat, StateOptions, VIEW_OPTIONS};
-use crate::{Error, StreamSpec};
+use crate::{Audience, Error, StreamSpec};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::sql::sqlparser::tokenizer::Token;
@@ -20,6 +20,7 @@ use millstream_sql_dialect::{
 };
 use millstream_task::object::{RepeatPolicy, did_you_mean};
 use millstream_task::{ErrorPolicy, Guarantee, SHARDS_MAX, StartAt, check_interval};
+use std::str::FromStr;
 use std::time::Duration;
 
 const STREAM_OPTIONS: &[&str] = &[
@@ -58,6 +59,7 @@ pub(crate) struct Header {
     pub(crate) partition_by: Vec<String>,
     pub(crate) is_view: bool,
     pub(crate) format: RecordFormat,
+    pub(crate) live: Option<Audience>,
     pub(crate) state: StateOptions,
 }
 
@@ -242,6 +244,7 @@ impl Header {
             }
             "allow_history_loss" => self.state.allows_history_loss = flag()?,
             "inline" if self.is_view => self.state.inlines = flag()?,
+            "live" if self.is_view => self.live = Some(Audience::from_str(value).map_err(invalid)?),
             "verify_every" if self.is_view => {
                 self.verify_every = check_interval(value).map_err(invalid)?;
             }

@@ -46,6 +46,7 @@ impl Kind for StreamKind {
         }
         let spec = StreamSpec::from_value(&deployment.spec)?;
         spec.check_shards()?;
+        spec.check_live_partitions()?;
         if let Some(state) = &spec.state {
             return Ok(self.0.stateful_plan(&spec, state).await.map(drop)?);
         }

@@ -3,7 +3,6 @@
 
 use super::encoding::{key_rows, schema_text};
 use super::operator::DataflowOperator;
-use super::options::RecordFormat;
 use super::spec::{PinnedSchemas, StateSpec, ViewSpec};
 use super::table::ViewTable;
 use crate::dataflow::{self, Changes, ColumnTimes, Emit, Key, Options, Program};
@@ -171,7 +170,7 @@ pub(crate) fn spec(
         let rows = RecordBatch::new_empty(columns);
         let text = schema_text(header.format, "Row", &rows)?;
         spec.schema = keyword::with_layouts(&text, &program.schema);
-        spec.view = Some(view_spec(&program.key, rows, header.format)?);
+        spec.view = Some(view_spec(&program.key, rows, header)?);
     } else if spec.partitions.is_none() {
         spec.partitions = context.log.topic(&spec.input).map(|topic| topic.partitions);
     }
@@ -190,7 +189,8 @@ fn schema_ids(topic: &str, context: &Context) -> [(String, Option<i32>); 2] {
     })
 }
 
-fn view_spec(key: &Key, rows: RecordBatch, format: RecordFormat) -> Result<ViewSpec, Error> {
+fn view_spec(key: &Key, rows: RecordBatch, header: &Header) -> Result<ViewSpec, Error> {
+    let format = header.format;
     let key = key_rows(
         key,
         &Changes {
@@ -199,6 +199,9 @@ fn view_spec(key: &Key, rows: RecordBatch, format: RecordFormat) -> Result<ViewS
             copies: Vec::new(),
         },
     )?;
+    if let Some(audience) = &header.live {
+        audience.check_key(key.as_ref().map(|key| key.schema_ref().as_ref()))?;
+    }
     let key_columns = key
         .iter()
         .flat_map(|key| key.schema_ref().fields())
@@ -217,6 +220,7 @@ fn view_spec(key: &Key, rows: RecordBatch, format: RecordFormat) -> Result<ViewS
         outdated_topic: None,
         starts: BTreeMap::new(),
         is_replacement: false,
+        live: header.live.clone(),
     })
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Names of the options of a view.
-pub(crate) const VIEW_OPTIONS: [&str; 15] = [
+pub(crate) const VIEW_OPTIONS: [&str; 16] = [
     "key",
     "lateness",
     "emit",
@@ -23,6 +23,7 @@ pub(crate) const VIEW_OPTIONS: [&str; 15] = [
     "inline",
     "repeats",
     "verify_every",
+    "live",
 ];
 
 /// Format of the keys and values of a view's topic.

@@ -1,7 +1,7 @@
 //! The parts of a [`StreamSpec`] for views and joins. They are stored: fields are only ever added.
 
-use super::late;
 use super::options::{RecordFormat, StateOptions};
+use super::{Audience, late};
 use crate::StreamSpec;
 use crate::dataflow::ColumnTimes;
 use millstream_schema::{Registered, SchemaLookup, SchemaType, key_subject, value_subject};
@@ -72,6 +72,9 @@ pub struct ViewSpec {
     pub(crate) starts: BTreeMap<TopicId, Vec<Offset>>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_replacement: bool,
+    /// The option `live`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) live: Option<Audience>,
 }
 
 /// A schema to register before a deployment starts.
