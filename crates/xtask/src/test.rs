@@ -202,6 +202,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SCALE=30 cargo test --workspace --test e2e link::from_kafka -- --ignored",
     ),
     Check(
+        "all-live-rows",
+        "MILLSTREAM_SEEDS=10 MILLSTREAM_SCALE=3 cargo test --workspace --test e2e live:: -- --nocapture",
+    ),
+    Check(
         "all-delays",
         "MILLSTREAM_SCALE=30 cargo test --workspace --test e2e cluster::delays:: -- --nocapture",
     ),

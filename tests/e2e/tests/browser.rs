@@ -8,7 +8,7 @@ use std::process::Command;
 
 /// Returns the path of Chromium: `MILLSTREAM_CHROMIUM`, or the program on `PATH`, where
 /// `cargo xtask test` installs it.
-fn chromium() -> PathBuf {
+pub fn chromium() -> PathBuf {
     if let Some(path) = std::env::var_os("MILLSTREAM_CHROMIUM") {
         return path.into();
     }

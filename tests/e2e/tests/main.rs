@@ -39,6 +39,7 @@ mod lake;
 mod link;
 mod link_clients;
 mod listeners;
+mod live;
 mod migration;
 mod mqtt;
 mod node_size;

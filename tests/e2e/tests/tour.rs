@@ -26,6 +26,7 @@ const BACKFILL_GUIDE: &str = "docs/guides/backfill.md";
 const FILES_GUIDE: &str = "docs/guides/files.md";
 const ERASURE_GUIDE: &str = "docs/guides/lake-deletion.md";
 const FORMAT_GUIDE: &str = "docs/guides/own-format.md";
+const LIVE_GUIDE: &str = "docs/guides/live-rows.md";
 const TEAMS_GUIDE: &str = "docs/guides/teams.md";
 
 const IN_CONNECT: &str = "tour/connect.rs runs it in `cargo xtask test --all`";
@@ -108,6 +109,7 @@ fn guides_run_as_printed() {
                 FILES_GUIDE,
                 FORMAT_GUIDE,
                 BACKFILL_GUIDE,
+                LIVE_GUIDE,
             ]
             .contains(&guide.as_str())
         {
@@ -229,6 +231,20 @@ fn event_store_example_runs_as_printed() {
 }
 
 #[test]
+fn live_rows_example_runs_in_a_browser() {
+    let mut terminal = paste_page("examples/live-rows/README.md");
+    let script = markdown::root().join("tests/clients/node/live/page.js");
+    let chromium = crate::browser::chromium();
+    terminal.printed(&format!("node {script:?} {chromium:?}"));
+    terminal.stop_node();
+}
+
+#[test]
+fn live_rows_guide_runs_as_printed() {
+    run_page(LIVE_GUIDE);
+}
+
+#[test]
 fn database_example_runs_as_printed() {
     run_page("examples/postgres-to-postgres/README.md");
 }
@@ -319,6 +335,7 @@ fn blocks_are_commands_or_their_output() {
                 "sql" | "toml" | "json" | "yaml" => page.starts_with(GUIDES),
                 // The page says that these fixtures are not tested.
                 "java" | "go" => page == DEV_GUIDE,
+                "js" => markdown::read("examples/live-rows/page.js").contains(&block.text),
                 _ => false,
             };
             assert!(

@@ -38,6 +38,9 @@ const MQTT_QUERY: &str = "millstream topic consume readings";
 /// Command that runs a database until it is stopped. It prints a line when it is ready.
 const DATABASE: &str = "examples/postgres-to-postgres/database.sh";
 
+/// Command that runs a web server until it is stopped. It prints a line when it is ready.
+const SHOP: &str = "node examples/live-rows/server.js";
+
 /// Command that runs Redis until it is stopped. It prints its log.
 const REDIS: &str = "redis-server";
 
@@ -78,7 +81,7 @@ pub struct Terminal {
 impl Terminal {
     /// Opens a terminal in an empty folder.
     pub fn open() -> Self {
-        Self::with_ports(&[9092, 9080, 5432, 5433, 6379, 9000, 1883, 4318])
+        Self::with_ports(&[9092, 9080, 5432, 5433, 6379, 9000, 1883, 4318, 8080, 9081])
     }
 
     /// Opens a terminal for commands that need only these ports.
@@ -167,6 +170,7 @@ exec '{python}/bin/duckdb' "$@"
             .args(["-c", script])
             .current_dir(self.folder())
             .env("PATH", &self.path)
+            .env("NODE_PATH", clients_folder().join("node/node_modules"))
             .stdin(Stdio::null());
         for (name, _) in std::env::vars()
             .filter(|(name, _)| name.starts_with("MILLSTREAM_") || name.starts_with("AWS_"))
@@ -220,7 +224,7 @@ exec '{python}/bin/duckdb' "$@"
                 assert!(has_ended, "{place}: {}", self.log());
                 return self.node = Some(process);
             }
-            [command] if command == DATABASE => {
+            [command] if command == DATABASE || command == SHOP => {
                 let mut process = self.spawn(command);
                 let ready = BufReader::new(process.stdout.take().unwrap())
                     .lines()
