@@ -6,6 +6,7 @@ use millstream_connect::ConnectorTypes;
 /// log.
 pub fn types() -> ConnectorTypes {
     let types = ConnectorTypes::default();
+    let types = millstream_connector_mongodb::add_types(types);
     let types = millstream_connector_mysql::add_types(types);
     let types = millstream_connector_postgres::add_types(types);
     #[cfg(feature = "sql")]
