@@ -1,46 +1,16 @@
 // Form for a connector, made from the JSON Schema of its type. For a database it lists the tables and the missing prerequisites.
 
-import {
-  Anchor,
-  Autocomplete,
-  Button,
-  Fieldset,
-  Group,
-  JsonInput,
-  PasswordInput,
-  Select,
-  Stack,
-  Switch,
-  TagsInput,
-  TextInput,
-} from '@mantine/core'
+import { Anchor, Autocomplete, Button, Group, Select, Stack, TagsInput, TextInput } from '@mantine/core'
 import { useDebouncedCallback } from '@mantine/hooks'
 import { useEffect, useMemo, useRef, useState } from 'react'
 import { send, useApi, type Topic } from '../api'
 import { changeOf, store } from '../change'
 import { Problem } from '../components'
-import { text } from '../format'
-import { parse } from '../json'
 import { go, link } from '../route'
 import { useSession } from '../session'
-import { duration, parseDuration } from '../time'
 import { Findings, TableChoice, type SourceTable, type Verdict } from './database'
-
-interface Schema {
-  type?: string | string[]
-  description?: string
-  default?: unknown
-  writeOnly?: boolean
-  enum?: string[]
-  const?: string
-  oneOf?: Schema[]
-  anyOf?: Schema[]
-  $ref?: string
-  items?: Schema
-  properties?: Record<string, Schema>
-  required?: string[]
-  $defs?: Record<string, Schema>
-}
+import { PROGRAM_FIELDS, ProgramForm } from './program-form'
+import { Field, changed, fieldsOf, listOf, type Schema } from './schema-field'
 
 interface ConnectorType {
   name: string
@@ -49,200 +19,8 @@ interface ConnectorType {
   description: string
 }
 
-function resolve(schema: Schema, root: Schema): Schema {
-  const named = schema.$ref?.replace('#/$defs/', '')
-  const target = named ? { ...root.$defs?.[named], ...schema, $ref: undefined } : schema
-  const some = target.anyOf?.find((one) => one.type !== 'null')
-  return some
-    ? { ...resolve(some, root), description: target.description ?? some.description, default: target.default }
-    : target
-}
-
-const choices = (schema: Schema): string[] | undefined =>
-  schema.enum ??
-  (schema.oneOf?.every((one) => one.const !== undefined) ? schema.oneOf.map((one) => one.const!) : undefined)
-const typeOf = (schema: Schema) =>
-  Array.isArray(schema.type) ? schema.type.find((one) => one !== 'null') : schema.type
-/** The settings of an object, required ones first. */
-function fieldsOf(schema: Schema, root: Schema) {
-  const pairs = Object.entries(schema.properties ?? {}).map(([field, one]) => ({
-    field,
-    required: schema.required?.includes(field) ?? false,
-    schema: resolve(one, root),
-  }))
-  return pairs.sort((a, b) => Number(b.required) - Number(a.required))
-}
-
-const changed = (object: object, field: string, value: unknown) =>
-  Object.fromEntries(Object.entries({ ...object, [field]: value }).filter(([, value]) => value !== undefined))
-/** Some lists can also be a text with commas. */
-const listOf = (value: unknown) =>
-  Array.isArray(value)
-    ? (value as string[])
-    : String(value ?? '')
-        .split(',')
-        .map((one) => one.trim())
-        .filter(Boolean)
 /** Optional settings that most users need. */
 const LOGIN = ['user', 'password', 'access_key_id', 'secret_access_key']
-const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?$/
-/** Settings in milliseconds, except points in time. */
-const DURATION = /(?<!^start)_ms$/
-
-function Field({
-  name,
-  schema,
-  root,
-  required,
-  value,
-  change,
-}: {
-  name: string
-  schema: Schema
-  root: Schema
-  required: boolean
-  value: unknown
-  change: (value: unknown) => void
-}) {
-  const shared = { label: name, required, description: schema.description?.replaceAll('\n', ' ') }
-  const placeholder =
-    schema.default == null
-      ? undefined
-      : typeof schema.default === 'object'
-        ? JSON.stringify(schema.default)
-        : String(schema.default)
-  const options = choices(schema)
-  const given = value === undefined || value === null ? '' : value
-  if (options)
-    return (
-      <Select
-        {...shared}
-        placeholder={placeholder}
-        data={options}
-        clearable={!required}
-        value={given === '' ? null : String(given)}
-        onChange={(next) => change(next ?? undefined)}
-      />
-    )
-  switch (typeOf(schema)) {
-    case 'boolean':
-      return (
-        <Switch
-          {...shared}
-          checked={Boolean(value ?? schema.default)}
-          onChange={(event) => change(event.currentTarget.checked)}
-        />
-      )
-    case 'integer':
-    case 'number':
-      if (DURATION.test(name)) {
-        const show = (ms: unknown) => (typeof ms === 'number' ? duration(ms) : text(ms))
-        return (
-          <TextInput
-            {...shared}
-            placeholder={schema.default == null ? 'Such as 30 seconds' : show(schema.default)}
-            defaultValue={show(given)}
-            onChange={({ currentTarget: { value } }) =>
-              change(NUMBER.test(value) ? parse(value) : (parseDuration(value) ?? (value || undefined)))
-            }
-          />
-        )
-      }
-      // A number input would round the value to a double.
-      return (
-        <TextInput
-          {...shared}
-          placeholder={placeholder}
-          inputMode="decimal"
-          defaultValue={text(given)}
-          onChange={({ currentTarget: { value } }) => change(NUMBER.test(value) ? parse(value) : value || undefined)}
-        />
-      )
-    case 'array':
-      if (typeOf(schema.items ?? {}) === 'string')
-        return (
-          <TagsInput
-            {...shared}
-            placeholder="Enter adds a value"
-            value={listOf(value)}
-            onChange={(next) => change(next.length > 0 ? next : undefined)}
-          />
-        )
-      return <Json {...shared} value={value} change={change} />
-    case 'object': {
-      if (!schema.properties) return <Json {...shared} value={value} change={change} />
-      const members = (value ?? {}) as Record<string, unknown>
-      const edit = (next: object) => change(Object.keys(next).length > 0 ? next : undefined)
-      return (
-        <Fieldset legend={shared.description ?? name}>
-          <Stack>
-            {fieldsOf(schema, root).map((one) => (
-              <Field
-                key={one.field}
-                name={`${name}.${one.field}`}
-                schema={one.schema}
-                root={root}
-                required={one.required && value != null}
-                value={members[one.field]}
-                change={(next) => edit(changed(members, one.field, next))}
-              />
-            ))}
-          </Stack>
-        </Fieldset>
-      )
-    }
-    default:
-      return schema.writeOnly ? (
-        <PasswordInput
-          {...shared}
-          placeholder="${env:MILLSTREAM_SECRET_…}"
-          value={String(given)}
-          onChange={(event) => change(event.currentTarget.value || undefined)}
-        />
-      ) : (
-        <TextInput
-          {...shared}
-          placeholder={placeholder}
-          value={String(given)}
-          onChange={(event) => change(event.currentTarget.value || undefined)}
-        />
-      )
-  }
-}
-
-/** Input for a value without a field of its own. Text that is not JSON yet stays in the input. */
-function Json({
-  value,
-  change,
-  ...shared
-}: {
-  label: string
-  description?: string
-  required: boolean
-  value: unknown
-  change: (value: unknown) => void
-}) {
-  const [typed, setTyped] = useState(value === undefined ? '' : JSON.stringify(value, null, 2))
-  const edit = (next: string) => {
-    setTyped(next)
-    try {
-      change(next.trim() === '' ? undefined : parse(next))
-    } catch {
-      // The input marks it as invalid when it loses the focus.
-    }
-  }
-  return (
-    <JsonInput
-      {...shared}
-      autosize
-      minRows={2}
-      placeholder="{ }"
-      validationError="This is not JSON."
-      value={typed}
-      onChange={edit}
-    />
-  )
-}
 
 export default function ConnectorForm({
   name: edited,
@@ -273,6 +51,7 @@ export default function ConnectorForm({
   const fields = useMemo(() => (schema.data ? fieldsOf(schema.data, schema.data) : []), [schema.data])
   // A source with tables names its topics itself.
   const hasTables = chosen?.direction === 'source' && fields.some((one) => one.field === 'tables')
+  const hasProgram = fields.some((one) => one.field === 'program')
   // Fields that this form does not show, such as the error policy, stay as they are.
   const next = { ...spec, type, topics: hasTables ? undefined : own, settings, transform: transform ?? undefined }
   const body = { ...next, name: name || type, ...changeOf(spec, next) }
@@ -309,14 +88,16 @@ export default function ConnectorForm({
     lastRun.current += 1
     setBusy(undefined)
     setVerdict(undefined)
-    if (field === 'url') setTables(undefined)
+    if (field === 'url' || field === 'program') setTables(undefined)
     setSettings((now) => changed(now, field, value))
   }
   const picked = listOf(settings.tables)
   // The prerequisites depend on the tables, so they are checked whenever the choice in the list has settled.
   const checkSoon = useDebouncedCallback(() => tables && picked.length > 0 && !busy && check(), 600)
   useEffect(() => checkSoon(), [tables, settings.tables, checkSoon])
-  const others = fields.filter((one) => !hasTables || one.field !== 'tables')
+  const others = fields.filter(
+    ({ field }) => !(hasTables && field === 'tables') && !(hasProgram && PROGRAM_FIELDS.includes(field)),
+  )
   const basic = others.filter((one) => one.required || settings[one.field] !== undefined || LOGIN.includes(one.field))
   return (
     <form
@@ -369,6 +150,7 @@ export default function ConnectorForm({
                 data={(topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)}
               />
             )}
+            {hasProgram && <ProgramForm type={type} settings={settings} change={change} />}
             {(all ? others : basic).map((one) => (
               <Field
                 key={`${type}.${one.field}`}
@@ -393,7 +175,7 @@ export default function ConnectorForm({
                   />
                   <Button
                     variant={tables ? 'default' : 'light'}
-                    disabled={!settings.url}
+                    disabled={!settings.url && !settings.program}
                     loading={busy === 'discover'}
                     onClick={discover}
                   >

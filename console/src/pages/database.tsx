@@ -94,7 +94,7 @@ export function TableChoice({
         height={240}
         rows={found}
         id={(table) => table.name}
-        empty={<Empty title="No tables">The user of the URL sees no table with such a name.</Empty>}
+        empty={<Empty title="No tables">The connector sees no table with such a name.</Empty>}
         columns={[
           {
             title: 'Table',
@@ -172,7 +172,7 @@ export function SourceProgress({
       title: `Copy ${table ?? 'all tables'} again?`,
       label: 'Snapshot again',
       children:
-        'Every row is read from the database and written to its topic again. Readers of events skip the unchanged ones. Changes keep arriving meanwhile.',
+        'Every row is read from the source and written to its topic again. Readers of events skip the unchanged ones. Changes keep arriving meanwhile.',
       action: async () => {
         if (
           await attempt('start the snapshot', () =>

@@ -112,9 +112,13 @@ function Topics({ names }: { names: string[] }) {
       {names.slice(0, NAMES_MAX).map((name, at) => (
         <span key={name}>
           {at > 0 && ', '}
-          <a className="name-link" href={link(['topics', name])}>
-            {name}
-          </a>
+          {name.includes('*') ? (
+            name
+          ) : (
+            <a className="name-link" href={link(['topics', name])}>
+              {name}
+            </a>
+          )}
         </span>
       ))}
       {names.length > NAMES_MAX && ` and ${names.length - NAMES_MAX} more`}

@@ -44,7 +44,7 @@ type Part = {
   failed?: boolean
   isFocus?: boolean
 }
-type Database = { name: string; server: string; isSource: boolean }
+type Database = { kind: 'database' | 'program'; name: string; server: string; isSource: boolean }
 type Graph = { parts: Map<string, Part>; links: Edge[]; owners: Map<string, string> }
 
 const COLOURS: Record<string, string> = {
@@ -58,6 +58,7 @@ const COLOURS: Record<string, string> = {
   bus: '#0797b9',
   group: '#7c8794',
   database: '#a07553',
+  program: '#a07553',
 }
 const colourOf = (kind: string) => COLOURS[kind] ?? '#a88a12'
 /** Smallest zoom of the first view. A larger graph is panned, or fitted with the button. */
@@ -117,13 +118,16 @@ const RoutedEdge = ({ data, label, style, markerEnd }: EdgeProps<Edge<Route>>) =
 const TYPES = { part: PartNode }
 const EDGE_TYPES = { routed: RoutedEdge }
 
-/** The database of a connector: the one that a source reports, or else the one in its URL. */
+/** The database of a connector: the one that a source reports, or else the one in its URL. A tap's program stands for its system. */
 function databaseOf({ spec, status, inputs }: DeploymentDetail): Database | undefined {
-  const address = status.progress?.origin ?? (spec.settings as { url?: unknown } | undefined)?.url
+  const { url, program } = (spec.settings ?? {}) as { url?: unknown; program?: string }
+  if (program) return { kind: 'program', name: program, server: String(spec.type), isSource: true }
+  const address = status.progress?.origin ?? url
   const [, product, host, name] =
-    /^(postgres|mysql|mariadb)\w*:\/\/(?:.*@)?([^/?]*)\/?([^?]*)/.exec(String(address)) ?? []
+    /^(postgres|mysql|mariadb|mongodb)[\w+]*:\/\/(?:.*@)?([^/?]*)\/?([^?]*)/.exec(String(address)) ?? []
   return product
     ? {
+        kind: 'database',
         name: name || product,
         server: `${product} ${host}`,
         isSource: Boolean(status.progress) || (inputs.length === 0 && !spec.topics),
@@ -204,13 +208,18 @@ function build(
         strokeDasharray: dashed ? '2 4' : undefined,
       },
     })
+  const expand = (name: string) =>
+    name.endsWith('*') ? [...known.keys()].filter((one) => one.startsWith(name.slice(0, -1))) : [name]
   const speedOf = (name: string, isActive: boolean) => (isActive && rates[name]?.records_in) || 0
   for (const one of objects.filter((one) => one.has_tasks || hasTopics(one) || one.kind === 'view')) {
     const id = draw(one)
     const speed = (name: string) => speedOf(name, (one.status.state ?? 'running') === 'running')
-    // The graph has the patterns of topics, and the status has the topics that match them now.
+    // The graph has the patterns of topics, and the status has the topics that match them now, or a function's prefix.
     const names = (side: 'inputs' | 'outputs') => [
-      ...new Set([...one[side].filter((name) => known.has(name) || owners.has(name)), ...(one.status[side] ?? [])]),
+      ...new Set([
+        ...one[side].filter((name) => known.has(name) || owners.has(name)),
+        ...(one.status[side] ?? []).flatMap(expand),
+      ]),
     ]
     const total = (side: 'inputs' | 'outputs') => names(side).reduce((sum, name) => sum + speed(name), 0)
     names('inputs').forEach((name) => connect(topic(name), id, speed(name)))
@@ -223,7 +232,7 @@ function build(
     if (database) {
       // A database that is read and written is drawn twice, so that records flow in one direction.
       const other = add(`databases/${database.isSource}/${database.server}/${database.name}`, {
-        kind: 'database',
+        kind: database.kind,
         name: database.name,
         note: database.server,
         page: pageOf(one),

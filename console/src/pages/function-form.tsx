@@ -304,7 +304,7 @@ export default function FunctionForm({
             />
             <TagsInput
               label="Writes"
-              description="Topics in order. Missing ones are created."
+              description="Topics in order. Missing ones are created. With events.*, the function can name any topic with that prefix."
               data={topics}
               limit={50}
               value={form.outputs}
