@@ -135,3 +135,14 @@ fn a_database_is_connected_in_the_console() {
     let jobs = run_script("console-database.js", &arguments, &[]);
     assert_eq!(jobs.len(), 6, "{jobs:?}");
 }
+
+#[test]
+fn a_program_draws_its_own_form() {
+    let tap = crate::programs::Installation::new();
+    let node = Node::start(&[&tap.option()]);
+    let pictures = std::env::var("MILLSTREAM_PICTURES").unwrap_or_default();
+    let chromium = chromium();
+    let arguments = [&*node.http, &pictures, chromium.to_str().unwrap()];
+    let jobs = run_script("console-program.js", &arguments, &[]);
+    assert_eq!(jobs.len(), 4, "{jobs:?}");
+}

@@ -49,6 +49,7 @@ mod opentofu;
 mod operations;
 mod pod;
 mod postgres;
+mod programs;
 mod project_tests;
 mod projects;
 mod random_queries;
