@@ -222,6 +222,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_TEST_OPENTOFU={opentofu} cargo test --workspace --test e2e opentofu -- --ignored",
     ),
     Check(
+        "all-taps",
+        "cargo test --workspace --test e2e tour::taps_ -- --ignored",
+    ),
+    Check(
         "all-flink",
         "MILLSTREAM_TEST_FLINK={flink} cargo test --workspace --test e2e tour::flink:: -- --ignored",
     ),

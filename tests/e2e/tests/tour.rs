@@ -27,6 +27,7 @@ const FILES_GUIDE: &str = "docs/guides/files.md";
 const ERASURE_GUIDE: &str = "docs/guides/lake-deletion.md";
 const FORMAT_GUIDE: &str = "docs/guides/own-format.md";
 const LIVE_GUIDE: &str = "docs/guides/live-rows.md";
+const TAPS_GUIDE: &str = "docs/guides/taps.md";
 const TEAMS_GUIDE: &str = "docs/guides/teams.md";
 
 const IN_CONNECT: &str = "tour/connect.rs runs it in `cargo xtask test --all`";
@@ -105,6 +106,7 @@ fn guides_run_as_printed() {
                 QUEUES_GUIDE,
                 DEV_GUIDE,
                 ERASURE_GUIDE,
+                TAPS_GUIDE,
                 TEAMS_GUIDE,
                 FILES_GUIDE,
                 FORMAT_GUIDE,
@@ -213,6 +215,18 @@ fn go_pages_run_as_printed() {
 #[ignore = "needs OpenTofu; `cargo xtask test --all` runs it"]
 fn opentofu_page_runs_as_printed() {
     run_page(TERRAFORM_GUIDE);
+}
+
+#[test]
+#[ignore = "installs an Airbyte source; `cargo xtask test --all` runs it"]
+fn taps_guide_runs_as_printed() {
+    run_page(TAPS_GUIDE);
+}
+
+#[test]
+#[ignore = "installs a Singer tap; `cargo xtask test --all` runs it"]
+fn taps_example_runs_as_printed() {
+    run_page("examples/rest-api/README.md");
 }
 
 #[test]
@@ -336,6 +350,7 @@ fn blocks_are_commands_or_their_output() {
                 // The page says that these fixtures are not tested.
                 "java" | "go" => page == DEV_GUIDE,
                 "js" => markdown::read("examples/live-rows/page.js").contains(&block.text),
+                "dockerfile" => page == TAPS_GUIDE,
                 _ => false,
             };
             assert!(

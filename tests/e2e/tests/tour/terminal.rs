@@ -40,12 +40,15 @@ const DATABASE: &str = "examples/postgres-to-postgres/database.sh";
 
 /// Command that runs a web server until it is stopped. It prints a line when it is ready.
 const SHOP: &str = "node examples/live-rows/server.js";
+/// Command that runs an API in the same way.
+const API: &str = "python3 examples/rest-api/api.py";
 
 /// Command that runs Redis until it is stopped. It prints its log.
 const REDIS: &str = "redis-server";
 
 /// Start of the commands that may download packages. A test of an example builds its functions.
-const BUILDS: [&str; 2] = [
+const BUILDS: [&str; 3] = [
+    "python3 -m venv",
     "millstream function build",
     "millstream test --project examples/",
 ];
@@ -224,7 +227,7 @@ exec '{python}/bin/duckdb' "$@"
                 assert!(has_ended, "{place}: {}", self.log());
                 return self.node = Some(process);
             }
-            [command] if command == DATABASE || command == SHOP => {
+            [command] if [DATABASE, SHOP, API].contains(&command.as_str()) => {
                 let mut process = self.spawn(command);
                 let ready = BufReader::new(process.stdout.take().unwrap())
                     .lines()
