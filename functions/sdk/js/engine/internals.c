@@ -119,3 +119,65 @@ bool ms_has_callbacks(uint32_t owner) {
     }
     return false;
 }
+
+// Copies the characters of a string to `target`, for `{ ...text }`.
+int ms_spread_string(JSContext *ctx, JSValue target, JSValue text) {
+    JSValue box = JS_ToObject(ctx, text);
+    int status = JS_IsException(box) ? -1 : JS_CopyDataProperties(ctx, target, box, JS_UNDEFINED, false);
+    JS_FreeValue(ctx, box);
+    return status;
+}
+
+// Node.js sorts fewer items than this without a merge.
+enum { MS_MERGE_MIN = 64 };
+
+static bool ms_precedes(const ValueSlot *later, const ValueSlot *earlier, struct array_sort_context *order) {
+    return js_array_cmp_generic(later, earlier, order) < 0;
+}
+
+// Sorts two or more items with the same comparisons as Node.js: it finds the ascending or descending
+// run at the start, and inserts each further item by a binary search.
+static void ms_insertion_sort(ValueSlot *items, size_t count, struct array_sort_context *order) {
+    size_t done = 2;
+    bool descends = ms_precedes(&items[1], &items[0], order);
+    while (done < count && ms_precedes(&items[done], &items[done - 1], order) == descends)
+        done++;
+    for (size_t at = 0; descends && at < done / 2; at++)
+        exchange_bytes(&items[at], &items[done - 1 - at], sizeof *items);
+    for (; done < count; done++) {
+        size_t low = 0, high = done;
+        while (low < high) {
+            size_t middle = (low + high) / 2;
+            if (ms_precedes(&items[done], &items[middle], order))
+                high = middle;
+            else
+                low = middle + 1;
+        }
+        ValueSlot item = items[done];
+        memmove(&items[low + 1], &items[low], (done - low) * sizeof item);
+        items[low] = item;
+    }
+}
+
+// A merge sort for arrays. The standard leaves the order open for a comparator such as
+// `a < b ? -1 : 1`, which never returns 0, and a quicksort shuffles its ties. Like Node.js, this only
+// asks whether a later item precedes an earlier one, and so gives the same order.
+void ms_sort(ValueSlot *items, size_t count, struct array_sort_context *order) {
+    if (count < MS_MERGE_MIN) {
+        if (count > 1)
+            ms_insertion_sort(items, count, order);
+        return;
+    }
+    size_t half = count / 2, left = 0, right = half;
+    ms_sort(items, half, order);
+    ms_sort(items + half, count - half, order);
+    ValueSlot *first = js_malloc(order->ctx, half * sizeof *items);
+    if (!first) {
+        order->exception = 1;
+        return;
+    }
+    memcpy(first, items, half * sizeof *items);
+    for (size_t at = 0; left < half; at++)
+        items[at] = right < count && ms_precedes(&items[right], &first[left], order) ? items[right++] : first[left++];
+    js_free(order->ctx, first);
+}

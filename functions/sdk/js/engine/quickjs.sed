@@ -12,3 +12,13 @@ s|/\* convert the string as a byte array \*/|double ms_parse_date(JSValue); retu
   s/char buf\[64\]/char buf[96]/
   s/"%02d%02d", tz/"%02d%02d (Coordinated Universal Time)", tz/
 }
+# QuickJS would spread a string into an object as nothing, and not as its characters.
+/^static __exception int JS_CopyDataProperties(/,/^}/ {
+  s/if (JS_VALUE_GET_TAG(source) != JS_TAG_OBJECT)/int ms_spread_string(JSContext *, JSValue, JSValue); if (JS_IsString(source)) return ms_spread_string(ctx, target, source); &/
+}
+# The quicksort of QuickJS would give another order than Node.js; see `ms_sort`.
+s/rqsort(array, pos, .*/void ms_sort(ValueSlot *, size_t, struct array_sort_context *); ms_sort(array, pos, \&asc);/
+# QuickJS would ignore the sign when it compares a negative bigint with a negative double.
+/^static int js_bigint_float64_cmp(/,/^}/ s/if (f < e)/if ((f < e) != a_sign)/
+# For `==`, a rope (a long concatenation) would differ from every other kind of string.
+/^static no_inline __exception int js_eq_slow(/,/^}/ s/(tag1 == tag2)/(tag1 == tag2 || (tag_is_string(tag1) \&\& tag_is_string(tag2)))/

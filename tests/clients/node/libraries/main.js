@@ -1,5 +1,6 @@
 // Usage: main.js BINARY SUITE. Runs one script in Node.js and as a function, with an expression in each
 // record. A suite has the script's top level, expressions with equal results, and refused expressions.
+// Its `row` is JSON that each record has too.
 process.env.TZ = "UTC";
 const assert = require("node:assert/strict");
 const { execFileSync } = require("node:child_process");
@@ -7,23 +8,25 @@ const fs = require("node:fs");
 const { buildSync } = require("esbuild");
 
 const [binary, suite] = process.argv.slice(2);
-const { top, equal, refused } = require(`./${suite}.js`);
+const { top, equal, refused, row = "null" } = require(`./${suite}.js`);
 
 const PROCESS = `
 export async function process(record, out) {
   let result;
   try {
-    result = await new Function("return " + record.json())();
+    result = await new Function("record", "return " + record.json().code)(record);
   } catch (error) {
     result = { caught: error.name };
   }
   out.json([result]);
 }`;
 
+const recordOf = (code) => `{"code":${JSON.stringify(code)},"row":${row}}`;
+
 async function compare(outfile) {
   buildSync({ stdin: { contents: top + PROCESS, resolveDir: __dirname }, nodePaths: [process.env.NODE_PATH], bundle: true, format: "esm", target: "es2023", outfile });
   // The refusals come first, to show that they leave nothing behind.
-  const input = [...refused.map(([code]) => code), ...equal].map((code) => JSON.stringify(code)).join("\n");
+  const input = [...refused.map(([code]) => code), ...equal].map(recordOf).join("\n");
   const output = execFileSync(binary, ["function", "test", outfile, "--cpu-ms", "60000"], { input, encoding: "utf8", maxBuffer: 1 << 28 });
   const rows = output.trim().split("\n").map((line) => JSON.parse(line));
   assert.equal(rows.length, refused.length + equal.length);
@@ -33,7 +36,7 @@ async function compare(outfile) {
   let caught = 0;
   for (const [at, code] of equal.entries()) {
     let expected;
-    await inNode.process({ json: () => code }, { json: (value) => (expected = JSON.stringify(value)) });
+    await inNode.process({ json: () => JSON.parse(recordOf(code)) }, { json: (value) => (expected = JSON.stringify(value)) });
     caught += expected.startsWith('[{"caught"');
     const { value, message } = rows[refused.length + at];
     if (value !== expected) {

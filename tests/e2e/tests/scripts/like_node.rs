@@ -26,6 +26,11 @@ fn dates_are_read_alike_and_invalid_ones_fail() {
 }
 
 #[test]
+fn everyday_expressions_give_the_same_values() {
+    assert!(compare("everyday") < 0.15);
+}
+
+#[test]
 fn packages_give_the_same_outputs() {
     assert!(compare("packages") <= 0.0);
 }

@@ -3,7 +3,9 @@
 /** Errors that structuredClone copies with their type. */
 const ERRORS = { EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError };
 const BOXES = [Boolean, Number, String, BigInt];
-const UNCLONABLE = [Promise, WeakMap, WeakSet, WeakRef, Symbol];
+const UNCLONABLE = [Promise, WeakMap, WeakSet, WeakRef, Symbol, Iterator];
+/** Classes whose private content never changes, so that an object can stand for its copy. */
+const IMMUTABLE = ["Blob", "CryptoKey", "File"];
 
 function clonedError(value, done, keep) {
   const copy = keep(new (Object.hasOwn(ERRORS, value.name) ? ERRORS[value.name] : Error)());
@@ -32,7 +34,10 @@ function cloned(value, done) {
   };
   const unclonable = UNCLONABLE.find((type) => value instanceof type);
   if (unclonable !== undefined) {
-    throw new DOMException(`structuredClone can't copy a ${unclonable.name}`, "DataCloneError");
+    throw new DOMException(`structuredClone can't copy this ${unclonable.name}`, "DataCloneError");
+  }
+  if (IMMUTABLE.includes(value[Symbol.toStringTag])) {
+    return value;
   }
   if (BOXES.some((type) => value instanceof type)) {
     return keep(Object(value.valueOf()));

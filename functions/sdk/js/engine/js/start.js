@@ -1,5 +1,5 @@
 /** The only unit that every instance runs. It lists the globals and modules that other units supply. */
-import { random, unit } from "host";
+import { random, unit, unsupported } from "host";
 
 /** The globals that each unit exports. The first use of one loads its unit. */
 const GLOBALS = {
@@ -75,6 +75,12 @@ Error.stackTraceLimit = 50;
 define(Promise.prototype, "toJSON", () => {
   throw new TypeError("a Promise has no JSON form: await it first");
 });
+
+// QuickJS does not remember the last match, so these would be undefined without an error.
+const lastMatch = { get: () => unsupported("functions do not support RegExp.$1 and the like; use the result of match or exec"), configurable: true };
+for (const name of "$1 $2 $3 $4 $5 $6 $7 $8 $9 $_ $& $+ $` $' input lastMatch lastParen leftContext rightContext".split(" ")) {
+  Object.defineProperty(RegExp, name, lastMatch);
+}
 
 // QuickJS has these methods, but they ignore locales and options.
 let localeMethods;
