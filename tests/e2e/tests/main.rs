@@ -63,6 +63,7 @@ mod spill;
 mod sqs_api;
 mod sqs_workers;
 mod suites;
+mod taps;
 mod time;
 mod tools;
 mod tour;

@@ -48,6 +48,8 @@ pub struct Transcript {
     pub stdout: Vec<u8>,
     /// End of the run.
     pub exit: Exit,
+    /// The files of the [`Launch`] that exist after the run, with their contents at that time.
+    pub files: Vec<(&'static str, Vec<u8>)>,
 }
 
 /// The programs of a node. Clones share their limits.
@@ -115,10 +117,11 @@ impl Programs {
     /// As for [`Self::start`] and [`Program::next`], or the run is too long or prints too much.
     pub async fn run(&self, connector: &str, launch: Launch) -> Result<Transcript, Error> {
         let name = launch.program.clone();
+        let files = Vec::from_iter(launch.files.iter().map(|(name, _)| *name));
         let program = self.start_among(&self.0.short_runs, connector, launch);
         let program = program.await?;
         tokio::select! {
-            transcript = transcribe(&name, program) => transcript,
+            transcript = transcribe(&name, program, files) => transcript,
             () = self.0.runtime.clock.sleep(SHORT_RUN_TIME_MAX) => {
                 let message = format!(
                     "program {name:?} did not answer within {SHORT_RUN_TIME_MAX:?}: check its settings and the system that it reads"
@@ -199,7 +202,11 @@ impl Programs {
     }
 }
 
-async fn transcribe(name: &str, mut program: Program) -> Result<Transcript, Error> {
+async fn transcribe(
+    name: &str,
+    mut program: Program,
+    file_names: Vec<&'static str>,
+) -> Result<Transcript, Error> {
     let mut stdout = Vec::new();
     while stdout.len() <= TRANSCRIPT_BYTES_MAX {
         match program.next().await? {
@@ -208,7 +215,19 @@ async fn transcribe(name: &str, mut program: Program) -> Result<Transcript, Erro
                 stdout.push(b'\n');
             }
             Output::Log(_) => {}
-            Output::Exit(exit) => return Ok(Transcript { stdout, exit }),
+            Output::Exit(exit) => {
+                let mut files = Vec::new();
+                for name in file_names {
+                    if let Ok(content) = program.read_file(name).await {
+                        files.push((name, content));
+                    }
+                }
+                return Ok(Transcript {
+                    stdout,
+                    exit,
+                    files,
+                });
+            }
         }
     }
     let message = format!(

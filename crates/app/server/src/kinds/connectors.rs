@@ -9,6 +9,7 @@ pub fn types() -> ConnectorTypes {
     let types = millstream_connector_mongodb::add_types(types);
     let types = millstream_connector_mysql::add_types(types);
     let types = millstream_connector_postgres::add_types(types);
+    let types = millstream_connector_tap::add_types(types);
     #[cfg(feature = "sql")]
     let types = types.with_sink(millstream_connector_iceberg::IcebergSink);
     types

@@ -1,0 +1,194 @@
+//! Maps the JSON Schema of a stream to the columns of its topic, without I/O.
+//!
+//! Programs break their own schemas, and those that infer a schema from a sample change it from run
+//! to run. So a topic keeps every column that it has had, and its type if that holds the new one.
+
+use crate::dialect::texts;
+use millstream_connector_database::source::{Column, Table, TableName, Type};
+use millstream_schema::keyword;
+use serde::Deserialize;
+use serde::de::{Deserializer, MapAccess, Visitor};
+use serde_json::Value;
+use std::fmt;
+
+/// The last column of every topic: an object with the fields of a row that have no column.
+const EXTRA: &str = "_extra";
+
+const TIMESTAMP: Type = Type::Timestamp { precision: 6 };
+const TIMESTAMP_TZ: Type = Type::TimestampTz { precision: 6 };
+const NUMERIC: Type = Type::Numeric { scale: None };
+
+/// Names of the types in registered schemas; stored: never rename.
+static NAMES: [(Type, &str); 9] = [
+    (Type::Boolean, "boolean"),
+    (Type::Int64, "bigint"),
+    (Type::Float64, "double precision"),
+    (NUMERIC, "numeric"),
+    (Type::Text, "text"),
+    (Type::Json, "jsonb"),
+    (Type::Date, "date"),
+    (TIMESTAMP, "timestamp"),
+    (TIMESTAMP_TZ, "timestamptz"),
+];
+
+/// The JSON Schema of an object.
+#[derive(Default, Deserialize)]
+pub struct ObjectSchema {
+    properties: Option<Properties>,
+}
+
+/// Properties in the order of their text, which a JSON map would sort.
+#[derive(Default)]
+struct Properties(Vec<(String, Value)>);
+
+/// The columns and the key that a program declares for a stream.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Description {
+    columns: Vec<(String, Type)>,
+    /// Sorted, because the order is part of each record's key, and programs do not keep it.
+    pub key: Vec<String>,
+}
+
+impl Description {
+    pub fn new<'a>(schema: Option<ObjectSchema>, key: impl Iterator<Item = &'a str>) -> Self {
+        let mut key = Vec::from_iter(key.map(str::to_owned));
+        key.sort();
+        key.dedup();
+        let properties = schema.unwrap_or_default().into_properties();
+        let typed = properties.map(|(name, it)| (name, column_type(&it).unwrap_or(Type::Json)));
+        Self {
+            columns: typed.collect(),
+            key,
+        }
+    }
+
+    /// Returns the table of a stream whose topic has this `registered` schema of values.
+    pub fn table(&self, stream: &str, registered: Option<&str>) -> Table {
+        let registered =
+            registered.and_then(|text| serde_json::from_str::<ObjectSchema>(text).ok());
+        let mut kinds =
+            Vec::from_iter(registered.unwrap_or_default().into_properties().filter_map(
+                |(name, property)| {
+                    let (kind, _) = NAMES
+                        .iter()
+                        .find(|(_, native)| property[keyword::NATIVE] == *native)?;
+                    Some((name, kind.clone()))
+                },
+            ));
+        for (name, kind) in &self.columns {
+            match kinds.iter_mut().find(|(known, _)| known == name) {
+                Some((_, old)) => *old = successor(old, kind),
+                None => kinds.push((name.clone(), kind.clone())),
+            }
+        }
+        for name in &self.key {
+            if kinds.iter().all(|(known, _)| known != name) {
+                kinds.push((name.clone(), Type::Text));
+            }
+        }
+        kinds.retain(|(name, _)| name != EXTRA);
+        kinds.push((EXTRA.to_owned(), Type::Json));
+        let index = |name: &String| kinds.iter().position(|(known, _)| known == name);
+        Table {
+            name: TableName::new("", stream),
+            key: self.key.iter().filter_map(index).collect(),
+            columns: kinds.into_iter().map(column).collect(),
+            ..Table::default()
+        }
+    }
+}
+
+impl ObjectSchema {
+    fn into_properties(self) -> impl Iterator<Item = (String, Value)> {
+        self.properties.unwrap_or_default().0.into_iter()
+    }
+}
+
+impl<'de> Deserialize<'de> for Properties {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Properties {
+    type Value = Self;
+
+    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<Self, A::Error> {
+        while let Some(member) = members.next_entry()? {
+            self.0.push(member);
+        }
+        Ok(self)
+    }
+}
+
+fn column((name, kind): (String, Type)) -> Column {
+    let native = NAMES.iter().find(|(known, _)| *known == kind);
+    Column::new(name, kind, native.map_or("", |(_, native)| *native))
+}
+
+/// Returns the type of a property, or `None` if it allows only null.
+fn column_type(property: &Value) -> Option<Type> {
+    if let Some(choices) = property["anyOf"]
+        .as_array()
+        .or(property["oneOf"].as_array())
+    {
+        return choices.iter().filter_map(column_type).reduce(union);
+    }
+    if property["type"].is_null() {
+        return Some(Type::Json);
+    }
+    let names = texts(&property["type"]).filter(|name| *name != "null");
+    names.map(|name| plain_type(name, property)).reduce(union)
+}
+
+fn plain_type(name: &str, property: &Value) -> Type {
+    let format = property["format"].as_str().unwrap_or_default();
+    let refinement = property["airbyte_type"].as_str().unwrap_or_default();
+    // The largest `bigint` is rounded up to the first float beyond it.
+    let is_wide = property["maximum"]
+        .as_f64()
+        .is_some_and(|it| it > i64::MAX as f64);
+    match (name, format, refinement) {
+        ("boolean", ..) => Type::Boolean,
+        ("integer" | "number" | "string", "singer.decimal", _)
+        | ("integer" | "number" | "string", _, "big_integer" | "big_number") => NUMERIC,
+        ("integer", ..) if is_wide => NUMERIC,
+        ("integer", ..) | ("number", _, "integer") => Type::Int64,
+        ("number", ..) => Type::Float64,
+        ("string", "date-time", "timestamp_without_timezone") => TIMESTAMP,
+        ("string", "date-time", _) => TIMESTAMP_TZ,
+        ("string", "date", _) => Type::Date,
+        ("string", ..) => Type::Text,
+        _ => Type::Json,
+    }
+}
+
+/// Returns the type of a property that allows two types.
+fn union(one: Type, other: Type) -> Type {
+    use Type::{Date, Float64, Int64, Text, Timestamp, TimestampTz};
+    match (&one, &other) {
+        _ if one == other => one,
+        (Int64, Float64) | (Float64, Int64) => Float64,
+        (
+            Text | Date | Timestamp { .. } | TimestampTz { .. },
+            Text | Date | Timestamp { .. } | TimestampTz { .. },
+        ) => Text,
+        _ => Type::Json,
+    }
+}
+
+/// Returns the type of a column for which a program declares another. It is the new one if the old
+/// records have no strings, and the registry then decides whether they still fit.
+fn successor(old: &Type, new: &Type) -> Type {
+    use Type::{Boolean, Float64, Int64, Json, Numeric, Text};
+    match (old, new) {
+        _ if old == new => old.clone(),
+        (Json, _) | (Float64 | Numeric { .. }, Int64 | Float64 | Numeric { .. }) => old.clone(),
+        (Boolean | Int64 | Float64, _) => new.clone(),
+        _ => Text,
+    }
+}

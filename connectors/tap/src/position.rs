@@ -1,0 +1,113 @@
+//! The stored position. Its field names are stored: never rename.
+//!
+//! It lacks the states of the program, because the status shows a position to every reader, and a
+//! state can contain a token. They are committed with it, in the source's state topic.
+
+use crate::settings::{Settings, unquoted};
+use millstream_connect::{Error, Phase, SourceProgress, TableProgress};
+use millstream_types::ErrorKind;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Position {
+    /// The streams that have a topic. Any other stream is read from its beginning.
+    pub streams: BTreeMap<String, StreamPosition>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct StreamPosition {
+    /// Id of the topic that has the rows before the stream's state.
+    pub topic_id: String,
+    /// Names and types of the columns of the key.
+    pub key: Vec<String>,
+    /// Number of rows that the last snapshot has read.
+    pub copied: u64,
+    /// Set once the topic can have rows.
+    pub has_rows: bool,
+    pub stage: Stage,
+}
+
+/// Progress of a snapshot, which reads a stream from its beginning until a run succeeds.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    /// The snapshot fills a new topic.
+    First,
+    /// The next run must forget the stream's state.
+    Requested,
+    /// The snapshot writes to a topic that can have rows.
+    Repeated,
+    Done,
+}
+
+impl Position {
+    pub fn parse(position: &Value) -> Result<Self, Error> {
+        Self::deserialize(position).map_err(|error| {
+            let message = format!(
+                "the stored position is not one of this connector type ({error}): reset the connector to start again"
+            );
+            Error::external(ErrorKind::Invalid, message)
+        })
+    }
+
+    /// Requests a snapshot of these streams, or of all with a key if the list is empty.
+    pub fn request_snapshot(&mut self, names: &[String]) -> Result<(), Error> {
+        let known = Vec::from_iter(self.streams.keys().map(String::as_str)).join(", ");
+        for name in names.iter().map(|name| unquoted(name)) {
+            let Some(stream) = self.streams.get(name) else {
+                let message =
+                    format!("the connector has no table {name:?}; its tables are {known}");
+                return Err(Error::external(ErrorKind::NotFound, message));
+            };
+            if stream.key.is_empty() {
+                let message = format!(
+                    "table {name} has no key, so a snapshot would add its rows a second time: to copy it again, pause the connector, delete the table's topic and resume"
+                );
+                return Err(Error::external(ErrorKind::Invalid, message));
+            }
+        }
+        for (name, stream) in self.streams.iter_mut().filter(|(_, it)| !it.key.is_empty()) {
+            if names.is_empty() || names.iter().any(|it| unquoted(it) == name) {
+                stream.stage = Stage::Requested;
+                stream.copied = 0;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the progress of these streams.
+    pub fn progress<'a>(
+        &self,
+        settings: &Settings,
+        connector: &str,
+        names: impl Iterator<Item = &'a String>,
+    ) -> SourceProgress {
+        let tables = Vec::from_iter(names.map(|name| {
+            let stream = self.streams.get(name);
+            TableProgress {
+                table: name.clone(),
+                topic: settings.topic(connector, name),
+                phase: match stream.map(|it| it.stage) {
+                    None | Some(Stage::Requested) => Phase::Waiting,
+                    Some(Stage::First | Stage::Repeated) => Phase::Snapshot,
+                    Some(Stage::Done) => Phase::Streaming,
+                },
+                copied_rows: stream.map_or(0, |it| it.copied),
+                estimated_rows: None,
+            }
+        }));
+        let is_copied = tables.iter().all(|it| it.phase == Phase::Streaming);
+        SourceProgress {
+            origin: Some(settings.program.clone()),
+            phase: match tables.len() {
+                0 => Phase::Waiting,
+                _ if is_copied => Phase::Streaming,
+                _ => Phase::Snapshot,
+            },
+            tables,
+            ..SourceProgress::default()
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! The part of a reader that outlasts its runs: the position, the states and the config.
+
+use crate::config::Config;
+use crate::dialect::{Dialect, States, Stream};
+use crate::position::{Position, Stage};
+use crate::settings::Settings;
+use millstream_connect::{OperatorError, SourceContext};
+use millstream_record::Columns;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Keys in the state topic; stored: never change. The state of one stream has `state/STREAM`.
+const CONFIG_KEY: &str = "config";
+const STATE_KEY: &str = "state";
+
+/// Maximum number of warnings that the status shows.
+const WARNINGS_MAX: usize = 16;
+
+pub struct Session {
+    pub dialect: &'static dyn Dialect,
+    pub settings: Arc<Settings>,
+    pub context: SourceContext,
+    pub config: Config,
+    pub position: Position,
+    pub states: States,
+    /// The selected streams of the last discovery.
+    pub selected: Vec<String>,
+    /// Reasons why a topic can differ from its stream, as of the last complete run.
+    pub warnings: BTreeSet<String>,
+    /// The entries of the state topic, including those of the returned batches.
+    pub stored_states: States,
+    pub stored_rotation: Option<String>,
+}
+
+impl Session {
+    /// Reads the state topic.
+    pub async fn load(&mut self) -> Result<(), OperatorError> {
+        let (_, mut reader) = self.context.handle.state().await?;
+        let mut rotation = None;
+        while let Some(records) = reader.next().await? {
+            for (key, value) in records.keys.iter().zip(records.values.iter()) {
+                let key = String::from_utf8_lossy(key.unwrap_or_default());
+                let value = value.map(|it| String::from_utf8_lossy(it).into_owned());
+                let stream = key.split_once('/').map(|(_, name)| name.to_owned());
+                match value {
+                    _ if key == CONFIG_KEY => rotation = value,
+                    Some(state) => drop(self.stored_states.insert(stream, state)),
+                    None => drop(self.stored_states.remove(&stream)),
+                }
+            }
+        }
+        self.states.clone_from(&self.stored_states);
+        if let Some(parsed) = rotation
+            .as_deref()
+            .and_then(|it| serde_json::from_str(it).ok())
+        {
+            self.config.adopt(parsed);
+        }
+        self.stored_rotation = rotation;
+        Ok(())
+    }
+
+    /// Forgets the states of the streams that the next run must read from their beginning.
+    pub fn prepare(&mut self, streams: &[Stream]) {
+        let settings = &self.settings;
+        let context = &self.context;
+        let selected = Vec::from_iter(streams.iter().filter(|it| settings.selects(&it.name)));
+        // A new topic lacks the rows before the state. So does the topic of a stream that was not
+        // selected for a while, if it shares the state with others.
+        self.position.streams.retain(|name, stream| {
+            let topic_id = context
+                .handle
+                .topic_id(&settings.topic(&context.connector, name));
+            settings.selects(name) && topic_id.as_ref() == Some(&stream.topic_id)
+        });
+        self.states
+            .retain(|name, _| name.as_ref().is_none_or(|it| settings.selects(it)));
+        let mut continues = false;
+        for stream in &selected {
+            let stored = self.position.streams.get_mut(&stream.name);
+            let is_requested = stored
+                .as_ref()
+                .is_none_or(|it| it.stage == Stage::Requested);
+            if let Some(stored) = stored.filter(|_| is_requested) {
+                stored.stage = Stage::Repeated;
+            }
+            let restarts = is_requested || settings.is_full_table(&stream.name);
+            continues |= !restarts;
+            if !restarts && stream.is_incremental {
+                continue;
+            }
+            self.states.remove(&Some(stream.name.clone()));
+            let shared = self.states.get(&None);
+            match shared.and_then(|it| self.dialect.without_stream(it, stream, streams)) {
+                Some(shared) => drop(self.states.insert(None, shared)),
+                None if restarts => drop(self.states.remove(&None)),
+                None => {}
+            }
+        }
+        if !continues && !selected.is_empty() {
+            self.states.clear();
+        }
+        self.selected = selected.iter().map(|it| it.name.clone()).collect();
+    }
+
+    /// Takes over a state. One for all streams replaces those of single streams, and the reverse.
+    pub fn set_state(&mut self, stream: Option<String>, state: &str) {
+        match stream {
+            Some(_) => drop(self.states.remove(&None)),
+            None => self.states.clear(),
+        }
+        self.states.insert(stream, state.to_owned());
+    }
+
+    /// Returns the records that store the states which have changed since the last call.
+    pub fn take_state_changes(&mut self) -> Columns {
+        let mut records = Columns::default();
+        for stream in BTreeSet::from_iter(self.states.keys().chain(self.stored_states.keys())) {
+            let state = self.states.get(stream);
+            if state != self.stored_states.get(stream) {
+                let key = (stream.as_ref())
+                    .map_or(STATE_KEY.to_owned(), |name| format!("{STATE_KEY}/{name}"));
+                records.push(-1, Some(key.as_bytes()), state.map(String::as_bytes), []);
+            }
+        }
+        if !records.is_empty() {
+            self.stored_states.clone_from(&self.states);
+        }
+        records
+    }
+
+    /// Returns the record that stores the config, if that has changed since the last call.
+    pub fn take_rotation(&mut self) -> Option<Columns> {
+        let rotation = self.config.rotation();
+        if rotation == self.stored_rotation {
+            return None;
+        }
+        let mut records = Columns::default();
+        let value = rotation.as_deref().map(str::as_bytes);
+        records.push(-1, Some(CONFIG_KEY.as_bytes()), value, []);
+        self.stored_rotation = rotation;
+        Some(records)
+    }
+
+    pub fn report(&self) {
+        let connector = &self.context.connector;
+        let mut progress =
+            (self.position).progress(&self.settings, connector, self.selected.iter());
+        let shown = self.warnings.iter().take(WARNINGS_MAX);
+        progress.warnings = shown.map(|it| self.config.mask(it)).collect();
+        progress.differences = progress.warnings.len();
+        self.context.handle.report(progress);
+    }
+}

@@ -1,0 +1,239 @@
+//! Singer's protocol: <https://github.com/singer-io/getting-started/blob/master/docs/SPEC.md>.
+
+use crate::columns::{Description, ObjectSchema};
+use crate::dialect::{
+    CATALOG_FILE, CONFIG_FILE, Dialect, Members, Message, States, Stream, document, texts,
+    with_member,
+};
+use crate::settings::Settings;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+pub struct Singer;
+
+#[derive(Deserialize)]
+struct About {
+    settings: Value,
+}
+
+#[derive(Deserialize)]
+struct Catalog<'a> {
+    #[serde(borrow)]
+    streams: Vec<&'a RawValue>,
+}
+
+#[derive(Deserialize)]
+struct Entry {
+    schema: Option<ObjectSchema>,
+}
+
+#[derive(Deserialize)]
+struct Line<'a> {
+    #[serde(rename = "type")]
+    kind: String,
+    stream: Option<String>,
+    #[serde(borrow)]
+    record: Option<&'a RawValue>,
+    schema: Option<ObjectSchema>,
+    #[serde(default)]
+    key_properties: Value,
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
+}
+
+impl Dialect for Singer {
+    fn about(&self) -> (&'static str, &'static str) {
+        let summary = "Runs a Singer tap that the operator has listed. Each of its streams becomes a topic with a schema.";
+        ("singer", summary)
+    }
+
+    fn form_arguments(&self) -> &'static [&'static str] {
+        &["--about", "--format=json"]
+    }
+
+    fn check_arguments(&self) -> Option<&'static [&'static str]> {
+        None
+    }
+
+    fn discover_arguments(&self) -> &'static [&'static str] {
+        &["--config", CONFIG_FILE, "--discover"]
+    }
+
+    fn read_arguments(&self) -> &'static [&'static str] {
+        &["--config", CONFIG_FILE, "--catalog", CATALOG_FILE]
+    }
+
+    fn form(&self, stdout: &[u8]) -> Option<Value> {
+        Some(document::<About>(stdout)?.settings).filter(Value::is_object)
+    }
+
+    fn streams(&self, stdout: &[u8]) -> Option<Vec<Stream>> {
+        let entries = document::<Catalog<'_>>(stdout)?.streams;
+        entries.into_iter().map(stream).collect()
+    }
+
+    fn catalog(&self, streams: &[Stream], settings: &Settings) -> Value {
+        let entries = streams
+            .iter()
+            .map(|it| select(&it.entry, settings.selects(&it.name)));
+        json!({"streams": Value::from_iter(entries)})
+    }
+
+    fn message<'a>(&self, line: &'a [u8]) -> Option<Message<'a>> {
+        let line: Line<'a> = serde_json::from_slice(line).ok()?;
+        Some(match line.kind.to_ascii_uppercase().as_str() {
+            "RECORD" => Message::Record {
+                stream: line.stream?,
+                row: line.record?,
+            },
+            "SCHEMA" => Message::Schema {
+                stream: line.stream?,
+                description: Description::new(line.schema, texts(&line.key_properties)),
+            },
+            "STATE" => line.value.map_or(Message::Ignored, |state| Message::State {
+                stream: None,
+                state,
+            }),
+            "BATCH" => Message::Batch,
+            "ACTIVATE_VERSION" => Message::Ignored,
+            _ => return None,
+        })
+    }
+
+    fn state_file(&self, states: &States) -> Option<String> {
+        states.get(&None).cloned()
+    }
+
+    fn without_stream(&self, state: &str, stream: &Stream, all: &[Stream]) -> Option<String> {
+        let mut state: Members<'_> = serde_json::from_str(state).ok()?;
+        let mut bookmarks: Members<'_> =
+            serde_json::from_str(state.get("bookmarks")?.get()).ok()?;
+        // Some taps keep their bookmarks by account or repository, and only then by stream.
+        if !bookmarks
+            .keys()
+            .all(|name| all.iter().any(|it| has_name(it, name)))
+        {
+            return None;
+        }
+        // A child stream has rows only for the rows of its parent that the run reads.
+        let parent = |child: &&Stream| {
+            let name = root_metadata(&child.entry)["parent-tap-stream-id"].as_str()?;
+            all.iter().find(|it| has_name(it, name))
+        };
+        for stream in std::iter::successors(Some(stream), parent).take(all.len()) {
+            bookmarks.retain(|name, _| !has_name(stream, name));
+        }
+        // With this member, a tap can skip the streams before the one that it names.
+        state.remove("currently_syncing");
+        Some(
+            with_member(&state, "bookmarks", &bookmarks)?
+                .get()
+                .to_owned(),
+        )
+    }
+}
+
+fn stream(text: &RawValue) -> Option<Stream> {
+    let Entry { schema } = serde_json::from_str(text.get()).ok()?;
+    let entry: Value = serde_json::from_str(text.get()).ok()?;
+    let alias = entry["stream"].as_str();
+    let metadata = root_metadata(&entry);
+    let keys = [
+        &entry["key_properties"],
+        &metadata["table-key-properties"],
+        &metadata["view-key-properties"],
+    ];
+    let key = keys.into_iter().find(|key| texts(key).next().is_some());
+    Some(Stream {
+        name: entry["tap_stream_id"].as_str().or(alias)?.to_owned(),
+        alias: alias.map(str::to_owned),
+        description: Description::new(schema, key.into_iter().flat_map(texts)),
+        is_provisional: true,
+        is_incremental: true,
+        entry,
+    })
+}
+
+fn has_name(stream: &Stream, name: &str) -> bool {
+    stream.name == name || stream.alias.as_deref() == Some(name)
+}
+
+fn is_root(item: &Value) -> bool {
+    item["breadcrumb"].as_array().is_some_and(Vec::is_empty)
+}
+
+fn root_metadata(entry: &Value) -> &Value {
+    let mut items = entry["metadata"].as_array().into_iter().flatten();
+    items
+        .find(|it| is_root(it))
+        .map_or(&Value::Null, |it| &it["metadata"])
+}
+
+/// Returns an entry of the catalog in which the stream and its fields are selected, or are not.
+fn select(entry: &Value, is_selected: bool) -> Value {
+    let known = root_metadata(entry);
+    let cursor = entry["replication_key"].as_str();
+    let methods = [
+        &known["replication-method"],
+        &entry["replication_method"],
+        &known["forced-replication-method"],
+    ];
+    let mut methods = methods.into_iter().filter_map(Value::as_str);
+    // Taps for databases refuse a stream without a method.
+    let default = cursor.map_or("FULL_TABLE", |_| "INCREMENTAL");
+    let mut root = known.as_object().cloned().unwrap_or_default();
+    let method = methods.find(|it| !it.is_empty()).unwrap_or(default);
+    root.insert("replication-method".to_owned(), json!(method));
+    root.insert("selected".to_owned(), json!(is_selected));
+    if let Some(cursor) = cursor {
+        root.entry("replication-key").or_insert(json!(cursor));
+    }
+    let mut items = vec![json!({"breadcrumb": [], "metadata": root})];
+    let fields = entry["metadata"].as_array().into_iter().flatten();
+    for field in fields.filter(|it| !is_root(it) && it["metadata"].is_object()) {
+        let is_supported = field["metadata"]["inclusion"] != "unsupported";
+        let mut field = field.clone();
+        field["metadata"]["selected"] = json!(is_selected && is_supported);
+        items.push(field);
+    }
+    let mut entry = entry.clone();
+    entry["metadata"] = Value::Array(items);
+    // Taps from before the metadata look here.
+    if let Some(schema) = entry["schema"].as_object_mut() {
+        schema.insert("selected".to_owned(), json!(is_selected));
+    }
+    entry
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_bookmarks_of_a_stream_and_its_parents_are_forgotten() {
+        let catalog = br#"a banner
+{"streams": [
+  {"tap_stream_id": "db-a", "stream": "a"},
+  {"stream": "b"},
+  {"stream": "child", "metadata": [{"breadcrumb": [], "metadata": {"parent-tap-stream-id": "b"}}]}
+]}"#;
+        let all = Singer.streams(catalog).unwrap();
+        let state = r#"{"bookmarks":{"a":1,"b":12345678901234567890123456789012345,"child":3},"currently_syncing":"b"}"#;
+        for (state, stream, expected) in [
+            (
+                state,
+                0,
+                Some(r#"{"bookmarks":{"b":12345678901234567890123456789012345,"child":3}}"#),
+            ),
+            (state, 1, Some(r#"{"bookmarks":{"a":1,"child":3}}"#)),
+            (state, 2, Some(r#"{"bookmarks":{"a":1}}"#)),
+            (r#"{"bookmarks":{"acme/shop":{"b":1}}}"#, 1, None),
+            (r#"{"since":1}"#, 1, None),
+            ("7", 1, None),
+        ] {
+            let found = Singer.without_stream(state, &all[stream], &all);
+            assert_eq!(found.as_deref(), expected, "{state} without {stream}");
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The connector types `singer` and `airbyte`, with a program that replays lines. The cases are the
+//! functions of `taps.py`.
+
+use millstream_e2e::{Cluster, Node};
+use std::path::Path;
+
+fn settings() -> [String; 2] {
+    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients/replay.sh");
+    let program = program.canonicalize().unwrap();
+    [
+        format!("connector.programs={}", program.display()),
+        "task.commit.interval.ms=20".to_owned(),
+    ]
+}
+
+fn check(case: &str) {
+    let node = Node::start(&settings().each_ref().map(String::as_str));
+    node.check_with("taps.py", &[case, node.folder().to_str().unwrap()]);
+    assert!(!node.log().contains("HUSH"), "the log has a secret");
+}
+
+#[test]
+fn every_row_arrives_through_a_kill_at_each_line() {
+    check("kills_in_turn");
+}
+
+#[test]
+fn json_schemas_become_columns() {
+    check("types");
+}
+
+#[test]
+fn rotated_tokens_are_kept_and_no_secret_is_shown() {
+    check("secrets");
+}
+
+#[test]
+fn a_project_declares_a_tap() {
+    check("project");
+}
+
+#[test]
+#[ignore = "long: a step of --all"]
+fn every_row_arrives_after_a_first_run_that_dies_at_any_line() {
+    check("kills_of_first_runs");
+}
+
+#[test]
+#[ignore = "long: a step of --all"]
+fn every_row_arrives_through_the_loss_of_a_node() {
+    let cluster = Cluster::start(3, &settings().each_ref().map(String::as_str));
+    let first = &cluster.nodes[0];
+    let nodes = cluster.nodes.iter();
+    let nodes = Vec::from_iter(nodes.map(|node| format!("{}={}", node.pid(), node.http)));
+    let folder = first.folder().to_str().unwrap();
+    first.check_with("taps.py", &["node_loss", folder, &nodes.join(",")]);
+}
+
+#[test]
+#[ignore = "long: a step of --all"]
+fn misfits_and_broken_rows_follow_the_error_policy() {
+    check("misfits");
+}
+
+#[test]
+#[ignore = "long: a step of --all"]
+fn a_schema_can_change_between_runs() {
+    check("schema_changes");
+}
+
+#[test]
+#[ignore = "long: a step of --all"]
+fn each_selected_stream_has_a_topic_of_its_own() {
+    check("names");
+}
+
+#[test]
+#[ignore = "long: a step of --all"]
+fn only_a_complete_run_deletes_absent_keys() {
+    check("deletes");
+}
+
+#[test]
+#[ignore = "long: a step of --all"]
+fn a_snapshot_forgets_the_state_of_one_stream() {
+    check("snapshots");
+}
+
+#[test]
+#[ignore = "long: a step of --all"]
+fn a_flood_loses_no_row() {
+    check("floods");
+}
