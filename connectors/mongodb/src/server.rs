@@ -123,8 +123,8 @@ impl Server {
         Ok(first)
     }
 
-    /// Leases the memory of an answer and of one copy. MongoDB cannot be asked for answers below
-    /// 16 MiB, and to lease that in advance would take it from the pool for each idle source.
+    /// Leases memory for the documents of an answer, their rows and their records. MongoDB cannot be
+    /// asked for answers below 16 MiB, and a lease in advance would also be held by idle sources.
     pub async fn lease(&self, answer: &RawBatch) -> Result<Option<Lease>, OperatorError> {
         let bytes = answer.as_raw_document().as_bytes().len();
         if bytes < LEASED_BYTES_MIN {
@@ -132,7 +132,7 @@ impl Server {
         }
         let name = format!("the documents of connector {}", self.connector);
         let lease = self.runtime.memory.lease(MemoryUse::Cache, &name);
-        let leased = lease.grow(2 * bytes).await;
+        let leased = lease.grow(3 * bytes).await;
         leased.map_err(|shortage| OperatorError::new(shortage.kind(), shortage.to_string()))?;
         Ok(Some(lease))
     }

@@ -18,7 +18,7 @@ struct Check(&'static str, &'static str);
 
 /// Servers and tools from conda-forge, which are installed for the checks that name them, as in
 /// `MILLSTREAM_TEST_MYSQL={mysql}`.
-const SERVERS: [(&str, &[&str]); 10] = [
+const SERVERS: [(&str, &[&str]); 11] = [
     ("actionlint", &["actionlint=1.7", "shellcheck"]),
     ("containers", &["kubernetes-helm=4", "docker-compose=5"]),
     // Exact versions, because other compilers give other bytes than the checked-in engine.
@@ -32,6 +32,7 @@ const SERVERS: [(&str, &[&str]); 10] = [
         ],
     ),
     ("minio", &["minio-server=2025.01.20.14.49.07"]),
+    ("mongodb", &["mongodb=8.3"]),
     ("mysql", &["mysql-server=8.4", "mysql-client=8.4"]),
     ("opensearch", &["opensearch=3.5"]),
     ("opentofu", &["opentofu", "terraform-provider-aws=6"]),
@@ -48,8 +49,9 @@ const JAVA_PROGRAMS: [(&str, &str); 3] = [
 ];
 
 /// Python environments that are installed in the same way, with the folders of their requirements.
-const PYTHON_ENVIRONMENTS: [(&str, &str); 3] = [
+const PYTHON_ENVIRONMENTS: [(&str, &str); 4] = [
     ("clickhouse", "python/clickhouse"),
+    ("pymongo", "python/mongodb"),
     ("sql-apps", "python/postgres/apps"),
     ("sql-tools", "python/postgres"),
 ];
@@ -173,6 +175,11 @@ const LONG: &[Check] = &[
         "all-postgres-cdc",
         "MILLSTREAM_SCALE=25 MILLSTREAM_TEST_POSTGRES={postgres} MILLSTREAM_TEST_DEBEZIUM={debezium} \
          cargo test --workspace --test postgres source:: -- --include-ignored",
+    ),
+    Check(
+        "all-mongodb",
+        "MILLSTREAM_TEST_MONGODB={mongodb} MILLSTREAM_TEST_PYMONGO={pymongo} \
+         cargo test --workspace --test e2e mongodb -- --ignored --nocapture",
     ),
     Check(
         "all-table-commits",

@@ -41,6 +41,7 @@ mod link_clients;
 mod listeners;
 mod live;
 mod migration;
+mod mongodb;
 mod mqtt;
 mod node_size;
 mod numbers;

@@ -28,6 +28,7 @@ const ERASURE_GUIDE: &str = "docs/guides/lake-deletion.md";
 const FORMAT_GUIDE: &str = "docs/guides/own-format.md";
 const LIVE_GUIDE: &str = "docs/guides/live-rows.md";
 const TAPS_GUIDE: &str = "docs/guides/taps.md";
+const MONGODB_GUIDE: &str = "docs/guides/mongodb.md";
 const TEAMS_GUIDE: &str = "docs/guides/teams.md";
 
 const IN_CONNECT: &str = "tour/connect.rs runs it in `cargo xtask test --all`";
@@ -104,6 +105,7 @@ fn guides_run_as_printed() {
                 TERRAFORM_GUIDE,
                 STORES_GUIDE,
                 QUEUES_GUIDE,
+                MONGODB_GUIDE,
                 DEV_GUIDE,
                 ERASURE_GUIDE,
                 TAPS_GUIDE,
@@ -227,6 +229,17 @@ fn taps_guide_runs_as_printed() {
 #[ignore = "installs a Singer tap; `cargo xtask test --all` runs it"]
 fn taps_example_runs_as_printed() {
     run_page("examples/rest-api/README.md");
+}
+
+#[test]
+#[ignore = "needs MongoDB; `cargo xtask test --all` runs it"]
+fn mongodb_guide_runs_as_printed() {
+    let [mongod, python] = crate::mongodb::programs();
+    let terminal = Terminal::open();
+    terminal.printed(&format!(
+        r#"cd ../tools && ln -s {mongod:?} && printf '#!/bin/sh\nexec {python:?} "$@"\n' > python"#
+    ));
+    paste_into(terminal, MONGODB_GUIDE).stop_node();
 }
 
 #[test]

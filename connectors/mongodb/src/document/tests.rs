@@ -1,3 +1,5 @@
+//! The JSON of every BSON type, and the keys of ids.
+
 use super::*;
 use millstream_connector_database::source::Value;
 use mongodb::bson::oid::ObjectId;
@@ -121,10 +123,11 @@ fn every_type_has_its_json() {
     }
 }
 
-/// Returns classes of ids that MongoDB takes for the same, with their key.
-fn classes() -> Vec<(&'static str, Vec<RawBson>)> {
+/// A key, and ids that MongoDB takes for the same.
+type Class = (&'static str, Vec<RawBson>);
+
+fn numbers() -> Vec<Class> {
     let large = 1_i64 << 53;
-    let text = |text: &str| vec![rawbson!(text), RawBson::Symbol(text.into())];
     vec![
         (
             "number 1",
@@ -165,6 +168,12 @@ fn classes() -> Vec<(&'static str, Vec<RawBson>)> {
             "number -Infinity",
             vec![rawbson!(f64::NEG_INFINITY), decimal("-Infinity")],
         ),
+    ]
+}
+
+fn others() -> Vec<Class> {
+    let text = |text: &str| vec![rawbson!(text), RawBson::Symbol(text.into())];
+    vec![
         ("string 1", text("1")),
         ("string NaN", text("NaN")),
         ("string null", text("null")),
@@ -209,7 +218,7 @@ fn classes() -> Vec<(&'static str, Vec<RawBson>)> {
 fn ids_share_a_key_exactly_if_they_are_equal() {
     let nested = |id: &RawBson| key_of(&rawbson!({ "a": [id.clone()] }));
     let mut keys = std::collections::HashSet::new();
-    for (expected, ids) in classes() {
+    for (expected, ids) in [numbers(), others()].concat() {
         for id in &ids {
             assert_eq!(key_of(id), expected, "{id:?}");
             assert_eq!(nested(id), nested(&ids[0]), "{id:?}");

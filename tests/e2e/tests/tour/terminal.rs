@@ -37,6 +37,7 @@ const MQTT_QUERY: &str = "millstream topic consume readings";
 
 /// Command that runs a database until it is stopped. It prints a line when it is ready.
 const DATABASE: &str = "examples/postgres-to-postgres/database.sh";
+const MONGODB: &str = "python examples/mongodb/database.py";
 
 /// Command that runs a web server until it is stopped. It prints a line when it is ready.
 const SHOP: &str = "node examples/live-rows/server.js";
@@ -227,7 +228,7 @@ exec '{python}/bin/duckdb' "$@"
                 assert!(has_ended, "{place}: {}", self.log());
                 return self.node = Some(process);
             }
-            [command] if [DATABASE, SHOP, API].contains(&command.as_str()) => {
+            [command] if [DATABASE, MONGODB, SHOP, API].contains(&command.as_str()) => {
                 let mut process = self.spawn(command);
                 let ready = BufReader::new(process.stdout.take().unwrap())
                     .lines()
