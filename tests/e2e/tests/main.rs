@@ -48,6 +48,7 @@ mod numbers;
 mod object_source;
 mod opentofu;
 mod operations;
+mod output_prefixes;
 mod pod;
 mod postgres;
 mod programs;

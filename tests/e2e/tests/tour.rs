@@ -272,6 +272,11 @@ fn live_rows_guide_runs_as_printed() {
 }
 
 #[test]
+fn outbox_example_runs_as_printed() {
+    run_page("examples/outbox/README.md");
+}
+
+#[test]
 fn database_example_runs_as_printed() {
     run_page("examples/postgres-to-postgres/README.md");
 }

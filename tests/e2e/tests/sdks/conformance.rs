@@ -14,16 +14,19 @@ fn rust_conforms() {
 #[test]
 fn javascript_conforms() {
     suite("js");
+    prefixes(&guest::conformance("js"));
 }
 
 #[test]
 fn python_conforms() {
     suite("python");
+    prefixes(&guest::conformance("python"));
 }
 
 #[test]
 fn go_conforms() {
     suite("go");
+    prefixes(&guest::conformance("go"));
     let source = include_str!("../../../guests/conformance-go/main.go");
     let panics = (1..)
         .zip(source.lines())
@@ -152,6 +155,31 @@ fn outputs(guest: &Path) {
         "headers": [["h", "1"], ["h", null]], "timestamp": 5,
     });
     assert_eq!(test(guest, &mode("row"), "", &["x"]).0, [expected]);
+}
+
+fn prefixes(guest: &Path) {
+    let value = |to: &str| json!({"to": to}).to_string();
+    let line = |to: &str| json!({"headers": [["h", "1"]], "value": value(to)}).to_string();
+    let input = ["e.x", "e.a", "f.y", "e.x y", "e.*", "c"].map(line);
+    let options = "--json --to e.* --to e.a --to f.*";
+    let rows = test(guest, &mode("route"), options, &lines(&input));
+    let rows = rows.are(&[
+        &value("e.x"),
+        &value("e.a"),
+        &value("f.y"),
+        "failed: that is a topic name",
+        "failed: names no topic",
+        "failed: or with a prefix of that name",
+    ]);
+    let found = rows[..3]
+        .iter()
+        .map(|row| json!([row["topic"], row["name"], row["headers"]]));
+    let expected = json!([
+        [0, "e.x", [["h", "1"]]],
+        [1, null, [["h", "1"]]],
+        [2, "f.y", [["h", "1"]]]
+    ]);
+    assert_eq!(found.collect::<Value>(), expected);
 }
 
 fn state(guest: &Path) {
