@@ -44,6 +44,9 @@ external:
   firstPort: 30100
   annotations: {}
 
+# Serves live rows to web pages at port 9082 of the service, for your ingress. The other options live.* go into `options`.
+live: false
+
 # Applies a project after each install and upgrade.
 project:
   # ConfigMap with the project's files.

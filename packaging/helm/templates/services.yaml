@@ -25,3 +25,6 @@ spec:
     - {name: kafka, port: 9092}
     - {name: https, port: 9080}
     - {name: postgres, port: 5432}
+    {{- if .Values.live }}
+    - {name: live, port: 9082}
+    {{- end }}

@@ -33,6 +33,9 @@
   "postgres.listener" "0.0.0.0:5432"
   "ssl.keystore.location" "/etc/millstream/tls"
   "sasl.users.file" "/etc/millstream/login/users" }}
+{{- if .Values.live }}
+{{- $_ := set $own "live.listener" "0.0.0.0:9082" }}
+{{- end }}
 {{- if eq $rack "machine" }}
 {{- $_ := set $own "broker.rack" "$(MACHINE)" }}
 {{- end }}
@@ -132,6 +135,9 @@ spec:
             - {name: https, containerPort: 9080}
             - {name: metrics, containerPort: 9081}
             - {name: postgres, containerPort: 5432}
+            {{- if .Values.live }}
+            - {name: live, containerPort: 9082}
+            {{- end }}
           # Allows an hour for the other nodes to start and for the recovery of large logs.
           startupProbe:
             httpGet: {path: /healthz, port: 9081}

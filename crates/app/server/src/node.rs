@@ -11,6 +11,8 @@ pub(crate) mod http;
 mod http_client;
 mod http_listeners;
 mod initial_users;
+#[cfg(feature = "sql")]
+mod live;
 mod machine;
 #[cfg(feature = "sql")]
 mod postgres;
@@ -20,7 +22,10 @@ mod router_tests;
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod simulation;
+mod sql_listeners;
 mod testing;
+#[cfg(feature = "sql")]
+mod write_timeout;
 
 pub(crate) use self::core::Core;
 pub use self::core::check_bucket;
@@ -32,6 +37,7 @@ use self::http::HttpServing;
 use self::http_listeners::HttpListeners;
 use self::machine::Machine;
 use self::processing::{Parts, Processing};
+use self::sql_listeners::SqlListeners;
 use crate::cluster::{Links, is_cluster};
 use crate::settings::ListenerLimits;
 use crate::{Error, Settings};
@@ -130,12 +136,9 @@ impl Node {
         let (mut listeners, dynamic) = bind(&runtime, &settings, &quota).await?;
         let http = HttpListeners::bind(&runtime, &settings).await?;
         let http_address = http.address;
-        #[cfg(feature = "sql")]
-        let postgres = postgres::Listener::bind(&runtime, &settings, machine.files).await?;
+        let mut sql = SqlListeners::bind(&runtime, &settings, machine.files).await?;
         let mut tls = Vec::from_iter(dynamic.iter().filter_map(|one| one.tls.clone()));
-        tls.extend(http.tls.clone());
-        #[cfg(feature = "sql")]
-        tls.extend(postgres.as_ref().and_then(|one| one.tls.clone()));
+        tls.extend(http.tls.clone().into_iter().chain(sql.tls()));
         let metrics = Metrics::new();
         let addresses = addresses(&listeners);
         let (http, routers) = http::serve(&runtime, http, machine.files);
@@ -174,13 +177,10 @@ impl Node {
         routers.replace(&processing.routers);
         let for_nodes = Box::new(http.for_nodes(&routers));
         links.services.serve_http(for_nodes);
-        #[cfg(feature = "sql")]
-        let postgres =
-            postgres.map(|one| one.serve(&runtime, &parts.settings, processing.postgres.clone()));
-        #[cfg(not(feature = "sql"))]
-        let postgres = None;
+        let postgres = sql.serve_postgres(&runtime, &parts, &processing);
         become_ready(&core, &runtime, &parts.settings).await?;
         serving.extend(listeners.into_iter().map(serve));
+        sql.serve_pages(&runtime, &http, &parts, &processing);
         Ok(Self {
             runtime,
             core,

@@ -8,6 +8,7 @@ mod definitions;
 mod folders;
 mod http;
 mod listeners;
+mod live;
 mod postgres;
 mod sources;
 mod users;
@@ -20,6 +21,7 @@ pub use definitions::all_definitions;
 pub use http::HttpSecurity;
 pub use listeners::KafkaListener;
 pub(crate) use listeners::ListenerLimits;
+pub use live::LiveSettings;
 pub use postgres::PostgresSettings;
 pub use sources::{Sources, toml_problem};
 pub use users::Secrets;
@@ -111,6 +113,8 @@ pub struct Settings {
     pub http_hosts: Vec<String>,
     pub http_security: HttpSecurity,
     pub postgres: PostgresSettings,
+    /// `None` if the listener for web pages is off.
+    pub live: Option<LiveSettings>,
     /// Broker options, under Kafka's names, that differ from their defaults. Includes defaults of
     /// topic options.
     pub broker: BTreeMap<String, String>,
@@ -242,11 +246,13 @@ impl Settings {
             "" => data_dir.join("cold").display().to_string(),
             url => url.to_owned(),
         };
+        let access = access::read(values, &listeners)?;
         Ok(Self {
             node_id: BrokerId(values.number("node.id")?),
             is_node_id_given: values.1.contains("node.id"),
             cluster: cluster::read(values)?,
-            access: access::read(values, &listeners)?,
+            live: live::read(values, access.provider.as_ref())?,
+            access,
             rack: Some(values.text("broker.rack").to_owned()).filter(|rack| !rack.is_empty()),
             listeners,
             users: users::read(values)?,

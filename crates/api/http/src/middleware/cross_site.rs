@@ -109,7 +109,7 @@ impl<'a> RequestOrigin<'a> {
     fn check_origin(&self, hosts: &Hosts) -> Result<(), Error> {
         let refused = |page: &str| {
             let message = format!(
-                "web pages of {page} have no access to this node: send the request from a program, or add the page's host to the node's option http.hosts"
+                "web pages of {page} have no access to this node: send the request from a program, or let the page read a view with the option live through the node's live.listener. A proxy in front of the console needs its name in http.hosts"
             );
             Err(Error::new(ErrorKind::Unauthorized, message))
         };

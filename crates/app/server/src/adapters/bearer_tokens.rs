@@ -44,7 +44,7 @@ impl BearerTokens {
             if this.settings.keys.scheme() == "file" {
                 let reason = format!("{}: {error}", this.settings.keys);
                 return Err(Error::Part {
-                    what: "sasl.oauthbearer.jwks.endpoint.url",
+                    what: this.settings.keys_option,
                     reason,
                 });
             }
@@ -66,7 +66,8 @@ impl BearerTokens {
             while let Err(error) = self.load().await {
                 tracing::warn!(
                     ?error,
-                    "could not load sasl.oauthbearer.jwks.endpoint.url; the known keys stay valid"
+                    "could not load {}; the known keys stay valid",
+                    self.settings.keys_option
                 );
                 clock.sleep(REFRESH_PAUSE).await;
             }

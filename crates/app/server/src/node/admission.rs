@@ -1,10 +1,9 @@
-//! Limit of the open connections of the HTTP or PostgreSQL listener. At the limit, a new connection
+//! Limit of the open connections of an HTTP or PostgreSQL listener. At the limit, a new connection
 //! replaces the oldest one that has not logged in, so that such connections cannot lock out users
-//! and health checks.
+//! and health checks. A web page's connection counts as logged in only during a request.
 
 use millstream_runtime::Clock;
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
+use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -17,13 +16,14 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Admission {
     permits: Arc<Semaphore>,
     clock: Arc<dyn Clock>,
-    /// Connections that may not have logged in, with the time of their admission, oldest first.
-    pending: VecDeque<(Duration, Weak<Ticket>)>,
+    /// All open connections and some closed ones, oldest first.
+    tickets: Vec<Weak<Ticket>>,
 }
 
 /// Counts a connection until it is dropped.
 pub struct Ticket {
-    is_logged_in: AtomicBool,
+    /// Time since which it has no login.
+    unprotected_since: Mutex<Option<Duration>>,
     evicted: Notify,
     _permit: OwnedSemaphorePermit,
 }
@@ -33,7 +33,7 @@ impl Admission {
         Self {
             permits: Arc::new(Semaphore::new(connections_max)),
             clock,
-            pending: VecDeque::new(),
+            tickets: Vec::new(),
         }
     }
 
@@ -44,11 +44,6 @@ impl Admission {
     /// Waits until there is room for one more connection.
     pub async fn admit(&mut self) -> Arc<Ticket> {
         let permit = loop {
-            self.pending.retain(|(_, ticket)| {
-                ticket
-                    .upgrade()
-                    .is_some_and(|ticket| !ticket.is_logged_in.load(Ordering::Relaxed))
-            });
             if self.is_full() {
                 self.evict_oldest();
             }
@@ -59,21 +54,26 @@ impl Admission {
             }
         };
         let ticket = Arc::new(Ticket {
-            is_logged_in: AtomicBool::new(false),
+            unprotected_since: Mutex::new(Some(self.clock.elapsed())),
             evicted: Notify::new(),
             _permit: permit,
         });
-        self.pending
-            .push_back((self.clock.elapsed(), Arc::downgrade(&ticket)));
+        if self.tickets.len() == self.tickets.capacity() {
+            self.tickets.retain(|ticket| ticket.strong_count() > 0);
+        }
+        self.tickets.push(Arc::downgrade(&ticket));
         ticket
     }
 
-    fn evict_oldest(&mut self) {
-        let now = self.clock.elapsed();
-        let oldest = self
-            .pending
-            .pop_front_if(|(since, _)| now >= *since + LOGIN_GRACE);
-        if let Some(ticket) = oldest.and_then(|(_, ticket)| ticket.upgrade()) {
+    fn evict_oldest(&self) {
+        let open = self.tickets.iter().filter_map(Weak::upgrade);
+        let unprotected = open.filter_map(|ticket| {
+            let since = (*ticket.unprotected_since.lock())?;
+            Some((since, ticket))
+        });
+        if let Some((since, ticket)) = unprotected.min_by_key(|(since, _)| *since)
+            && self.clock.elapsed() >= since + LOGIN_GRACE
+        {
             ticket.evicted.notify_one();
         }
     }
@@ -82,7 +82,13 @@ impl Admission {
 impl Ticket {
     /// Protects the connection from eviction.
     pub fn logged_in(&self) {
-        self.is_logged_in.store(true, Ordering::Relaxed);
+        *self.unprotected_since.lock() = None;
+    }
+
+    /// Ends that protection at the time `now`.
+    #[cfg(feature = "sql")]
+    pub fn logged_out(&self, now: Duration) {
+        *self.unprotected_since.lock() = Some(now);
     }
 
     /// Runs the connection until it ends or is evicted.

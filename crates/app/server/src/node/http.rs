@@ -7,7 +7,7 @@ use super::http_listeners::HttpListeners;
 use crate::Settings;
 use arc_swap::ArcSwap;
 use axum::Router;
-use axum::http::{Request, StatusCode};
+use axum::http::{Extensions, Request, StatusCode};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use hyper::body::Incoming;
@@ -48,17 +48,23 @@ const STARTING: &str = "not ready: the node is starting, or waits for other node
 
 type RouterService = TowerToHyperService<Router>;
 
-/// A router that can be replaced while it serves, and the client of the connection if it is not a
-/// node.
+/// A router that can be replaced while it serves, and the extensions that tell it the client of a
+/// connection.
 #[derive(Clone)]
-struct SwappableRouter(Arc<ArcSwap<RouterService>>, Option<Peer>);
+struct SwappableRouter(Arc<ArcSwap<RouterService>>, Extensions);
 
 impl SwappableRouter {
     fn new(router: Router) -> Self {
         Self(
             Arc::new(ArcSwap::from_pointee(TowerToHyperService::new(router))),
-            None,
+            Extensions::new(),
         )
+    }
+
+    fn with_client(&self, client: impl Clone + Send + Sync + 'static) -> Self {
+        let mut extensions = Extensions::new();
+        extensions.insert(client);
+        Self(self.0.clone(), extensions)
     }
 
     /// Creates the router of a starting node, which can wait for other nodes for any length of
@@ -104,9 +110,7 @@ impl Service<Request<Incoming>> for SwappableRouter {
     type Future = <RouterService as Service<Request<Incoming>>>::Future;
 
     fn call(&self, mut request: Request<Incoming>) -> Self::Future {
-        if let Some(peer) = &self.1 {
-            request.extensions_mut().insert(peer.clone());
-        }
+        request.extensions_mut().extend(self.1.clone());
         self.0.load().call(request)
     }
 }
@@ -174,6 +178,27 @@ impl HttpServing {
         }
     }
 
+    /// Serves web pages on a further listener, which stops with the API. `router` gets the runtime
+    /// for its tasks.
+    #[cfg(feature = "sql")]
+    pub(super) fn serve_pages(
+        &self,
+        runtime: &Runtime,
+        listener: (ListenSocket, Option<Arc<Tls>>),
+        connections_max: usize,
+        router: impl FnOnce(Runtime) -> Router,
+    ) {
+        let runtime = Runtime {
+            tasks: self.tasks.clone(),
+            ..runtime.clone()
+        };
+        let service = SwappableRouter::new(router(runtime.clone()));
+        let limit = AddressLimit::new(None, connections_max);
+        let addresses = AddressQuota::new("live.max.connections", limit, runtime.clock.clone());
+        let clients = (Clients::Pages, addresses);
+        serve_clients(&runtime, listener, service, connections_max, clients);
+    }
+
     /// Stops accepting requests and returns when all current ones are finished or have timed out.
     pub async fn stop_and_wait(&self) {
         self.tasks.stop_and_wait(2 * STOP_GRACE_PERIOD).await;
@@ -220,18 +245,30 @@ pub(super) fn serve(
 
 fn serve_router(
     runtime: &Runtime,
-    (listener, tls): (ListenSocket, Option<Arc<Tls>>),
+    listener: (ListenSocket, Option<Arc<Tls>>),
     service: SwappableRouter,
     connections_max: usize,
     per_address_max: Option<usize>,
 ) -> HttpServing {
     let limit = AddressLimit::new(per_address_max, connections_max);
+    let addresses = AddressQuota::new("http.max.connections.per.ip", limit, runtime.clock.clone());
+    let clients = (Clients::Api(Shares::new(connections_max)), addresses);
+    serve_clients(runtime, listener, service, connections_max, clients)
+}
+
+fn serve_clients(
+    runtime: &Runtime,
+    (listener, tls): (ListenSocket, Option<Arc<Tls>>),
+    service: SwappableRouter,
+    connections_max: usize,
+    (clients, addresses): (Clients, AddressQuota),
+) -> HttpServing {
     let tasks = runtime.tasks.child();
     let server = Arc::new(Server {
         service,
         tls,
-        shares: Shares::new(connections_max),
-        addresses: AddressQuota::new("http.max.connections.per.ip", limit, runtime.clock.clone()),
+        clients,
+        addresses,
         tasks: tasks.clone(),
         clock: runtime.clock.clone(),
     });
@@ -244,10 +281,17 @@ fn serve_router(
     HttpServing { tasks, server }
 }
 
+/// The kind of clients that a listener has.
+enum Clients {
+    Api(Shares),
+    #[cfg(feature = "sql")]
+    Pages,
+}
+
 struct Server {
     service: SwappableRouter,
     tls: Option<Arc<Tls>>,
-    shares: Shares,
+    clients: Clients,
     addresses: AddressQuota,
     tasks: Tasks,
     clock: Arc<dyn Clock>,
@@ -261,7 +305,8 @@ impl Server {
                     let Some(address_permit) = self.addresses.take(from.ip()) else {
                         continue;
                     };
-                    if admission.is_full() {
+                    // Idle connections of pages normally fill their listener, and give way.
+                    if admission.is_full() && matches!(self.clients, Clients::Api(_)) {
                         tracing::warn!(
                             "the limit of HTTP connections is reached; new connections wait"
                         );
@@ -294,29 +339,9 @@ impl Server {
         if let Socket::Tcp(stream) = &stream {
             let _ = stream.set_nodelay(true);
         }
-        let client = Arc::new(HttpClient::new(
-            ticket,
-            self.shares.clone(),
-            self.tasks.shutdown(),
-        ));
-        let service = |principal| {
-            SwappableRouter(
-                self.service.0.clone(),
-                Some(Peer {
-                    address,
-                    has_tls: self.tls.is_some(),
-                    principal,
-                    connection: client.clone(),
-                }),
-            )
-        };
         let (tls, stream) = match (&self.tls, stream) {
             (Some(tls), Socket::Tcp(stream)) => (tls, stream),
-            (_, stream) => {
-                return self
-                    .connection(stream, service(None), client.revoked())
-                    .await;
-            }
+            (_, stream) => return self.serve_client(stream, address, None, ticket).await,
         };
         let shutdown = self.tasks.shutdown();
         let tls_stream = tokio::select! {
@@ -327,11 +352,41 @@ impl Server {
         match tls_stream {
             Ok(stream) => {
                 let principal = millstream_net::principal(stream.get_ref().1.peer_certificates());
-                self.connection(stream, service(principal), client.revoked())
-                    .await;
+                self.serve_client(stream, address, principal, ticket).await;
             }
             Err(error) => {
                 tracing::debug!(%address, %error, "the TLS handshake of an HTTP connection failed")
+            }
+        }
+    }
+
+    /// `principal` is that of the client's certificate.
+    async fn serve_client(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        address: IpAddr,
+        principal: Option<String>,
+        ticket: Arc<Ticket>,
+    ) {
+        match &self.clients {
+            Clients::Api(shares) => {
+                let client = HttpClient::new(ticket, shares.clone(), self.tasks.shutdown());
+                let client = Arc::new(client);
+                let service = self.service.with_client(Peer {
+                    address,
+                    has_tls: self.tls.is_some(),
+                    principal,
+                    connection: client.clone(),
+                });
+                self.connection(stream, service, client.revoked()).await;
+            }
+            #[cfg(feature = "sql")]
+            Clients::Pages => {
+                let page = super::live::connection(ticket, self.clock.clone());
+                let stream = super::write_timeout::WriteTimeout::new(stream);
+                let service = self.service.with_client(page);
+                self.connection(stream, service, std::future::pending())
+                    .await;
             }
         }
     }
@@ -350,6 +405,13 @@ impl Server {
         protocol
             .timer(TokioTimer::new())
             .header_read_timeout(HEADER_TIMEOUT);
+        #[cfg(feature = "sql")]
+        if matches!(self.clients, Clients::Pages) {
+            // Without `writev`, a copy of an unsent answer would outlast its lease.
+            protocol
+                .max_buf_size(millstream_live::CONNECTION_BYTES)
+                .writev(true);
+        }
         let connection = protocol.serve_connection(TokioIo::new(stream), service);
         let shutdown = self.tasks.shutdown();
         let clock = self.clock.clone();

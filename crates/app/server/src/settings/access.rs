@@ -48,6 +48,8 @@ pub struct AuditRetention {
 #[derive(Debug, Clone)]
 pub struct ProviderSettings {
     pub keys: Url,
+    /// Name of the option that has set `keys`.
+    pub keys_option: &'static str,
     pub refresh: Duration,
     pub validator: Validator,
 }
@@ -115,11 +117,10 @@ fn policy(values: &Values<'_>) -> Result<Policy, SettingsError> {
 }
 
 fn provider(values: &Values<'_>) -> Result<ProviderSettings, SettingsError> {
-    let keys = Url::parse(values.text(KEYS_URL)).ok().filter(is_trusted);
-    let expected = "the identity provider's keys for OAUTHBEARER: https://HOST/PATH, file:///PATH, or http: on localhost";
     let issuer = values.text("sasl.oauthbearer.expected.issuer");
     Ok(ProviderSettings {
-        keys: keys.ok_or_else(|| invalid(values, KEYS_URL, expected))?,
+        keys: keys_url(values, KEYS_URL)?,
+        keys_option: KEYS_URL,
         refresh: Duration::from_millis(values.number("sasl.oauthbearer.jwks.endpoint.refresh.ms")?),
         validator: Validator {
             issuer: (!issuer.is_empty()).then(|| issuer.to_owned()),
@@ -128,6 +129,13 @@ fn provider(values: &Values<'_>) -> Result<ProviderSettings, SettingsError> {
             clock_skew_ms: values.number::<i64>("sasl.oauthbearer.clock.skew.seconds")? * 1_000,
         },
     })
+}
+
+pub(super) fn keys_url(values: &Values<'_>, option: &'static str) -> Result<Url, SettingsError> {
+    let keys = Url::parse(values.text(option)).ok().filter(is_trusted);
+    let expected =
+        "the identity provider's keys: https://HOST/PATH, file:///PATH, or http: on localhost";
+    keys.ok_or_else(|| invalid(values, option, expected))
 }
 
 /// Returns whether the URL is safe from tampering on the network. An attacker who replaces the keys
@@ -146,7 +154,7 @@ fn is_trusted(url: &Url) -> bool {
     }
 }
 
-fn invalid(values: &Values<'_>, name: &'static str, expected: &str) -> SettingsError {
+pub(super) fn invalid(values: &Values<'_>, name: &'static str, expected: &str) -> SettingsError {
     SettingsError::Value {
         name,
         value: values.text(name).to_owned(),

@@ -216,6 +216,7 @@ pub fn node_definitions() -> impl Iterator<Item = &'static ConfigDef> {
         .chain(super::access::ACCESS_CONFIGS)
         .chain(super::http::CONFIGS)
         .chain(super::postgres::CONFIGS)
+        .chain(super::live::CONFIGS)
 }
 
 /// All options of a node, sorted by name: its own, the broker's, and the defaults of topic options

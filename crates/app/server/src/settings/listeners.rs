@@ -172,7 +172,7 @@ fn reject_unknown_listeners(
     let is_unknown = |name: &&String| {
         let has_prefix = |one: &KafkaListener| name.starts_with(&prefix(&one.name));
         !listeners.iter().any(has_prefix)
-            && !["http", "postgres"]
+            && !["http", "postgres", "live"]
                 .iter()
                 .any(|other| name.starts_with(&(prefix(other) + "ssl.")))
     };
