@@ -19,6 +19,9 @@ from confluent_kafka import Consumer, KafkaError, TopicPartition
 PART = sys.argv[1]
 FOLDER = pathlib.Path(tempfile.mkdtemp())
 TOPICS_MAX = 100
+# Names of topics in the last round of a load. Each shard has half of them, so they compete for the limit.
+KINDS = 150
+RECORDS = 3000
 ROUTE = """export function process(record, out) {
   for (const topic of record.json().to) out.row({ topic, headers: [["h", "1"]] });
 }"""
@@ -88,10 +91,11 @@ def refusals():
         has(cli(f"{deploy} {options}", fails=True), expected)
 
     # The owner comes second.
-    cli("function deploy first route.js --input in --to late.* --to queue.late*")
+    cli("function deploy first route.js --input in --to late.* --to queue.late* --to bus.late*")
     for line in [
         "sql -c 'CREATE MATERIALIZED VIEW \"late.n\" AS SELECT count(*) FROM \"in\"'",
         "queue create later",
+        "bus create later",
         "connector create late --type postgres-cdc --set url=postgres://app@127.0.0.1:1/shop --set tables=t",
     ]:
         has(cli(line, fails=True), 'function "first" can write')
@@ -102,8 +106,8 @@ def refusals():
 
 
 def rights():
-    cli("user create ann --role none", "ann-password\n")
     cli("acl create ann --team ann")
+    cli("user create ann --role none", "ann-password\n")
     cli("acl create ann --topic in --operation read")
     deploy = "function deploy ann.f route.js --input in --to e.*"
     whole = "--topic e. --prefixed --operation write,create"
@@ -171,7 +175,7 @@ def error_policy():
     spec = describe("f")["spec"]
     cli("wait")
     cli("topic delete e.new")
-    tried = requests.post(f"{URL}/v1/functions/test", json={"name": "f", "spec": spec, "topic": "in", "last": 1}, timeout=60)
+    tried = requests.post(f"{URL}/v1/components/test", json={"name": "f", "spec": spec, "topic": "in", "last": 1}, timeout=60)
     equal(tried.json()["records"][0]["outputs"][0]["topic"], "e.new")
     assert "e.new" not in topics("e.")
 
@@ -221,11 +225,6 @@ def project():
     has(cli("apply -C p --preview --since 1h"), "it chooses its topics by a prefix")
     write("p/project.toml", f'name = "p"\n[topic.p_in]\n{function}')
     has(cli("apply -C p --prune --accept-loss topic/p.declared", fails=True), "function/p uses it")
-
-
-# The shards compete for the last topics: each has names of its own, and both have more than half.
-KINDS = 150
-RECORDS = 3000
 
 
 def load(number):

@@ -138,6 +138,17 @@ impl Caller {
         self.allows(&self.target_of(Intent::Control, &deployment.key))
     }
 
+    /// Adds the topics that a new object will own, for one that is not stored with
+    /// [`Intent::Store`]. The target is refused if the prefix of a function matches one of them.
+    #[must_use]
+    pub fn owning(&self, mut target: Target, topics: &[String]) -> Target {
+        target.conflict = self.prefix_conflict(&Footprint {
+            owned: topics.to_vec(),
+            ..Footprint::default()
+        });
+        target
+    }
+
     /// Describes a topic that one object owns and another's prefix matches, if `next` is one of them.
     fn prefix_conflict(&self, next: &Footprint) -> Option<String> {
         self.graph().objects().find_map(|other| {

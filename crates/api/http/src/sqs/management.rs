@@ -137,9 +137,15 @@ impl Call {
             );
             return Err(AwsError::new("QueueNameExists", message));
         }
+        let name = WorkQueue::own_topic(&document.name);
+        let owned = match spec.returned_topic(&document.name) {
+            Some(returned) => vec![returned],
+            None => vec![name.clone(), Delay::topic(&name)],
+        };
+        let target = Target::new("queue", &document.name);
+        self.caller.check(&self.caller.owning(target, &owned))?;
         self.check_redrive(&document.name, &spec)?;
         self.set_start(&document.name, &spec).await?;
-        let name = WorkQueue::own_topic(&document.name);
         let mut configs = topic_options(spec.retention_seconds);
         let takes_over = spec.topic.is_none() && self.node.topics.is_copy(&name);
         // The queue exists as soon as it has its document and its topic, so the options come first.

@@ -78,6 +78,7 @@ pub async fn create_bus(
 ) -> ApiResult<()> {
     let topic = new_topic(name, partitions);
     let target = Target::new("bus", name).needs(Right::Create(&topic.name));
+    let target = caller.owning(target, std::slice::from_ref(&topic.name));
     let cluster = node.cluster.clone();
     let work = async move { cluster.create_topic(topic).await };
     caller.perform("create", target, work).await?;
