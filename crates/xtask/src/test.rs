@@ -182,6 +182,10 @@ const LONG: &[Check] = &[
          cargo test --workspace --test e2e mongodb -- --ignored --nocapture",
     ),
     Check(
+        "all-replayed-taps",
+        "cargo test --workspace --test e2e taps:: -- --ignored",
+    ),
+    Check(
         "all-table-commits",
         "MILLSTREAM_SCALE=250 MILLSTREAM_SEEDS=20 cargo test --workspace --test table",
     ),
