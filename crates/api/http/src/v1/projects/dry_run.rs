@@ -421,7 +421,13 @@ impl<'a> Trial<'a> {
             // A misspelled type or section leaves its secrets unmasked.
             self.change.fields.clear();
         }
-        self.defer(checked.map_err(ApiError))?;
+        match checked {
+            // Only the operator can allow a program or a folder, so no earlier step resolves this.
+            Err(error) if is_connector && error.kind == ErrorKind::Unauthorized => {
+                return Err(ApiError(error));
+            }
+            checked => self.defer(checked.map_err(ApiError))?,
+        }
         if is_connector && may_probe {
             self.probe(&next).await?;
         }
