@@ -5,7 +5,7 @@
 
 use crate::dialect::texts;
 use millstream_connector_database::source::{Column, Table, TableName, Type};
-use millstream_schema::keyword;
+use millstream_schema::{Comparison, keyword};
 use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::Value;
@@ -127,7 +127,14 @@ impl<'de> Visitor<'de> for Properties {
 
 fn column((name, kind): (String, Type)) -> Column {
     let native = NAMES.iter().find(|(known, _)| *known == kind);
-    Column::new(name, kind, native.map_or("", |(_, native)| *native))
+    Column {
+        comparison: match kind {
+            Type::Numeric { .. } => Some(Comparison::Number),
+            Type::Json => Some(Comparison::Opaque),
+            _ => None,
+        },
+        ..Column::new(name, kind, native.map_or("", |(_, native)| *native))
+    }
 }
 
 /// Returns the type of a property, or `None` if it allows only null.

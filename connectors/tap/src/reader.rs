@@ -5,9 +5,8 @@
 //! times per second.
 
 use crate::config::{Config, Rotations};
-use crate::dialect::{Dialect, States, Stream};
+use crate::dialect::{Dialect, Stream};
 use crate::discovery::{Discovery, check_selection};
-use crate::position::Position;
 use crate::run::{End, Run, task_error};
 use crate::session::Session;
 use crate::settings::Settings;
@@ -22,7 +21,6 @@ use millstream_record::Columns;
 use millstream_runtime::Backoff;
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,19 +57,8 @@ impl Reader {
         rotations: &Rotations,
         context: SourceContext,
     ) -> Result<Self, Error> {
-        let position = context.position.as_ref().map(Position::parse).transpose()?;
-        let session = Session {
-            dialect,
-            settings: settings.clone(),
-            config: Config::new(settings, rotations, &context.runtime),
-            context,
-            position: position.unwrap_or_default(),
-            states: States::new(),
-            selected: Vec::new(),
-            warnings: BTreeSet::new(),
-            stored_states: States::new(),
-            stored_rotation: None,
-        };
+        let config = Config::new(settings, rotations, &context.runtime);
+        let session = Session::new(dialect, settings.clone(), context, config)?;
         session.report();
         Ok(Self {
             step: Step::Load,

@@ -4,7 +4,7 @@ use crate::config::Config;
 use crate::dialect::{Dialect, States, Stream};
 use crate::position::{Position, Stage};
 use crate::settings::Settings;
-use millstream_connect::{OperatorError, SourceContext};
+use millstream_connect::{Error, OperatorError, SourceContext};
 use millstream_record::Columns;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,15 +24,36 @@ pub struct Session {
     pub position: Position,
     pub states: States,
     /// The selected streams of the last discovery.
-    pub selected: Vec<String>,
+    selected: Vec<String>,
     /// Reasons why a topic can differ from its stream, as of the last complete run.
     pub warnings: BTreeSet<String>,
     /// The entries of the state topic, including those of the returned batches.
-    pub stored_states: States,
-    pub stored_rotation: Option<String>,
+    stored_states: States,
+    stored_rotation: Option<String>,
 }
 
 impl Session {
+    pub fn new(
+        dialect: &'static dyn Dialect,
+        settings: Arc<Settings>,
+        context: SourceContext,
+        config: Config,
+    ) -> Result<Self, Error> {
+        let position = context.position.as_ref().map(Position::parse).transpose()?;
+        Ok(Self {
+            dialect,
+            settings,
+            context,
+            config,
+            position: position.unwrap_or_default(),
+            states: States::new(),
+            selected: Vec::new(),
+            warnings: BTreeSet::new(),
+            stored_states: States::new(),
+            stored_rotation: None,
+        })
+    }
+
     /// Reads the state topic.
     pub async fn load(&mut self) -> Result<(), OperatorError> {
         let (_, mut reader) = self.context.handle.state().await?;
