@@ -114,6 +114,10 @@ class Tap:
     def command(self, verb, *more):
         return run(f"connector {verb} {self.name}", *more)
 
+    def pause(self):
+        self.command("pause")
+        eventually(lambda: self.status()["state"] == "paused")
+
     def status(self):
         return json.loads(self.command("describe", "-o", "json"))["status"]
 
@@ -204,7 +208,7 @@ def node_loss():
         tap, check = shop(dialect, f"loss_{number}")
         tap.write(hold=f"{len(tap.lines) - 4}\n")
         tap.create()
-        eventually(lambda: tap.runs() and attempt(f"topic describe {tap.name}.people")[0] == 0 and tap.ids() == [1, 3])
+        eventually(lambda: attempt("sql -c", f'SELECT id FROM "{tap.name}.people"')[0] == 0 and tap.ids() == [1, 3])
         shops.append((tap, check))
     before = {tap.name: (node_of(tap.given("pid").strip()), tap.runs()) for tap, _ in shops}
     for tap, _ in shops:
@@ -411,19 +415,30 @@ def deletes():
         state = tap.given("state.json")
         assert "line_recent" in state and "line_people" not in state, state
         for prepare, outcome, text in runs if dialect == "airbyte" else runs[:-2]:
-            tap.command("pause")
+            tap.pause()
             prepare(tap.declare(streams))
             tap.command("resume")
             contains(tap.error() if outcome == "error" else tap.wait().status()["progress"]["warnings"][0], text)
             equal(tap.ids(), [1, 2])
-            tap.command("pause")
+            tap.pause()
             tap.declare(streams).rows(person(1), person(2)).write(after="")
             tap.command("resume")
             equal(tap.wait().status()["progress"]["warnings"], [])
-        tap.command("pause")
+        tap.pause()
         tap.declare(streams).rows(person(1), person(3)).command("resume")
         equal((tap.wait().ids(), tap.ids("recent")), ([1, 3], [1]))
         equal([(json.loads(it["key"])["id"], it["value"] is not None) for it in tap.events()], [(1, True), (2, True), (3, True), (2, False)])
+
+
+def forgotten(tap, *commands):
+    """Returns the streams whose part of the state the first run after the commands does not get."""
+    tap.pause()
+    number = tap.runs() + 1
+    for command in commands:
+        run(command)
+    tap.command("resume")
+    state = tap.wait().given("state.json", number)
+    return [it for it in ["people", "orders", "clicks"] if f"line_{it}" not in state]
 
 
 def snapshots():
@@ -432,28 +447,23 @@ def snapshots():
         tap.rows(person(1), stream="orders").state("orders", cursor=int(DIGITS)).rows(person(1), stream="clicks").state("clicks")
         tap.rows(person(1), person(2)).state().create().wait()
 
-        def forgotten(*commands):
-            """Returns the streams for which the first run after the commands gets no state."""
-            tap.command("pause")
-            eventually(lambda: tap.status()["state"] == "paused")
-            number = tap.runs() + 1
-            for command in commands:
-                run(command)
-            tap.command("resume")
-            state = tap.wait().given("state.json", number)
-            assert ("line_orders" in state) == (DIGITS in state), state
-            return [it for it in ["people", "orders", "clicks"] if f"line_{it}" not in state]
-
         snapshot = f"connector snapshot {tap.name} --no-wait"
-        equal(forgotten(), [])
-        equal(forgotten(f"{snapshot} people"), ["people"])
+        equal(forgotten(tap), [])
+        equal(forgotten(tap, f"{snapshot} people"), ["people"])
+        contains(tap.given("state.json"), DIGITS)
         equal((len(tap.records()), len(tap.events())), (4, 2))
-        equal(forgotten(f"topic delete {tap.name}.people --yes"), ["people"])
+        equal(forgotten(tap, f"topic delete {tap.name}.people --yes"), ["people"])
         equal(tap.ids(), [1, 2])
-        equal(forgotten(snapshot), ["people", "orders"])
-        equal(forgotten(f"connector reset {tap.name} --to earliest --yes"), ["people", "orders", "clicks"])
+        equal(forgotten(tap, snapshot), ["people", "orders"])
+        equal(forgotten(tap, f"connector reset {tap.name} --to earliest --yes"), ["people", "orders", "clicks"])
         contains(attempt(f"{snapshot} clicks")[1], "has no key")
         contains(attempt(f"{snapshot} peple")[1], "its tables are clicks, orders, people")
+
+    # A state without bookmarks has no part of one stream.
+    tap = Tap("singer", "opaque", {"people": PEOPLE, "orders": PEOPLE})
+    tap.print({"type": "STATE", "value": {"line_people": 9, "line_orders": 9}}).save().create().wait()
+    equal(forgotten(tap), ["clicks"])
+    equal(forgotten(tap, f"connector snapshot {tap.name} people --no-wait"), ["people", "orders", "clicks"])
 
 
 def floods():
@@ -497,7 +507,7 @@ def secrets():
 
         # The token of a run that fails is stored, and its error is masked.
         tap.write(after='[ $mode != read ] || exit 3')
-        attempt(f"wait connector/{tap.name} --timeout 1")
+        tap.command("restart")
         shown.append(tap.error())
         contains(shown[-1], "exit code 3", '"token":"***"')
         tap.rows(person("HUSH-100")).write(after="")
@@ -513,10 +523,19 @@ def secrets():
         tap.wait()
         shown.append(tap.command("logs"))
         assert not any("HUSH" in text or "void" in text for text in shown), shown
+    tap = Tap("airbyte", "check")
     contains(attempt(f"connector validate {tap.options()} -s", 'secrets={"pin": 1234}')[1], "secrets.pin: expected a text")
     failed = {"type": "CONNECTION_STATUS", "connectionStatus": {"status": "FAILED", "message": "no such token: HUSH-1"}}
     tap.write(before=f"echo '{json.dumps(failed)}'")
     contains(attempt(f"connector validate {tap.options()} -s secrets.token=HUSH-1")[1], "its check has failed: no such token: ***")
+
+
+def secrets_after_restart():
+    """Only the state topic has the tokens now."""
+    for dialect in DIALECTS:
+        run(f"wait connector/{dialect}_secrets")
+        lines = run(f"connector logs {dialect}_secrets")
+        assert "stdout ***" in lines and "HUSH" not in lines and "void" not in lines, lines
 
 
 def project():

@@ -13,36 +13,42 @@ fn settings() -> [String; 2] {
     ]
 }
 
-fn check(case: &str) {
-    let node = Node::start(&settings().each_ref().map(String::as_str));
+fn start() -> Node {
+    Node::start(&settings().each_ref().map(String::as_str))
+}
+
+fn check(node: &Node, case: &str) {
     node.check_with("taps.py", &[case, node.folder().to_str().unwrap()]);
     assert!(!node.log().contains("HUSH"), "the log has a secret");
 }
 
 #[test]
 fn every_row_arrives_through_a_kill_at_each_line() {
-    check("kills_in_turn");
+    check(&start(), "kills_in_turn");
 }
 
 #[test]
 fn json_schemas_become_columns() {
-    check("types");
+    check(&start(), "types");
 }
 
 #[test]
 fn rotated_tokens_are_kept_and_no_secret_is_shown() {
-    check("secrets");
+    let mut node = start();
+    check(&node, "secrets");
+    node.kill_and_restart();
+    check(&node, "secrets_after_restart");
 }
 
 #[test]
 fn a_project_declares_a_tap() {
-    check("project");
+    check(&start(), "project");
 }
 
 #[test]
 #[ignore = "long: a step of --all"]
 fn every_row_arrives_after_a_first_run_that_dies_at_any_line() {
-    check("kills_of_first_runs");
+    check(&start(), "kills_of_first_runs");
 }
 
 #[test]
@@ -59,35 +65,35 @@ fn every_row_arrives_through_the_loss_of_a_node() {
 #[test]
 #[ignore = "long: a step of --all"]
 fn misfits_and_broken_rows_follow_the_error_policy() {
-    check("misfits");
+    check(&start(), "misfits");
 }
 
 #[test]
 #[ignore = "long: a step of --all"]
 fn a_schema_can_change_between_runs() {
-    check("schema_changes");
+    check(&start(), "schema_changes");
 }
 
 #[test]
 #[ignore = "long: a step of --all"]
 fn each_selected_stream_has_a_topic_of_its_own() {
-    check("names");
+    check(&start(), "names");
 }
 
 #[test]
 #[ignore = "long: a step of --all"]
 fn only_a_complete_run_deletes_absent_keys() {
-    check("deletes");
+    check(&start(), "deletes");
 }
 
 #[test]
 #[ignore = "long: a step of --all"]
 fn a_snapshot_forgets_the_state_of_one_stream() {
-    check("snapshots");
+    check(&start(), "snapshots");
 }
 
 #[test]
 #[ignore = "long: a step of --all"]
 fn a_flood_loses_no_row() {
-    check("floods");
+    check(&start(), "floods");
 }
