@@ -161,10 +161,12 @@ fn plain_type(name: &str, property: &Value) -> Type {
         .is_some_and(|it| it > i64::MAX as f64);
     match (name, format, refinement) {
         ("boolean", ..) => Type::Boolean,
-        ("integer" | "number" | "string", "singer.decimal", _)
+        ("integer" | "number" | "string", "singer.decimal" | "x-singer.decimal", _)
         | ("integer" | "number" | "string", _, "big_integer" | "big_number") => NUMERIC,
         ("integer", ..) if is_wide => NUMERIC,
         ("integer", ..) | ("number", _, "integer") => Type::Int64,
+        // Taps for databases give the scale of a decimal in this way.
+        ("number", ..) if property["multipleOf"].is_number() => NUMERIC,
         ("number", ..) => Type::Float64,
         ("string", "date-time", "timestamp_without_timezone") => TIMESTAMP,
         ("string", "date-time", _) => TIMESTAMP_TZ,

@@ -259,6 +259,8 @@ TYPES = [
     ({}, "true", "jsonb", "true"),
     (True, "1", "jsonb", "1"),
     ({"type": "null"}, "null", "jsonb", None),
+    ({"type": "string", "format": "x-singer.decimal"}, '"1.10"', "numeric", "1.10"),
+    ({"type": "number", "multipleOf": 1e-05}, f"{DIGITS}.12345", "numeric", f"{DIGITS}.12345"),
 ]
 
 
