@@ -193,6 +193,7 @@ fn every_route_audits_its_refusal_and_its_change() {
         "/test ",
         "/validate ",
         "/discover ",
+        "/form ",
         "/dry-run ",
         "/compatibility",
         "/records {",

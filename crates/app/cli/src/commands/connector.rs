@@ -56,7 +56,7 @@ enum Verb {
         #[command(flatten)]
         routing: Routing,
     },
-    /// List the tables that a database source can read.
+    /// List the tables of a database, or the streams of a tap.
     Discover(Settings),
     /// Print the spec for a configuration of Kafka Connect: Debezium's source for PostgreSQL or
     /// MySQL, or a JDBC sink. Keys without an equivalent are named, and those that would change
