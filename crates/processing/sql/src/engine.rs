@@ -523,7 +523,10 @@ pub(crate) async fn physical_plan(
     context: &Arc<Context>,
     logical: &LogicalPlan,
 ) -> Result<(LogicalPlan, Arc<dyn ExecutionPlan>), DataFusionError> {
-    let optimized = optimize(state, logical)?;
+    let optimized = match crate::few_rows::optimize(state, logical) {
+        Some(optimized) => optimized,
+        None => optimize(state, logical)?,
+    };
     if files::plan::keeps_order(&optimized)? {
         state.config_mut().options_mut().execution.target_partitions = 1;
     }

@@ -23,6 +23,7 @@ mod counters;
 mod dataflow;
 mod distributed;
 mod engine;
+mod few_rows;
 mod files;
 mod index;
 mod key_lookup;

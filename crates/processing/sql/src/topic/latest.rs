@@ -10,6 +10,8 @@
 mod newest;
 mod wanted;
 
+pub(crate) use wanted::selects_keys;
+
 use super::key_identity::KeyIdentity;
 use super::layout::{KEY, Part, Rows, TYPED_KEY};
 use super::primary_key::{is_sql_table, primary_key};
@@ -155,7 +157,7 @@ impl TableProvider for LatestTable {
         let is_large = is_large(&table).await?;
         let key_columns = wanted::key_columns(&self.table);
         let mut on_keys = filters.to_vec();
-        on_keys.retain(|filter| wanted::selects_keys(filter, &key_columns));
+        on_keys.retain(|filter| selects_keys(filter, &key_columns));
         let named = wanted::named(&on_keys, &identity).filter(|_| !identity.needs_headers());
         let condition = if named.is_none() && is_large {
             wanted::condition(&on_keys, state, &schema)

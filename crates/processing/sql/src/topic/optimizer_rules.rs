@@ -55,7 +55,11 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
             rule: Arc::new(KeepFiltersFirst(rule)),
             skips: |node| is_projecting_filter(node) || has_guarded_pairs(node),
         }),
-        _ => rule,
+        "SanityCheckPlan" => rule,
+        _ => Arc::new(ConditionalRule {
+            rule,
+            skips: |_| false,
+        }),
     };
     // This rule would merge a filter with its guard. Topics take only the filters of the later one.
     let rules = rules.filter(|rule| rule.name() != "FilterPushdown");
@@ -119,7 +123,8 @@ impl PhysicalOptimizerRule for KeepSorts {
     }
 }
 
-/// A rule that is not applied to plans with an operator for which `skips` is true.
+/// A rule that is not applied to plans with an operator for which `skips` is true, nor to those of
+/// [`crate::few_rows`], which turns off the repartitioning.
 #[derive(Debug)]
 struct ConditionalRule {
     rule: Rule,
@@ -132,7 +137,9 @@ impl PhysicalOptimizerRule for ConditionalRule {
         plan: Arc<dyn ExecutionPlan>,
         config: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-        if plan.exists(|node| Ok((self.skips)(node.as_ref())))? {
+        if !config.optimizer.enable_round_robin_repartition
+            || plan.exists(|node| Ok((self.skips)(node.as_ref())))?
+        {
             Ok(plan)
         } else {
             self.rule.optimize(plan, config)

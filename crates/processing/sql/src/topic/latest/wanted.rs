@@ -54,7 +54,7 @@ pub(super) fn key_columns(table: &TopicTable) -> Vec<String> {
 
 /// Returns whether a filter only compares one of these columns, or a field of it, with constants.
 /// Such a filter cannot fail on a superseded record.
-pub(super) fn selects_keys(filter: &Expr, columns: &[String]) -> bool {
+pub(crate) fn selects_keys(filter: &Expr, columns: &[String]) -> bool {
     let column = |operand: &Expr| match operand {
         Expr::ScalarFunction(call) if call.name() == "get_field" => {
             call.args.first()?.try_as_col().cloned()
