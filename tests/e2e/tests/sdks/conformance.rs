@@ -14,19 +14,16 @@ fn rust_conforms() {
 #[test]
 fn javascript_conforms() {
     suite("js");
-    prefixes(&guest::conformance("js"));
 }
 
 #[test]
 fn python_conforms() {
     suite("python");
-    prefixes(&guest::conformance("python"));
 }
 
 #[test]
 fn go_conforms() {
     suite("go");
-    prefixes(&guest::conformance("go"));
     let source = include_str!("../../../guests/conformance-go/main.go");
     let panics = (1..)
         .zip(source.lines())
@@ -45,7 +42,7 @@ fn go_conforms() {
 fn suite(language: &str) {
     let guest = guest::conformance(language);
     for part in [
-        context, values, outputs, state, timers, order, tables, http, timeouts, faults,
+        context, values, outputs, prefixes, state, timers, order, tables, http, timeouts, faults,
     ] {
         part(&guest);
     }
