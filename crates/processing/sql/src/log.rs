@@ -137,10 +137,7 @@ impl Log {
         if let Some(bounds) = known.get(&partition) {
             return Ok(*bounds);
         }
-        let topics = self.topics.clone();
-        let bounds = self
-            .run(async move { topics.bounds(partition).await })
-            .await??;
+        let bounds = self.topics.bounds(partition).await?;
         known.insert(partition, bounds);
         Ok(bounds)
     }

@@ -172,7 +172,7 @@ fn a_view_without_a_key_answers_while_it_is_replaced() {
 }
 
 #[test]
-fn a_lookup_makes_two_calls_to_the_node() {
+fn a_read_by_key_makes_one_call_to_the_node() {
     let node = Node::start(&[]);
     let shop = Shop(&node);
     let view = |columns: &str| format!("{REPLACE} v AS SELECT k, {columns} FROM t GROUP BY k");
@@ -184,8 +184,8 @@ fn a_lookup_makes_two_calls_to_the_node() {
     let done = || node.metric("millstream_query_ms_count");
     let calls = || node.metric("millstream_query_node_calls_total");
     for sql in [
-        "SELECT n FROM v WHERE k = 1",
-        "SELECT * FROM public.v WHERE k = 1",
+        "SELECT n FROM v WHERE k IN (1, 2)",
+        "SELECT * FROM public.v WHERE k >= 1",
         "SELECT n FROM plain WHERE k = 1",
     ] {
         let before = (done(), calls());
@@ -193,7 +193,7 @@ fn a_lookup_makes_two_calls_to_the_node() {
         eventually("both are measured", TIMEOUT, || {
             (done() == before.0 + 2).then_some(())
         });
-        assert_eq!(calls() - before.1, 2 * 2, "{sql}");
+        assert_eq!(calls() - before.1, 2, "{sql}");
     }
 }
 

@@ -40,6 +40,12 @@ pub trait Nodes: Send + Sync + 'static {
 }
 
 impl Engine {
+    /// Returns whether no other node is available.
+    pub(crate) fn is_alone(&self) -> bool {
+        let nodes = self.distribution.nodes.get();
+        nodes.is_none_or(|nodes| nodes.available().len() < 2)
+    }
+
     /// Lets large queries run on all nodes. Only the first call has an effect.
     pub fn use_nodes(&self, nodes: Arc<dyn Nodes>) {
         self.distribution.nodes.get_or_init(|| nodes);

@@ -62,6 +62,8 @@ pub(crate) struct Worker {
     tasks: Tasks,
     /// `None` for a worker outside the pool.
     pool: Option<Arc<Workers>>,
+    /// Set if the process has reported that nothing of its statement is left.
+    pub(super) is_reset: bool,
 }
 
 impl Demand {
@@ -127,11 +129,6 @@ impl Workers {
         }
         let mut worker = Worker::new(process, engine, demand.session)?;
         worker.pool = Some(self.clone());
-        if let Some(services) = worker.process.services.lock().clone() {
-            let _io = self.io.enter();
-            let guard = guard_disk(services, worker.process.switch.clone());
-            worker.tasks.spawn_until_stopped("guard the disk", guard);
-        }
         Ok(Ok(worker))
     }
 
@@ -288,11 +285,12 @@ impl Workers {
     }
 
     /// Keeps a worker if it stops its statement in time and is still small.
-    async fn take_back(self: Arc<Self>, process: Arc<Process>) {
-        let is_idle = tokio::select! {
-            answer = process.switch.link.call("reset", Message::default()) => answer.is_ok(),
-            () = self.runtime.clock.sleep(CANCEL_TIME_MAX) => false,
-        };
+    async fn take_back(self: Arc<Self>, process: Arc<Process>, is_reset: bool) {
+        let is_idle = is_reset
+            || tokio::select! {
+                answer = process.switch.link.call("reset", Message::default()) => answer.is_ok(),
+                () = self.runtime.clock.sleep(CANCEL_TIME_MAX) => false,
+            };
         if is_idle
             && anonymous_bytes(process.id).unwrap_or(0) <= IDLE_BYTES_MAX
             && let Some(memory) = process.memory.upgrade()
@@ -317,12 +315,13 @@ impl Worker {
             files: QueryFiles::new(engine, session.as_ref()),
             session,
             tasks: tasks.clone(),
-            spills: Notify::new(),
+            switch: process.switch.clone(),
         }));
         Ok(Self {
             process,
             tasks,
             pool: None,
+            is_reset: false,
         })
     }
 
@@ -357,7 +356,7 @@ impl Drop for Worker {
         }
         if let Some(pool) = self.pool.as_ref().filter(|_| self.death().is_none()) {
             let _io = pool.io.enter();
-            let returned = pool.clone().take_back(self.process.clone());
+            let returned = pool.clone().take_back(self.process.clone(), self.is_reset);
             pool.runtime
                 .tasks
                 .spawn_until_stopped("reset an SQL worker", returned);
@@ -366,12 +365,10 @@ impl Drop for Worker {
 }
 
 /// Kills a worker that spills while the log needs the disk.
-async fn guard_disk(services: Arc<Services>, switch: KillSwitch) {
-    services.spills.notified().await;
-    let engine = &services.engine;
+pub(super) async fn guard_disk(engine: Arc<Engine>, switch: KillSwitch) {
     loop {
         engine.runtime().clock.sleep(DISK_CHECK_INTERVAL).await;
-        if let Err(error) = crate::spill::check_room(engine).await {
+        if let Err(error) = crate::spill::check_room(&engine).await {
             return switch.kill(error);
         }
     }

@@ -3,10 +3,12 @@
 //! one call, a [`Prefetch`].
 
 use super::Message;
-use super::services::Lookup;
-use crate::{Right, Session};
+use super::services::{Lookup, Read};
+use crate::view::health::OnPartial;
+use crate::{Right, Session, is_sql_table};
 use bytes::Bytes;
 use datafusion::sql::sqlparser::tokenizer::Token;
+use futures::FutureExt;
 use millstream_schema::{key_subject, value_subject};
 use millstream_sql_dialect::{identifier, tokens};
 use serde::{Deserialize, Serialize};
@@ -16,6 +18,8 @@ use std::collections::BTreeSet;
 const TEXT_BYTES_MAX: usize = 4 << 10;
 /// Maximum number of tables and plain views of one query.
 const TABLES_MAX: usize = 8;
+/// The offsets of a table with more partitions are not sent with a query.
+const PARTITIONS_MAX: i32 = 8;
 /// Maximum size of the answers in one message. The worker asks for the others when it needs them.
 const ANSWERS_BYTES_MAX: usize = 32 << 20;
 
@@ -55,16 +59,49 @@ pub(super) fn answers(session: &Session, lookups: Vec<Lookup>) -> impl Iterator<
     fitting.flatten()
 }
 
-/// Takes every word that names a topic or a plain view for a table.
-pub(super) fn expected_lookups(session: &Session, sql: &str) -> Vec<Lookup> {
+/// Returns the answers that go with a query. It takes every word that names a topic or a plain view
+/// for a table.
+pub(super) fn expected_answers(session: &Session, sql: &str) -> Vec<Bytes> {
     let mut lookups = Vec::new();
+    let mut readable = Vec::new();
     for name in tables(session, names(sql), TABLES_MAX) {
         // A refusal is audited, and the word may be no table.
         let is_readable = session.access.may(Right::Read, &name);
         lookups.extend(is_readable.then(|| Lookup::Require(Right::Read, name.clone())));
+        readable.extend(is_readable.then(|| name.clone()));
         lookups.extend(of_table(session, name, is_readable));
     }
-    lookups
+    let mut parts = Vec::from_iter(answers(session, lookups));
+    // The health of a view must not be older than its spec.
+    parts.extend(offsets(session, &readable));
+    parts
+}
+
+/// Like [`answers`], for the health of views and the offsets of tables, as far as they are known at
+/// once. A name may be that of a column, so nothing waits or asks another node.
+fn offsets(session: &Session, names: &[String]) -> Vec<Bytes> {
+    let mut parts = Vec::new();
+    if names.is_empty() || !session.engine.is_alone() {
+        return parts;
+    }
+    let topics = session.engine.topics();
+    let named = names.iter().filter_map(|name| topics.topic(name));
+    for topic in named.filter(|topic| topic.partitions <= PARTITIONS_MAX) {
+        if session.engine.materialized.running(&topic.name).is_some() {
+            let context = session.context();
+            if let Some(Ok(health)) = context.view_health(&topic, OnPartial::Wait).now_or_never() {
+                parts.extend([Message::new(&topic).json, Message::new(&health).json]);
+            }
+        } else if is_sql_table(&topic) {
+            for partition in topic.topic_partitions() {
+                if let Some(Ok(bounds)) = topics.bounds(partition).now_or_never() {
+                    let question = Message::new(&Read::Bounds(partition));
+                    parts.extend([question.json, Message::new(&bounds).json]);
+                }
+            }
+        }
+    }
+    parts
 }
 
 /// Returns the topics and plain views among some names, and those that the views name.

@@ -19,6 +19,7 @@ use millstream_task::{
 };
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use parking_lot::Mutex;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, HashMap};
@@ -106,6 +107,9 @@ impl Proxy {
         topic: &TopicView,
         on_partial: OnPartial,
     ) -> Result<Health, Error> {
+        if let Some(health) = self.take_preloaded(topic) {
+            return Ok(health);
+        }
         let request = Message::new(&(topic, on_partial));
         self.link.call("view health", request).await?.head()
     }
@@ -163,6 +167,13 @@ impl Proxy {
         }
     }
 
+    /// Returns an answer that came with the query only once, because a second call waits for a change.
+    fn take_preloaded<T: DeserializeOwned>(&self, question: &impl Serialize) -> Option<T> {
+        let question = Message::new(question).json;
+        let answer = self.cache.lock().as_mut()?.remove(&question)?;
+        answer.head().ok()
+    }
+
     async fn ask<T: DeserializeOwned>(&self, read: Read) -> Result<T, TaskError> {
         self.link.call("read", Message::new(&read)).await?.head()?
     }
@@ -212,7 +223,11 @@ impl Topics for Proxy {
     }
 
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, TaskError> {
-        self.ask(Read::Bounds(partition)).await
+        let read = Read::Bounds(partition);
+        match self.take_preloaded(&read) {
+            Some(bounds) => Ok(bounds),
+            None => self.ask(read).await,
+        }
     }
 
     async fn log_end(&self, partition: TopicPartition) -> Result<Offset, TaskError> {

@@ -151,10 +151,24 @@ async fn reset(proxy: Arc<Proxy>, runtime: Runtime, compute: Handle, channel: Ch
     while compute.metrics().num_alive_tasks() > 0 {
         runtime.clock.sleep(Duration::from_millis(1)).await;
     }
+    forget_statement(&proxy);
+    channel.serve(channel.send(Message::default())).await;
+}
+
+/// Saves the node its call of [`reset`] if the calling task is all that is left of a statement.
+/// Returns whether it is.
+pub(super) fn try_reset(proxy: &Proxy) -> bool {
+    let is_last = Handle::current().metrics().num_alive_tasks() == 1;
+    if is_last {
+        forget_statement(proxy);
+    }
+    is_last
+}
+
+fn forget_statement(proxy: &Proxy) {
     *PANIC.lock() = None;
     proxy.set_caching(false);
     *proxy.query_time_ms.lock() = None;
-    channel.serve(channel.send(Message::default())).await;
 }
 
 /// Returns the size at which allocations fail. They include the unused capacity of buffers, for

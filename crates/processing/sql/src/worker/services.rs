@@ -1,7 +1,9 @@
 //! The node's answers to the calls of a worker. None of them evaluates an SQL expression.
 
 use super::files::QueryFiles;
+use super::lease::KillSwitch;
 use super::message::malformed;
+use super::pool::guard_disk;
 use super::prefetch::answers;
 use super::{Channel, Message, Prefetch, encode_columns, guest};
 use crate::query::Context;
@@ -13,7 +15,6 @@ use millstream_types::{Offset, TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
 
 /// Time that a failed query waits for the new topic of a view.
 const NEW_TOPIC_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -63,8 +64,7 @@ pub(super) struct Services {
     pub(super) session: Option<Session>,
     pub(super) files: QueryFiles,
     pub(super) tasks: Tasks,
-    /// Notified when the query starts to use the disk.
-    pub(super) spills: Notify,
+    pub(super) switch: KillSwitch,
 }
 
 impl Services {
@@ -96,7 +96,8 @@ impl Services {
             "files" => self.files.serve(request, channel).await,
             "spill" => {
                 crate::spill::check_room(&self.engine).await?;
-                self.spills.notify_one();
+                let guard = guard_disk(self.engine.clone(), self.switch.clone());
+                self.tasks.spawn_until_stopped("guard the disk", guard);
                 channel.send(Message::default()).await
             }
             "view health" => {

@@ -1,7 +1,8 @@
 //! Statements that a node hands to a worker of its pool, with both ends of each call.
 
 use super::message::malformed;
-use super::prefetch::{answers, expected_lookups};
+use super::prefetch::expected_answers;
+use super::serve::try_reset;
 use super::{Channel, Demand, Message, Proxy, Worker, Workers, batch, decode_columns};
 use crate::key_lookup::{Definition, KeyLookup, LookupPlan, PlannedLookup, StatementKey};
 use crate::query::Context;
@@ -55,6 +56,8 @@ struct Progress {
     left_out: Vec<LeftOut>,
     notices: Vec<String>,
     is_last: bool,
+    /// Set if the worker is ready for its next statement.
+    is_reset: bool,
 }
 
 /// A query that can start again in another worker, after it has stopped for lack of memory.
@@ -168,10 +171,9 @@ impl RemoteQuery {
         loop {
             let worker = workers.take_in_turn(&session.engine, &demand).await?;
             let frontend = request.frontend.as_ref().map(|frontend| frontend.save());
-            let lookups = expected_lookups(session, &request.sql);
             let now_ms = session.engine.runtime().clock.now().0;
             let message = Message::new(&(request, goal, frontend, now_ms));
-            let message = message.with(answers(session, lookups));
+            let message = message.with(expected_answers(session, &request.sql));
             let channel = worker.link().open("query", message);
             let answer = channel.next().await;
             match answer {
@@ -260,6 +262,7 @@ impl RemoteRows {
                 return Ok(Some((rows, self)));
             }
             if progress.is_last {
+                self.run.worker.is_reset = progress.is_reset;
                 return Ok(None);
             }
         }
@@ -382,6 +385,7 @@ impl ServedQuery<'_> {
                 left_out: context.counters.left_out(),
                 notices: query.watch_notices()(),
                 is_last,
+                is_reset: is_last && try_reset(self.proxy),
             };
             self.channel
                 .send(Message::new(&progress).with(rows))
