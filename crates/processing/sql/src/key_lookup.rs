@@ -1,5 +1,5 @@
 //! A *key lookup* is a query that selects plain columns of one table, and gives a parameter for
-//! each column of its key. It needs a worker only once.
+//! each column of its key. It needs a worker only once. Values in its text count as parameters.
 //!
 //! The worker that plans it sends a [`LookupPlan`], which has positions and no expressions. The node
 //! keeps that by the statement's text, and answers later runs from the table's index. Each run
@@ -22,8 +22,10 @@ use crate::{Error, Parameter, Request, Right, Session, StreamSpec, batch_bytes};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::CatalogProvider;
+use datafusion::sql::sqlparser::tokenizer::Token;
 use futures::TryStreamExt;
 use millstream_schema::{Registered, key_subject, value_subject};
+use millstream_sql_dialect::{PositionedToken, tokens};
 use millstream_task::TopicView;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -89,6 +91,41 @@ impl StatementKey {
             },
         )
     }
+}
+
+/// Returns the request with a parameter for each integer and plain string after `=`, or `None` if it
+/// has parameters already. Both mean the same, because the planner turns parameters into literals.
+pub(crate) fn with_parameters(request: &Request) -> Option<Request> {
+    let sql = &request.sql;
+    if !request.parameters.is_empty() || sql.len() > TEXT_BYTES_MAX || !sql.contains('=') {
+        return None;
+    }
+    let mut general = request.clone();
+    general.sql.clear();
+    let mut copied = 0;
+    let mut follows_equals = false;
+    for PositionedToken { token, offset } in tokens(sql).ok()? {
+        let value = match &token {
+            Token::Placeholder(_) => return None,
+            Token::Whitespace(_) => continue,
+            _ if !follows_equals => None,
+            Token::Number(digits, false) => digits.parse::<i64>().ok().map(Value::from),
+            Token::SingleQuotedString(text) if !text.contains('\'') => Some(text.as_str().into()),
+            _ => None,
+        };
+        follows_equals = token == Token::Eq;
+        if let Some(value) = value {
+            let rest = sql[offset..].strip_prefix(&token.to_string())?;
+            general.parameters.push(Parameter {
+                value,
+                sql_type: None,
+            });
+            general.sql += &format!("{}${} ", &sql[copied..offset], general.parameters.len());
+            copied = sql.len() - rest.len();
+        }
+    }
+    general.sql += &sql[copied..];
+    Some(general)
 }
 
 impl KeyLookups {

@@ -1,4 +1,4 @@
-"""Prepared lookups by key, which the node answers without a worker. root is an administrator, and ann has no rights.
+"""Lookups by key, with parameters or with values in their text, which the node answers without a worker. root is an administrator, and ann has no rights.
 
 The reference is the same statement with a new comment, which a worker must plan."""
 import base64
@@ -33,15 +33,19 @@ def outcome(sql, values, client=db):
     """Returns the rows or the error's state, the columns and the notices."""
     client.notices.clear()
     try:
-        cursor = client.run(sql, values, prepare=False)
+        cursor = client.run(sql, values or None, prepare=False)
     except psycopg.Error as error:
         return error.sqlstate, None, None
     return cursor.fetchall(), [tuple(column) for column in cursor.description], client.notices[:]
 
 
 def checked(sql, *values, client=db):
-    found = outcome(sql, values, client)
-    same(found, outcome(f"{sql} /* {next(comments)} */", values, client), f"{sql} with {values}")
+    """Also checks the statement with the values in its text, after a run that can keep it."""
+    inline = psycopg.ClientCursor(client.connection).mogrify(sql, values or None)
+    outcome(inline, (), client)
+    for text, parameters in [(inline, ()), (sql, values)]:
+        found = outcome(text, parameters, client)
+        same(found, outcome(f"{text} /* {next(comments)} */", parameters, client), f"{text} with {parameters}")
     return found[0]
 
 
@@ -49,7 +53,7 @@ def kept(sql, *values, client=db):
     """Returns the rows once the statement needs no worker, which can take until its index is built."""
     def runs_in_node():
         before = worker_calls()
-        client.run(sql, values, prepare=False)
+        client.run(sql, values or None, prepare=False)
         return worker_calls() == before
 
     print(sql, values, flush=True)
@@ -83,6 +87,15 @@ for table, cast, values in [("k0", "int", [7, 2**32 + 7, decimal.Decimal("7.4")]
                             ("k4", "uuid", [ID, "x"]), ("k5", "numeric(3, 0)", ["1", "-1.5"]), ("k8", "date", [NOON, NOON])]:
     for value in values:
         checked(f"SELECT * FROM {table} WHERE id = %s::{cast}", value)
+
+# Values in the text
+db.run(r"INSERT INTO k2 VALUES ('it''s', '[2]'), ('7''', '[3]'), ('a\b', '[4]'), ('$1', '[5]')")
+for table, first, others in [("k0", "7", ["007", "8", "'7'", "-7", "7.0", "7e0", "0_7", "7+1", "7::text", "99999999999999999999", "$1"]),
+                             ("k2", "'7'", ["'7'''", "'it''s'", r"'a\b'", r"E'a\b'", "'$1'", "'7'\n'x'", "'7' 'x'", "7", "'7'||'x'", "'7"]),
+                             ("k4", f"'{ID}'::uuid", ["'x'::uuid", "7::uuid", f"'{ID.hex}'::uuid"]), ("k7", "'2024-02-29'", ["19782", "'epoch'"])]:
+    same(len(kept(f"SELECT * FROM {table} WHERE id={first} LIMIT 21")), 1, first)
+    for value in others * 2:
+        checked(f"SELECT * FROM {table} WHERE id={value} LIMIT 21")
 
 # Time zone
 sql = "SELECT id FROM k9 WHERE id = %s"

@@ -5,7 +5,7 @@ use super::saved_views::WithViews;
 use super::{Parameter, Relations, Request, Right, Session, parameters, show, without_rule};
 use crate::catalog::CATALOG;
 use crate::engine::execute_plan;
-use crate::key_lookup::{Definition, LookupPlan, PlannedLookup};
+use crate::key_lookup::{Definition, LookupPlan, PlannedLookup, with_parameters};
 use crate::query::Context;
 use crate::stream::compile::refuse_encoded;
 use crate::view::bindings::VIEW_DEPTH_MAX;
@@ -148,11 +148,7 @@ impl Planner {
     }
 
     /// Plans a key lookup again without the values of its parameters.
-    async fn lookup(
-        &self,
-        state: &mut SessionState,
-        mut request: Request,
-    ) -> Option<PlannedLookup> {
+    async fn lookup(&self, state: &mut SessionState, request: Request) -> Option<PlannedLookup> {
         // The definition of a lookup covers only one table, and no view or inlined function.
         if self.has_views.load(Ordering::Relaxed)
             || !self.context.functions.bound.lock().is_empty()
@@ -160,6 +156,7 @@ impl Planner {
         {
             return None;
         }
+        let mut request = with_parameters(&request).unwrap_or(request);
         request.parameters.fill(Parameter::default());
         let planned = self
             .plan(state, &request, &Goal::ParameterTypes)

@@ -4,7 +4,9 @@ use super::message::malformed;
 use super::prefetch::expected_answers;
 use super::serve::try_reset;
 use super::{Channel, Demand, Message, Proxy, Worker, Workers, batch, decode_columns};
-use crate::key_lookup::{Definition, KeyLookup, LookupPlan, PlannedLookup, StatementKey};
+use crate::key_lookup::{
+    Definition, KeyLookup, LookupPlan, PlannedLookup, StatementKey, with_parameters,
+};
 use crate::query::Context;
 use crate::session::{Goal, lists_queries};
 use crate::{Engine, Error, LeftOut, Request, Session, SqlFunction, Stats, StreamKind};
@@ -67,6 +69,8 @@ struct RemoteQuery {
     context: Arc<Context>,
     request: Request,
     goal: Goal,
+    /// Key under which the query is kept if it is a lookup.
+    key: Option<StatementKey>,
 }
 
 struct RemoteRows {
@@ -119,10 +123,14 @@ impl Workers {
         request: Request,
         mut goal: Goal,
     ) -> Result<SendableRecordBatchStream, Error> {
-        let key = StatementKey::of(&request);
-        match key.map(|key| self.lookups.get(&key, &session, &context)) {
+        let general = with_parameters(&request);
+        let key = StatementKey::of(general.as_ref().unwrap_or(&request));
+        match key
+            .as_ref()
+            .map(|key| self.lookups.get(key, &session, &context))
+        {
             Some(Some(lookup)) => {
-                let request = request.clone();
+                let request = general.unwrap_or_else(|| request.clone());
                 let goal = goal.clone();
                 let context = context.clone();
                 let run = Box::pin(async move { lookup.run(&request, &goal, &context).await });
@@ -144,6 +152,7 @@ impl Workers {
             context,
             request,
             goal,
+            key,
         };
         let run = Box::pin(query.start()).await?;
         let schema = run.schema.clone();
@@ -206,7 +215,7 @@ impl RemoteQuery {
         context.log.require_readable()?;
         context.counters.warn(planned.warnings);
         let schema = batch::decode(&answer.part(0)?)?.schema();
-        if let Some(((plan, definition), key)) = planned.lookup.zip(StatementKey::of(request)) {
+        if let Some(((plan, definition), key)) = planned.lookup.zip(self.key.clone()) {
             let parameter_types = batch::decode(&answer.part(1)?)?.schema();
             let lookup = PlannedLookup {
                 plan,
