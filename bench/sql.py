@@ -5,7 +5,8 @@
 
 Scans and searches read a topic with a schema and one without; DuckDB reads a file with the same JSON lines. Both engines use all cores and
 run in turn; the scans show the medians after one warm-up, with the CPU time of one run on both topics. CPU time and memory include the workers.
-Queries by key read a table `t` of --records rows and a materialized view `v` of it. Each is prepared, and repeated for --seconds.
+Queries by key read a table `t` of --records rows and a materialized view `v` of it. A table `lines` has two rows for each
+first column of its key. Each statement is repeated for --seconds, once prepared and once with new values in its text.
 pgbench is the 32 clients. To compare two binaries quickly: --records 100000 --runs 3 --seconds 1.
 
 Environment: MILLSTREAM_BINARY and BENCH_DIR as for broker.py. Needs PostgreSQL, and `pip install duckdb psycopg confluent-kafka`.
@@ -45,18 +46,20 @@ SEARCHES = {
 }
 LOOKUP = "SELECT * FROM v WHERE id = %(id)s"
 BY_KEY = {
+    "a constant": "SELECT %(id)s",
     "table, one key": "SELECT * FROM t WHERE id = %(id)s",
-    "latest(), one key": "SELECT * FROM latest(t) WHERE id = %(id)s",
-    "table, LIMIT 10": "SELECT count(who) FROM (SELECT * FROM t LIMIT 10) AS first",
     "view, one key": LOOKUP,
-    "view, ANY of three keys": "SELECT * FROM v WHERE id = ANY(%(ids)s)",
+    "view, one key, a computed column": "SELECT id, upper(who) FROM v WHERE id = %(id)s",
+    "view, one key, a further condition": f"{LOOKUP} AND parent >= 0",
     "view, IN": "SELECT * FROM v WHERE id IN (%(id)s, %(next)s)",
-    "view, BETWEEN": "SELECT * FROM v WHERE id BETWEEN %(id)s AND %(next)s",
-    "view, join of one row": "SELECT v.* FROM t JOIN v ON v.id = t.parent WHERE t.id = %(id)s",
     "view, page of 20": "SELECT * FROM v WHERE id > %(id)s ORDER BY id LIMIT 20",
-    "SELECT 1": "SELECT 1",
+    "rows for the first column of a key": "SELECT * FROM lines WHERE id = %(parent)s",
+    "sum for the first column of a key": "SELECT sum(amount) FROM lines WHERE id = %(parent)s",
+    "view, join of one row": "SELECT v.* FROM t JOIN v ON v.id = t.parent WHERE t.id = %(id)s",
 }
-WRITES = {"UPDATE of one key": "UPDATE t SET who = 'changed' WHERE id = %(id)s", "DELETE of one key": "DELETE FROM t WHERE id = %(id)s"}
+WRITES = {"INSERT of one row": "INSERT INTO t VALUES (%(new)s, 'new', 0)", "UPDATE of one key": "UPDATE t SET who = 'changed' WHERE id = %(id)s"}
+# The end of a row's name, and pgbench's protocol.
+PROTOCOLS = {"": "prepared", ", values in the text": "simple"}
 CLIENTS, INSERT_ROWS = 32, 100_000
 TYPED = {"table": "typed", "key": "_key", **{name: name for name in COLUMNS}}
 PLAIN = {"table": "plain", "key": "_key", "who": "_value->>'who'", "kind": "_value->>'kind'", "amount": "(_value->>'amount')::float"}
@@ -125,23 +128,25 @@ def measure_searches(node, peer, runs):
             table.add(f"{name}, {kind} a schema", "CPU s", theirs, (broker.family_cpu_s(pid) - begin) / (runs + 1))
 
 
-def repeat(connections, sql, args):
+def repeat(connections, sql, is_prepared, args):
     """Returns the median milliseconds of PostgreSQL and of Millstream, and the number of runs. Fails if their answers differ."""
-    draw, times, deadline = random.Random(sql), ([], []), time.monotonic() + args.seconds
+    draw, times, deadline = random.Random(f"{sql}{is_prepared}"), ([], []), time.monotonic() + args.seconds
     while len(times[0]) < args.runs or time.monotonic() < deadline:
         key, answers = draw.randrange(args.records), []
-        for connection, text, taken in zip(connections, (sql.replace("latest(t)", "t"), sql), times):
+        values = {"id": key, "next": key + 2, "parent": key // 2, "new": draw.randrange(2**40, 2**62)}
+        statement = (sql, values) if is_prepared else (sql % values,)
+        for connection, taken in zip(connections, times):
             start = time.perf_counter()
-            cursor = connection.execute(text, {"id": key, "next": key + 2, "ids": [key, key // 2, key // 3]}, prepare=True)
+            cursor = connection.execute(*statement, prepare=is_prepared)
             taken.append(1000 * (time.perf_counter() - start))
             answers.append(sorted(cursor) if cursor.description else cursor.rowcount)
         assert answers[0] == answers[1], (sql, key, answers)
     return *map(statistics.median, times), len(times[0])
 
 
-def lookups_per_second(url, args):
+def lookups_per_second(url, protocol, args):
     script = f"\\set id random(0, {args.records - 1})\n{LOOKUP % {'id': ':id'}}\n"
-    command = ["pgbench", "--no-vacuum", "--protocol=prepared", f"--client={CLIENTS}", f"--time={args.seconds}", "--file=-", url]
+    command = ["pgbench", "--no-vacuum", f"--protocol={protocol}", f"--client={CLIENTS}", f"--time={args.seconds}", "--file=-", url]
     # The first round warms up.
     reports = [subprocess.run(command, input=script, stdout=subprocess.PIPE, text=True, check=True).stdout for _ in range(2)]
     return float(re.search(r"tps = ([\d.]+)", reports[-1])[1])
@@ -153,27 +158,36 @@ def measure_by_key(node, database, args):
     for connection in connections:
         connection.execute("CREATE TABLE t (id bigint PRIMARY KEY, who text, parent bigint)")
         connection.execute("CREATE MATERIALIZED VIEW v AS SELECT id, who, parent FROM t")
+        connection.execute("CREATE TABLE lines (id bigint, line bigint, amount bigint, PRIMARY KEY (id, line))")
         for first in range(0, args.records, INSERT_ROWS):
             last = min(first + INSERT_ROWS, args.records) - 1
             connection.execute(f"INSERT INTO t SELECT i, 'user-' || i, i / 2 FROM generate_series({first}, {last}) AS numbers(i)")
+            connection.execute(f"INSERT INTO lines SELECT i / 2, i % 2, i FROM generate_series({first}, {last}) AS numbers(i)")
     theirs.execute("REFRESH MATERIALIZED VIEW v; CREATE UNIQUE INDEX ON v (id); ANALYZE")
     node.call("POST", "/v1/wait", {"timeout_ms": 240_000})
     assert ours.execute("SELECT count(*) FROM v").fetchone() == (args.records,), "the view lacks rows"
     table = results.Comparison("Queries by key", f"PostgreSQL {theirs.info.server_version // 10_000}")
+    pairs = []
 
     def add(name, sql):
-        # The first round builds the index. Its other text makes it draw other keys.
-        repeat(connections, sql + " ", args)
-        begin = broker.family_cpu_s(pid)
-        *medians, runs = repeat(connections, sql, args)
-        remark = f"{1000 * (broker.family_cpu_s(pid) - begin) / runs:.2f} CPU ms"
-        table.add(name, "ms", *medians, remark=remark + ("; PostgreSQL without fsync" if name in WRITES else ""))
+        for suffix, protocol in PROTOCOLS.items():
+            # The first round builds the index. Its other text makes it draw other keys.
+            repeat(connections, sql + " ", protocol == "prepared", args)
+            begin = broker.family_cpu_s(pid)
+            *medians, runs = repeat(connections, sql, protocol == "prepared", args)
+            remark = f"{1000 * (broker.family_cpu_s(pid) - begin) / runs:.2f} CPU ms"
+            table.add(name + suffix, "ms", *medians, remark=remark + ("; PostgreSQL without fsync" if name in WRITES else ""))
+            pairs.append((*medians, name + suffix))
 
     for name, sql in BY_KEY.items():
         add(name, sql)
-    table.add(f"view, one key, {CLIENTS} clients", "lookups per second", *(lookups_per_second(url, args) for url in urls))
+    for suffix, protocol in PROTOCOLS.items():
+        table.add(f"view, one key, {CLIENTS} clients{suffix}", "lookups per second", *(lookups_per_second(url, protocol, args) for url in urls))
     for name, sql in WRITES.items():
         add(name, sql)
+    table.add("all statements, geometric mean", "ms", *(statistics.geometric_mean(pair[side] for pair in pairs) for side in (0, 1)))
+    *medians, name = max(pairs, key=lambda pair: pair[1] / pair[0])
+    table.add("the statement with the worst ratio", "ms", *medians, remark=name)
 
 
 def main():
