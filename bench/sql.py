@@ -12,11 +12,13 @@ pgbench is the 32 clients. To compare two binaries quickly: --records 100000 --r
 Environment: MILLSTREAM_BINARY and BENCH_DIR as for broker.py. Needs PostgreSQL, and `pip install duckdb psycopg confluent-kafka`.
 """
 import argparse
+import concurrent.futures
 import json
 import math
 import os
 import random
 import re
+import shutil
 import statistics
 import subprocess
 import time
@@ -190,6 +192,43 @@ def measure_by_key(node, database, args):
     table.add("the statement with the worst ratio", "ms", *medians, remark=name)
 
 
+def measure_first_lookups(node, database, args):
+    """Needs the table of `measure_by_key`."""
+    sql = "SELECT who FROM t WHERE id = %s"
+
+    def seconds(url, clients):
+        """Returns the time until each of these new clients has its first answer."""
+        connections = [psycopg.connect(url, autocommit=True) for _ in range(clients)]
+        with concurrent.futures.ThreadPoolExecutor(clients) as pool:
+            start = time.perf_counter()
+            list(pool.map(lambda connection: connection.execute(sql, [random.randrange(args.records)]).fetchall(), connections))
+            taken = time.perf_counter() - start
+        for connection in connections:
+            connection.close()
+        return taken
+
+    def after_restart(clients, has_index):
+        node.stop()
+        if not has_index:
+            for folder in (node.data / "local-copies").glob("*-index"):
+                shutil.rmtree(folder)
+        node.start()
+        node.call("POST", "/v1/wait", {"timeout_ms": 240_000})
+        return seconds(f"postgres://app@{node.postgres}/millstream", clients)
+
+    with psycopg.connect(database.url("shop"), autocommit=True) as theirs:
+        start = time.perf_counter()
+        theirs.execute("REINDEX TABLE t")
+        their_build = time.perf_counter() - start
+        table = results.Comparison("First lookups", f"PostgreSQL {theirs.info.server_version // 10_000}")
+    build, crowd = (after_restart(clients, has_index=False) for clients in (1, CLIENTS))
+    table.add("build of the index, one client", "s", their_build, build, remark="PostgreSQL: REINDEX")
+    remark = f"{crowd / build:.2f} times the build alone; goal: 1.5"
+    table.add(f"first answers of {CLIENTS} clients", "s", their_build + seconds(database.url("shop"), CLIENTS), crowd, remark=remark)
+    remark = "PostgreSQL: a new connection, without a restart"
+    table.add("first lookup after a restart", "s", seconds(database.url("shop"), 1), after_restart(1, has_index=True), remark=remark)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--records", type=int, default=1_000_000)
@@ -214,6 +253,7 @@ def main():
                 table.add(f"{name}, {kind} a schema", "s", theirs, seconds, remark=remark)
         measure_searches(node, peer, args.runs)
         measure_by_key(node, database, args)
+        measure_first_lookups(node, database, args)
     finally:
         database.process.terminate()
         node.wipe()

@@ -117,6 +117,18 @@ fn kept_lookups_answer_as_the_planner_does() {
 }
 
 #[test]
+fn first_lookups_share_the_build_of_an_index() {
+    let mut node = Node::start(&["sql.concurrency=2", "sql.memory.bytes=268435456"]);
+    let run = |node: &Node, step: &str| {
+        let mut script = python(&clients_folder().join("python"), node, "first_lookups.py");
+        run_program(script.arg(step), "");
+    };
+    run(&node, "create");
+    node.kill_and_restart();
+    run(&node, "restarted");
+}
+
+#[test]
 fn jdbc_logs_in_and_reads_metadata_and_cursors() {
     let node = Node::start(&["sasl.users=root:secret"]);
     let jdbc = clients_folder().join("java/jdbc");

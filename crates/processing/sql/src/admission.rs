@@ -3,7 +3,7 @@
 
 use crate::Error;
 use crate::limits::WAITING_MAX;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 use millstream_runtime::{Claimant, Clock, Memory, NoSlot, Publish, Slot, Slots};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
@@ -36,7 +36,7 @@ pub(crate) struct Permit {
     idle_since: Mutex<Option<Duration>>,
     is_evicted: watch::Sender<bool>,
     user: Option<String>,
-    /// `None` after an eviction.
+    /// `None` after an eviction, and while the query stands aside.
     slot: Mutex<Option<Slot>>,
     freed: Arc<Notify>,
 }
@@ -93,6 +93,26 @@ impl Admission {
             permit = admitted => Ok(permit),
             error = end => Err(while_waiting(error)),
         }
+    }
+
+    /// Lets other queries use the slot of `permit` during `wait`, and then waits for a slot again.
+    pub(crate) async fn stand_aside(
+        &self,
+        permit: &Permit,
+        claimant: Option<Claimant>,
+        wait: BoxFuture<'_, Result<(), Error>>,
+    ) -> Result<(), Error> {
+        let place = self.waiting.take(claimant.as_ref()).map_err(too_many)?;
+        permit.slot.lock().take();
+        self.freed.notify_waiters();
+        wait.await?;
+        drop(place);
+        // The query that has the permit watches its own time limit.
+        let mut end = std::future::pending().boxed();
+        let admitted = self.admit(claimant, &mut end).await?;
+        let slot = admitted.slot.lock().take();
+        *permit.slot.lock() = slot;
+        Ok(())
     }
 
     fn queue(&self, claimant: Option<&Claimant>) -> Arc<AsyncMutex<()>> {

@@ -127,6 +127,7 @@ impl Engine {
     ) -> Result<QueryStream, Error> {
         let mut end = self.interruption().boxed();
         let permit = admission.admit(context.log.claimant(), &mut end).await?;
+        context.permit.get_or_init(|| Arc::downgrade(&permit));
         // A query that runs in a worker needs no threads here.
         let compute = match self.workers() {
             Some(_) => Compute::inline(),
@@ -391,6 +392,8 @@ impl Engine {
             materialized: self.materialized.clone(),
             bindings: Default::default(),
             lookup: Default::default(),
+            permit: OnceLock::new(),
+            waiter: Arc::default(),
             semantics: Default::default(),
             counters: Arc::new(Counters::default()),
             functions: FunctionScope {

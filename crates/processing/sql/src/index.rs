@@ -14,11 +14,13 @@ mod entries;
 mod exec;
 mod join;
 mod key_column;
+mod progress;
 mod reader;
 mod rules;
 mod selection;
 mod undo;
 mod update;
+mod waiter;
 
 pub(crate) use cache::{Indexes, Request};
 pub(crate) use exec::IndexScan;
@@ -26,6 +28,7 @@ pub(crate) use reader::{Page, Pages};
 pub(crate) use rules::IndexRule;
 pub(crate) use selection::Selection;
 pub use update::decode;
+pub(crate) use waiter::Waiter;
 
 use crate::Error;
 use crate::counters::Source;
@@ -153,7 +156,12 @@ impl IndexedTable {
             .map(|one| one.source.clone());
         let pages = match views.node.get() {
             Some(node) => node.index_rows(&request).await?,
-            None => views.indexes.read(request, transaction).await?,
+            None => {
+                views
+                    .indexes
+                    .read(request, transaction, &context.waiter)
+                    .await?
+            }
         };
         Ok(pages.inspect(|pages| context.counters.add_read(pages.first.bytes_read)))
     }

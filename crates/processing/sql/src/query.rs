@@ -3,6 +3,7 @@
 use crate::admission::Permit;
 use crate::counters::{Counters, LeftOut, Stats};
 use crate::files::{Files, Stores};
+use crate::index::Waiter;
 use crate::key_lookup::PlannedLookup;
 use crate::limits::{BUFFERED_BATCHES_MAX, RESULT_BYTES_MAX};
 use crate::log::Log;
@@ -19,8 +20,8 @@ use millstream_runtime::Compute;
 use millstream_schema::SchemaLookup;
 use millstream_sql_dialect::{ErrorContext, QueryBudget, array_bytes, explain_error, unsupported};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{self, Poll};
 use tokio::sync::mpsc;
 
@@ -39,6 +40,9 @@ pub(crate) struct Context {
     /// Set by the planner if the query is a key lookup that the node has asked for.
     pub(crate) lookup: parking_lot::Mutex<Option<PlannedLookup>>,
     pub(crate) limits: Limits,
+    /// Set once the query is admitted.
+    pub(crate) permit: OnceLock<Weak<Permit>>,
+    pub(crate) waiter: Arc<Waiter>,
 }
 
 impl std::fmt::Debug for Context {
@@ -148,13 +152,17 @@ impl QueryStream {
     ) -> Self {
         let (sender, batches) = mpsc::channel(BUFFERED_BATCHES_MAX);
         let schema = plan.schema();
+        let waiter = context.waiter.clone();
         let pump = pump(
             plan,
             sender,
             context.clone(),
             threads.budget.value_bytes_max(),
         )
-        .map(Ok)
+        .map(move |()| {
+            waiter.end_scans();
+            Ok(())
+        })
         .boxed();
         // The eviction runs on the threads of the query, so that it frees the memory of the plan
         // even if the client never polls again.
@@ -199,15 +207,15 @@ impl QueryStream {
 
     /// Returns a function that reads the statistics. It can outlive the stream.
     pub fn watch_stats(&self) -> impl Fn() -> Stats + Send + 'static {
-        let context = self.context.clone();
-        move || context.counters.stats()
+        let counters = self.context.counters.clone();
+        move || counters.stats()
     }
 
     /// Returns a function that reads the number of skipped records by topic; final once the stream
     /// has ended. It can outlive the stream.
     pub fn watch_left_out(&self) -> impl Fn() -> Vec<LeftOut> + Send + 'static {
-        let context = self.context.clone();
-        move || context.counters.left_out()
+        let counters = self.context.counters.clone();
+        move || counters.left_out()
     }
 
     /// Checks that the caller may still read the topics of the query.
@@ -234,6 +242,7 @@ impl QueryStream {
         self.is_finished = true;
         self.permit.set_idle(true);
         self.pump = None;
+        self.context.waiter.end_scans();
         self.batches.close();
         self.threads.budget.cancel();
         Poll::Ready(last)

@@ -50,7 +50,7 @@ def checked(sql, *values, client=db):
 
 
 def kept(sql, *values, client=db):
-    """Returns the rows once the statement needs no worker, which can take until its index is built."""
+    """Returns the rows once the statement needs no worker."""
     def runs_in_node():
         before = worker_calls()
         client.run(sql, values or None, prepare=False)

@@ -2,32 +2,29 @@
 //! shortage.
 
 use super::entries::{Converter, Shape};
+use super::progress::Progress;
 use super::reader::{Page, Pages, Reader, Visible};
 use super::update::{Index, Update, copy_source};
-use super::{Selection, internal};
+use super::{Selection, Waiter, internal};
 use crate::uncommitted::Tail;
 use crate::{EngineConfig, Error, Limits, Uncommitted};
 use futures::{StreamExt, stream};
 use millstream_runtime::{Holder, Lease, MemoryUse, Runtime, Shortage};
 use millstream_schema::SchemaLookup;
 use millstream_task::{Bounds, Copies, TopicCopy, TopicView, Topics};
-use millstream_types::{ErrorKind, Offset, TopicId};
+use millstream_types::{Offset, TopicId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, oneshot};
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, Semaphore, oneshot};
 
 /// An index that no query has used for this time leaves the memory.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(3600);
 /// The files of an index are deleted after this further time. A daily report keeps them.
 const CLOSED_TIME_MAX: Duration = Duration::from_secs(48 * 3600);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// A query scans a table whose index lacks more than this many offsets and a tenth of all.
-const LAG_OFFSETS_MAX: i64 = 10_000;
-const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A query scans a table to which its transaction has written more records.
 const UNCOMMITTED_RECORDS_MAX: usize = 50_000;
 
@@ -38,6 +35,8 @@ pub(crate) struct Indexes {
     pub(super) schemas: Arc<dyn SchemaLookup>,
     pub(super) runtime: Runtime,
     pub(super) limits: Limits,
+    /// Held by the one query that scans a table because a build takes too long.
+    pub(super) scan_turn: Arc<Semaphore>,
     /// Set in a node. Without it all indexes are in memory.
     copies: OnceLock<Copies>,
     cached: Mutex<HashMap<TopicId, CachedIndex>>,
@@ -48,8 +47,7 @@ struct CachedIndex {
     topic: String,
     used_at: Duration,
     memory: Arc<IndexLease>,
-    /// See [`Update::progress`].
-    progress: Arc<AtomicI64>,
+    progress: Arc<Mutex<Progress>>,
     /// A query or a reader of files holds a clone, which keeps the index in the cache.
     index: Arc<AsyncMutex<Index>>,
 }
@@ -80,6 +78,7 @@ impl Indexes {
             schemas: config.schemas.clone(),
             runtime: config.runtime.clone(),
             limits: config.limits.clone(),
+            scan_turn: Arc::new(Semaphore::new(1)),
             copies: OnceLock::new(),
             cached: Mutex::default(),
         }
@@ -97,6 +96,7 @@ impl Indexes {
         self: &Arc<Self>,
         request: Request,
         transaction: Transaction,
+        waiter: &Waiter,
     ) -> Result<Option<Pages>, Error> {
         let uncommitted: usize = request.tails.iter().map(|tail| tail.records).sum();
         let is_truncated = request.tails.iter().any(|tail| tail.start.0 > 0);
@@ -108,7 +108,7 @@ impl Indexes {
         let pages = tokio::select! {
             biased;
             pages = self.update_and_read(&cached, &request, transaction) => pages,
-            error = self.wait_limit(&cached, &request) => Err(error),
+            ended = waiter.give_up(self, &cached.progress, &request) => return ended.map(|()| None),
         };
         match pages {
             Err(error) if !request.shape.is_view => {
@@ -116,6 +116,20 @@ impl Indexes {
                 Ok(None)
             }
             pages => pages,
+        }
+    }
+
+    /// Returns when the running update of an index has ended, or the query should scan its table.
+    pub(crate) async fn wait(
+        self: &Arc<Self>,
+        request: &Arc<Request>,
+        waiter: &Waiter,
+    ) -> Result<(), Error> {
+        let cached = self.entry(&request.topic);
+        tokio::select! {
+            biased;
+            _ = cached.index.lock() => Ok(()),
+            ended = waiter.give_up(self, &cached.progress, request) => ended,
         }
     }
 
@@ -212,33 +226,6 @@ impl Indexes {
             first,
             rest: rest.boxed(),
         }))
-    }
-
-    /// Returns when a query should no longer wait for an update.
-    async fn wait_limit(&self, cached: &CachedIndex, request: &Request) -> Error {
-        let clock = &self.runtime.clock;
-        // This must come before the time limit of the query, whose error says less.
-        let deadline = clock.elapsed() + self.limits.time_max / 5 * 4;
-        let start: i64 = request.bounds.iter().map(|one| one.log_start.0).sum();
-        let end: i64 = request.bounds.iter().map(|one| one.high_watermark.0).sum();
-        let done = || cached.progress.load(Ordering::Relaxed).max(start).min(end);
-        while let Some(left) = deadline
-            .checked_sub(clock.elapsed())
-            .filter(|left| !left.is_zero())
-        {
-            clock.sleep(left.min(LAG_CHECK_INTERVAL)).await;
-            if !request.shape.is_view && end - done() > LAG_OFFSETS_MAX.max((end - start) / 10) {
-                break;
-            }
-        }
-        Error::Service {
-            kind: ErrorKind::Unavailable,
-            message: format!(
-                "the index of the materialized view {:?} is still being built, and has read {} % of its topic; the build goes on, so run the query again",
-                cached.topic,
-                done().saturating_mul(100) / end.max(1)
-            ),
-        }
     }
 
     /// Returns the copies of the node if the disk has room for them.

@@ -3,6 +3,7 @@
 
 use super::cache::{Indexes, Request};
 use super::entries::{Converter, VERSION};
+use super::progress::Progress;
 use super::reader::Visible;
 use super::undo::UndoLog;
 use crate::Error;
@@ -13,7 +14,6 @@ use millstream_task::{Bounds, Copies, Fetched, PartitionCopy, TopicCopy, TopicSo
 use millstream_types::{ErrorKind, Offset};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 /// Maximum memory of an index, unless the disk has no room for it.
@@ -57,8 +57,7 @@ struct MemoryRows {
 pub(super) struct Update {
     pub(super) indexes: Arc<Indexes>,
     pub(super) request: Arc<Request>,
-    /// Sum of the offsets that the index has reached.
-    pub(super) progress: Arc<AtomicI64>,
+    pub(super) progress: Arc<Mutex<Progress>>,
     pub(super) bytes_read: usize,
 }
 
@@ -132,6 +131,14 @@ impl Index {
 impl Update {
     /// Applies at least the records below the offsets of the request.
     pub(super) async fn run(&mut self, index: &mut Index) -> Result<(), Error> {
+        let now = self.indexes.runtime.clock.elapsed();
+        self.progress.lock().begin(now);
+        let updated = self.catch_up(index).await;
+        self.progress.lock().end(updated.is_err());
+        updated
+    }
+
+    async fn catch_up(&mut self, index: &mut Index) -> Result<(), Error> {
         index.updated_at = None;
         if index
             .converter
@@ -139,7 +146,7 @@ impl Update {
             .is_none_or(|one| one.shape != self.request.shape)
         {
             index.close().await;
-            self.progress.store(0, Ordering::Relaxed);
+            self.reset_progress();
             *index = self.empty_index().await?;
         }
         self.move_bounds(index, &self.request.bounds);
@@ -152,7 +159,7 @@ impl Update {
             }
             if index.bounds == applied {
                 let ends = applied.iter().map(|one| one.high_watermark.0);
-                self.progress.store(ends.sum(), Ordering::Relaxed);
+                self.progress.lock().reached = ends.sum();
                 index.updated_at = Some(started);
                 return Ok(());
             }
@@ -205,7 +212,7 @@ impl Update {
             *own = newer(*own, *other);
         }
         if may_lack_records {
-            self.progress.store(0, Ordering::Relaxed);
+            self.reset_progress();
             // A copy on disk checks the log itself.
             if !index.is_on_disk() {
                 index.rows = Rows::default();
@@ -252,13 +259,14 @@ impl Update {
                 return Ok(());
             }
             indexes.reserve(source.topic.id, small_bytes);
-            self.progress.store(0, Ordering::Relaxed);
+            self.reset_progress();
             index.rows = Rows::Disk(open_copy(index, copies, &source).await?);
         }
         if let Rows::Disk(copy) = &mut index.rows {
             let ends = Vec::from_iter(index.bounds.iter().map(|one| one.high_watermark));
-            let report = |done| {
-                self.progress.fetch_max(done, Ordering::Relaxed);
+            let report = |done: i64| {
+                let mut progress = self.progress.lock();
+                progress.reached = progress.reached.max(done);
             };
             copy.catch_up(&ends, report).await?;
         }
@@ -310,12 +318,17 @@ impl Update {
                     return Ok(false);
                 }
                 let done = memory.next.iter().map(|next| next.0).sum();
-                self.progress.store(done, Ordering::Relaxed);
+                self.progress.lock().reached = done;
                 tokio::task::yield_now().await;
             }
         }
         index.rows = Rows::Memory(memory);
         Ok(true)
+    }
+
+    fn reset_progress(&self) {
+        let now = self.indexes.runtime.clock.elapsed();
+        self.progress.lock().begin_again(now);
     }
 
     fn too_large(&self, bytes_max: usize) -> Error {

@@ -5,13 +5,14 @@ use super::lease::{KillSwitch, LEASE_BYTES_MIN, Refusal, StateMemory, UserShares
 use super::process::{Grant, Process, Setup};
 use super::services::Services;
 use super::{Link, Message};
+use crate::index::Waiter;
 use crate::key_lookup::KeyLookups;
 use crate::{Engine, Error, Limits, Session};
 use millstream_os::{anonymous_bytes, cpu_time};
 use millstream_runtime::{Lease, MemoryUse, Runtime, Shortage, Tasks};
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
@@ -316,6 +317,7 @@ impl Worker {
             session,
             tasks: tasks.clone(),
             switch: process.switch.clone(),
+            waiter: OnceLock::new(),
         }));
         Ok(Self {
             process,
@@ -332,6 +334,13 @@ impl Worker {
     /// Returns the cause of the worker's death, or `None` while it lives.
     pub(crate) fn death(&self) -> Option<Error> {
         self.link().failure()
+    }
+
+    /// Makes the worker's reads of indexes count for the query of `waiter`.
+    pub(super) fn set_waiter(&self, waiter: &Arc<Waiter>) {
+        if let Some(services) = self.process.services.lock().as_ref() {
+            services.waiter.get_or_init(|| waiter.clone());
+        }
     }
 
     /// Makes a shortage prefer the queries that can still start again.

@@ -6,6 +6,7 @@ use super::message::malformed;
 use super::pool::guard_disk;
 use super::prefetch::answers;
 use super::{Channel, Message, Prefetch, encode_columns, guest};
+use crate::index::Waiter;
 use crate::query::Context;
 use crate::{Engine, Error, Right, Session, SystemTable};
 use futures::TryStreamExt;
@@ -13,7 +14,7 @@ use millstream_runtime::Tasks;
 use millstream_task::{Error as TaskError, TopicView};
 use millstream_types::{Offset, TimestampMs, TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Time that a failed query waits for the new topic of a view.
@@ -65,6 +66,8 @@ pub(super) struct Services {
     pub(super) files: QueryFiles,
     pub(super) tasks: Tasks,
     pub(super) switch: KillSwitch,
+    /// Set if the worker runs a query. Any other use has a new one for each read of an index.
+    pub(super) waiter: OnceLock<Arc<Waiter>>,
 }
 
 impl Services {
@@ -202,7 +205,8 @@ impl Services {
             .as_ref()
             .and_then(|one| one.uncommitted.clone());
         let indexes = self.engine.context().materialized.indexes.clone();
-        let Some(pages) = indexes.read(request.head()?, transaction).await? else {
+        let waiter = self.waiter.get().cloned().unwrap_or_default();
+        let Some(pages) = indexes.read(request.head()?, transaction, &waiter).await? else {
             return channel.send(Message::new(&())).await;
         };
         let mut pages = pages.all();

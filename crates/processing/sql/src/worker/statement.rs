@@ -4,6 +4,7 @@ use super::message::malformed;
 use super::prefetch::expected_answers;
 use super::serve::try_reset;
 use super::{Channel, Demand, Message, Proxy, Worker, Workers, batch, decode_columns};
+use crate::index::Request as IndexRequest;
 use crate::key_lookup::{
     Definition, KeyLookup, LookupPlan, PlannedLookup, StatementKey, with_parameters,
 };
@@ -21,7 +22,7 @@ use millstream_task::{Deployment, Kind};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// A query that returns no rows for this long reports its statistics.
@@ -62,7 +63,8 @@ struct Progress {
     is_reset: bool,
 }
 
-/// A query that can start again in another worker, after it has stopped for lack of memory.
+/// A query that can start again in another worker, after it has stopped for lack of memory or of an
+/// index.
 struct RemoteQuery {
     workers: Arc<Workers>,
     session: Session,
@@ -132,9 +134,16 @@ impl Workers {
             Some(Some(lookup)) => {
                 let request = general.unwrap_or_else(|| request.clone());
                 let goal = goal.clone();
-                let context = context.clone();
-                let run = Box::pin(async move { lookup.run(&request, &goal, &context).await });
-                let result = session.engine.runtime().compute.run(run).await;
+                let owned = context.clone();
+                let run = Box::pin(async move { lookup.run(&request, &goal, &owned).await });
+                let result = tokio::select! {
+                    biased;
+                    result = session.engine.runtime().compute.run(run) => result,
+                    stalled = context.waiter.stalled() => {
+                        stand_aside(&session.engine, &context, stalled).await?;
+                        Ok(Ok(None))
+                    }
+                };
                 if let Some(row) = result.map_err(|error| Error::Aborted {
                     reason: error.to_string(),
                 })?? {
@@ -179,6 +188,7 @@ impl RemoteQuery {
         demand.is_urgent = lists_queries(&request.sql);
         loop {
             let worker = workers.take_in_turn(&session.engine, &demand).await?;
+            worker.set_waiter(&self.context.waiter);
             let frontend = request.frontend.as_ref().map(|frontend| frontend.save());
             let now_ms = session.engine.runtime().clock.now().0;
             let message = Message::new(&(request, goal, frontend, now_ms));
@@ -234,10 +244,26 @@ impl RemoteQuery {
     /// Starts the query again if `error` has stopped it to make room for others.
     async fn restart(&self, stopped: Run, error: Error) -> Result<Run, Error> {
         self.workers.wait_for_restart(stopped.worker, error).await?;
+        self.start_with(stopped.schema).await
+    }
+
+    /// Frees the worker of a stalled query, and starts the query again after its wait.
+    async fn restart_after_build(
+        &self,
+        run: Run,
+        stalled: Arc<IndexRequest>,
+    ) -> Result<Run, Error> {
+        let schema = run.schema.clone();
+        drop(run);
+        stand_aside(&self.session.engine, &self.context, stalled).await?;
+        self.start_with(schema).await
+    }
+
+    /// Starts a query whose client already has the columns `schema`.
+    async fn start_with(&self, schema: SchemaRef) -> Result<Run, Error> {
         let run = self.start().await?;
-        if run.schema != stopped.schema {
-            let reason =
-                "a table got other columns while the query waited for memory; run it again";
+        if run.schema != schema {
+            let reason = "a table got other columns while the query waited; run it again";
             return Err(Error::Aborted {
                 reason: reason.to_owned(),
             });
@@ -249,7 +275,14 @@ impl RemoteQuery {
 impl RemoteRows {
     async fn next(mut self) -> Result<Option<(RecordBatch, Self)>, DataFusionError> {
         loop {
-            let received = self.run.channel.next().await;
+            let received = tokio::select! {
+                biased;
+                received = self.run.channel.next() => received,
+                stalled = self.query.context.waiter.stalled(), if !self.has_rows => {
+                    self.run = Box::pin(self.query.restart_after_build(self.run, stalled)).await?;
+                    continue;
+                }
+            };
             let message = match received {
                 Ok(message) => message,
                 Err(error) if self.has_rows => return Err(error.into()),
@@ -276,6 +309,19 @@ impl RemoteRows {
             }
         }
     }
+}
+
+/// Waits for the index of a stalled query without the query's slot.
+async fn stand_aside(
+    engine: &Engine,
+    context: &Context,
+    stalled: Arc<IndexRequest>,
+) -> Result<(), Error> {
+    let wait = Box::pin(context.materialized.indexes.wait(&stalled, &context.waiter));
+    let permit = context.permit.get().and_then(Weak::upgrade);
+    let permit = permit.ok_or(Error::Stopping)?;
+    let claimant = context.log.claimant();
+    engine.admission.stand_aside(&permit, claimant, wait).await
 }
 
 pub(super) async fn serve_call(

@@ -3,6 +3,7 @@
 use crate::harness::{Harness, json};
 use crate::streams::deployment;
 use async_trait::async_trait;
+use futures::future::join_all;
 use millstream_record::Columns;
 use millstream_runtime::{Claimant, Runtime, SimDisk};
 use millstream_schema::{SchemaType, key_subject, value_subject};
@@ -19,8 +20,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
+use tokio::time::{Instant, timeout};
 
 const SCHEMA: &str = r#"{"type":"object","millstream.primaryKey":["id"],"properties":{"id":{"type":"integer"},"n":{"type":"integer"}}}"#;
+const LOOKUP: &str = r#"SELECT n FROM t WHERE _key = '{"id":9}'"#;
 /// Start of a key that names its schema.
 const FRAME: &str = "\0\0\0\0\x01";
 /// Keys and values of `id` in random records.
@@ -354,19 +357,42 @@ async fn a_statement_keeps_its_offsets_while_others_move_the_index() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_table_is_scanned_while_its_index_is_built_or_does_not_fit() {
-    for (memory_bytes_max, read_later) in [(1 << 30, 1), (1 << 20, 12_000)] {
+async fn lookups_share_one_build_and_scan_if_the_index_does_not_fit() {
+    for (memory_bytes_max, read) in [(1 << 30, 1), (1 << 20, 12_000)] {
         let table = Table::new(memory_bytes_max, false).await;
         table.fill("t", 0..12_000).await;
         *table.harness.topics.read_delay.lock() = Duration::from_secs(1);
-        for read in [12_000, read_later] {
-            let found = table
-                .run(r#"SELECT n FROM t WHERE _key = '{"id":9}'"#)
-                .await;
+        for found in join_all([LOOKUP; 4].map(|sql| table.run(sql))).await {
             assert_eq!(found, (vec![json!({"n": 2})], read));
-            tokio::time::sleep(Duration::from_secs(30)).await;
         }
+        let reads = table.harness.topics.reads.lock().clone();
+        let passes = reads.iter().filter(|at| **at == (0, 0)).count();
+        assert_eq!(passes, if read == 1 { 1 } else { 5 });
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lookups_scan_in_turn_beside_a_build_that_is_too_slow() {
+    let table = Table::new(1 << 30, false).await;
+    table.fill("t", 0..12_000).await;
+    let second = Duration::from_secs(1);
+    // The build keeps this delay for its first read, and outlives its cancelled query.
+    *table.harness.topics.read_delay.lock() = 1000 * second;
+    assert!(timeout(second, table.run(LOOKUP)).await.is_err());
+    *table.harness.topics.read_delay.lock() = second;
+    let started = Instant::now();
+    let scan = async |sql: &str| {
+        assert_eq!(table.run(sql).await, (vec![json!({"n": 2})], 12_000));
+        started.elapsed()
+    };
+    let mut ends = join_all([scan(LOOKUP), scan(LOOKUP), scan(LOOKUP)]).await;
+    ends.sort_unstable();
+    let is_in_turn = ends.windows(2).all(|pair| pair[1] - pair[0] >= second);
+    assert!(is_in_turn && ends[2] < 60 * second, "{ends:?}");
+    tokio::time::sleep(1000 * second).await;
+    table.harness.topics.reads.lock().clear();
+    assert_eq!(table.run(LOOKUP).await.1, 1);
+    assert!(table.harness.topics.reads.lock().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -504,7 +530,7 @@ async fn a_waiting_follower_sleeps_until_its_topic_gets_a_partition() {
     let mut lines = Box::pin(follower.unwrap().lines());
     let mut next = async || {
         let ten_minutes = Duration::from_secs(600);
-        let chunk = tokio::time::timeout(ten_minutes, lines.try_next()).await;
+        let chunk = timeout(ten_minutes, lines.try_next()).await;
         Some(String::from_utf8(chunk.ok()?.unwrap()?.to_vec()).unwrap())
     };
     assert!(next().await.unwrap().contains("position"));
