@@ -6,7 +6,10 @@ function follow(view, onRows, headers) {
     params: { table: view },
     headers,
     // Tries again after an expired token or a broken answer.
-    onError: () => ({}),
+    onError: (error) => {
+      console.warn(error.message);
+      return {};
+    },
   });
   new Shape(stream).subscribe(({ rows }) => onRows(rows));
 }

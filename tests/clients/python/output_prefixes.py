@@ -32,13 +32,13 @@ COUNT = """export function process(record, out) {
 }"""
 
 
-def cli(line, stdin="", user="root", fails=False):
+def cli(line, stdin="", user="root", fails=False, with_notes=False):
     """Returns the standard output, or the error of a command that must fail."""
     login = {"MILLSTREAM_USER": user, "MILLSTREAM_PASSWORD": f"{user}-password"} if PART == "deploys" else {}
     environment = os.environ | login | {"MILLSTREAM_HTTP": HTTP}
     done = subprocess.run([BINARY, *shlex.split(line)], input=stdin, env=environment, cwd=FOLDER, capture_output=True, text=True)
     assert (done.returncode != 0) == fails, (user, line, done.stdout, done.stderr)
-    return done.stdout + done.stderr if fails else done.stdout
+    return done.stdout + done.stderr if fails or with_notes else done.stdout
 
 
 def has(text, part):
@@ -223,6 +223,9 @@ def project():
     has(cli("diff -C copy"), "no changes")
     write("p/route.js", ROUTE + "\n// edited")
     has(cli("apply -C p --preview --since 1h"), "it chooses its topics by a prefix")
+    # `reprocess` would refuse the function, so nothing advises it.
+    for line in ["apply -C p", "function deploy p route.js"]:
+        assert "reprocess" not in cli(line, with_notes=True), line
     write("p/project.toml", f'name = "p"\n[topic.p_in]\n{function}')
     has(cli("apply -C p --prune --accept-loss topic/p.declared", fails=True), "function/p uses it")
 

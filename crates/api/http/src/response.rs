@@ -98,7 +98,7 @@ pub fn not_found(message: impl Into<String>) -> ApiError {
 /// Handles requests for unknown paths.
 pub fn no_such_path(path: &str) -> Response {
     let error = not_found(format!(
-        "{path} does not exist; the API is under /v1, the schema registry under /subjects and /schemas, the Iceberg catalog under /iceberg"
+        "{path} does not exist; the API is under /v1, the schema registry under /subjects and /schemas, the Iceberg catalog under /iceberg, and live rows at the address of the option live.listener"
     ));
     if iceberg::is_catalog(path) {
         return CatalogError::from(error.0).into_response();

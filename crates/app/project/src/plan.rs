@@ -40,11 +40,15 @@ impl Step {
         step
     }
 
-    /// Returns whether it gives new code to a function or stream that reads topics.
+    /// Returns whether it gives new code to a function or stream that `reprocess` can run again.
     pub fn leaves_old_results(&self) -> bool {
-        let has_inputs = |object: &Object| object.spec["inputs"].get(0).is_some();
+        let can_replay = |object: &Object| {
+            let outputs = object.spec["outputs"].as_array().into_iter().flatten();
+            let mut names = outputs.filter_map(|output| output.as_str());
+            object.spec["inputs"].get(0).is_some() && !names.any(|name| name.ends_with('*'))
+        };
         let code = match self.id.kind {
-            Kind::Function if self.object.as_ref().is_some_and(has_inputs) => "component",
+            Kind::Function if self.object.as_ref().is_some_and(can_replay) => "component",
             Kind::Stream => "sql",
             _ => return false,
         };

@@ -77,6 +77,11 @@ impl SchemaProvider for PublicSchema {
             return Err(unsupported("latest() of a history", instead).into());
         }
         let Some(view) = self.0.log.topic(topic) else {
+            if name.ends_with(EXCLUDED_SUFFIX) {
+                let table = topic.to_owned();
+                let hint = "CREATE TABLE creates one".to_owned();
+                return Err(crate::Error::UnknownTable { table, hint }.into());
+            }
             return Ok(None);
         };
         if let Some(spec) = self.0.materialized.spec(name) {

@@ -143,10 +143,15 @@ runCases(prepare, {
 
   async 'a view that cannot be served is refused'() {
     await node.sql('CREATE TABLE clicks (owner text, id integer)')
+    await node.sql(`CREATE TABLE captured (owner text, id integer) WITH ("cleanup.policy" = 'compact')`)
+    await node.sql(view('rows_now', MINE, 'SELECT owner, id FROM latest(captured)'))
+    await node.sql(view('changes', "live = 'public'", 'SELECT owner, count(_offset) AS changes FROM captured GROUP BY owner'))
     const cases = [
+      view('bad', MINE, 'SELECT * FROM captured'),
+      view('bad', "live = 'public'", 'SELECT owner, count(*) AS orders FROM captured GROUP BY owner'),
       view('bad', "live = 'public'", 'SELECT owner, id FROM clicks'),
       view('bad', "key = 'id', partitions = 2, live = 'public'"),
-      ...['id = sub', 'nothing = sub', 'owner =', 'owner', 'private', 'owner = sub OR true'].map((live) => view('bad', `key = 'owner, id', live = '${live}'`)),
+      ...['id = sub', 'nothing = sub', 'owner =', 'owner', 'private', 'owner = sub OR true', "owner = ''ann''"].map((live) => view('bad', `key = 'owner, id', live = '${live}'`)),
     ]
     for (const statement of cases) await assert.rejects(node.sql(statement), /: 4\d\d .*live/, statement)
   },

@@ -35,9 +35,9 @@ class Client:
     def lists(self, sql, first_column):
         same([row[0] for row in self.run(sql)], first_column, sql)
 
-    def fails(self, sql, state, words=""):
+    def fails(self, sql, state, words="", parameters=None):
         try:
-            self.run(sql)
+            self.run(sql, parameters)
         except psycopg.Error as error:
             assert error.sqlstate == state and words in str(error), f"{sql}: {error.sqlstate} {error}"
             return str(error)

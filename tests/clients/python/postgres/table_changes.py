@@ -65,6 +65,7 @@ for sql, parameters, count in [
     ("SELECT id, n FROM stock WHERE id = 3 ON CONFLICT ON CONSTRAINT stock_pkey DO UPDATE SET n = excluded.n + 3", None, 1),
 ]:
     same(db.run(f"INSERT INTO stock {sql}", parameters).statusmessage, f"INSERT 0 {count}", sql)
+db.fails("INSERT INTO stok VALUES (%s, 1) ON CONFLICT DO NOTHING RETURNING id", "42P01", '"stok" does not exist', [5])
 db.fails("INSERT INTO stock VALUES (5, 1), (5, 2) ON CONFLICT (id) DO UPDATE SET n = 0", "22000", "a second time")
 db.fails("INSERT INTO stock VALUES (5, 1) ON CONFLICT (n) DO NOTHING", "22000", "ON CONFLICT (id)")
 db.fails("INSERT INTO kept VALUES (5) ON CONFLICT (n) DO NOTHING", "22000", "primary key")

@@ -649,9 +649,11 @@ pub async fn deploy(
     if let Some(old) = &current {
         answer["changes"] = changes::between(node, kind.as_str(), [&old.spec, &stored.spec]);
         let functions = FunctionSpec::of(old).zip(FunctionSpec::of(&stored));
-        if functions
-            .is_some_and(|(old, new)| old.component != new.component && !old.inputs.is_empty())
-        {
+        // `reprocess` refuses a function with a prefix.
+        if functions.is_some_and(|(old, new)| {
+            let has_prefix = new.outputs.iter().any(|output| output.ends_with('*'));
+            old.component != new.component && !old.inputs.is_empty() && !has_prefix
+        }) {
             answer["has_old_results"] = json!(true);
         }
         answer["inherits"] = json!(changes::inherited(node, old, &stored).unwrap_or_default());

@@ -1,6 +1,8 @@
 //! The option `live` of a view.
 
 use super::encoding::COPY;
+use crate::query::Context;
+use crate::topic::layout::OFFSET;
 use crate::{Error, StreamSpec};
 use arrow::datatypes::{Field, Schema};
 use millstream_sql_dialect::Type;
@@ -27,7 +29,7 @@ impl FromStr for Audience {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let is_word = |part: &str| !part.is_empty() && !part.contains([' ', '=']);
+        let is_word = |part: &str| !part.is_empty() && !part.contains([' ', '=', '\'', '"']);
         let sides = text.split_once('=');
         match (text, sides.map(|(left, right)| (left.trim(), right.trim()))) {
             ("public", _) => Ok(Self::Public),
@@ -55,9 +57,12 @@ impl Audience {
             return Ok(());
         };
         let Some(first) = key.fields().first().filter(|one| one.name() == column) else {
-            let names = Vec::from_iter(key.fields().iter().map(|one| one.name()));
+            let names = Vec::from_iter(key.fields().iter().map(|one| one.name().as_str()));
+            let mut advised = vec![column.as_str()];
+            advised.extend(names.iter().filter(|name| **name != column.as_str()));
             return invalid(format!(
-                "the option live names the column {column:?}, which must be the first of the view's key {names:?}; put it first, as in WITH (key = '{column}, id')"
+                "the option live names the column {column:?}, which must be the first of the view's key {names:?}; put it first, as in WITH (key = '{}')",
+                advised.join(", ")
             ));
         };
         if !is_comparable(first) {
@@ -73,6 +78,29 @@ impl Audience {
 impl StreamSpec {
     pub(super) fn audience(&self) -> Option<&Audience> {
         self.view.as_ref()?.live.as_ref()
+    }
+
+    /// Refuses a live view that reads a table's topic as records, unless it shows by `_offset` that
+    /// it means them. A row that is deleted or gets another owner would stay on its old owner's page.
+    pub(super) fn check_live_inputs(&self, context: &Context) -> Result<(), Error> {
+        let (Some(state), Some(_)) = (&self.state, self.audience()) else {
+            return Ok(());
+        };
+        for input in &state.record_inputs {
+            let is_table = context.log.topic(input).is_some_and(|it| it.is_compacted())
+                && context.materialized.spec(input).is_none();
+            let columns = self.read_columns.get(input);
+            let means_records = columns.is_some_and(|it| it.contains(OFFSET))
+                || state.version_inputs.contains(input);
+            if is_table && !means_records {
+                return Err(Error::Invalid {
+                    reason: format!(
+                        "{input:?} is compacted, so a view with the option live would also show its replaced and deleted rows; read latest({input:?}), or if you mean all records, use their column {OFFSET}, as in count({OFFSET})"
+                    ),
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Refuses a live view with several partitions, because a page has one offset.

@@ -171,6 +171,7 @@ pub(crate) fn spec(
         let text = schema_text(header.format, "Row", &rows)?;
         spec.schema = keyword::with_layouts(&text, &program.schema);
         spec.view = Some(view_spec(&program.key, rows, header)?);
+        spec.check_live_inputs(context)?;
     } else if spec.partitions.is_none() {
         spec.partitions = context.log.topic(&spec.input).map(|topic| topic.partitions);
     }
