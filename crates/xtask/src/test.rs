@@ -93,7 +93,7 @@ const LONG: &[Check] = &[
         "all-without-sql-and-functions",
         "cargo clippy --workspace --no-default-features --all-targets --exclude millstream-sql \
          --exclude millstream-sql-dialect --exclude millstream-statements --exclude millstream-pgwire \
-         --exclude millstream-function --exclude millstream-wasm -- -D warnings",
+         --exclude millstream-live --exclude millstream-function --exclude millstream-wasm -- -D warnings",
     ),
     Check("all-macos", "cargo xtask cross aarch64-apple-darwin"),
     Check("all-arm64", "cargo xtask cross aarch64-unknown-linux-gnu"),

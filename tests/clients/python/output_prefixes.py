@@ -228,6 +228,10 @@ def project():
         assert "reprocess" not in cli(line, with_notes=True), line
     write("p/project.toml", f'name = "p"\n[topic.p_in]\n{function}')
     has(cli("apply -C p --prune --accept-loss topic/p.declared", fails=True), "function/p uses it")
+    write("p/project.toml", f'name = "p"\n[topic.q_in]\n{function.replace("p_in", "q_in").replace("p.*", "q.*")}')
+    write("p/sql/view.sql", 'CREATE MATERIALIZED VIEW "q.n" AS SELECT count(*) FROM q_in;')
+    has(cli("apply -C p", fails=True), "belongs to view/q.n")
+    equal(topics("q"), [])
 
 
 def load(number):

@@ -83,7 +83,7 @@ impl Caller {
             let needs = if is_admin && target.is_unknown {
                 "has an unknown type, and such a spec needs an administrator"
             } else if is_admin {
-                "needs an administrator, because it can reach the node's disk, network or secrets"
+                "needs an administrator, because it can reach web pages, or the node's disk, network or secrets"
             } else if need.is_by_name {
                 "needs an administrator, or an ACL for a name or a prefix; no role is enough"
             } else {

@@ -37,6 +37,10 @@ pub struct Config {
     pub metrics: Metrics,
     pub engine: Arc<Engine>,
     pub topics: Arc<dyn Topics>,
+    /// Returns an id that changes at the latest when all nodes have restarted. It is a part of each
+    /// handle, because nodes that start on copies of their data folders give the offsets and epochs
+    /// of lost records to new ones, and keep no trace of that.
+    pub incarnation: Box<dyn Fn() -> Option<u128> + Send + Sync>,
     /// Validates the tokens of pages. Without it, only public views are served.
     pub verifier: Option<Arc<dyn Verifier>>,
     /// Origins whose pages may read the answers, or `*`.
@@ -152,7 +156,8 @@ impl Service {
             if audience.as_ref() != Some(&view.audience) {
                 continue;
             }
-            let shape = Arc::new(Shape::new(view.clone(), request, &grant)?);
+            let incarnation = (self.config.incarnation)();
+            let shape = Arc::new(Shape::new(view.clone(), incarnation, request, &grant)?);
             let mut deadline = wait_end;
             if view.audience != Audience::Public {
                 deadline.wall = Some(TimestampMs(self.claims(token)?.expires_ms));

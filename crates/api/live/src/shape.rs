@@ -23,6 +23,7 @@ pub(crate) struct Shape {
 impl Shape {
     pub(crate) fn new(
         view: Arc<LiveView>,
+        incarnation: Option<u128>,
         request: &Request,
         grant: &Grant,
     ) -> Result<Self, Error> {
@@ -31,7 +32,8 @@ impl Shape {
         let convert = |at: usize, text: &str| view.key_value(at, text);
         let filter = Filter::new(&key, grant, &request.conditions, convert)?;
         let columns = positions(&all, &key, request.columns.as_deref())?;
-        let identity = json!([view.version, filter.texts(), columns]).to_string();
+        let identity = json!([view.version, filter.texts(), columns]);
+        let identity = format!("{identity}{incarnation:?}");
         Ok(Self {
             hash: hex::encode(&Sha256::digest(identity)[..HASH_BYTES]),
             filter: Arc::new(filter),

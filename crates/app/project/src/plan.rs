@@ -145,6 +145,7 @@ impl Plan {
     pub fn new(mut steps: Vec<Step>) -> Self {
         let mut plan = Self::default();
         plan.check_names(&steps);
+        plan.check_prefixes(&steps);
         plan.check_deletions(&steps);
         let deleted = Vec::from_iter(
             steps
@@ -250,6 +251,29 @@ impl Plan {
                 self.problems.push(step.problem(&format!(
                     "the view at {origin} has this name, and manages its topic and schemas itself: remove one"
                 )));
+            }
+        }
+    }
+
+    /// Finds views and database sources whose topics the prefix of a function can match. The node
+    /// would refuse only the second of two new objects, in the middle of the apply.
+    fn check_prefixes(&mut self, steps: &[Step]) {
+        let declared = || steps.iter().filter(|step| !step.is_deletion());
+        for function in declared().filter(|step| step.id.kind == Kind::Function) {
+            let outputs = function.change.writes.iter();
+            for prefix in outputs.filter(|name| name.ends_with('*')) {
+                let is_chosen = |name: &String| name.ends_with('*') && is_same(prefix, name);
+                let owns_match = |step: &&Step| match step.id.kind {
+                    Kind::View => is_same(prefix, &format!("topic/{}", step.id.name)),
+                    Kind::Connector => step.change.writes.iter().any(is_chosen),
+                    _ => false,
+                };
+                if let Some(owner) = declared().find(owns_match) {
+                    self.problems.push(function.problem(&format!(
+                        "its output {prefix} can match a topic that belongs to {}: choose another prefix",
+                        owner.id
+                    )));
+                }
             }
         }
     }

@@ -32,4 +32,4 @@ pub use config_views::{OptionInEffect, node_options, topic_options};
 pub use error::Error;
 pub use replication::LeaderClient;
 pub use service::{Deps, Service};
-pub use topics::{LINKED_OPTIONS, TopicOwners, option_refusal, write_refusal};
+pub use topics::{LINKED_OPTIONS, TopicOwners, growth_refusal, option_refusal, write_refusal};

@@ -55,6 +55,14 @@ pub fn write_refusal(image: &Image, name: &str) -> Option<String> {
     view_refusal(image, name).or_else(|| links::refusal(image.topic_named(name)?))
 }
 
+/// Returns the reason why a topic can't get more partitions, if a view would fail on them.
+#[must_use]
+pub fn growth_refusal(image: &Image, name: &str) -> Option<String> {
+    view_refusal(image, name).map(|_| {
+        format!("{name:?} is a materialized view, whose keys must stay in their partitions; repeat its statement with OR REPLACE and the option partitions")
+    })
+}
+
 /// Options that a copy takes from the source of its link.
 pub const LINKED_OPTIONS: [&str; 14] = [
     "cleanup.policy",

@@ -31,6 +31,13 @@ async function assertAlike(tables, token, status) {
   }
 }
 
+async function kafkaAdmin(value) {
+  const sasl = { mechanism: 'oauthbearer', oauthBearerProvider: async () => ({ value }) }
+  const admin = new Kafka({ brokers: [node.kafka], sasl, retry: { retries: 0 }, connectionTimeout: 60_000, logLevel: logLevel.NOTHING }).admin()
+  await admin.connect()
+  return admin
+}
+
 async function prepare() {
   login = await startLogin()
   ann = await login.sign({ sub: 'ann' })
@@ -90,9 +97,7 @@ runCases(prepare, {
 
   async 'the token of a page is no login'() {
     const kafka = async (value) => {
-      const sasl = { mechanism: 'oauthbearer', oauthBearerProvider: async () => ({ value }) }
-      const admin = new Kafka({ brokers: [node.kafka], sasl, retry: { retries: 0 }, connectionTimeout: 60_000, logLevel: logLevel.NOTHING }).admin()
-      await admin.connect()
+      const admin = await kafkaAdmin(value)
       return admin.listTopics().finally(() => admin.disconnect())
     }
     const http = async (token, path) => (await fetch(`http://${node.http}${path}`, { headers: { authorization: `Bearer ${token}` } })).status
@@ -135,8 +140,11 @@ runCases(prepare, {
     await node.run('acl', 'create', 'writer', '--operation', 'all', '--topic', '*')
     await node.sql(view('own', "key = 'owner, id'"), 'writer')
     for (const statement of [view('leak', "key = 'id', live = 'public'"), view('own', MINE), view('mine', MINE, "SELECT 'ann' AS owner, id FROM orders")]) {
-      await assert.rejects(node.sql(statement, 'writer'), /: 403 .*administrator/)
+      await assert.rejects(node.sql(statement, 'writer'), /: 403 .*administrator.*web pages/)
     }
+    await assert.rejects(node.run('topic', 'alter', 'mine', '--partitions', '2'), /is a materialized view/)
+    const admin = await kafkaAdmin(await login.sign({ sub: 'writer', aud: 'kafka' }))
+    await assert.rejects(admin.createPartitions({ topicPartitions: [{ topic: 'mine', count: 2 }] }), { type: 'INVALID_TOPIC_EXCEPTION' })
     await assertAlike(['leak', 'own'], ann, 404)
     assert.deepEqual(ids(await node.shape({ table: 'mine' }, ann)), [1])
   },

@@ -40,6 +40,8 @@ let network = new AbortController()
 let teamClaim = 'org.teams'
 let writes = 0
 let factor = 1
+let mineInterval = 100
+let mineQuery
 let nodes
 
 /** Returns a function that picks an element. Each user of randomness has its own, so that a seed repeats the faults and the writes. */
@@ -145,7 +147,12 @@ async function compare() {
   }
 }
 
-const createMine = (query) => `CREATE OR REPLACE MATERIALIZED VIEW mine WITH (key = 'owner, id', live = 'owner = sub') AS ${query}`
+/** Without an argument, it starts a new generation of the same query. */
+function createMine(query = mineQuery) {
+  mineQuery = query
+  return `CREATE OR REPLACE MATERIALIZED VIEW mine WITH (key = 'owner, id', live = 'owner = sub', commit_interval_ms = ${++mineInterval}) AS ${query}`
+}
+
 const createTeams = () => `CREATE OR REPLACE MATERIALIZED VIEW teams WITH (key = 'team, id', live = 'team = ${teamClaim}') AS
   SELECT o.team, o.id, o.amount, n.name FROM orders o LEFT JOIN names n ON n.team = o.team`
 const createPoints = () => `CREATE OR REPLACE STREAM points AS SELECT player, score * ${factor} AS points FROM games`
@@ -177,7 +184,8 @@ const FAULTS = {
     await node.start()
     await inSync()
   },
-  // After the restart, no node has the tombstones in its memory either.
+  'all nodes killed': restartAll,
+  // In the new generation, no node has the tombstones in its memory either.
   async 'tombstones that compaction removes while the clients are away'() {
     const id = 1000
     await nodes[0].sql(`INSERT INTO orders VALUES (${id}, 'ann', 1, 1, NULL)`)
@@ -188,7 +196,7 @@ const FAULTS = {
       await nodes[0].run('topic', 'alter', 'mine', ...Object.entries(COMPACTION).map((pair) => `--config=${pair.join('=')}`))
       await eventually(async () => assert.doesNotMatch(await nodes[0].run('topic', 'consume', 'mine', '--from', 'earliest', '-f', '%k\\n'), new RegExp(`"id":${id}`)))
       await nodes[0].run('topic', 'alter', 'mine', ...Object.keys(COMPACTION).map((name) => `--unset=${name}`))
-      await restartAll()
+      await nodes[0].sql(createMine())
     })
   },
 }

@@ -3,7 +3,7 @@
 const assert = require('node:assert/strict')
 const { execSync } = require('node:child_process')
 const { once } = require('node:events')
-const { writeFileSync } = require('node:fs')
+const { cpSync, writeFileSync } = require('node:fs')
 const https = require('node:https')
 const { Client } = require('pg')
 const { CLIENTS, Node, ORIGIN, argument: postgresUrl, eventually, runCases, startLogin } = require('./setup')
@@ -252,6 +252,27 @@ runCases(prepare, {
     await eventually(() => assert.deepEqual(rows(), [{ orders: 4n }]))
     await node.sql('DELETE FROM orders')
     await eventually(() => assert.deepEqual(rows(), [{ orders: 0n }]))
+  },
+
+  async 'the name of a key column can have quotes'() {
+    await node.sql(`CREATE MATERIALIZED VIEW quoted WITH (key = 'a''''b', live = 'public') AS SELECT id AS "a''b" FROM orders`)
+  },
+
+  async 'a page loses the rows that a restored data folder lacks'() {
+    const backup = `${node.data}.backup`
+    const insert = (id) => node.write(`INSERT INTO orders VALUES (${id}, 'ann', 1)`)
+    await node.kill()
+    cpSync(node.data, backup, { recursive: true })
+    await node.start()
+    await insert(70)
+    const { next } = await eventually(() => get({ table: 'open' }))
+    await node.kill()
+    node.data = backup
+    await node.run('cluster', 'accept-copy', backup)
+    await node.start()
+    await insert(71)
+    await eventually(() => get({ table: 'open' }))
+    assertStatus(await node.shape({ ...next, live: undefined }), 409)
   },
 
   async 'the listener has TLS'() {

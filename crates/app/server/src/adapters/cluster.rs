@@ -6,7 +6,8 @@ use crate::node::Core;
 use crate::{Settings, SettingsError};
 use async_trait::async_trait;
 use millstream_broker::{
-    NodeOption, OptionInEffect, TopicOwners, node_options, option_refusal, topic_options,
+    NodeOption, OptionInEffect, TopicOwners, growth_refusal, node_options, option_refusal,
+    topic_options,
 };
 use millstream_metadata::configs::{
     Alter, IncrementalAlter, Operation, Resource, incremental_alter,
@@ -293,7 +294,8 @@ impl Cluster for QuorumCluster {
         let image = self.log.quorum.image();
         let refusal =
             (change.configs.keys()).find_map(|option| option_refusal(&image, name, option));
-        if let Some(reason) = refusal {
+        let growth = change.partitions.and_then(|_| growth_refusal(&image, name));
+        if let Some(reason) = refusal.or(growth) {
             return Err(Error::new(ErrorKind::Invalid, reason));
         }
         let topic_ref = TopicRef::Name(name.to_owned());

@@ -7,6 +7,7 @@ use super::processing::{Parts, Processing};
 use crate::adapters::bearer_tokens::BearerTokens;
 use crate::{Error, Settings};
 use millstream_live::{Config, Connection};
+use millstream_metadata::Image;
 use millstream_net::Tls;
 use millstream_runtime::{Clock, ListenSocket, Runtime};
 use millstream_sasl::jwt::Verifier;
@@ -67,12 +68,14 @@ impl Listener {
     }
 
     pub fn serve(self, runtime: &Runtime, http: &HttpServing, parts: &Parts, sql: &Processing) {
+        let quorum = parts.core.quorum.clone();
         let router = |runtime| {
             millstream_live::router(Config {
                 runtime,
                 metrics: parts.metrics.clone(),
                 engine: sql.postgres.statements().engine(),
                 topics: Arc::new(parts.core.router.clone()),
+                incarnation: Box::new(move || oldest_incarnation(&quorum.image())),
                 verifier: self.verifier,
                 origins: self.origins,
                 connections_max: self.connections_max,
@@ -90,6 +93,13 @@ impl Listener {
 /// Returns the extension of the requests of a page's connection.
 pub fn connection(ticket: Arc<Ticket>, clock: Arc<dyn Clock>) -> Arc<dyn Connection> {
     Arc::new(PageConnection { ticket, clock })
+}
+
+/// Returns the id of the process that has been a broker for the longest time.
+fn oldest_incarnation(image: &Image) -> Option<u128> {
+    let running = image.brokers().filter(|broker| !broker.fenced);
+    let oldest = running.min_by_key(|broker| broker.epoch)?;
+    Some(oldest.incarnation.as_u128())
 }
 
 impl Connection for PageConnection {

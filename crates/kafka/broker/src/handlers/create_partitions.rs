@@ -2,6 +2,7 @@
 
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
+use crate::topics::{check_not_reserved, growth_refusal, refuse};
 use kafka_protocol::messages::create_partitions_request::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
@@ -55,7 +56,8 @@ impl Broker {
         validate_only: bool,
     ) -> Result<(), Failure> {
         call.access.topic(Operation::Alter, &topic.name)?;
-        crate::topics::check_not_reserved(&topic.name)?;
+        check_not_reserved(&topic.name)?;
+        refuse(growth_refusal(&self.image(), &topic.name))?;
         let assignments = topic.assignments.map(|assignments| {
             let brokers = assignments.iter().map(|one| {
                 one.broker_ids

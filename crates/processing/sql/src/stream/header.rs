@@ -434,8 +434,7 @@ impl<'a> Tokens<'a> {
 
     fn value(&mut self) -> Result<String, Error> {
         match self.next() {
-            Some(Token::SingleQuotedString(text)) => Ok(text.replace("''", "'")),
-            Some(Token::Number(text, _)) => Ok(text.clone()),
+            Some(Token::SingleQuotedString(text) | Token::Number(text, _)) => Ok(text.clone()),
             Some(Token::Word(word)) if word.quote_style.is_none() => {
                 Ok(word.value.to_ascii_lowercase())
             }
