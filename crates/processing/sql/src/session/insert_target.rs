@@ -12,7 +12,7 @@ use std::cell::LazyCell;
 
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub struct InsertTarget {
-    topic: String,
+    pub(crate) topic: String,
     /// Empty if the statement names no columns.
     columns: Vec<String>,
 }

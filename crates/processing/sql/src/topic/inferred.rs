@@ -44,6 +44,9 @@ impl SampledTypes {
 
     /// Refuses JSON's operators where they would miss members.
     pub(crate) fn check(&self, plan: &LogicalPlan) -> Result<()> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
         let checked = plan.apply_with_subqueries(|node| {
             let schema = merge_schema(&node.inputs());
             node.apply_expressions(|expr| expr.apply(|part| self.check_part(part, &schema)))
@@ -76,7 +79,7 @@ impl SampledTypes {
         {
             return Ok(TreeNodeRecursion::Jump);
         }
-        if self.0.is_empty() || !name.contains("json") || !reads_members {
+        if !name.contains("json") || !reads_members {
             return Ok(TreeNodeRecursion::Continue);
         }
         if member_type(expr, schema).is_some_and(|member| !self.0.contains(&member)) {

@@ -5,7 +5,7 @@
 use super::Message;
 use super::services::{Lookup, Read};
 use crate::view::health::OnPartial;
-use crate::{Right, Session, is_sql_table};
+use crate::{InsertTarget, Request, Right, Session, is_sql_table};
 use bytes::Bytes;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use futures::FutureExt;
@@ -61,15 +61,18 @@ pub(super) fn answers(session: &Session, lookups: Vec<Lookup>) -> impl Iterator<
 
 /// Returns the answers that go with a query. It takes every word that names a topic or a plain view
 /// for a table.
-pub(super) fn expected_answers(session: &Session, sql: &str) -> Vec<Bytes> {
+pub(super) fn expected_answers(session: &Session, request: &Request) -> Vec<Bytes> {
     let mut lookups = Vec::new();
     let mut readable = Vec::new();
-    for name in tables(session, names(sql), TABLES_MAX) {
+    for name in tables(session, names(&request.sql), TABLES_MAX) {
         // A refusal is audited, and the word may be no table.
         let is_readable = session.access.may(Right::Read, &name);
         lookups.extend(is_readable.then(|| Lookup::Require(Right::Read, name.clone())));
         readable.extend(is_readable.then(|| name.clone()));
         lookups.extend(of_table(session, name, is_readable));
+    }
+    if let Some(InsertTarget { topic, .. }) = &request.target {
+        lookups.extend([key_subject(topic), value_subject(topic)].map(Lookup::LatestSchema));
     }
     let mut parts = Vec::from_iter(answers(session, lookups));
     // The health of a view must not be older than its spec.
@@ -85,8 +88,16 @@ fn offsets(session: &Session, names: &[String]) -> Vec<Bytes> {
         return parts;
     }
     let topics = session.engine.topics();
-    let named = names.iter().filter_map(|name| topics.topic(name));
-    for topic in named.filter(|topic| topic.partitions <= PARTITIONS_MAX) {
+    let mut named = Vec::from_iter(names.iter().filter_map(|name| topics.topic(name)));
+    named.retain(|topic| topic.partitions <= PARTITIONS_MAX);
+    let partitions = Vec::from_iter(named.iter().flat_map(|topic| topic.topic_partitions()));
+    if let Some(host) = session.engine.host().filter(|_| partitions.len() > 1)
+        && let Some(Ok(bounds)) = host.whole_bounds(partitions.clone()).now_or_never()
+    {
+        let question = Message::new(&Read::WholeBounds(partitions));
+        parts.extend([question.json, Message::new(&bounds).json]);
+    }
+    for topic in named {
         if session.engine.materialized.running(&topic.name).is_some() {
             let context = session.context();
             if let Some(Ok(health)) = context.view_health(&topic, OnPartial::Wait).now_or_never() {

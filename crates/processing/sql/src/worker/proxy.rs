@@ -175,6 +175,9 @@ impl Proxy {
     }
 
     async fn ask<T: DeserializeOwned>(&self, read: Read) -> Result<T, TaskError> {
+        if let Some(answer) = self.take_preloaded(&read) {
+            return Ok(answer);
+        }
         self.link.call("read", Message::new(&read)).await?.head()?
     }
 }
@@ -223,11 +226,7 @@ impl Topics for Proxy {
     }
 
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, TaskError> {
-        let read = Read::Bounds(partition);
-        match self.take_preloaded(&read) {
-            Some(bounds) => Ok(bounds),
-            None => self.ask(read).await,
-        }
+        self.ask(Read::Bounds(partition)).await
     }
 
     async fn log_end(&self, partition: TopicPartition) -> Result<Offset, TaskError> {

@@ -192,7 +192,7 @@ impl RemoteQuery {
             let frontend = request.frontend.as_ref().map(|frontend| frontend.save());
             let now_ms = session.engine.runtime().clock.now().0;
             let message = Message::new(&(request, goal, frontend, now_ms));
-            let message = message.with(expected_answers(session, &request.sql));
+            let message = message.with(expected_answers(session, request));
             let channel = worker.link().open("query", message);
             let answer = channel.next().await;
             match answer {
