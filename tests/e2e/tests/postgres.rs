@@ -503,6 +503,11 @@ fn generated_queries_equal_postgres() {
 }
 
 #[test]
+fn generated_queries_of_few_rows_equal_postgres() {
+    compare_with_postgres(&["few", &seed_range(150)]);
+}
+
+#[test]
 fn joins_by_key_equal_postgres_with_and_without_our_rules() {
     compare_with_postgres(&["rules", &seed_range(60)]);
 }

@@ -4,6 +4,7 @@ comparison.py URL names            the names of stored columns
 comparison.py URL nested casts     the cases of these functions of nested.py
 comparison.py URL queries 0..500   the generated queries with these seeds
 comparison.py URL views 0..20      the same as materialized views
+comparison.py URL few 0..100       the same over few rows by key
 comparison.py URL rules 0..100     generated joins by key, also without each of our optimizer rules
 """
 import collections
@@ -200,9 +201,9 @@ def without_rules(seeds):
     assert refusals.total() <= len(seeds) * len(rules) * REFUSED_SHARE_MAX, refusals
 
 
-def generated(seeds, answer):
+def generated(seeds, answer, generator_class=queries.Generator):
     invalid = 0
-    for what, sql, is_ordered in each_query(seeds, queries.Generator):
+    for what, sql, is_ordered in each_query(seeds, generator_class):
         try:
             compare(what, sql, is_ordered and answer is by_query, answer)
         except psycopg.Error:
@@ -219,6 +220,8 @@ if sys.argv[2] == "names":
 elif sys.argv[2] == "nested":
     for name in sys.argv[3:]:
         compare_lines(getattr(nested, name)())
+elif sys.argv[2] == "few":
+    generated(range(*map(int, sys.argv[3].split(".."))), by_query, queries.with_few_rows)
 elif sys.argv[2] == "rules":
     without_rules(range(*map(int, sys.argv[3].split(".."))))
 else:

@@ -118,6 +118,12 @@ for sql in [f"{TABLE} LIMIT 0", f"{TABLE} OFFSET 1", f"{TABLE} AND n > 15", f"{T
     for values in [(1, "y"), (1, "x"), (1, "y")]:
         checked(sql, *values)
 
+# Other reads of few rows have a single stream.
+for sql in ["SELECT n + 1 FROM v WHERE a IN (1, 2)", "SELECT sum(n) FROM t WHERE a = 1", "SELECT * FROM v WHERE a > 1 ORDER BY a LIMIT 9",
+            "SELECT v.* FROM t JOIN v ON v.a = t.n WHERE t.a = 1", "SELECT b, count(*) FROM (SELECT * FROM t LIMIT 9) t GROUP BY b"]:
+    plan = str(db.rows(f"EXPLAIN {sql}"))
+    assert "RepartitionExec" not in plan, plan
+
 # pgx describes a named statement before it binds values.
 same(kept(VIEW, 1), [(1, 20)])
 raw = db.connection.pgconn

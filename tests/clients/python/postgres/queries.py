@@ -361,6 +361,23 @@ class ByKey(Generator):
         return f"SELECT {columns} FROM {source}{where}", [kind for _, kind in items]
 
 
+class FewRows(Generator):
+    """Reads each table by some keys. Many such queries are planned with one pass and without physical rules."""
+
+    def table(self):
+        name, alias = self.pick(*KEYED), self.alias()
+        rows = self.pick("WHERE id = 2", "WHERE id IN (0, 1, 3, 5, 6)", "WHERE id IN (1, 2, 3)", "WHERE id > 0 ORDER BY id LIMIT 5 OFFSET 1")
+        return f"(SELECT * FROM {name} {rows}) {alias}", [(f"{alias}.{column}", kind) for column, kind in TABLES[name][2]]
+
+
+class FewRowsByKey(FewRows, ByKey):
+    pass
+
+
+def with_few_rows(seed):
+    return FewRows(seed) if seed % 2 else FewRowsByKey(seed)
+
+
 def query(seed, generator_class=Generator):
     """Returns a query, its time zone, and whether the order of its rows is defined."""
     generator = generator_class(seed)
