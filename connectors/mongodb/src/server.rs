@@ -181,6 +181,11 @@ pub(crate) fn error_code(error: &Error) -> Option<i32> {
 /// An election or a restart can end a command with dozens of codes, so unknown ones are retriable.
 fn failure(action: &str, origin: &str, error: &Error) -> OperatorError {
     let reason = error.kind.to_string();
+    // A refusal quotes the whole command.
+    let reason = reason
+        .split(" to execute command {")
+        .next()
+        .unwrap_or_default();
     let (kind, remedy) = match &*error.kind {
         DriverError::Authentication { .. } => (
             ErrorKind::Unauthorized,
@@ -193,11 +198,23 @@ fn failure(action: &str, origin: &str, error: &Error) -> OperatorError {
         DriverError::InvalidArgument { .. } | DriverError::InvalidTlsConfig { .. } => {
             (ErrorKind::Invalid, None)
         }
-        _ => (ErrorKind::Unavailable, Tls::remedy(&reason)),
+        _ => (ErrorKind::Unavailable, Tls::remedy(reason).or_else(|| topology_remedy(reason))),
     };
     let remedy = remedy.map(|it| format!("; {it}")).unwrap_or_default();
     OperatorError::new(
         kind,
         format!("cannot {action} ({origin}): {reason:.600}{remedy}"),
     )
+}
+
+/// Explains the driver's description of a replica set in which it has found no primary.
+fn topology_remedy(reason: &str) -> Option<String> {
+    let remedy = if reason.contains("RsGhost") {
+        "the server is no member of a replica set yet: if it is new, run `rs.initiate()`"
+    } else if reason.contains("ReplicaSetNoPrimary") {
+        "the node must reach the primary at its address in `rs.conf()`; for a single member with another address, as in a container, add directConnection=true to the URL"
+    } else {
+        return None;
+    };
+    Some(remedy.to_owned())
 }

@@ -66,7 +66,7 @@ impl ProgramSource {
         let keyless = streams.iter().filter(|it| it.description.key.is_empty());
         for stream in keyless.filter(|it| settings.selects(&it.name)) {
             let mut finding = Finding::no_primary_key(stream.name.clone());
-            finding.message += "; a row that the program prints again is a further event";
+            finding.message += "; a program without a state repeats all rows in each run, and `full_tables` deletes none: let a view keep the last row of each id (docs/guides/taps.md)";
             findings.push(finding);
         }
         Ok(())

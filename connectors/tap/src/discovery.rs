@@ -9,6 +9,8 @@ use std::collections::HashMap;
 
 /// Maximum number of streams that a message lists.
 const LISTED_MAX: usize = 30;
+/// Exit code of Python's parsers for arguments that the program does not know.
+const USAGE_EXIT_CODE: i32 = 2;
 
 pub struct Discovery<'a> {
     pub dialect: &'a dyn Dialect,
@@ -56,11 +58,16 @@ impl Discovery<'_> {
             self.config.read(file);
         }
         let exit = &transcript.exit;
-        match failure.or_else(|| (!exit.is_success()).then(|| format!("it has ended with {exit}")))
-        {
-            Some(reason) => Err(program_failure(self.settings, &self.config.mask(&reason))),
-            None => Ok(transcript.stdout),
-        }
+        let (name, _) = self.dialect.about();
+        let reason = match failure {
+            Some(reason) => reason,
+            None if exit.is_success() => return Ok(transcript.stdout),
+            None if exit.code == Some(USAGE_EXIT_CODE) => {
+                format!("it has ended with {exit}\nCheck that {name:?} is its connector type.")
+            }
+            None => format!("it has ended with {exit}"),
+        };
+        Err(program_failure(self.settings, &self.config.mask(&reason)))
     }
 }
 

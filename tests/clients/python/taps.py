@@ -491,6 +491,14 @@ def floods():
         equal(tap.ids(), [1])
 
 
+def advice():
+    assert "--topic" not in run("connector types singer") and "--topic" in run("connector types file")
+    tap = Tap("singer", "usage")
+    tap.write(before="echo unknown option >&2; exit 2")
+    last = attempt(f"connector create {tap.options()}")[1].split("created, generation 1")[1]
+    contains(last, "unknown option", 'Check that "singer" is its connector type')
+
+
 def secrets():
     """The program prints its config everywhere, and each of its runs voids the token."""
     rotations = {

@@ -94,6 +94,12 @@ fn a_snapshot_forgets_the_state_of_one_stream() {
 
 #[test]
 #[ignore = "long: a step of --all"]
+fn commands_tell_a_new_user_what_is_wrong() {
+    check(&start(), "advice");
+}
+
+#[test]
+#[ignore = "long: a step of --all"]
 fn a_flood_loses_no_row() {
     check(&start(), "floods");
 }

@@ -128,7 +128,7 @@ def faults():
     refused(validate, "check the user, the password, and authSource")
     for command, database in (("createUser", "shop"), ("updateUser", "local")):
         client.admin.command(command, "app", pwd=PASSWORD, roles=[{"role": "read", "db": database}], writeConcern={"w": 3})
-        refused(validate, "the role `read`")
+        refused(validate, f"not authorized on {'local' if database == 'shop' else 'shop'}; the user needs the role `read`")
     client.admin.command("grantRolesToUser", "app", roles=[{"role": "read", "db": "shop"}], writeConcern={"w": 3})
     stop = threading.Event()
     counts = collections.Counter()
@@ -267,6 +267,8 @@ def refusals():
     refused(validate(member.host, " --set tables=*"), "is a standalone server")
     member.kill()
     config = Member("config", PORTS[1], "--replSet rs --configsvr")
+    config.client.admin.command("ping")
+    refused(validate(config.host, " --set tables=*"), "if it is new, run `rs.initiate()`")
     initiate(config, configsvr=True)
     router = Process("router", MONGOD.with_name("mongos"), "--port", str(PORTS[2]), "--nounixsocket", "--configdb", f"rs/{config.host}")
     connect(f"127.0.0.1:{PORTS[2]}").admin.command("ping")

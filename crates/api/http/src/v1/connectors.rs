@@ -24,7 +24,7 @@ pub fn routes() -> Api {
     named["name"] = json!("people");
     named["replace"] = json!(true);
     let types_doc = RouteDoc::new("List the connector types.").needs(Permission::Login);
-    let kind = json!({"name": "file", "direction": "source", "version": "0.1.0", "description": "Reads a file on the node into a topic.", "needs_admin": true});
+    let kind = json!({"name": "file", "direction": "source", "version": "0.1.0", "description": "Reads a file on the node into a topic.", "needs_admin": true, "declares_topics": false});
     let schema =
         json!({"type": "object", "properties": {"path": {"type": "string"}}, "required": ["path"]});
     let settings_doc = RouteDoc::new("Get the JSON Schema of a connector type's settings.")
@@ -124,7 +124,7 @@ impl From<Connector> for Deploy {
 async fn types(State(node): State<Arc<Node>>) -> Json<Value> {
     let row = |kind: ConnectorType| {
         json!({"name": kind.name, "direction": kind.direction, "version": kind.version, "description": kind.summary,
-            "needs_admin": kind.needs_admin})
+            "needs_admin": kind.needs_admin, "declares_topics": kind.declares_topics})
     };
     Json(node.connector_types.list().into_iter().map(row).collect())
 }

@@ -202,6 +202,8 @@ fn progress(described: &Value, generation: &Value) -> Progress {
         // command does not wait for.
         Some("running") if !has_outputs && !has_tables && source.is_none() => Progress::Done,
         Some("running") if status["caught_up"] == true => Progress::Done,
+        // A source that retries by itself shows its error while it runs.
+        Some("running") if !status["error"].is_null() => Progress::Retrying(error()),
         _ => Progress::Working(
             match (
                 source,

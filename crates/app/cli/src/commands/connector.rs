@@ -206,11 +206,11 @@ pub async fn run(command: Connector) -> Result<(), Error> {
             if node.output == Format::Json {
                 return print(node.output, &[], &[schema]);
             }
-            Ok(write!(
-                std::io::stdout(),
-                "{}",
-                settings::text(&name, &schema)
-            )?)
+            let types = rows(client.get("/v1/connector-types").await?);
+            let declares_topics =
+                (types.iter()).any(|it| it["name"] == name && it["declares_topics"] == true);
+            let text = settings::text(&name, &schema, declares_topics);
+            Ok(write!(std::io::stdout(), "{text}")?)
         }
         Verb::Validate { settings, routing } => validate(node, &client, &settings, &routing).await,
         Verb::Discover(settings) => discover(node, &client, &settings).await,

@@ -6,7 +6,7 @@ use serde_json::Value;
 const WIDTH: usize = 100;
 
 /// Describes every setting by name, type, default and purpose. Required settings come first.
-pub fn text(kind: &str, schema: &Value) -> String {
+pub fn text(kind: &str, schema: &Value, declares_topics: bool) -> String {
     let settings = properties(schema, schema);
     let mut text = String::new();
     for required in [true, false] {
@@ -34,7 +34,12 @@ pub fn text(kind: &str, schema: &Value) -> String {
     let set: String = required
         .map(|setting| format!(" --set {}{}=...", setting.name, part(setting)))
         .collect();
-    text + &format!("\nmillstream connector create NAME --type {kind} --topic TOPIC{set}\n")
+    let topic = if declares_topics {
+        ""
+    } else {
+        " --topic TOPIC"
+    };
+    text + &format!("\nmillstream connector create NAME --type {kind}{topic}{set}\n")
 }
 
 /// Parses the value of `--set NAME=VALUE` as JSON. It is text if it is no JSON, or if it looks like a
@@ -235,6 +240,6 @@ mod tests {
             types (object of integer)\n\
             values (list of string, default [\"\"])\n\
             \nmillstream connector create NAME --type file --topic TOPIC --set path=...\n";
-        assert_eq!(text("file", &schema), expected);
+        assert_eq!(text("file", &schema, false), expected);
     }
 }
