@@ -17,8 +17,8 @@ use mongodb::error::Error;
 use mongodb::raw_batch_cursor::RawBatch;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use std::collections::VecDeque;
-use std::hash::{DefaultHasher, Hasher};
 use std::time::Duration;
 
 pub(crate) const ACTION: &str = "read the change stream";
@@ -43,8 +43,8 @@ pub(crate) struct Position {
     token: Token,
     /// See [`crate::oplog`].
     pub witness: Entry,
-    /// Hash of the filter of collections, on which the next event depends.
-    selection: u32,
+    /// Hash of the database and the filter of collections, on which the next event depends.
+    selection: [u8; 4],
 }
 
 /// A resume token, whose order is that of the events. The stream is opened at its time and skips
@@ -108,9 +108,9 @@ impl Stream {
         stored: Option<Position>,
     ) -> Result<(Self, bool), OperatorError> {
         let filter = filter(scope);
-        let mut hasher = DefaultHasher::new();
-        hasher.write(filter.as_bytes());
-        let selection = hasher.finish() as u32;
+        let digest =
+            Sha256::digest([filter.as_bytes(), server.database.name().as_bytes()].concat());
+        let selection: [u8; 4] = std::array::from_fn(|at| digest[at]);
         let mut position = if let Some(stored) = stored {
             stored.witness.confirm(server).await?;
             stored

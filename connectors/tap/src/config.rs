@@ -20,11 +20,12 @@ const REMEMBERED_MAX: usize = 256;
 /// Stored.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Rotation {
-    /// Hash of the settings that it replaces.
+    /// Hash of the program's name and its config in the settings.
     digest: String,
     /// Orders the rotations of different nodes. It is 0 for the settings themselves.
     at_ms: i64,
-    config: Value,
+    /// The fields that differ from the settings. The others can have secrets that must not be stored.
+    changes: Value,
 }
 
 /// The last rotations on this node, at most one for each digest.
@@ -33,7 +34,10 @@ pub type Rotations = Arc<Mutex<VecDeque<Rotation>>>;
 pub struct Config {
     /// Set once a program with this config has changed it.
     pub has_rotated: bool,
+    /// The settings that can have secrets, and the tokens.
     settings: Value,
+    /// The config of the settings.
+    original: Value,
     runtime: Runtime,
     rotations: Rotations,
     current: Rotation,
@@ -59,8 +63,9 @@ impl Config {
             current: Rotation {
                 digest: format!("{digest:x}"),
                 at_ms: 0,
-                config,
+                changes: json!({}),
             },
+            original: config,
             tokens: VecDeque::new(),
         }
     }
@@ -68,49 +73,51 @@ impl Config {
     /// Returns the text of the file for the next start of the program.
     pub fn write(&mut self) -> Vec<u8> {
         let rotations = self.rotations.lock();
-        let known = rotations
-            .iter()
-            .find(|it| it.digest == self.current.digest)
-            .cloned();
+        let known = rotations.iter().find(|it| self.owns(it)).cloned();
         drop(rotations);
         if let Some(known) = known {
             self.adopt(known);
         }
-        self.file.clone_from(&self.current.config);
+        self.file = self.whole();
         self.file.to_string().into_bytes()
     }
 
     /// Takes over the changes of the program's file. A file that is half written has none.
     pub fn read(&mut self, file: &[u8]) {
-        let Ok(Value::Object(fields)) = serde_json::from_slice(file) else {
-            return;
-        };
-        let mut changed = fields.clone();
-        changed.retain(|name, value| self.file.get(name) != Some(&*value));
-        self.rotate(&Value::Object(changed));
-        self.file = Value::Object(fields);
+        if let Ok(file @ Value::Object(_)) = serde_json::from_slice(file) {
+            self.rotate(&difference(&self.file, &file));
+            self.file = file;
+        }
     }
 
-    /// Replaces the fields that the object `changed` has.
+    /// Replaces the fields that `changed` has, if it is an object.
     pub fn rotate(&mut self, changed: &Value) {
-        let mut next = self.current.clone();
-        for (name, value) in changed.as_object().into_iter().flatten() {
-            next.config[name].clone_from(value);
-        }
-        if next.config != self.current.config {
-            next.at_ms = self.runtime.clock.now().0.max(next.at_ms + 1);
+        let mut next = self.whole();
+        merge(&mut next, changed);
+        let changes = difference(&self.original, &next);
+        if changed.is_object() && changes != self.current.changes {
             self.has_rotated = true;
-            self.adopt(next);
+            self.adopt(Rotation {
+                digest: self.current.digest.clone(),
+                at_ms: self.runtime.clock.now().0.max(self.current.at_ms + 1),
+                changes,
+            });
         }
+    }
+
+    /// Returns whether a rotation belongs to these settings.
+    pub fn owns(&self, rotation: &Rotation) -> bool {
+        rotation.digest == self.current.digest
     }
 
     /// Continues with a rotation if it belongs to these settings and is the newest.
     pub fn adopt(&mut self, rotation: Rotation) {
-        if rotation.digest != self.current.digest || rotation.at_ms <= self.current.at_ms {
+        if !self.owns(&rotation) || rotation.at_ms <= self.current.at_ms {
             return;
         }
-        let known = strings(&self.current.config);
-        let added = strings(&rotation.config)
+        let before = self.whole();
+        let known = strings(&before);
+        let added = strings(&rotation.changes)
             .into_iter()
             .filter(|it| !known.contains(it));
         self.tokens.extend(added.map(str::to_owned));
@@ -130,13 +137,39 @@ impl Config {
         self.current = rotation;
     }
 
-    /// Returns the rotation in the form that is stored, unless the settings still apply.
-    pub fn rotation(&self) -> Option<String> {
-        (self.current.at_ms > 0).then(|| json!(self.current).to_string())
+    /// Returns the rotation in the form that is stored. Before the first one it has no changes.
+    pub fn rotation(&self) -> String {
+        json!(self.current).to_string()
     }
 
     pub fn mask(&self, text: &str) -> String {
         self.secrets.mask_in(text)
+    }
+
+    fn whole(&self) -> Value {
+        let mut config = self.original.clone();
+        merge(&mut config, &self.current.changes);
+        config
+    }
+}
+
+/// Returns the fields of `new`, at any depth, for which `old` has other values.
+fn difference(old: &Value, new: &Value) -> Value {
+    let (Value::Object(_), Value::Object(fields)) = (old, new) else {
+        return new.clone();
+    };
+    let changed = fields.iter().filter(|(name, it)| old[*name] != **it);
+    Value::from_iter(changed.map(|(name, it)| (name.clone(), difference(&old[name], it))))
+}
+
+fn merge(config: &mut Value, changes: &Value) {
+    match changes {
+        Value::Object(fields) if config.is_object() => {
+            for (name, value) in fields {
+                merge(&mut config[name], value);
+            }
+        }
+        _ => config.clone_from(changes),
     }
 }
 

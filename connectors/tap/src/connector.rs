@@ -164,6 +164,12 @@ impl Source for ProgramSource {
         Ok(json!(position))
     }
 
+    fn accept(&self, _: &Settings, position: Value, tables: &[String]) -> Result<Value, Error> {
+        let mut position = Position::parse(&position)?;
+        position.accept(tables)?;
+        Ok(json!(position))
+    }
+
     fn reader(
         &self,
         settings: &Arc<Settings>,

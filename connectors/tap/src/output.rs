@@ -116,6 +116,7 @@ impl Output {
             key,
             copied: 0,
             has_rows: !is_new,
+            has_old_state: false,
             stage: if is_new {
                 Stage::First
             } else {
@@ -182,7 +183,7 @@ impl Output {
     ) -> Result<Option<SourceOutput>, OperatorError> {
         let changes = std::mem::take(&mut self.changes);
         let position = session.position.streams.get_mut(&self.stream);
-        let Some(position) = position.filter(|_| !changes.is_empty()) else {
+        let (Some(position), false) = (position, changes.is_empty()) else {
             self.close().await;
             return Ok(None);
         };

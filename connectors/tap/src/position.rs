@@ -26,6 +26,9 @@ pub struct StreamPosition {
     pub copied: u64,
     /// Set once the topic can have rows.
     pub has_rows: bool,
+    /// Set while the stream continues from a state of former settings, until a user accepts that.
+    /// Only the user knows whether they have named the same account.
+    pub has_old_state: bool,
     pub stage: Stage,
 }
 
@@ -54,25 +57,24 @@ impl Position {
 
     /// Requests a snapshot of these streams, or of all with a key if the list is empty.
     pub fn request_snapshot(&mut self, names: &[String]) -> Result<(), Error> {
-        let known = Vec::from_iter(self.streams.keys().map(String::as_str)).join(", ");
-        for name in names.iter().map(|name| unquoted(name)) {
-            let Some(stream) = self.streams.get(name) else {
-                let message =
-                    format!("the connector has no table {name:?}; its tables are {known}");
-                return Err(Error::external(ErrorKind::NotFound, message));
-            };
-            if stream.key.is_empty() {
+        for (name, stream) in self.named(names)? {
+            if !stream.key.is_empty() {
+                stream.stage = Stage::Requested;
+                stream.copied = 0;
+            } else if !names.is_empty() {
                 let message = format!(
                     "table {name} has no key, so a snapshot would add its rows a second time: to copy it again, pause the connector, delete the table's topic and resume"
                 );
                 return Err(Error::external(ErrorKind::Invalid, message));
             }
         }
-        for (name, stream) in self.streams.iter_mut().filter(|(_, it)| !it.key.is_empty()) {
-            if names.is_empty() || names.iter().any(|it| unquoted(it) == name) {
-                stream.stage = Stage::Requested;
-                stream.copied = 0;
-            }
+        Ok(())
+    }
+
+    /// Ends the warning about these streams, or about all if the list is empty.
+    pub fn accept(&mut self, names: &[String]) -> Result<(), Error> {
+        for (_, stream) in self.named(names)? {
+            stream.has_old_state = false;
         }
         Ok(())
     }
@@ -99,6 +101,7 @@ impl Position {
             }
         }));
         let is_copied = tables.iter().all(|it| it.phase == Phase::Streaming);
+        let warnings = Vec::from_iter(self.warning(connector));
         SourceProgress {
             origin: Some(settings.program.clone()),
             phase: match tables.len() {
@@ -107,7 +110,30 @@ impl Position {
                 _ => Phase::Snapshot,
             },
             tables,
+            differences: warnings.len(),
+            warnings,
             ..SourceProgress::default()
         }
+    }
+
+    fn warning(&self, connector: &str) -> Option<String> {
+        let old = self.streams.iter().filter(|(_, it)| it.has_old_state);
+        let names = Vec::from_iter(old.map(|(name, _)| name.as_str())).join(", ");
+        (!names.is_empty()).then(|| format!(
+            "`program`, `config` or `secrets` have changed, but these tables continue from their former state: {names:.500}. If the settings now name another account, database or period, its rows are missing: `millstream connector snapshot {connector}` reads them. Otherwise, `millstream connector accept {connector}` ends this warning"
+        ))
+    }
+
+    /// Returns the streams with these names, or all if the list is empty.
+    fn named(&mut self, names: &[String]) -> Result<Vec<(&String, &mut StreamPosition)>, Error> {
+        let names = Vec::from_iter(names.iter().map(|name| unquoted(name)));
+        if let Some(name) = names.iter().find(|it| !self.streams.contains_key(**it)) {
+            let known = Vec::from_iter(self.streams.keys().map(String::as_str)).join(", ");
+            let message = format!("the connector has no table {name:?}; its tables are {known}");
+            return Err(Error::external(ErrorKind::NotFound, message));
+        }
+        let is_named = |name: &str| names.is_empty() || names.contains(&name);
+        let streams = self.streams.iter_mut();
+        Ok(streams.filter(|(name, _)| is_named(name)).collect())
     }
 }

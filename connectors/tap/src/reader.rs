@@ -74,6 +74,8 @@ impl Reader {
         self.step = match std::mem::take(&mut self.step) {
             Step::Load => {
                 self.session.load().await?;
+                // The batch that replaces the digest of former settings must also store their mark.
+                self.returned = json!(self.session.position);
                 self.discover().await?
             }
             Step::Start(streams) => self.start(&streams).await?,

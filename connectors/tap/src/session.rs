@@ -1,6 +1,6 @@
 //! The part of a reader that outlasts its runs: the position, the states and the config.
 
-use crate::config::Config;
+use crate::config::{Config, Rotation};
 use crate::dialect::{Dialect, States, Stream};
 use crate::position::{Position, Stage};
 use crate::settings::Settings;
@@ -29,7 +29,7 @@ pub struct Session {
     pub warnings: BTreeSet<String>,
     /// The entries of the state topic, including those of the returned batches.
     stored_states: States,
-    stored_rotation: Option<String>,
+    stored_rotation: String,
 }
 
 impl Session {
@@ -44,37 +44,39 @@ impl Session {
             dialect,
             settings,
             context,
+            // An unread state topic can have a token, which must not be overwritten.
+            stored_rotation: config.rotation(),
             config,
             position: position.unwrap_or_default(),
             states: States::new(),
             selected: Vec::new(),
             warnings: BTreeSet::new(),
             stored_states: States::new(),
-            stored_rotation: None,
         })
     }
 
     /// Reads the state topic.
     pub async fn load(&mut self) -> Result<(), OperatorError> {
         let (_, mut reader) = self.context.handle.state().await?;
-        let mut rotation = None;
+        let mut rotation = String::new();
         while let Some(records) = reader.next().await? {
             for (key, value) in records.keys.iter().zip(records.values.iter()) {
                 let key = String::from_utf8_lossy(key.unwrap_or_default());
                 let value = value.map(|it| String::from_utf8_lossy(it).into_owned());
                 let stream = key.split_once('/').map(|(_, name)| name.to_owned());
                 match value {
-                    _ if key == CONFIG_KEY => rotation = value,
+                    _ if key == CONFIG_KEY => rotation = value.unwrap_or_default(),
                     Some(state) => drop(self.stored_states.insert(stream, state)),
                     None => drop(self.stored_states.remove(&stream)),
                 }
             }
         }
         self.states.clone_from(&self.stored_states);
-        if let Some(parsed) = rotation
-            .as_deref()
-            .and_then(|it| serde_json::from_str(it).ok())
-        {
+        if let Ok(parsed) = serde_json::from_str::<Rotation>(&rotation) {
+            let has_old_state = !self.config.owns(&parsed) && !self.states.is_empty();
+            for stream in self.position.streams.values_mut() {
+                stream.has_old_state |= has_old_state;
+            }
             self.config.adopt(parsed);
         }
         self.stored_rotation = rotation;
@@ -102,13 +104,16 @@ impl Session {
             let is_requested = stored
                 .as_ref()
                 .is_none_or(|it| it.stage == Stage::Requested);
-            if let Some(stored) = stored.filter(|_| is_requested) {
-                stored.stage = Stage::Repeated;
-            }
             let restarts = is_requested || settings.is_full_table(&stream.name);
             continues |= !restarts;
             if !restarts && stream.is_incremental {
                 continue;
+            }
+            if let Some(stored) = stored {
+                stored.has_old_state = false;
+                if is_requested {
+                    stored.stage = Stage::Repeated;
+                }
             }
             self.states.remove(&Some(stream.name.clone()));
             let shared = self.states.get(&None);
@@ -157,8 +162,12 @@ impl Session {
             return None;
         }
         let mut records = Columns::default();
-        let value = rotation.as_deref().map(str::as_bytes);
-        records.push(-1, Some(CONFIG_KEY.as_bytes()), value, []);
+        records.push(
+            -1,
+            Some(CONFIG_KEY.as_bytes()),
+            Some(rotation.as_bytes()),
+            [],
+        );
         self.stored_rotation = rotation;
         Some(records)
     }
@@ -168,7 +177,9 @@ impl Session {
         let mut progress =
             (self.position).progress(&self.settings, connector, self.selected.iter());
         let shown = self.warnings.iter().take(WARNINGS_MAX);
-        progress.warnings = shown.map(|it| self.config.mask(it)).collect();
+        progress
+            .warnings
+            .extend(shown.map(|it| self.config.mask(it)));
         progress.differences = progress.warnings.len();
         self.context.handle.report(progress);
     }

@@ -469,6 +469,29 @@ def snapshots():
     equal(forgotten(tap, f"connector snapshot {tap.name} people --no-wait"), ["people", "orders", "clicks"])
 
 
+def changed_settings():
+    """The state of one account would skip the rows of another."""
+    def warnings():
+        return " ".join(tap.wait().status()["progress"]["warnings"])
+
+    for dialect in DIALECTS:
+        tap = Tap(dialect, "account", {"people": PEOPLE, "orders": PEOPLE, "whole": PEOPLE})
+        for stream in ["people", "orders", "whole"]:
+            tap.rows(person(1), stream=stream).state(stream)
+        tap.create("-s full_tables=whole").wait()
+        change = f"connector create {tap.name} --replace -s"
+        run(f"{change} interval_ms=800000")
+        equal(warnings(), "")
+        for setting in ["config.account=b", "secrets.url=HUSH-b"]:
+            run(f"{change} {setting}")
+            contains(warnings(), "former state: orders, people. ")
+            tap.command("snapshot", "people")
+            contains(warnings(), "former state: orders. ")
+            tap.command("accept")
+            tap.command("restart")
+            equal(warnings(), "")
+
+
 def floods():
     count = 100_000
     for dialect in DIALECTS:
@@ -512,7 +535,7 @@ def secrets():
             next=$(($(cat $folder/token) + 1)); echo $next > $folder/token
             {rotations[dialect]}
             echo "stdout HUSH-$next"; cat "$config" >&2""")
-        tap.rows(person(1)).state(token="HUSH-100").create("-s secrets.login.token=HUSH-100").wait()
+        tap.rows(person(1)).state(token="HUSH-100").create("-s secrets.login.token=HUSH-100 -s secrets.login.client=never-rotated").wait()
         shown = [tap.command("describe", "-o", "json"), tap.command("logs")]
         contains(shown[-1], "stdout ***", '"token":"***"')
 
@@ -525,7 +548,9 @@ def secrets():
         shown.append(tap.failure())
         contains(shown[-1], 'is "***", expected an integer')
         [state] = [it["name"] for it in parsed(run("topic list --internal -o json")) if tap.name in it["name"] and it["name"].startswith("__")]
-        contains(run(f"topic consume {state} --key config -n 1"), f"HUSH-{(tap.folder / 'token').read_text().strip()}")
+        stored = json.loads(run(f"topic consume {state} --key config -n 1"))
+        equal(stored["changes"], {"login": {"token": f"HUSH-{(tap.folder / 'token').read_text().strip()}"}})
+        contains(tap.given("config.json"), "never-rotated")
 
         # New settings replace the rotated token.
         tap.declare({"people": PEOPLE}).write(token="500")

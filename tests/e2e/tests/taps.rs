@@ -41,6 +41,11 @@ fn rotated_tokens_are_kept_and_no_secret_is_shown() {
 }
 
 #[test]
+fn a_state_of_former_settings_gives_a_warning() {
+    check(&start(), "changed_settings");
+}
+
+#[test]
 fn a_project_declares_a_tap() {
     check(&start(), "project");
 }
