@@ -2,13 +2,15 @@
 """Measures tiered storage against a bucket that is far away (about 2 CPU minutes).
 
 MinIO runs behind a proxy that delays each request by 30 ms and limits each connection to 10 MB/s, so that the CPU is not the
-limit. A replay is compared with a plain download of the same objects, eight ranges at once. The costs of ten years are counted
-by the tests of the crate `tier`, and those of replicas by `cold_reads::disks`.
+limit. A replay is compared with a plain download of the same objects, with as many GETs at once: its rate, and the p99 of a
+producer beside it. "CPU during the replay" shows the limit of each: a single thread near 100 %, or a sum near all cores, to which
+MinIO adds. The costs of ten years are counted by the tests of the crate `tier`, and those of replicas by `cold_reads::disks`.
 
 Needs confluent-kafka, boto3, and `minio` in the PATH. Environment: MILLSTREAM_BINARY and BENCH_DIR, as for broker.py.
 """
 import argparse
 import asyncio
+import collections
 import concurrent.futures
 import contextlib
 import json
@@ -22,16 +24,20 @@ import urllib.request
 
 import boto3
 import results
-from broker import DIR, free_port, until
+from botocore.config import Config
+from broker import DIR, cpu_s, free_port, until
 from confluent_kafka import Consumer, Producer, TopicPartition
 from delays import Node
 
 DELAY_S = 0.03
 BYTES_PER_SECOND = 10_000_000
 RANGE_BYTES = 8 << 20
+# The most that a node has at once for a replay.
+GETS = 32
 RECORD = b"cold " * 2_000
 KEY = "benchmark"
 FORK = multiprocessing.get_context("fork")
+Transfer = collections.namedtuple("Transfer", "seconds p99_ms most_gets cpu_percent")
 
 
 class Proxy:
@@ -42,7 +48,8 @@ class Proxy:
         self.port = free_port()
         self.requests, self.gets, self.most_gets = (FORK.RawValue("q") for _ in range(3))
         self.running_gets = 0
-        FORK.Process(target=lambda: asyncio.run(self.serve()), daemon=True).start()
+        self.process = FORK.Process(target=lambda: asyncio.run(self.serve()), daemon=True)
+        self.process.start()
 
     async def serve(self):
         await (await asyncio.start_server(self.relay, "127.0.0.1", self.port)).serve_forever()
@@ -89,7 +96,8 @@ async def forward(head, source, target):
 
 
 def s3(port):
-    return boto3.client("s3", "us-east-1", endpoint_url=f"http://127.0.0.1:{port}", aws_access_key_id=KEY, aws_secret_access_key=KEY)
+    return boto3.client("s3", "us-east-1", endpoint_url=f"http://127.0.0.1:{port}", aws_access_key_id=KEY, aws_secret_access_key=KEY,
+                        config=Config(max_pool_connections=GETS))
 
 
 @contextlib.contextmanager
@@ -125,15 +133,31 @@ def increase(counter, work):
     return counter.value - before
 
 
+def timed(work):
+    """Returns the seconds of `work`, and the CPU seconds of this process and this thread meanwhile."""
+    clocks = (time.monotonic, time.process_time, time.thread_time)
+    before = [clock() for clock in clocks]
+    work()
+    return [clock() - start for clock, start in zip(clocks, before)]
+
+
+def download(port, ranges):
+    client = s3(port)
+    with concurrent.futures.ThreadPoolExecutor(GETS) as pool:
+        return timed(lambda: sum(pool.map(lambda part: len(client.get_object(Bucket="cold", **part)["Body"].read()), ranges)))
+
+
 def consume(bootstrap, count):
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "bench", "enable.auto.commit": False,
                          "isolation.level": "read_committed", "fetch.queue.backoff.ms": 10})
     consumer.assign([TopicPartition("history", 0, 0)])
-    started = time.monotonic()
-    for offset in range(count):
-        record = consumer.poll(120)
-        assert record and record.offset() == offset and record.value() == RECORD, f"record {offset} is wrong or missing"
-    return time.monotonic() - started
+
+    def read():
+        for offset in range(count):
+            record = consumer.poll(120)
+            assert record and record.offset() == offset and record.value() == RECORD, f"record {offset} is wrong or missing"
+
+    return timed(read)
 
 
 class Bench:
@@ -197,13 +221,6 @@ class Bench:
         until(lambda: not self.logs("deleted"), "the deletion")
         return alone, beside
 
-    def download_seconds(self):
-        client = s3(self.proxy.port)
-        ranges = [{"Key": one["Key"], "Range": f"bytes={at}-{at + RANGE_BYTES - 1}"}
-                  for one in self.logs("history") for at in range(0, one["Size"], RANGE_BYTES)]
-        with concurrent.futures.ThreadPoolExecutor(8) as pool:
-            return seconds_of(lambda: sum(pool.map(lambda part: len(client.get_object(Bucket="cold", **part)["Body"].read()), ranges)))
-
     def p99_ms(self, is_done):
         producer = self.producer("live", 1)
         times = []
@@ -212,8 +229,23 @@ class Bench:
             time.sleep(0.005)
         return sorted(times)[len(times) * 99 // 100] * 1000
 
+    def transfer(self, reader, *arguments):
+        """Runs a reader in a process of its own. Returns its seconds, the p99 of a producer beside it, the most GETs at once, and
+        the share of a core that each process has used."""
+        others = {"the node": self.node.pid(), "the proxy, which has one thread": self.proxy.process.pid}
+        self.proxy.most_gets.value = 0
+        with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            # The start of the process must not count.
+            pool.submit(int).result()
+            before = {name: cpu_s(pid) for name, pid in others.items()}
+            reading = pool.submit(reader, *arguments)
+            p99_ms = self.p99_ms(lambda times: times and reading.done())
+            seconds, process_s, thread_s = reading.result()
+            used = {"the reader": process_s, "the reader's main thread": thread_s}
+            used |= {name: cpu_s(pid) - before[name] for name, pid in others.items()}
+        return Transfer(seconds, p99_ms, self.proxy.most_gets.value, {name: 100 * one / seconds for name, one in used.items()})
+
     def replay(self, megabytes):
-        """Returns the p99 of a producer in ms: alone, and beside the replay."""
         count = megabytes * 1_000_000 // len(RECORD)
         self.node.run("topic", "create", "live", "-p", "1")
         self.create("history")
@@ -221,20 +253,22 @@ class Bench:
         self.node.run("tier", "offload", "history", "--drop-local")
         self.node.kill()
         self.node.start()
-        ruler = megabytes / self.download_seconds()
+        ranges = [{"Key": one["Key"], "Range": f"bytes={at}-{at + RANGE_BYTES - 1}"}
+                  for one in self.logs("history") for at in range(0, one["Size"], RANGE_BYTES)]
         alone = self.p99_ms(lambda times: len(times) == 500)
+        ruler = self.transfer(download, self.proxy.port, ranges)
         for name, goal in [("GETs to the first record", "4"), ("GETs to a cached record", "0")]:
             read = lambda: self.node.run("sql", "-c", "SELECT length(_value) FROM history WHERE _offset = 0")
             self.row(name, increase(self.proxy.gets, read), goal)
-        self.proxy.most_gets.value = 0
-        with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-            replay = pool.submit(consume, self.node.bootstrap, count)
-            beside = self.p99_ms(lambda _: replay.done())
-        self.row("most GETs at once in the replay", self.proxy.most_gets.value, "at least 8")
-        table = results.Comparison("Replay from the bucket", "plain download, 8 GETs at once")
-        remark = f"{megabytes:,} MB, with up to {self.proxy.most_gets.value} GETs at once; goal: a cost of 1.25"
-        table.add("one partition", "MB per second", ruler, megabytes / replay.result(), remark=remark)
-        return alone, beside
+        replay = self.transfer(consume, self.node.bootstrap, count)
+        self.row("most GETs at once in the replay", replay.most_gets, "at least 8")
+        table = results.Comparison("Replay from the bucket", f"plain download, {GETS} GETs at once")
+        remark = f"{megabytes:,} MB, with up to {replay.most_gets} GETs at once against {ruler.most_gets}; goal: a cost of 1.25"
+        table.add("one partition", "MB per second", megabytes / ruler.seconds, megabytes / replay.seconds, remark=remark)
+        table.add("p99 of a producer meanwhile", "ms", ruler.p99_ms, replay.p99_ms, remark=f"{alone:.2f} ms alone; goal: a cost of 1.5")
+        table = results.Table("CPU during the replay", "| % of a core | plain download | replay to a consumer |")
+        for name, percent in replay.cpu_percent.items():
+            table.add(f"| {name} | {ruler.cpu_percent[name]:.0f} | {percent:.0f} |")
 
 
 def main():
@@ -251,10 +285,9 @@ def main():
             node.start()
             bench = Bench(node, proxy)
             uploads = bench.uploads_and_deletions(options.segments)
-            producer = bench.replay(options.megabytes)
+            bench.replay(options.megabytes)
             table = results.Comparison("Delays from tiered storage", "without that work")
             table.add("five uploads during the deletion of a topic", "s", *uploads, remark="goal: a cost of 1.5")
-            table.add("p99 of a producer during the replay", "ms", *producer, remark="goal: a cost of 1.5")
         finally:
             node.wipe()
 
