@@ -125,6 +125,15 @@ impl<'de> Visitor<'de> for Properties {
     }
 }
 
+/// Returns the names and types of the columns in a registered schema of keys.
+pub fn registered_key(schema: &str) -> Vec<String> {
+    let schema = serde_json::from_str::<ObjectSchema>(schema).unwrap_or_default();
+    Vec::from_iter(schema.into_properties().map(|(name, property)| {
+        let native = property[keyword::NATIVE].as_str().unwrap_or_default();
+        format!("{name} {native}")
+    }))
+}
+
 fn column((name, kind): (String, Type)) -> Column {
     let native = NAMES.iter().find(|(known, _)| *known == kind);
     Column {

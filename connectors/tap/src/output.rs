@@ -1,6 +1,6 @@
 //! The topic of one stream during one run: its schemas, its records and their marks.
 
-use crate::columns::Description;
+use crate::columns::{Description, registered_key};
 use crate::dialect::{Members, Stream};
 use crate::position::{Stage, StreamPosition};
 use crate::session::Session;
@@ -9,10 +9,10 @@ use bytes::Bytes;
 use millstream_connect::changes::{OPERATION_HEADER, SNAPSHOT_HEADER};
 use millstream_connect::{OperatorError, SourceFailure, SourceOutput};
 use millstream_connector_database::source::{
-    BadValue, Format, Layout, Row, Schemas, Scope, Sweep, Table, Unfit, is_repeat,
+    BadValue, Format, Layout, Row, Schemas, Scope, Sweep, Table, Type, Unfit, is_repeat,
 };
 use millstream_record::Columns;
-use millstream_schema::value_subject;
+use millstream_schema::{key_subject, value_subject};
 use millstream_task::object::TopicNeed;
 use millstream_task::{INITIAL_HEADER, REPEAT_HEADER, TopicCopy};
 use millstream_types::ErrorKind;
@@ -259,14 +259,21 @@ impl Output {
     /// Refuses another key, under which the old rows would stay in the topic for good.
     fn check_key(&self, session: &Session, key: &[String]) -> Result<(), OperatorError> {
         let Self { stream, topic, .. } = self;
+        // After a reset, only the schema of an existing topic shows its key.
+        let registered = || {
+            session.context.handle.topic_id(topic)?;
+            let schema = session.context.schemas.latest(&key_subject(topic))?;
+            Some(registered_key(&schema.text))
+        };
         let stored = session.position.streams.get(stream);
-        let Some(stored) = stored.filter(|stored| stored.key != key) else {
+        let stored = stored.map(|it| it.key.clone()).or_else(registered);
+        let Some(stored) = stored.filter(|stored| stored.as_slice() != key) else {
             return Ok(());
         };
         let message = format!(
             "stream {stream:?} has the key ({}) now, but the records of its topic have ({}): delete the topic {topic} and its schemas, and resume the connector",
             key.join(", "),
-            stored.key.join(", ")
+            stored.join(", ")
         );
         Err(OperatorError::new(ErrorKind::Invalid, message))
     }
@@ -312,6 +319,9 @@ fn row(table: &Table, mut members: Members<'_>) -> (Row, Vec<(usize, Unfit)>) {
             continue;
         };
         match values::text(&column.kind, json) {
+            Ok(text) if column.kind == Type::Float64 && table.key.contains(&at) => {
+                row.push(values::without_zero_fraction(&text).as_bytes());
+            }
             Ok(text) => row.push(text.as_bytes()),
             Err(unfit) => {
                 row.push(json.as_bytes());

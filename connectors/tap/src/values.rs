@@ -17,9 +17,9 @@ pub fn text<'a>(kind: &Type, json: &'a str) -> Result<Cow<'a, str>, Unfit> {
         Type::Boolean if text == "true" => Ok("t".into()),
         Type::Boolean if text == "false" => Ok("f".into()),
         Type::Boolean => Err(Unfit("true or false")),
-        Type::Int64 => integer(&text)
+        Type::Int64 => (without_zero_fraction(&text).parse::<i64>())
             .map(|it| it.to_string().into())
-            .ok_or(Unfit("an integer of 64 bits")),
+            .map_err(|_| Unfit("an integer of 64 bits")),
         Type::Float64 | Type::Numeric { .. } if !is_number(&text) => Err(Unfit("a number")),
         Type::Date => {
             let midnight = time(&text, false).filter(|it| it.time() == NaiveTime::MIN);
@@ -35,13 +35,12 @@ pub fn text<'a>(kind: &Type, json: &'a str) -> Result<Cow<'a, str>, Unfit> {
     }
 }
 
-/// Also accepts `5.0`, which programs print that have passed an integer through a float.
-fn integer(text: &str) -> Option<i64> {
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    if fraction.bytes().any(|digit| digit != b'0') {
-        return None;
+/// Returns `5` for `5.0`, which programs print that have passed an integer through a float.
+pub fn without_zero_fraction(number: &str) -> &str {
+    match number.split_once('.') {
+        Some((whole, fraction)) if fraction.bytes().all(|digit| digit == b'0') => whole,
+        _ => number,
     }
-    whole.parse().ok()
 }
 
 fn is_number(text: &str) -> bool {

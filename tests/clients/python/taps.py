@@ -285,6 +285,8 @@ def types():
         wide, exponent = [names[[case[1] for case in TYPES].index(value)] for value in [f'"{DIGITS}"', "1E+3"]]
         query = f"SELECT _extra->>'new' AS new, {wide}::text AS wide, {exponent} = 1000 AS exponent FROM latest(\"{tap.name}.people\") WHERE id = 1"
         equal(sql(query), [{"new": DIGITS, "wide": DIGITS, "exponent": True}])
+    tap = Tap("singer", "floats", {"people": {**PEOPLE, "id": {"type": "number"}}})
+    equal(tap.rows(person(50), person(0.5), person(50.0, "b")).create().wait().latest(), [(0.5, "a"), (50, "b")])
 
 
 # A row, and a part of its error.
@@ -356,6 +358,10 @@ def schema_changes():
         equal(tap.wait().latest("id, size"), [(1, "1"), (2, "1.5"), (3, "3"), (4, "XL")])
 
         tap.declare({"people": {"id": INTEGER, "size": TEXT}}, key="size").rows({"id": 4, "size": "XL"})
+        contains(tap.failure(), "has the key (size text) now", "(id bigint)")
+        tap.pause()
+        tap.command("reset", "--to", "earliest", "--yes")
+        tap.command("resume")
         contains(tap.failure(), "has the key (size text) now", "(id bigint)")
         run(f"topic delete {tap.name}.people --yes")
         run(f"schema delete {tap.name}.people-key")
