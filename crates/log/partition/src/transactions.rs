@@ -84,10 +84,16 @@ impl PartitionHandle {
     }
 }
 
-/// Removes the records from the batches of aborted transactions.
+/// Removes the records from the batches of aborted transactions. A committed batch that compaction
+/// has emptied would look the same, and hide its gap from the reader, so it loses its producer.
 pub(crate) fn remove_aborted(batches: &mut [Batch], aborted: &[AbortedTxn]) {
-    for batch in batches.iter_mut().filter(|one| is_aborted(one, aborted)) {
-        *batch = batch.without_records();
+    for batch in batches {
+        if is_aborted(batch, aborted) {
+            *batch = batch.without_records();
+        } else if batch.is_transactional() && !batch.is_control() && batch.record_count() == 0 {
+            let offsets = batch.base_offset()..batch.next_offset();
+            *batch = Batch::placeholder(&offsets, batch.partition_leader_epoch());
+        }
     }
 }
 
@@ -121,4 +127,31 @@ pub(crate) fn marker_batch_at(
     builder
         .build(offset, epoch)
         .expect("one record of ten bytes fits in a batch")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millstream_types::{ProducerEpoch, ProducerId};
+
+    #[test]
+    fn only_an_aborted_batch_is_both_empty_and_transactional() {
+        let producer = ProducerId(1);
+        let batch = |offset| {
+            let builder = BatchBuilder::new(Codec::None).producer(producer, ProducerEpoch(0), 0);
+            let mut builder = builder.transactional();
+            builder.push(TimestampMs(0), Some(b"k"), None, []);
+            builder.build(Offset(offset), LeaderEpoch(0)).unwrap()
+        };
+        let mut batches = [batch(0), batch(2).without_records(), batch(3)];
+        let aborted = AbortedTxn {
+            producer,
+            first_offset: Offset(0),
+            last_offset: Offset(1),
+            last_stable: Offset(2),
+        };
+        remove_aborted(&mut batches, &[aborted]);
+        let found = batches.map(|it| (it.next_offset().0, it.record_count(), it.is_transactional()));
+        assert_eq!(found, [(1, 0, true), (3, 0, false), (4, 1, true)]);
+    }
 }
