@@ -10,7 +10,7 @@ type Changes = VecDeque<Arc<Change>>;
 
 /// All changes from `start` to `end`, which is the end of a commit.
 pub(crate) struct Recent {
-    /// A read of the log has failed for good from the offset before this one.
+    /// A page with an earlier offset needs a new snapshot.
     pub(crate) floor: Offset,
     start: Offset,
     pub(crate) end: Offset,

@@ -76,8 +76,13 @@ impl Tail {
     pub(crate) async fn new(log: Log, shared: Arc<Shared>) -> Result<Self, Error> {
         log.view.check().await?;
         let bounds = log.topics.bounds(log.view.partition).await?;
+        let mut recent = Recent::new(bounds.high_watermark);
+        // A page can name any offset, and would get the keys of rows that were deleted since.
+        if log.view.had_other_audience() {
+            recent.floor = bounds.high_watermark;
+        }
         let state = State {
-            recent: Recent::new(bounds.high_watermark),
+            recent,
             memory: shared.memory.reserve(),
             polls: Polls::default(),
             used_at: shared.clock.elapsed(),
@@ -229,7 +234,9 @@ impl Tail {
 
 impl State {
     fn forget_changes(&mut self) {
+        let floor = self.recent.floor;
         self.recent = Recent::new(self.recent.end);
+        self.recent.floor = floor;
         self.memory.release();
     }
 }

@@ -164,6 +164,17 @@ runCases(prepare, {
     for (const statement of cases) await assert.rejects(node.sql(statement), /: 4\d\d .*live/, statement)
   },
 
+  async 'an old offset shows no key from before the view was public'() {
+    await node.write(view('narrowed', MINE))
+    await node.write(view('narrowed', "key = 'owner, id', live = 'public'", "SELECT owner, id FROM orders WHERE owner = 'ann'"))
+    const { next } = await eventually(async () => {
+      const answer = await node.shape({ table: 'narrowed' })
+      assert.deepEqual(ids(answer), [1])
+      return answer
+    })
+    assert.equal((await node.shape({ ...next, offset: next.offset.replace(/^\d+/, '0') })).status, 409)
+  },
+
   async 'a waiting poll gets no rows after its view was closed'() {
     for (const [options, token, status] of [["key = 'id', live = 'signed-in'", undefined, 401], ["key = 'id'", ann, 404]]) {
       const { next } = await eventually(async () => {

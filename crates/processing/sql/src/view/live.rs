@@ -17,7 +17,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use millstream_record::Columns;
 use millstream_sql_dialect::{ClientValues, Type, uuid_key};
-use millstream_task::TopicView;
+use millstream_task::{Deployment, TopicView};
 use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use serde_json::json;
 use std::sync::Arc;
@@ -137,6 +137,14 @@ impl LiveView {
         Ok(())
     }
 
+    /// Returns whether an earlier generation can have had another option `live`, or none. The topic can then
+    /// have tombstones of rows that the present audience could never see.
+    #[must_use]
+    pub fn had_other_audience(&self) -> bool {
+        let may_have_forgotten = self.stored.deployment.history.len() >= Deployment::HISTORY_MAX;
+        may_have_forgotten || self.specs_with_other_audience().next().is_some()
+    }
+
     /// Converts a text to a value of the key column at `position`. Returns `None` if the column
     /// cannot have exactly that value, or its type cannot be compared by text.
     #[must_use]
@@ -219,11 +227,15 @@ impl LiveView {
     /// A replaced view keeps its old rows until it is computed again. If one statement both narrows
     /// the query and makes the view public, those rows must not reach any page.
     fn had_other_rows_and_audience(&self) -> bool {
-        let StoredView { deployment, spec } = self.stored.as_ref();
-        deployment.history.iter().any(|(_, earlier)| {
-            StreamSpec::from_value(earlier)
-                .is_ok_and(|old| old.audience() != spec.audience() && !spec.keeps_state_of(&old))
-        })
+        let mut earlier = self.specs_with_other_audience();
+        earlier.any(|old| !self.stored.spec.keeps_state_of(&old))
+    }
+
+    fn specs_with_other_audience(&self) -> impl Iterator<Item = StreamSpec> {
+        let history = self.stored.deployment.history.iter();
+        history
+            .filter_map(|(_, earlier)| StreamSpec::from_value(earlier).ok())
+            .filter(|old| old.audience() != Some(&self.audience))
     }
 }
 
