@@ -275,7 +275,7 @@ pub fn is_repeat(records: &Columns, at: usize) -> bool {
     mark_of(records, at) == Some(REPEAT_HEADER)
 }
 
-fn has_any(records: &Columns, header: &str) -> bool {
+pub(crate) fn has_any(records: &Columns, header: &str) -> bool {
     (records.headers.names().iter()).any(|name| name == Some(header.as_bytes()))
 }
 

@@ -8,6 +8,7 @@
 //! State that outgrows the memory moves to a local copy of the changelog. A new run then reads only
 //! the records that the copy lacks.
 
+mod ahead;
 mod bisect;
 pub(crate) mod changelog;
 mod column_names;
@@ -49,8 +50,8 @@ pub use frontier::Frontier;
 pub use horizon::Horizon;
 pub use merged::{MergedBatch, MergedResult, MergedStop, WithTimers};
 pub use operator::{
-    Condition, DiskOperator, DiskUsage, Rejection, StateSink, StatefulOperator, TimeChange,
-    TimerOperator,
+    BatchDecoder, Condition, Decoded, DiskOperator, DiskUsage, Rejection, StateSink,
+    StatefulOperator, TimeChange, TimerOperator,
 };
 pub(crate) use skip::{accept_loss, move_checkpoint, plan_skip};
 pub use view_commit::{InputEnds, ViewCommit};

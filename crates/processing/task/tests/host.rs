@@ -3,6 +3,8 @@
 
 #![cfg(test)]
 
+#[path = "host/ahead.rs"]
+mod ahead;
 #[path = "host/authors.rs"]
 mod authors;
 #[path = "host/dead_letters.rs"]

@@ -7,10 +7,13 @@ use crate::topic::layout::{Layout, Rows};
 use crate::topic::rows::{ConvertedRows, RowBuilder};
 use arrow::array::{Array, RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::compute::{cast, interleave};
+use arrow::datatypes::Schema;
 use arrow::error::ArrowError;
+use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_schema::{FormerValues, MisfitCounts, SchemaLookup, value_subject};
-use millstream_task::Failure;
+use millstream_task::{BatchDecoder, Decoded, Failure, InputPartition};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -21,10 +24,61 @@ pub(super) struct InputRows {
     topic: String,
     /// Handling of a value that fits neither the planned nor the newest type of its column.
     former_values: FormerValues,
-    schemas: Arc<dyn SchemaLookup>,
-    planned: RowBuilder,
+    planned: Arc<Planned>,
     /// Converter for the newest schema, with the id of that schema.
     newest: Option<(i32, RowBuilder)>,
+}
+
+/// Converter for the planned schema, which a [`RowDecoder`] shares.
+struct Planned {
+    subject: String,
+    schemas: Arc<dyn SchemaLookup>,
+    builder: Mutex<RowBuilder>,
+}
+
+/// Does the conversion with the planned schema of each source, ahead of a batch's turn.
+pub(super) struct RowDecoder(Vec<Arc<Planned>>);
+
+/// Result of a [`RowDecoder`].
+pub(super) struct DecodedRows {
+    /// Id of the newest schema before the conversion. The column `_value` depends on it.
+    schema_id: Option<i32>,
+    converted: (ConvertedRows, MisfitCounts),
+}
+
+impl Planned {
+    /// Leaves no counts in the builder, because its next batch can be another thread's.
+    fn build(
+        &self,
+        records: &Columns,
+        partition: i32,
+    ) -> Result<(ConvertedRows, MisfitCounts), Error> {
+        let mut builder = self.builder.lock();
+        let rows = builder.build(records, partition);
+        let misfits = builder.take_misfits();
+        Ok((rows?, misfits))
+    }
+
+    fn schema_id(&self) -> Option<i32> {
+        Some(self.schemas.latest(&self.subject)?.id)
+    }
+}
+
+impl RowDecoder {
+    pub(super) fn new(sources: &[InputRows]) -> Self {
+        Self(sources.iter().map(|it| it.planned.clone()).collect())
+    }
+}
+
+#[async_trait]
+impl BatchDecoder for RowDecoder {
+    async fn decode(&self, from: InputPartition, records: &Columns) -> Option<Decoded> {
+        let planned = &self.0[from.input];
+        Some(Box::new(DecodedRows {
+            schema_id: planned.schema_id(),
+            converted: planned.build(records, from.partition).ok()?,
+        }))
+    }
 }
 
 impl InputRows {
@@ -40,18 +94,37 @@ impl InputRows {
         Self {
             topic: source.topic.clone(),
             former_values: source.layout.former_values.unwrap_or(FormerValues::Refuse),
-            planned,
-            schemas,
+            planned: Arc::new(Planned {
+                subject: value_subject(&source.topic),
+                schemas,
+                builder: Mutex::new(planned),
+            }),
             newest: None,
         }
     }
 
-    pub(super) fn take_misfits(&mut self) -> MisfitCounts {
-        self.planned.take_misfits()
+    /// Converts records, unless they are `decoded` since the last change of the schema. Also returns
+    /// their misfits.
+    pub(super) fn build(
+        &mut self,
+        records: &Columns,
+        partition: i32,
+        decoded: Option<DecodedRows>,
+    ) -> Result<(Built, MisfitCounts), Error> {
+        let (rows, misfits) = match decoded {
+            Some(decoded) if decoded.schema_id == self.planned.schema_id() => decoded.converted,
+            _ => self.planned.build(records, partition)?,
+        };
+        Ok((self.complete(rows, records, partition)?, misfits))
     }
 
-    pub(super) fn build(&mut self, records: &Columns, partition: i32) -> Result<Built, Error> {
-        let planned = self.planned.build(records, partition)?;
+    /// Adds the records that the planned schema has refused.
+    fn complete(
+        &mut self,
+        planned: ConvertedRows,
+        records: &Columns,
+        partition: i32,
+    ) -> Result<Built, Error> {
         if planned.bad.is_empty() {
             return Ok(Ok(planned.batch));
         }
@@ -60,7 +133,10 @@ impl InputRows {
             .bad
             .iter()
             .for_each(|bad| rest.push_from(records, bad.index as usize));
-        let newest = self.newest().build(&rest, partition)?;
+        let newest = match self.newest(planned.batch.schema_ref()) {
+            Some(newest) => newest.build(&rest, partition)?,
+            None => self.planned.build(&rest, partition)?.0,
+        };
         if !newest.bad.is_empty() {
             let failures = newest.bad.into_iter().map(|bad| Failure {
                 input: planned.bad[bad.index as usize].index,
@@ -73,14 +149,14 @@ impl InputRows {
         })
     }
 
-    /// Returns the converter for the newest usable schema.
-    fn newest(&mut self) -> &mut RowBuilder {
-        if let Some(latest) = self.schemas.latest(&value_subject(&self.topic))
+    /// Returns the converter of the columns `read` for the newest usable schema.
+    fn newest(&mut self, read: &Schema) -> Option<&mut RowBuilder> {
+        let schemas = &self.planned.schemas;
+        if let Some(latest) = schemas.latest(&self.planned.subject)
             && self.newest.as_ref().is_none_or(|(id, _)| *id != latest.id)
-            && let Ok(layout) = Layout::of(&self.topic, Rows::Valid, self.schemas.as_ref())
+            && let Ok(layout) = Layout::of(&self.topic, Rows::Valid, schemas.as_ref())
         {
             let layout = layout.with_present_columns(self.former_values).with_value();
-            let read = self.planned.schema();
             let projection: Vec<usize> = read
                 .fields()
                 .iter()
@@ -88,12 +164,10 @@ impl InputRows {
                 .collect();
             self.newest = Some((
                 latest.id,
-                RowBuilder::new(&layout, &projection, self.schemas.clone()),
+                RowBuilder::new(&layout, &projection, schemas.clone()),
             ));
         }
-        self.newest
-            .as_mut()
-            .map_or(&mut self.planned, |(_, rows)| rows)
+        self.newest.as_mut().map(|(_, rows)| rows)
     }
 }
 

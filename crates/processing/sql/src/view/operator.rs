@@ -1,7 +1,7 @@
 //! A dataflow as the operator of a stateful task: converts records to rows, and changes to records.
 
 use super::encoding::{RowEncoder, key_rows};
-use super::input_rows::InputRows;
+use super::input_rows::{DecodedRows, InputRows, RowDecoder};
 use super::late;
 use crate::dataflow::{Changes, Dataflow, Input, Key, NotedTimes, Program, Source, unavailable};
 use crate::stream::{record_time, rekey};
@@ -13,8 +13,8 @@ use millstream_local_copy::{Limits, LocalCopy, Position};
 use millstream_record::Columns;
 use millstream_schema::{SchemaLookup, key_subject};
 use millstream_task::{
-    Condition, DiskOperator, DiskUsage, Error as TaskError, InputPartition, Outcome, Output,
-    QueryStatus, Rejection, StateSink, StatefulOperator, TimeChange,
+    BatchDecoder, Condition, Decoded, DiskOperator, DiskUsage, Error as TaskError, InputPartition,
+    Outcome, Output, QueryStatus, Rejection, StateSink, StatefulOperator, TimeChange,
 };
 use millstream_types::{ErrorKind, TimestampMs};
 use std::path::Path;
@@ -34,6 +34,8 @@ pub(super) struct DataflowOperator {
     dataflow: Dataflow,
     /// Converter for each source of the program.
     row_builders: Vec<InputRows>,
+    /// Rows of the next call, if they were decoded ahead.
+    decoded: Option<Box<DecodedRows>>,
     source_columns: Vec<SourceColumns>,
     schemas: Arc<dyn SchemaLookup>,
     /// Error after a successful push. The state contains records without their output, so it must
@@ -72,6 +74,7 @@ impl DataflowOperator {
             source_columns,
             memory_bytes_max: program.state_bytes_max(),
             copy_error: None,
+            decoded: None,
             noted: NotedTimes::default(),
             reached_ms: None,
             dataflow: Dataflow::new(program.clone())?,
@@ -155,12 +158,13 @@ impl StatefulOperator for DataflowOperator {
             input: source,
             partition,
         } = from;
+        let decoded = self.decoded.take().map(|rows| *rows);
         self.source_columns[source]
             .check(self.schemas.as_ref())
             .map_err(|error| Rejection::Fatal(error.into()))?;
-        let built = self.row_builders[source].build(records, partition);
-        let misfits = self.row_builders[source].take_misfits();
-        let rows = built.map_err(rejection)?.map_err(Rejection::Records)?;
+        let built = self.row_builders[source].build(records, partition, decoded);
+        let (rows, misfits) = built.map_err(rejection)?;
+        let rows = rows.map_err(Rejection::Records)?;
         let tombstones: Vec<bool> = records.values.iter().map(|value| value.is_none()).collect();
         let input = Input {
             source,
@@ -192,6 +196,14 @@ impl StatefulOperator for DataflowOperator {
             outputs,
             failures: Vec::new(),
         })
+    }
+
+    fn decoder(&self) -> Option<Arc<dyn BatchDecoder>> {
+        Some(Arc::new(RowDecoder::new(&self.row_builders)))
+    }
+
+    fn use_decoded(&mut self, decoded: Decoded) {
+        self.decoded = decoded.downcast().ok();
     }
 
     async fn flush(

@@ -2,6 +2,7 @@
 //! operators. Its tasks stay in the node with their reads, writes and transactions, so a death of
 //! the worker loses only what was not committed.
 
+pub(super) mod decoder;
 pub(super) mod stateful;
 pub(super) mod stateless;
 

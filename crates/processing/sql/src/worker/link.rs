@@ -255,6 +255,11 @@ impl Link {
 }
 
 impl Channel {
+    /// Returns the number by which both sides know the channel.
+    pub(super) const fn id(&self) -> u64 {
+        self.id
+    }
+
     /// Sends a message once the other side has read enough of the earlier ones.
     pub(crate) async fn send(&self, message: Message) -> Result<(), Error> {
         self.link.check_size(&message)?;

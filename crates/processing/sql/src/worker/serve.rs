@@ -89,6 +89,7 @@ async fn handle(
         "plan" => continuous::serve_plan(session, request, channel).await,
         "operator" => continuous::stateless::serve(request, channel).await,
         "stateful operator" => continuous::stateful::serve(request, channel).await,
+        "decode" => continuous::decoder::serve(request, channel).await,
         "part" => crate::distributed::serve_part(&session.engine, request, channel).await,
         "part connection" => crate::distributed::serve_connection(&session.engine, channel).await,
         _ => Err(malformed(name)),

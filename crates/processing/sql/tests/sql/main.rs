@@ -8,6 +8,7 @@
     reason = "a test that fails panics, and a table is as wide as what it shows"
 )]
 
+mod ahead;
 mod analysis;
 mod busy;
 mod conditions;

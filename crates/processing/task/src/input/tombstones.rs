@@ -23,6 +23,12 @@ const RETENTION_PARTS: u32 = 8;
 /// Interval at which a reader asks whether its topic is compacted.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// A read that was made before its turn. No watch or filter has seen it.
+pub(crate) struct EarlyRead {
+    pub started: TimestampMs,
+    pub batch: Batch,
+}
+
 /// The reads of one partition under a [`TombstoneWatch`], which the owner stores.
 #[derive(Default)]
 pub(crate) struct TombstoneGuard {
@@ -81,14 +87,24 @@ impl TombstoneGuard {
         handle: &TaskHandle,
         unsettled: Range<Offset>,
     ) -> Result<Batch, Error> {
+        self.read_or_accept(handle, unsettled, None).await
+    }
+
+    /// Like [`Self::read`], but takes the records from `early`, if that has read them already.
+    pub async fn read_or_accept(
+        &mut self,
+        handle: &TaskHandle,
+        unsettled: Range<Offset>,
+        early: Option<EarlyRead>,
+    ) -> Result<Batch, Error> {
         let TaskHandle { input, job, .. } = handle;
         let clock = &job.context.runtime.clock;
         let compaction = self.compaction(handle).await?;
-        let started = clock.now();
-        let mut batch = if self.reads_whole {
-            input.read_whole(&job.context, unsettled.end).await?
-        } else {
-            input.read(&job.context, unsettled.end).await?
+        let started = early.as_ref().map_or_else(|| clock.now(), |it| it.started);
+        let mut batch = match early {
+            Some(early) => early.batch,
+            None if self.reads_whole => input.read_whole(&job.context, unsettled.end).await?,
+            None => input.read(&job.context, unsettled.end).await?,
         };
         let cleaned_to = compaction.map_or(Offset::ZERO, |compaction| compaction.cleaned_to);
         let mut watch = self

@@ -1,11 +1,11 @@
 //! Positions of a stateful task in its input partitions, and the batches that it takes from them.
 
 use super::merge::{Choice, Front};
-use super::{InputPartition, MergedBatch};
+use super::{Decoded, InputPartition, MergedBatch};
 use crate::Error;
 use crate::commit::pending::InputPosition;
 use crate::input::Batch;
-use crate::input::tombstones::TombstoneGuard;
+use crate::input::tombstones::{EarlyRead, TombstoneGuard};
 use crate::output::handle::TaskHandle;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs};
@@ -25,6 +25,10 @@ pub(super) struct Cursor {
     pub has_transactions: bool,
     /// Size of the records that were taken.
     pub taken_bytes: usize,
+    /// The read at `position`, which the next fill moves into the empty `buffer`.
+    pub early: Option<EarlyRead>,
+    /// All records of `early` or of `buffer`, as the operator has decoded them.
+    pub decoded: Option<Decoded>,
     buffer: Option<Batch>,
     /// Number of records of `buffer` that were taken.
     taken: usize,
@@ -60,6 +64,8 @@ impl Cursor {
             tombstones: TombstoneGuard::new(is_table),
             has_transactions: false,
             taken_bytes: 0,
+            early: None,
+            decoded: None,
             buffer: None,
             taken: 0,
             records_max: usize::MAX,
@@ -78,7 +84,13 @@ impl Cursor {
             return Ok(());
         }
         let from = self.position.offset;
-        let batch = match self.tombstones.read(&self.handle, from..from).await {
+        // If this call fails or is cancelled, the next one can read other records.
+        let decoded = self.decoded.take();
+        let early = self.early.take();
+        let read = self
+            .tombstones
+            .read_or_accept(&self.handle, from..from, early);
+        let batch = match read.await {
             Err(error) if error.kind == ErrorKind::Invalid => {
                 self.require_processed_records().await?;
                 return Err(error);
@@ -103,6 +115,7 @@ impl Cursor {
             self.active_at = self.read_at;
         }
         (self.buffer, self.taken) = ((batch.next > self.position.offset).then_some(batch), 0);
+        self.decoded = decoded;
         Ok(())
     }
 
@@ -124,6 +137,12 @@ impl Cursor {
     pub fn new_records(&self) -> Option<&Columns> {
         let buffer = self.buffer.as_ref().filter(|_| self.has_new_records);
         buffer.map(|batch| &batch.records)
+    }
+
+    /// Returns the buffered records, if the next batch can have all of them.
+    pub fn whole_buffer(&self) -> Option<&Columns> {
+        let records = &self.buffer.as_ref()?.records;
+        (self.taken == 0 && records.len() <= self.records_max).then_some(records)
     }
 
     pub fn has_append_times(&self) -> bool {
@@ -169,6 +188,12 @@ impl Cursor {
         let batch = self.split_off(choice, records_max)?;
         self.taken_bytes += batch.records.payload_bytes();
         Some(batch)
+    }
+
+    /// Returns the decoded form of the last batch, or discards it if that batch was only a part.
+    pub fn take_decoded(&mut self) -> Option<Decoded> {
+        let decoded = self.decoded.take()?;
+        self.buffer.is_none().then_some(decoded)
     }
 
     /// Takes the last batch back, except for its first `processed` records.

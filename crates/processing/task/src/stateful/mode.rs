@@ -33,6 +33,8 @@ pub(super) struct Reading {
 pub(super) trait Mode: Sized {
     /// Shortest wait for a timer, so that those of several milliseconds share one append.
     const TIMER_PAUSE_MS: i64 = 0;
+    /// Set if the task prepares its next batch during a backlog; see [`super::ahead`].
+    const WORKS_AHEAD: bool = false;
 
     fn reading(&self) -> Reading;
 

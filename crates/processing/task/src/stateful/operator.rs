@@ -8,7 +8,9 @@ use millstream_local_copy::Position;
 use millstream_record::Columns;
 use millstream_types::TimestampMs;
 use serde::{Deserialize, Serialize};
+use std::any::Any;
 use std::path::Path;
+use std::sync::Arc;
 
 /// Reason why an operator processed none of the records of a call.
 #[derive(Debug, Clone)]
@@ -26,6 +28,9 @@ pub enum Rejection {
 
 /// Receiver of state entries: a key with its value, or with `None` if the entry was deleted.
 pub type StateSink<'a> = dyn FnMut(&[u8], Option<&[u8]>) + Send + 'a;
+
+/// A batch in the form that its operator computes with. Dropping it discards the batch.
+pub type Decoded = Box<dyn Any + Send + Sync>;
 
 /// Operator with state, such as that of a materialized view. Methods that change it are called on
 /// compute threads.
@@ -75,6 +80,15 @@ pub trait StatefulOperator: Send {
         now: TimestampMs,
     ) -> Result<Outcome, Rejection>;
 
+    /// Returns a decoder that can work during [`Self::process`].
+    fn decoder(&self) -> Option<Arc<dyn BatchDecoder>> {
+        None
+    }
+
+    /// Takes a result of [`Self::decoder`] for the next call of [`Self::process`], and for no later
+    /// one. That call follows at once, with exactly the records that were decoded.
+    fn use_decoded(&mut self, _decoded: Decoded) {}
+
     /// Returns pending records for the first output, and passes the entries that changed since the
     /// last call to `state`. The task calls it before each commit, and once more before it sleeps.
     /// An error of kind `Unavailable` aborts the transaction; any other stops the task.
@@ -119,6 +133,14 @@ pub trait StatefulOperator: Send {
     fn timers(&mut self) -> Option<&mut dyn TimerOperator> {
         None
     }
+}
+
+/// The first step of [`StatefulOperator::process`], for a batch whose turn has not come.
+#[async_trait]
+pub trait BatchDecoder: Send + Sync {
+    /// Decodes records without an effect on the operator, because they may never be processed.
+    /// After `None`, or if the result is outdated at its turn, the operator decodes them itself.
+    async fn decode(&self, from: InputPartition, records: &Columns) -> Option<Decoded>;
 }
 
 /// Operator whose state can move to a local copy of its changelog.

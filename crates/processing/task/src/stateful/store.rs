@@ -5,8 +5,8 @@ use super::bisect::{BatchResult, apply};
 use super::changelog::{self, CHECKPOINT, Changes, Checkpoint, ENTRY, HEADER, Header, RangeReader};
 use super::on_disk::OnDisk;
 use super::{
-    Condition, DiskUsage, InputPartition, MergedBatch, MergedResult, QueryStatus, StatefulOperator,
-    StatefulPlan, Waiting, halt,
+    BatchDecoder, Condition, Decoded, DiskUsage, InputPartition, MergedBatch, MergedResult,
+    QueryStatus, StatefulOperator, StatefulPlan, Waiting, halt,
 };
 use crate::commit::transaction::Transaction;
 use crate::context::{Context, Halt};
@@ -140,13 +140,16 @@ impl Store {
     pub async fn apply(
         &self,
         from: InputPartition,
-        records: Columns,
+        (records, decoded): (Columns, Option<Decoded>),
         policy: ErrorPolicy,
         now: TimestampMs,
     ) -> Result<(BatchResult, Columns), Error> {
         let operator = self.operator.clone();
         self.compute(async move {
             let mut operator = operator.lock().await;
+            if let Some(decoded) = decoded {
+                operator.use_decoded(decoded);
+            }
             let result = apply(operator.as_mut(), from, &records, policy, now).await;
             (result, records)
         })
@@ -198,6 +201,10 @@ impl Store {
 
     pub async fn condition(&self) -> Condition {
         self.operator.lock().await.condition()
+    }
+
+    pub async fn decoder(&self) -> Option<Arc<dyn BatchDecoder>> {
+        self.operator.lock().await.decoder()
     }
 
     pub async fn take_misses(&self) -> Vec<(usize, u64)> {

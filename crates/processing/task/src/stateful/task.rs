@@ -1,6 +1,7 @@
 //! One attempt of a stateful task: processes the inputs from the last checkpoint, and commits at
 //! intervals.
 
+use super::ahead::{Ahead, Current};
 use super::bisect::BatchResult;
 use super::changelog::{Changes, Checkpoint};
 use super::cursors::Cursor;
@@ -11,7 +12,7 @@ use super::mode::Mode;
 use super::shards::Assignment;
 use super::store::Store;
 use super::timekeeper::Timekeeper;
-use super::{InputPartition, QueryStatus, StatefulPlan, Waiting, halt};
+use super::{Decoded, InputPartition, QueryStatus, StatefulPlan, Waiting, halt};
 use crate::commit::schedule::{CommitSchedule, Load};
 use crate::commit::transaction::Transaction;
 use crate::context::Halt;
@@ -23,6 +24,7 @@ use crate::output::writer::Write;
 use crate::runner::Runner;
 use crate::test_clock::Member;
 use crate::{CommittedOffset, Error, State, TestClock, TopicView};
+use futures::future::try_join;
 use millstream_record::Columns;
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use std::convert::Infallible;
@@ -331,6 +333,7 @@ impl<M: Mode> StatefulTask<'_, M> {
         let Some(mut batch) = self.inputs.cursors[at].take(choice, records_max) else {
             return Ok(None);
         };
+        let decoded = self.inputs.cursors[at].take_decoded();
         let cursor = &self.inputs.cursors[at];
         let mut processed = None;
         let stop = match &batch.damage {
@@ -340,7 +343,17 @@ impl<M: Mode> StatefulTask<'_, M> {
             }
             None if batch.records.is_empty() => None,
             None => {
-                let (stop, records) = self.apply(cursor, batch.records).await?;
+                // An operator that limits its batches can be short of memory.
+                let current = if M::WORKS_AHEAD && records_max.is_none() {
+                    self.inputs.before_backlog(at, &batch)
+                } else {
+                    None
+                };
+                let applying = self.apply(cursor, batch.records, decoded);
+                let (ahead, (stop, records)) = self.work_ahead(current, applying).await?;
+                if stop.is_none() {
+                    self.inputs.keep(ahead);
+                }
                 batch.records = records;
                 processed = stop
                     .as_ref()
@@ -360,11 +373,27 @@ impl<M: Mode> StatefulTask<'_, M> {
         Ok(stop.and_then(|(_, halt)| halt))
     }
 
+    /// Awaits `applying`. If that is the `current` batch of a backlog, also prepares the next one.
+    async fn work_ahead<T>(
+        &self,
+        current: Option<Current>,
+        applying: impl Future<Output = Result<T, Halt>>,
+    ) -> Result<(Ahead, T), Halt> {
+        let Some(current) = current else {
+            return Ok((Ahead::default(), applying.await?));
+        };
+        let decoder = self.store.decoder().await;
+        let ahead = async { Ok::<_, Halt>(self.inputs.work_ahead(current, decoder).await) };
+        let (applied, ahead) = try_join(applying, Box::pin(ahead)).await?;
+        Ok((ahead, applied))
+    }
+
     /// Passes records to the operator and writes the results. Also returns the records.
     async fn apply(
         &self,
         from: &Cursor,
         records: Columns,
+        decoded: Option<Decoded>,
     ) -> Result<(Option<Stop>, Columns), Halt> {
         let handle = &from.handle;
         let clock = &self.job.context.runtime.clock;
@@ -372,7 +401,7 @@ impl<M: Mode> StatefulTask<'_, M> {
         let started = clock.elapsed();
         let applying = self
             .store
-            .apply(from.id, records, self.job.policy, clock.now());
+            .apply(from.id, (records, decoded), self.job.policy, clock.now());
         let (BatchResult { outcome, stop }, records) = applying.await?;
         instruments
             .batch_time

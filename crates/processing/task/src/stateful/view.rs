@@ -54,6 +54,8 @@ impl View {
 }
 
 impl Mode for View {
+    const WORKS_AHEAD: bool = true;
+
     fn reading(&self) -> Reading {
         Reading {
             start_at: None,

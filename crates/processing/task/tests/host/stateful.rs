@@ -1,13 +1,16 @@
 //! Stateful tasks, with an operator that counts equal values.
 
+use crate::ahead::Decoding;
 use crate::harness::{Node, state, until};
 use async_trait::async_trait;
 use millstream_local_copy::{Limits, LocalCopy, Position};
 use millstream_record::Columns;
+use millstream_task::object::{Footprint, Repeats};
 use millstream_task::{
-    Condition, Deployment, DeploymentKey, DeploymentKind, DiskOperator, Error, Failure, Host,
-    InputPartition, Kind, Outcome, Plan, Rejection, ResetTo, State, StateSink, StatefulInput,
-    StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan, TimeChange, Topics, Work,
+    BatchDecoder, Condition, Decoded, Deployment, DeploymentKey, DeploymentKind, DiskOperator,
+    Error, Failure, Host, InputPartition, Kind, Outcome, Plan, Rejection, ResetTo, State,
+    StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan,
+    TimeChange, Topics, Work,
 };
 use millstream_task_memory::Operation;
 use millstream_types::{ErrorKind, Offset, TimestampMs};
@@ -34,6 +37,8 @@ struct Counter {
     committed: Counts,
     idle: Arc<AtomicU32>,
     copy: Option<LocalCopy>,
+    decoding: Arc<Decoding>,
+    decoded: Option<Decoded>,
 }
 
 #[async_trait]
@@ -66,10 +71,13 @@ impl StatefulOperator for Counter {
 
     async fn process(
         &mut self,
-        _: InputPartition,
+        from: InputPartition,
         records: &Columns,
         _: TimestampMs,
     ) -> Result<Outcome, Rejection> {
+        if let Some(decoded) = self.decoded.take() {
+            self.decoding.check(decoded, from, records);
+        }
         let values: Vec<String> = records.values.iter().map(text).collect();
         if let Some((input, _)) = (0..).zip(&values).find(|(_, value)| *value == "bad") {
             return Err(Rejection::Records(vec![Failure {
@@ -92,6 +100,14 @@ impl StatefulOperator for Counter {
             .into_iter()
             .for_each(|value| *self.counts.entry(value).or_default() += self.step);
         Ok(Outcome::default())
+    }
+
+    fn decoder(&self) -> Option<Arc<dyn BatchDecoder>> {
+        Some(self.decoding.clone())
+    }
+
+    fn use_decoded(&mut self, decoded: Decoded) {
+        self.decoded = Some(decoded);
     }
 
     async fn flush(
@@ -166,6 +182,7 @@ impl DiskOperator for Counter {
 #[derive(Default)]
 pub struct Counters {
     pub operators: Arc<AtomicU32>,
+    pub decoding: Arc<Decoding>,
     /// One bit for each idle partition.
     idle: Arc<AtomicU32>,
     /// Part of the fingerprint that is not part of the definition.
@@ -177,6 +194,13 @@ pub struct Counters {
 impl Kind for Counters {
     fn kind(&self) -> DeploymentKind {
         DeploymentKind::Stream
+    }
+
+    fn footprint(&self, deployment: &Deployment) -> Footprint {
+        Footprint {
+            repeats: Repeats::Skip,
+            ..Footprint::unknown(&deployment.key.name)
+        }
     }
 
     async fn validate(&self, _: &Deployment) -> Result<(), Error> {
@@ -192,6 +216,7 @@ impl Kind for Counters {
         let configs = [("cleanup.policy".to_owned(), "compact".to_owned())].into();
         let operators = self.operators.clone();
         let idle = self.idle.clone();
+        let decoding = self.decoding.clone();
         Ok(Work::Stateful(StatefulPlan {
             inputs: ["in", "more"]
                 .map(|topic| StatefulInput {
@@ -225,6 +250,7 @@ impl Kind for Counters {
                 Ok(Box::new(Counter {
                     step,
                     idle: idle.clone(),
+                    decoding: decoding.clone(),
                     ..Counter::default()
                 }))
             }),

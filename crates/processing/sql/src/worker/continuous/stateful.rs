@@ -1,6 +1,7 @@
 //! Both ends of the calls to an operator with state and without timers. Calls without an answer
 //! travel with the next call that has one.
 
+use super::decoder::{self, DECODER, RemoteDecoder};
 use super::{Connection, PLANNED, Planned, Supervisor};
 use crate::Error;
 use crate::view::operator::outgrown;
@@ -14,8 +15,8 @@ use millstream_local_copy::Position;
 use millstream_record::Columns;
 use millstream_runtime::Shortage;
 use millstream_task::{
-    Condition, DiskOperator, DiskUsage, Error as TaskError, InputPartition, Outcome, QueryStatus,
-    Rejection, StateSink, StatefulOperator, StatefulPlan, TimeChange,
+    BatchDecoder, Condition, Decoded, DiskOperator, DiskUsage, Error as TaskError, InputPartition,
+    Outcome, QueryStatus, Rejection, StateSink, StatefulOperator, StatefulPlan, TimeChange,
 };
 use millstream_types::{ErrorKind, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -42,7 +43,8 @@ enum Call {
     OpenCopy(PathBuf),
     AdvanceCopy(Position),
     Close,
-    Process(InputPartition, TimestampMs),
+    /// With the id of a channel, the records are those that it has decoded.
+    Process(InputPartition, TimestampMs, Option<u64>),
     Flush(TimestampMs),
 }
 
@@ -94,6 +96,8 @@ struct RemoteOperator {
     /// Error of all calls, while the worker's state does not match the task's position.
     failure: Option<TaskError>,
     deferred: Vec<Call>,
+    /// The channel that has decoded the records of the next call.
+    decoded: Option<Box<Channel>>,
     /// Restored entries that are not sent yet.
     entries: Vec<u8>,
     event_times: BTreeMap<(usize, i32), Option<i64>>,
@@ -125,6 +129,7 @@ pub(super) fn connect(mut plan: StatefulPlan, supervisor: Arc<Supervisor>) -> St
             was_opened: false,
             failure: None,
             deferred: Vec::new(),
+            decoded: None,
             entries: Vec::new(),
             event_times: BTreeMap::new(),
             flushed: Flushed::default(),
@@ -236,8 +241,12 @@ impl StatefulOperator for RemoteOperator {
     ) -> Result<Outcome, Rejection> {
         let fatal = |error: Error| Rejection::Fatal(error.into());
         self.batch_records = records.len();
+        // The channel must stay open until the worker has taken its batch.
+        let decoded = self.decoded.take();
+        let id = decoded.as_deref().map(Channel::id);
+        let part = id.map_or_else(|| encode_columns(records), |_| Bytes::new());
         let answer = self
-            .ask(Call::Process(from, now), encode_columns(records))
+            .ask(Call::Process(from, now, id), part)
             .await
             .map_err(rejection)?;
         let earlier = if self.batch_bytes.0 == now {
@@ -266,6 +275,15 @@ impl StatefulOperator for RemoteOperator {
             Processed::Retry(error) => Err(Rejection::Retry(error)),
             Processed::Fatal(error) => Err(Rejection::Fatal(error)),
         }
+    }
+
+    fn decoder(&self) -> Option<Arc<dyn BatchDecoder>> {
+        let (worker, _) = self.connection.open.as_ref()?;
+        Some(Arc::new(RemoteDecoder(worker.link().clone())))
+    }
+
+    fn use_decoded(&mut self, decoded: Decoded) {
+        self.decoded = decoded.downcast().ok();
     }
 
     async fn flush(
@@ -394,6 +412,7 @@ pub(in crate::worker) async fn serve(request: Message, channel: &Channel) -> Res
     }
     let mut operator = (plan.operator)()?;
     disk(operator.as_mut())?.limit_memory(memory_bytes_max);
+    *DECODER.lock() = operator.decoder();
     let mut pending = PendingFlush::default();
     while let Some(request) = channel.recv().await? {
         let calls: Vec<Call> = request.head()?;
@@ -420,8 +439,15 @@ pub(in crate::worker) async fn serve(request: Message, channel: &Channel) -> Res
                 }
                 Call::AdvanceCopy(position) => disk(operator.as_mut())?.advance_copy(position),
                 Call::Close => disk(operator.as_mut())?.close().await,
-                Call::Process(from, now) => {
-                    let records = decode_columns(mem::take(&mut part))?;
+                Call::Process(from, now, id) => {
+                    let records = match id {
+                        Some(id) => {
+                            let (records, decoded) = decoder::take(id)?;
+                            operator.use_decoded(decoded);
+                            records
+                        }
+                        None => decode_columns(mem::take(&mut part))?,
+                    };
                     let result = operator.process(from, &records, now).await;
                     let is_full = operator.condition().is_full;
                     answer = processed(result, operator.event_time(from), is_full);
