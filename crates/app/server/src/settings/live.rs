@@ -26,7 +26,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
     ConfigDef::new(ISSUER, Text, "", "Issuer that the tokens of web pages must have."),
     ConfigDef::new(KEYS_URL, Text, "", "Public keys for the tokens of web pages: an https: or file: URL, or http: on localhost. Without it, pages get only public views."),
     ConfigDef::new(LISTENER, Text, "", "HOST:PORT at which web pages read the views that have the option live. Beyond localhost it uses TLS if ssl.keystore.location is set. Options with the prefix `listener.name.live.ssl.` apply to it alone, also on localhost."),
-    ConfigDef::new(CONNECTIONS, Int, "10000", "Maximum number of connections of web pages, of which three quarters can wait for changes. The node allows at most an eighth of its limit of open files, and 2,048 for each GiB of node.memory.bytes. Each address except localhost may use half.").min(4),
+    ConfigDef::new(CONNECTIONS, Int, "10000", "Maximum number of connections of web pages, of which 75 % can wait for changes. The node allows at most an eighth of its limit of open files, and 2,048 for each GiB of node.memory.bytes. Each address except localhost may use half.").min(4),
     ConfigDef::new(ORIGINS, List, "", "Origins of the web pages that may read from live.listener, such as https://shop.example, separated by commas. * allows all."),
 ];
 
