@@ -371,7 +371,7 @@ fn invalid_connector_settings_are_refused(node: &Node) {
         &["--type", "nothing", "--topic", "t"],
         &[
             "connector type \"nothing\" does not exist",
-            "the types are clickhouse, file, generator",
+            "the types are airbyte, clickhouse, file, generator",
             "millstream connector types",
         ],
     );
