@@ -60,6 +60,14 @@ BY_KEY = {
     "view, join of one row": "SELECT v.* FROM t JOIN v ON v.id = t.parent WHERE t.id = %(id)s",
 }
 WRITES = {"INSERT of one row": "INSERT INTO t VALUES (%(new)s, 'new', 0)", "UPDATE of one key": "UPDATE t SET who = 'changed' WHERE id = %(id)s"}
+# These run only prepared, and are not part of the mean.
+OTHERS = {
+    "latest(), one key": "SELECT * FROM latest(t) WHERE id = %(id)s",
+    "table, LIMIT 10": "SELECT count(who) FROM (SELECT * FROM t LIMIT 10) AS first",
+    "view, ANY of three keys": "SELECT * FROM v WHERE id = ANY(%(ids)s)",
+    "view, BETWEEN": "SELECT * FROM v WHERE id BETWEEN %(id)s AND %(next)s",
+    "DELETE of one key": "DELETE FROM t WHERE id = %(id)s",
+}
 # The end of a row's name, and pgbench's protocol.
 PROTOCOLS = {"": "prepared", ", values in the text": "simple"}
 CLIENTS, INSERT_ROWS = 32, 100_000
@@ -135,9 +143,9 @@ def repeat(connections, sql, is_prepared, args):
     draw, times, deadline = random.Random(f"{sql}{is_prepared}"), ([], []), time.monotonic() + args.seconds
     while len(times[0]) < args.runs or time.monotonic() < deadline:
         key, answers = draw.randrange(args.records), []
-        values = {"id": key, "next": key + 2, "parent": key // 2, "new": draw.randrange(2**40, 2**62)}
-        statement = (sql, values) if is_prepared else (sql % values,)
-        for connection, taken in zip(connections, times):
+        values = {"id": key, "next": key + 2, "parent": key // 2, "new": draw.randrange(2**40, 2**62), "ids": [key, key // 2, key // 3]}
+        for connection, text, taken in zip(connections, (sql.replace("latest(t)", "t"), sql), times):
+            statement = (text, values) if is_prepared else (text % values,)
             start = time.perf_counter()
             cursor = connection.execute(*statement, prepare=is_prepared)
             taken.append(1000 * (time.perf_counter() - start))
@@ -171,14 +179,14 @@ def measure_by_key(node, database, args):
     table = results.Comparison("Queries by key", f"PostgreSQL {theirs.info.server_version // 10_000}")
     pairs = []
 
-    def add(name, sql):
-        for suffix, protocol in PROTOCOLS.items():
+    def add(name, sql, protocols=PROTOCOLS):
+        for suffix, protocol in protocols.items():
             # The first round builds the index. Its other text makes it draw other keys.
             repeat(connections, sql + " ", protocol == "prepared", args)
             begin = broker.family_cpu_s(pid)
             *medians, runs = repeat(connections, sql, protocol == "prepared", args)
             remark = f"{1000 * (broker.family_cpu_s(pid) - begin) / runs:.2f} CPU ms"
-            table.add(name + suffix, "ms", *medians, remark=remark + ("; PostgreSQL without fsync" if name in WRITES else ""))
+            table.add(name + suffix, "ms", *medians, remark=remark + ("; PostgreSQL without fsync" if not sql.startswith("SELECT") else ""))
             pairs.append((*medians, name + suffix))
 
     for name, sql in BY_KEY.items():
@@ -190,6 +198,8 @@ def measure_by_key(node, database, args):
     table.add("all statements, geometric mean", "ms", *(statistics.geometric_mean(pair[side] for pair in pairs) for side in (0, 1)))
     *medians, name = max(pairs, key=lambda pair: pair[1] / pair[0])
     table.add("the statement with the worst ratio", "ms", *medians, remark=name)
+    for name, sql in OTHERS.items():
+        add(name, sql, {"": "prepared"})
 
 
 def measure_first_lookups(node, database, args):
