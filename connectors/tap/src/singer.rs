@@ -122,6 +122,11 @@ impl Dialect for Singer {
             all.iter().find(|it| has_name(it, name))
         };
         for stream in std::iter::successors(Some(stream), parent).take(all.len()) {
+            let mut own = bookmarks.iter().filter(|(name, _)| has_name(stream, name));
+            // The Singer SDK names no parent, but gives a child a partition for each row of it.
+            if parent(&stream).is_none() && own.any(|(_, it)| has_partitions(it)) {
+                return None;
+            }
             bookmarks.retain(|name, _| !has_name(stream, name));
         }
         // With this member, a tap can skip the streams before the one that it names.
@@ -157,6 +162,11 @@ fn stream(text: &RawValue) -> Option<Stream> {
 
 fn has_name(stream: &Stream, name: &str) -> bool {
     stream.name == name || stream.alias.as_deref() == Some(name)
+}
+
+fn has_partitions(bookmark: &RawValue) -> bool {
+    serde_json::from_str::<Members<'_>>(bookmark.get())
+        .is_ok_and(|it| it.contains_key("partitions"))
 }
 
 fn is_root(item: &Value) -> bool {
@@ -229,6 +239,7 @@ mod tests {
             (state, 1, Some(r#"{"bookmarks":{"a":1,"child":3}}"#)),
             (state, 2, Some(r#"{"bookmarks":{"a":1}}"#)),
             (r#"{"bookmarks":{"acme/shop":{"b":1}}}"#, 1, None),
+            (r#"{"bookmarks":{"a":1,"b":{"partitions":[]}}}"#, 1, None),
             (r#"{"since":1}"#, 1, None),
             ("7", 1, None),
         ] {
