@@ -151,7 +151,8 @@ mod tests {
             last_stable: Offset(2),
         };
         remove_aborted(&mut batches, &[aborted]);
-        let found = batches.map(|it| (it.next_offset().0, it.record_count(), it.is_transactional()));
+        let found =
+            batches.map(|it| (it.next_offset().0, it.record_count(), it.is_transactional()));
         assert_eq!(found, [(1, 0, true), (3, 0, false), (4, 1, true)]);
     }
 }
