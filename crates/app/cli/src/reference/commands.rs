@@ -1,6 +1,6 @@
 //! `commands.md`: the help texts of all commands.
 
-use super::page::{Page, code_list, link, prose};
+use super::page::{Page, code_list, link, named_link, prose};
 use crate::args::tests::all_commands;
 use clap::{Arg, Command};
 use millstream_command::profiles::DEFAULT_ADDRESS;
@@ -11,11 +11,16 @@ pub fn page() -> Page {
     page.paragraph(
         "All commands are part of the binary `millstream`, and `--help` after a command prints its text. The exit code is
          0 for success, 1 for a failure, 2 for wrong usage, and 3 for changes with `diff --exit-code` or a difference with `verify`. The last sections have the options that several commands
-         share.",
+         share. A verb that is the same for several kinds of objects is described only for the first.",
     );
     let mut shared = BTreeMap::new();
-    for command in &all_commands()[1..] {
-        describe(&mut page, command);
+    let commands = &all_commands()[1..];
+    let originals = originals(commands);
+    for command in commands {
+        if originals[path(command)] == path(command) {
+            heading(&mut page, command);
+            describe(&mut page, command, &originals);
+        }
         for heading in headings(command) {
             let options = command
                 .get_arguments()
@@ -34,14 +39,31 @@ pub fn page() -> Page {
     page
 }
 
-fn describe(page: &mut Page, command: &Command) {
-    let name = path(command);
-    let is_top_level = !name.contains(' ');
-    if is_top_level {
-        page.section(name, &prose(&command.get_about().unwrap().to_string()));
-    } else {
-        page.subsection(name);
+/// For the path of each command, that of the first one with the same verb and description.
+type Originals<'a> = BTreeMap<&'a str, &'a str>;
+
+fn originals(commands: &[Command]) -> Originals<'_> {
+    let mut all = Originals::from_iter(commands.iter().map(|one| (path(one), path(one))));
+    let mut first = BTreeMap::new();
+    for command in commands {
+        let text = Page::text_of(|page| describe(page, command, &all));
+        let original = first.entry((command.get_name(), text));
+        all.insert(path(command), *original.or_insert(path(command)));
     }
+    all
+}
+
+fn heading(page: &mut Page, command: &Command) {
+    let name = path(command);
+    if name.contains(' ') {
+        page.subsection(name);
+    } else {
+        page.section(name, &prose(&command.get_about().unwrap().to_string()));
+    }
+}
+
+fn describe(page: &mut Page, command: &Command, originals: &Originals<'_>) {
+    let is_top_level = !path(command).contains(' ');
     let about = command
         .get_long_about()
         .or(command.get_about())
@@ -56,19 +78,15 @@ fn describe(page: &mut Page, command: &Command) {
             .filter(|one| one.get_name() != "help");
         page.paragraph(
             &subcommands
-                .map(|one| link(path(one)))
+                .map(|one| named_link(one.get_name(), originals[path(one)]))
                 .collect::<Vec<_>>()
                 .join(" | "),
         );
-    } else {
-        page.code(
-            "text",
-            command
-                .clone()
-                .render_usage()
-                .to_string()
-                .trim_start_matches("Usage: "),
-        );
+    }
+    // The list of arguments tells all of the usage, except for a choice between them.
+    let usage = command.clone().render_usage().to_string();
+    if usage.contains(['|', '\n']) {
+        page.code("text", usage.trim_start_matches("Usage: "));
     }
     let own = command
         .get_arguments()

@@ -1,7 +1,8 @@
 //! `connectors.md`: the connector types, with the settings in their JSON Schemas.
 
-use super::page::{Page, code_list, prose, range};
+use super::page::{Page, code_list, link, prose, range};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 pub fn page() -> Page {
     let mut page = Page::new("Connectors", "the `Settings` of each type in `connectors/`");
@@ -19,6 +20,7 @@ pub fn page() -> Page {
         "The node never shows a setting marked *secret*. To keep it out of the cluster's metadata too, write
          `${env:MILLSTREAM_SECRET_NAME}`, and set that environment variable on every node.",
     );
+    let mut first_types = BTreeMap::new();
     for kind in millstream_server::connector_types().list() {
         let summary = prose(&kind.summary);
         let direction = kind.direction.as_str();
@@ -35,7 +37,7 @@ pub fn page() -> Page {
             ""
         };
         page.paragraph(&format!("A {direction}. {summary}{permission}"));
-        Schema(&kind.settings).list_members(&mut page, 0, &kind.settings);
+        Schema(&kind.settings).list_settings(&mut page, &kind.name, &mut first_types);
     }
     page
 }
@@ -44,6 +46,30 @@ pub fn page() -> Page {
 struct Schema<'a>(&'a Value);
 
 impl<'a> Schema<'a> {
+    /// Lists the settings of a type, and only names the optional ones that an earlier type has too.
+    /// `first_types` has the first type for the text of each setting.
+    fn list_settings(
+        &self,
+        page: &mut Page,
+        kind: &str,
+        first_types: &mut BTreeMap<String, String>,
+    ) {
+        let mut repeated = BTreeMap::<_, Vec<_>>::new();
+        for name in fields(self.0) {
+            let list = |page: &mut Page| self.list_field(page, 0, self.0, name);
+            let first = first_types.entry(Page::text_of(list));
+            let first = first.or_insert_with(|| kind.to_owned());
+            if is_required(self.0, name) || first == kind {
+                list(page);
+            } else {
+                repeated.entry(first.clone()).or_default().push(name);
+            }
+        }
+        for (first, names) in repeated {
+            page.paragraph(&format!("As for {}: {}.", link(&first), code_list(names)));
+        }
+    }
+
     /// Lists the fields of an object, required ones first, or the variants of an enum.
     fn list_members(&self, page: &mut Page, depth: usize, schema: &'a Value) {
         let schema = self.resolve(schema);
@@ -61,32 +87,24 @@ impl<'a> Schema<'a> {
             page.definition(depth, &name, &[], &description(variant));
             self.list_members(page, depth + 1, variant);
         }
-        let is_required = |name: &str| {
-            schema["required"]
-                .as_array()
-                .is_some_and(|all| all.iter().any(|one| one == name))
-        };
-        let mut fields: Vec<_> = schema["properties"]
-            .as_object()
-            .into_iter()
-            .flatten()
-            .collect();
-        // A constant field is the tag of its variant.
-        fields.retain(|(_, field)| field.get("const").is_none());
-        fields.sort_by_key(|(name, _)| (!is_required(name), *name));
-        for (name, field) in fields {
-            let default = field.get("default").filter(|default| !default.is_null());
-            let properties = [
-                Some(self.type_name(field)),
-                range(field.get("minimum"), field.get("maximum")),
-                is_required(name).then(|| "required".to_owned()),
-                default.map(|default| format!("default `{default}`")),
-                (field["writeOnly"] == true).then(|| "secret".to_owned()),
-            ];
-            let properties: Vec<String> = properties.into_iter().flatten().collect();
-            page.definition(depth, name, &properties, &description(field));
-            self.list_members(page, depth + 1, field);
+        for name in fields(schema) {
+            self.list_field(page, depth, schema, name);
         }
+    }
+
+    fn list_field(&self, page: &mut Page, depth: usize, object: &'a Value, name: &str) {
+        let field = &object["properties"][name];
+        let default = field.get("default").filter(|default| !default.is_null());
+        let properties = [
+            Some(self.type_name(field)),
+            range(field.get("minimum"), field.get("maximum")),
+            is_required(object, name).then(|| "required".to_owned()),
+            default.map(|default| format!("default `{default}`")),
+            (field["writeOnly"] == true).then(|| "secret".to_owned()),
+        ];
+        let properties: Vec<String> = properties.into_iter().flatten().collect();
+        page.definition(depth, name, &properties, &description(field));
+        self.list_members(page, depth + 1, field);
     }
 
     fn type_name(&self, schema: &'a Value) -> String {
@@ -119,6 +137,21 @@ impl<'a> Schema<'a> {
             .and_then(|path| self.0.pointer(path.trim_start_matches('#')));
         target.unwrap_or(schema)
     }
+}
+
+/// Returns the names of the fields of an object, the required ones first.
+fn fields(object: &Value) -> Vec<&str> {
+    let all = object["properties"].as_object().into_iter().flatten();
+    // A constant field is the tag of its variant.
+    let settable = all.filter(|(_, field)| field.get("const").is_none());
+    let mut names = Vec::from_iter(settable.map(|(name, _)| name.as_str()));
+    names.sort_by_key(|name| (!is_required(object, name), *name));
+    names
+}
+
+fn is_required(object: &Value, name: &str) -> bool {
+    let required = object["required"].as_array();
+    required.is_some_and(|all| all.iter().any(|one| one == name))
 }
 
 /// Returns the schema of the elements of a list or map.

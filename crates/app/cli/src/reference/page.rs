@@ -57,8 +57,7 @@ impl Page {
         self.blocks.push(markdown);
     }
 
-    /// Adds a list item with a name and its properties in the first line, and the description
-    /// below.
+    /// Adds a list item with a name, its properties and its description.
     pub fn definition(
         &mut self,
         depth: usize,
@@ -72,17 +71,23 @@ impl Page {
             format!(" ({})", properties.join("; "))
         };
         let indent = "  ".repeat(depth + 1);
-        let line_break = if description.is_empty() { "" } else { "<br>" };
-        let term = wrap(
-            &format!("**`{name}`**{properties}{line_break}"),
+        let colon = if description.is_empty() { "" } else { ":" };
+        let item = wrap(
+            &format!("**`{name}`**{properties}{colon} {description}"),
             &format!("{}- ", &indent[2..]),
             &indent,
         );
-        self.blocks.push(
-            format!("{term}\n{}", wrap(description, &indent, &indent))
-                .trim_end()
-                .to_owned(),
-        );
+        match self.blocks.last_mut() {
+            Some(list) if list.starts_with("- **") => *list = format!("{list}\n{item}"),
+            _ => self.blocks.push(item),
+        }
+    }
+
+    /// Returns the text that `write` adds to an empty page, by which a caller finds repeats.
+    pub fn text_of(write: impl FnOnce(&mut Self)) -> String {
+        let mut page = Self::default();
+        write(&mut page);
+        page.render()
     }
 
     pub fn render(&self) -> String {
@@ -121,9 +126,13 @@ pub fn grouped<T>(
 
 /// Links to a heading of the same page, with GitHub's anchor.
 pub fn link(title: &str) -> String {
+    named_link(title, title)
+}
+
+pub fn named_link(text: &str, title: &str) -> String {
     let anchor = title.to_lowercase().replace(' ', "-");
     format!(
-        "[{title}](#{})",
+        "[{text}](#{})",
         anchor.replace(
             |letter: char| !letter.is_alphanumeric() && !"-_".contains(letter),
             ""
