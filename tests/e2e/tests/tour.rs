@@ -277,6 +277,11 @@ fn outbox_example_runs_as_printed() {
 }
 
 #[test]
+fn reprocess_example_runs_as_printed() {
+    run_page("examples/reprocess/README.md");
+}
+
+#[test]
 fn database_example_runs_as_printed() {
     run_page("examples/postgres-to-postgres/README.md");
 }
