@@ -10,7 +10,7 @@ import yaml
 PACKAGING = pathlib.Path(__file__).resolve().parents[3] / "packaging"
 CHART = PACKAGING / "helm"
 DEFAULTS = yaml.safe_load((CHART / "values.yaml").read_text())
-SECRETS = re.findall(r"`(\S+)`\*\* \(.*secret\)", (PACKAGING.parent / "docs/reference/options.md").read_text())
+SECRETS = re.findall(r"- `(\S+)` \([^)]*secret\)", (PACKAGING.parent / "docs/reference/options.md").read_text())
 POD = "StatefulSet/one spec template spec"
 NODE = f"{POD} containers 0"
 JOB = "Job/one-project spec template spec"

@@ -71,6 +71,8 @@ fn describe(page: &mut Page, command: &Command, originals: &Originals<'_>) {
         .to_string();
     about
         .split("\n\n")
+        // The contents have the summary of a group of commands.
+        .skip(usize::from(is_top_level && command.has_subcommands()))
         .for_each(|paragraph| page.paragraph(&prose(paragraph)));
     if command.has_subcommands() {
         let subcommands = command
@@ -92,10 +94,14 @@ fn describe(page: &mut Page, command: &Command, originals: &Originals<'_>) {
         .get_arguments()
         .filter(|one| one.get_help_heading().is_none() && one.get_id() != "help");
     let (positional, options): (Vec<&Arg>, Vec<&Arg>) = own.partition(|one| one.is_positional());
-    positional
-        .into_iter()
-        .chain(options)
-        .for_each(|one| argument(page, one));
+    let (required, optional): (Vec<&Arg>, Vec<&Arg>) =
+        options.into_iter().partition(|one| one.is_required_set());
+    for one in positional.into_iter().chain(required) {
+        argument(page, one);
+    }
+    let named = |one: &Arg| format!("--{}", one.get_long().unwrap());
+    let optional = optional.into_iter().map(|one| (named(one), one)).collect();
+    page.list_once(optional, |page, one| argument(page, one));
     let shared: Vec<String> = headings(command).into_iter().map(link).collect();
     if is_top_level && !shared.is_empty() {
         page.paragraph(&format!("Shared options: {}.", shared.join(", ")));

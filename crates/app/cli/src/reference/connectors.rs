@@ -1,8 +1,7 @@
 //! `connectors.md`: the connector types, with the settings in their JSON Schemas.
 
-use super::page::{Page, code_list, link, prose, range};
+use super::page::{Page, code_list, prose, range};
 use serde_json::Value;
-use std::collections::BTreeMap;
 
 pub fn page() -> Page {
     let mut page = Page::new("Connectors", "the `Settings` of each type in `connectors/`");
@@ -20,7 +19,6 @@ pub fn page() -> Page {
         "The node never shows a setting marked *secret*. To keep it out of the cluster's metadata too, write
          `${env:MILLSTREAM_SECRET_NAME}`, and set that environment variable on every node.",
     );
-    let mut first_types = BTreeMap::new();
     for kind in millstream_server::connector_types().list() {
         let summary = prose(&kind.summary);
         let direction = kind.direction.as_str();
@@ -37,7 +35,7 @@ pub fn page() -> Page {
             ""
         };
         page.paragraph(&format!("A {direction}. {summary}{permission}"));
-        Schema(&kind.settings).list_settings(&mut page, &kind.name, &mut first_types);
+        Schema(&kind.settings).list_settings(&mut page);
     }
     page
 }
@@ -46,28 +44,19 @@ pub fn page() -> Page {
 struct Schema<'a>(&'a Value);
 
 impl<'a> Schema<'a> {
-    /// Lists the settings of a type, and only names the optional ones that an earlier type has too.
-    /// `first_types` has the first type for the text of each setting.
-    fn list_settings(
-        &self,
-        page: &mut Page,
-        kind: &str,
-        first_types: &mut BTreeMap<String, String>,
-    ) {
-        let mut repeated = BTreeMap::<_, Vec<_>>::new();
+    /// Lists the settings of a type. The required ones are always described in full.
+    fn list_settings(&self, page: &mut Page) {
+        let mut optional = Vec::new();
         for name in fields(self.0) {
-            let list = |page: &mut Page| self.list_field(page, 0, self.0, name);
-            let first = first_types.entry(Page::text_of(list));
-            let first = first.or_insert_with(|| kind.to_owned());
-            if is_required(self.0, name) || first == kind {
-                list(page);
+            if is_required(self.0, name) {
+                self.list_field(page, 0, self.0, name);
             } else {
-                repeated.entry(first.clone()).or_default().push(name);
+                optional.push((name.to_owned(), name));
             }
         }
-        for (first, names) in repeated {
-            page.paragraph(&format!("As for {}: {}.", link(&first), code_list(names)));
-        }
+        page.list_once(optional, |page, name| {
+            self.list_field(page, 0, self.0, name)
+        });
     }
 
     /// Lists the fields of an object, required ones first, or the variants of an enum.

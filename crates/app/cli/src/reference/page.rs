@@ -1,6 +1,7 @@
 //! A generated Markdown page: contents, wrapped paragraphs, lists of definitions and code.
 
 use super::REGENERATE;
+use std::collections::BTreeMap;
 
 const WIDTH: usize = 100;
 
@@ -12,6 +13,10 @@ pub struct Page {
     contents: Vec<String>,
     /// Paragraphs, list items and other blocks, which empty lines separate.
     blocks: Vec<String>,
+    /// The last heading.
+    title: String,
+    /// For the text of each definition of [`Self::list_once`], the heading of its first use.
+    first_titles: BTreeMap<String, String>,
 }
 
 impl Page {
@@ -37,10 +42,12 @@ impl Page {
             "  ",
         ));
         self.blocks.push(format!("## {title}"));
+        self.title = title.to_owned();
     }
 
     pub fn subsection(&mut self, title: &str) {
         self.blocks.push(format!("### {title}"));
+        self.title = title.to_owned();
     }
 
     pub fn paragraph(&mut self, markdown: &str) {
@@ -73,13 +80,31 @@ impl Page {
         let indent = "  ".repeat(depth + 1);
         let colon = if description.is_empty() { "" } else { ":" };
         let item = wrap(
-            &format!("**`{name}`**{properties}{colon} {description}"),
+            &format!("`{name}`{properties}{colon} {description}"),
             &format!("{}- ", &indent[2..]),
             &indent,
         );
         match self.blocks.last_mut() {
-            Some(list) if list.starts_with("- **") => *list = format!("{list}\n{item}"),
+            Some(list) if list.starts_with("- `") => *list = format!("{list}\n{item}"),
             _ => self.blocks.push(item),
+        }
+    }
+
+    /// Adds the definition that `write` gives for each name. If an earlier section has the same
+    /// one, this section only refers to it.
+    pub fn list_once<T>(&mut self, items: Vec<(String, T)>, write: impl Fn(&mut Self, &T)) {
+        let mut repeated = BTreeMap::<_, Vec<_>>::new();
+        for (name, item) in items {
+            let text = Self::text_of(|page| write(page, &item));
+            if let Some(title) = self.first_titles.get(&text) {
+                repeated.entry(title.clone()).or_default().push(name);
+            } else {
+                self.first_titles.insert(text, self.title.clone());
+                write(self, &item);
+            }
+        }
+        for (title, names) in repeated {
+            self.paragraph(&format!("As for {}: {}.", link(&title), code_list(names)));
         }
     }
 
