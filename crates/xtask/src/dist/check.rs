@@ -50,9 +50,17 @@ fn install_and_run(
         for args in ["topic create first", "topic produce first record"] {
             output(millstream().args(args.split(' ')).args(["--http", &http]))?;
         }
-        Ok::<_, String>(node)
+        Ok::<_, String>((node, http))
     });
-    drop(node?);
+    let (node, http) = node?;
+    let query = ["sql", "-o", "csv", "-c", "SELECT _value FROM first"];
+    let answer = output(millstream().args(query).args(["--http", &http]))?;
+    if answer != "_value\nhello\n" {
+        return Err(format!(
+            "the packaged node answered a query with {answer:?}"
+        ));
+    }
+    drop(node);
     files::empty_folder(&home)?;
     passes(millstream().arg("demo").stdout(Stdio::null()))?;
     Ok(time.wall)

@@ -10,6 +10,8 @@ use std::process::{Command, Stdio};
 const SUMMARY: &str = "Kafka-compatible streaming data platform";
 /// The package of PyPI that writes a wheel's list of hashes and its zip file.
 const WHEEL_TOOL: &str = "wheel==0.45.1";
+/// PyPI refuses a larger file.
+const WHEEL_BYTES_MAX: u64 = 100_000_000;
 
 /// The inputs of all packages. Each method writes one file and returns its path.
 pub struct Release<'a> {
@@ -92,12 +94,14 @@ impl Release<'_> {
         Ok(package)
     }
 
-    /// Writes a wheel without Python code. `pip` puts the files of `scripts` on the `PATH`.
+    /// Writes a wheel without Python code. `pip` puts the files of `scripts` on the `PATH`. The binary
+    /// has no symbols, because the wheel would be too large for PyPI.
     pub fn wheel(&self) -> Result<PathBuf, String> {
         let name = format!("millstream-{VERSION}");
         let tree = self.work.join("wheel");
         let script = tree.join(format!("{name}.data/scripts/millstream"));
         install(&self.binary, &script, PROGRAM)?;
+        passes(Command::new("strip").arg(&script))?;
 
         let info = tree.join(format!("{name}.dist-info"));
         install(&self.licenses, &info.join("licenses"), TEXT)?;
@@ -127,7 +131,9 @@ impl Release<'_> {
                 .args([self.folder, &tree])
                 .stdout(Stdio::null()),
         )?;
-        Ok(self.folder.join(format!("{name}-{tag}.whl")))
+        let wheel = self.folder.join(format!("{name}-{tag}.whl"));
+        let bytes = wheel.metadata().map_err(files::failed(&wheel))?.len();
+        check_wheel_size(bytes).map(|()| wheel)
     }
 
     /// Writes the same files as `helm package`.
@@ -163,6 +169,15 @@ impl Release<'_> {
         )?;
         Ok(archive)
     }
+}
+
+fn check_wheel_size(bytes: u64) -> Result<(), String> {
+    if bytes <= WHEEL_BYTES_MAX {
+        return Ok(());
+    }
+    Err(format!(
+        "the wheel has {bytes} bytes, and PyPI accepts {WHEEL_BYTES_MAX}; make the binary smaller"
+    ))
 }
 
 /// Returns the command `pip install` of a virtual environment.
