@@ -79,13 +79,16 @@ def load(node, lines, events):
 
 
 def run_view(node, name, words, query, records):
-    """Returns the CPU seconds until the view has caught up and the node is quiet, the memory, and the number of rows."""
+    """Returns the CPU seconds until the node is quiet, the wall seconds until the view has caught up, the memory, and the number of rows."""
     options = [f"state_bytes = {STATE_BYTES}"] + ["emit = 'final'"] * ("final" in words)
     if lateness := re.search(r"lateness=(\d+)", words):
         options += [f"lateness = '{lateness[1]} ms'", "follow_clock = true", f"idle_timeout = '{IDLE_MS} ms'"]
     pid, mib = node.pid(), 0
-    begin, deadline = broker.family_cpu_s(pid), time.monotonic() + broker.LIMIT_S
+    begin, start = broker.family_cpu_s(pid), time.monotonic()
+    deadline = start + broker.LIMIT_S
+    # The statement returns when the view has caught up.
     node.sql(f"CREATE MATERIALIZED VIEW {name} WITH ({', '.join(options)}) AS {query}")
+    wall = time.monotonic() - start
     while True:
         status, before = node.call("GET", f"/v1/streams/{name}"), broker.family_cpu_s(pid)
         if status["state"] == "failed" or time.monotonic() > deadline:
@@ -96,7 +99,7 @@ def run_view(node, name, words, query, records):
             break
     seconds, rows = broker.family_cpu_s(pid) - begin, node.count(name)
     node.sql(f"DROP MATERIALIZED VIEW {name}")
-    return seconds, mib, rows
+    return seconds, wall, mib, rows
 
 
 def run_flink(node, flink, name, number):
@@ -137,12 +140,12 @@ def compare(node, flink, args):
             views.append(run_view(node, name, words, query, records))
             if args.passes:
                 passes.append(run_flink(node, flink, name, number))
-        seconds, mibs, row_counts = zip(*views)
+        seconds, walls, mibs, row_counts = zip(*views)
         ours, mib, rows = statistics.median(seconds), max(mibs), row_counts[-1]
         others = {"batch": node.count(f"({query})"), "Flink": passes[-1][1] if passes else None}
         differences = "".join(f", but {engine} has {count:,}" for engine, count in others.items() if count not in (None, rows))
         rate = lambda seconds: records / max(seconds, 1 / broker.HZ)
-        remark = f"{records:,} records, {mib:.0f} MiB, {rows:,} result rows{differences}"
+        remark = f"{records:,} records in {statistics.median(walls):.2f} s, {mib:.0f} MiB, {rows:,} result rows{differences}"
         if passes:
             table.add_best(name, "records per CPU second", [rate(seconds) for seconds, _ in passes], rate(ours), remark)
         else:
