@@ -124,7 +124,7 @@ impl TaskHandle {
         }
         if is_needed && marked.inputs.len() < output.inputs.len() {
             let message = format!(
-                "topic {topic} did not get the rows that a snapshot has repeated, because they have other keys there, so its old rows lack new columns; set repeats = \"process\" and take another snapshot to write them"
+                "topic {topic} did not get the rows that a snapshot has repeated, because they have other keys there, so its old rows lack any columns that the input has got since; if it has some, set repeats = \"process\" and take another snapshot"
             );
             self.progress
                 .notice_once(message, self.job.context.runtime.clock.now());
