@@ -15,6 +15,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use millstream_access::Caller;
 use millstream_runtime::{Runtime, Tasks};
+use millstream_schema::SchemaCache;
 use millstream_sql::{
     Command, Engine, EngineConfig, Error, Limits, Outcome, Request, Rows, Session, StreamKind,
     drops_view,
@@ -29,6 +30,8 @@ pub struct Statements {
     pub(crate) views: Arc<QuorumViews>,
     pub(crate) functions: Arc<QuorumFunctions>,
     pub(crate) memory: RecordMemory,
+    /// The compiled schemas of the tables that statements have written.
+    pub(crate) forms: SchemaCache,
     pub(crate) commits: Arc<Commits>,
     pub(crate) queries: Arc<Queries>,
     pub(crate) query_metrics: QueryMetrics,
@@ -109,6 +112,7 @@ impl Statements {
         let query_metrics = QueryMetrics::new(runtime, &ports.metrics);
         Ok(Arc::new(Self {
             memory: RecordMemory::new(engine.clone(), runtime.clone(), &limits),
+            forms: SchemaCache::new(ports.lookup.clone()),
             engine,
             streams: Arc::new(streams),
             views,

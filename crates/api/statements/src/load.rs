@@ -27,7 +27,12 @@ impl Load {
         let topic = statements.changeable_topic(&insert.topic)?;
         let schemas = statements.streams.lookup.as_ref();
         let columns = target_columns(insert, schemas)?;
-        let writer = RecordWriter::new(insert, &Schema::new(columns.clone()), schemas)?;
+        let writer = RecordWriter::new(
+            insert,
+            &Schema::new(columns.clone()),
+            schemas,
+            &statements.forms,
+        )?;
         let collector = statements.memory.collector(
             writer,
             (topic.partitions, &topic.configs),

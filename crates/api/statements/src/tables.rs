@@ -110,7 +110,7 @@ impl Statements {
             columns: Vec::new(),
             query: table.query.clone(),
         };
-        let writer = RecordWriter::new(&insert, &rows.schema, &schemas)?
+        let writer = RecordWriter::new(&insert, &rows.schema, &schemas, &self.forms)?
             .with_time_zone(request.time_zone.clone());
         let options = (table.partitions, &table.configs);
         let records = self

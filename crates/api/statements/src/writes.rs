@@ -305,8 +305,13 @@ impl Writing<'_> {
         let mut rows = statements
             .rows(client, request, &insert.query, Destination::Topic)
             .await?;
-        let writer = RecordWriter::new(insert, &rows.schema, statements.streams.lookup.as_ref())?
-            .with_time_zone(request.time_zone.clone());
+        let writer = RecordWriter::new(
+            insert,
+            &rows.schema,
+            statements.forms.lookup(),
+            &statements.forms,
+        )?
+        .with_time_zone(request.time_zone.clone());
         let topic = (target.topic.partitions, &target.topic.configs);
         let usage = self.transaction.usage();
         let records = statements

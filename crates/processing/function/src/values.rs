@@ -166,13 +166,14 @@ impl Codec {
             let encoding = encoding.map_err(|error| self.failure(&error))?;
             let texts = &output.records.values;
             let mut values = BinaryColumn::with_capacity(texts.len(), texts.data().len());
-            for (json, index) in texts.iter().zip(&output.inputs) {
+            for (at, (json, index)) in texts.iter().zip(&output.inputs).enumerate() {
                 let value = input.values(*index);
                 if let (Encoding::OfInput, Some(value), Some(json)) = (&encoding, value, json) {
                     batch.check_losses(value, Some(json))?;
                 }
                 let encoded = json.map(|json| batch.encode(&encoding, value, json));
-                let value: Option<Cow<'_, [u8]>> = encoded.transpose().unwrap_or_else(|error| {
+                let checked = encoding.check_key(output.records.keys.get(at));
+                let value: Option<Cow<'_, [u8]>> = checked.and(encoded.transpose()).unwrap_or_else(|error| {
                     failed.entry(*index).or_insert_with(|| {
                         format!("its output can't be encoded: {error}; correct the function or the schema")
                     });

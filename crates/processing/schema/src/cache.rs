@@ -77,7 +77,11 @@ impl SchemaCache {
         }
     }
 
-    fn compile(&self, registered: Registered) -> Result<Arc<JsonForm>, Error> {
+    /// Returns the compiled form of a schema.
+    ///
+    /// # Errors
+    /// The errors of [`Schema::of`].
+    pub fn compile(&self, registered: Registered) -> Result<Arc<JsonForm>, Error> {
         let lock = || self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         // An import can give the id of a deleted schema to another one.
         if let Some((known, form)) = lock().by_id.get(&registered.id)

@@ -225,6 +225,7 @@ impl Decoder {
         values: &BinaryColumn,
         wanted: impl Fn(usize) -> bool,
     ) -> Result<Decoded, Error> {
+        let is_ascii = values.data().is_ascii();
         let mut bad = Vec::new();
         let mut rows = Vec::with_capacity(values.len());
         for (index, value) in values
@@ -233,7 +234,7 @@ impl Decoder {
             .filter(|(index, _)| wanted(*index))
         {
             let index = u32::try_from(index).unwrap_or(u32::MAX);
-            match self.row(value, rows.len()) {
+            match self.row(value, rows.len(), is_ascii) {
                 Ok(()) => rows.push(index),
                 Err(mismatch) => {
                     self.columns
@@ -258,7 +259,7 @@ impl Decoder {
     /// # Errors
     /// The reason why it would be a bad row.
     pub fn check(&mut self, value: &[u8]) -> Result<(), String> {
-        let outcome = self.row(Some(value), 0);
+        let outcome = self.row(Some(value), 0, false);
         self.columns.iter_mut().for_each(|it| it.truncate(0));
         outcome.map_err(|mismatch| self.reason(&mismatch))
     }
@@ -273,7 +274,8 @@ impl Decoder {
         }
     }
 
-    fn row(&mut self, value: Option<&[u8]>, row: usize) -> DecodeResult {
+    /// `is_ascii` saves the check of the encoding, if the caller has made it for many values at once.
+    fn row(&mut self, value: Option<&[u8]>, row: usize, is_ascii: bool) -> DecodeResult {
         let Some(value) = value else {
             self.columns.iter_mut().for_each(Column::push_null);
             return Ok(());
@@ -285,7 +287,7 @@ impl Decoder {
             .transpose()?;
         let value = json.as_deref().unwrap_or(value);
         match &mut self.reader {
-            Reader::JsonRecord(plan) => json_row(value, |cursor| {
+            Reader::JsonRecord(plan) => json_row(value, is_ascii, |cursor| {
                 plan.read(cursor, &mut self.columns, row, 0)?;
                 if self.unknown_remedy.is_some() && !cursor.unknown.is_empty() {
                     self.misfits.add(std::mem::take(&mut cursor.misfits))?;
@@ -307,7 +309,7 @@ impl Decoder {
                 cursor.end()?;
                 self.misfits.add(std::mem::take(&mut cursor.misfits))
             }),
-            Reader::JsonValue(one) => json_row(value, |cursor| {
+            Reader::JsonValue(one) => json_row(value, is_ascii, |cursor| {
                 let Some(column) = self.columns.first_mut() else {
                     return Ok(());
                 };
@@ -349,10 +351,14 @@ impl Decoder {
     }
 }
 
-fn json_row(value: &[u8], read: impl FnOnce(&mut Cursor<'_>) -> DecodeResult) -> DecodeResult {
+fn json_row(
+    value: &[u8],
+    is_ascii: bool,
+    read: impl FnOnce(&mut Cursor<'_>) -> DecodeResult,
+) -> DecodeResult {
     let text = wire::split(value).payload;
     // Check UTF-8 once for the whole value, which covers every string in it.
-    if std::str::from_utf8(text).is_err() {
+    if !is_ascii && !text.is_ascii() && std::str::from_utf8(text).is_err() {
         return Err(Mismatch::new("not JSON: it is not UTF-8".to_owned()));
     }
     let mut cursor = Cursor::new(text);

@@ -4,6 +4,7 @@ pub(crate) mod date;
 pub(crate) mod decode;
 pub(crate) mod infer;
 pub(crate) mod metered;
+pub(crate) mod plain;
 mod recursion;
 pub(crate) mod scan;
 mod shapes;

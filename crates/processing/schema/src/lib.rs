@@ -53,6 +53,7 @@ pub use error::Error;
 pub use file_path::{folder_columns, is_hidden_file};
 pub use id_header::{Guid, IdHeader};
 pub use json::infer::{Inference, Inferred, InferredType};
+pub use json::plain::plain_member;
 pub use json_form::JsonForm;
 pub use memory::MemorySchemas;
 pub use misfits::{MisfitCounts, misfit_warning};

@@ -12,7 +12,7 @@ use arrow::array::{
 };
 use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{Field, Schema, SchemaRef};
-use millstream_record::Columns;
+use millstream_record::{BinaryColumn, Columns};
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -266,6 +266,13 @@ impl RowBuilder {
                     selected_indexes(selection, count).map(|index| records.keys.get(index)),
                     push,
                 )),
+                Part::Value
+                    if self.forms.is_none()
+                        && selection.is_none()
+                        && let Some(texts) = as_texts(&records.values) =>
+                {
+                    Arc::new(texts)
+                }
                 Part::Value => Arc::new(self.values(records, selected_indexes(selection, count))),
                 Part::RawValue => Arc::new(BinaryArray::from_iter(
                     selected_indexes(selection, count).map(|index| records.values.get(index)),
@@ -318,6 +325,15 @@ fn selected_indexes(selection: Option<&[u32]>, count: usize) -> impl Iterator<It
             .and_then(|selection| selection.get(row))
             .map_or(row, |index| *index as usize)
     })
+}
+
+/// Converts a whole column at once. Returns `None` unless each value is UTF-8.
+fn as_texts(values: &BinaryColumn) -> Option<StringArray> {
+    i32::try_from(values.data().len()).ok()?;
+    let ends = values.ends().iter().map(|end| end.cast_signed());
+    let offsets = OffsetBuffer::new(std::iter::once(0).chain(ends).collect());
+    let valid = |nulls: &[bool]| nulls.iter().map(|is_null| !is_null).collect();
+    StringArray::try_new(offsets, values.data().into(), values.nulls().map(valid)).ok()
 }
 
 fn texts<'a>(

@@ -1,9 +1,12 @@
 //! Validates values against all rules of their schema, such as ranges and patterns. Topics and
 //! functions can enable this for incoming records.
 
+use crate::column::Column;
+use crate::json::decode::Plan;
 use crate::json::metered::{Metered, MeteredNode, within};
+use crate::json::scan::Cursor;
 use crate::schema::{Body, Schema};
-use crate::{Error, json, wire};
+use crate::{Error, FieldShape, decimal, json, keyword, wire};
 use serde_json::Value;
 
 /// Number of accesses to a JSON value that are allowed for its check, and in addition for each of
@@ -19,9 +22,16 @@ enum Check {
     Json {
         validator: Box<jsonschema::Validator<Metered>>,
         depth_max: usize,
+        columns: Option<Columns>,
     },
     Avro(crate::avro::Parsed),
     Protobuf(crate::protobuf::Parsed),
+}
+
+/// The columns of a schema whose types are narrower than JSON Schema can say, such as decimals.
+struct Columns {
+    fields: Vec<FieldShape>,
+    plan: Plan,
 }
 
 impl Validator {
@@ -34,6 +44,7 @@ impl Validator {
             Body::Json(parsed) => Check::Json {
                 validator: Box::new(parsed.validator()?),
                 depth_max: parsed.value_depth_max,
+                columns: Columns::of(schema),
             },
             Body::Avro(parsed) => Check::Avro(parsed.clone()),
             Body::Protobuf(parsed) => Check::Protobuf(parsed.clone()),
@@ -63,8 +74,9 @@ impl Validator {
             Check::Json {
                 validator,
                 depth_max,
+                columns,
             } => {
-                let bytes = value.len();
+                let text = value;
                 let value = serde_json::from_slice(value)
                     .map_err(|error| mismatch(format!("not JSON: {error}")))?;
                 if *depth_max < json::scan::DEPTH_MAX && depth(&value) > *depth_max {
@@ -72,7 +84,8 @@ impl Validator {
                         "it nests more than {depth_max} deep, the limit for a schema with so many $refs"
                     )));
                 }
-                check_json(validator, &value, bytes).map_err(mismatch)
+                check_json(validator, &value, text.len()).map_err(mismatch)?;
+                columns.as_ref().map_or(Ok(()), |it| it.check(text))
             }
             Check::Avro(parsed) => parsed.check(value).map_err(mismatch),
             Check::Protobuf(parsed) => {
@@ -80,6 +93,29 @@ impl Validator {
                 Ok(parsed.check(message, bytes)?)
             }
         }
+    }
+}
+
+impl Columns {
+    fn of(schema: &Schema) -> Option<Self> {
+        let keywords = [decimal::KEYWORD, keyword::PRIMARY_KEY];
+        if !keywords.iter().any(|it| schema.text().contains(it)) {
+            return None;
+        }
+        let (fields, is_record) = schema.fields();
+        let plan = Plan::new(&fields);
+        is_record.then_some(Self { fields, plan })
+    }
+
+    /// Refuses an object that a query would leave out.
+    fn check(&self, text: &[u8]) -> Result<(), Error> {
+        let mut cursor = Cursor::new(text);
+        if cursor.peek() != b'{' {
+            return Ok(());
+        }
+        let unselected = |field: &FieldShape| Column::new(&field.shape, false);
+        let mut columns = Vec::from_iter(self.fields.iter().map(unselected));
+        Ok(self.plan.read(&mut cursor, &mut columns, 0, 0)?)
     }
 }
 
@@ -126,6 +162,7 @@ fn depth(value: &Value) -> usize {
 mod tests {
     use super::*;
     use crate::{MemorySchemas, SchemaType};
+    use arrow::datatypes::{DataType, Field};
 
     fn validator(schema_type: SchemaType, text: &str) -> Validator {
         Validator::new(
@@ -158,6 +195,25 @@ mod tests {
                 .to_string()
                 .contains("not JSON")
         );
+    }
+
+    #[test]
+    fn a_value_must_fit_the_type_of_its_column() {
+        let columns = [
+            (DataType::Decimal128(4, 2), "6.85", "6.8500000000000005"),
+            (DataType::Decimal128(4, 2), "99.99", "100"),
+            (DataType::Int64, "1", "1e19"),
+            (DataType::Date32, r#""2026-01-31""#, r#""2026-02-31""#),
+        ];
+        for (data_type, fitting, other) in columns {
+            let table = arrow::datatypes::Schema::new(vec![Field::new("a", data_type, true)]);
+            let keyword = format!(r#"{{"{}":[],"#, keyword::PRIMARY_KEY);
+            let text = crate::json_schema("t", &table).replacen('{', &keyword, 1);
+            let validator = validator(SchemaType::Json, &text);
+            let check = |value| validator.check(format!(r#"{{"a":{value}}}"#).as_bytes());
+            assert!(check(fitting).is_ok(), "{fitting}");
+            assert!(check(other).is_err(), "{other}");
+        }
     }
 
     #[test]

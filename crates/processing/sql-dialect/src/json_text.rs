@@ -2,6 +2,7 @@
 //! or large it is. A text that breaks off has the parts before that point.
 
 use jiter::Jiter;
+use millstream_schema::plain_member;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -23,7 +24,7 @@ impl<'a> Parts<'a> {
     /// Returns the value of the last member with this name, as PostgreSQL does.
     pub(crate) fn member(mut self, name: &str) -> Option<&'a str> {
         let (_, first) = self.find(|part| part.0 == name)?;
-        if !self.may_have(name) {
+        if !self.may_have([name]) {
             return Some(first);
         }
         Some(
@@ -33,9 +34,10 @@ impl<'a> Parts<'a> {
         )
     }
 
-    /// Returns false only if no further member has this name. It is much faster than reading them.
-    pub(crate) fn may_have(&self, name: &str) -> bool {
-        self.rest.contains(name) || self.rest.contains('\\')
+    /// Returns false only if no further member has one of these names. It is much faster than reading
+    /// them.
+    pub(crate) fn may_have<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> bool {
+        has_escape(self.rest) || names.into_iter().any(|name| self.rest.contains(name))
     }
 
     fn value_after(&mut self, marks: &[u8]) -> Option<&'a str> {
@@ -43,15 +45,7 @@ impl<'a> Parts<'a> {
         let text = marks
             .contains(rest.as_bytes().first()?)
             .then(|| rest[1..].trim_ascii_start())?;
-        let mut parser = Jiter::new(text.as_bytes());
-        // The faster parser has limits, and refuses half of a surrogate pair.
-        let length = match parser.next_skip() {
-            Ok(()) => parser.current_index(),
-            Err(_) => <&RawValue>::deserialize(&mut serde_json::Deserializer::from_str(text))
-                .ok()?
-                .get()
-                .len(),
-        };
+        let length = value_length(text)?;
         self.rest = text.get(length..)?;
         text.get(..length)
     }
@@ -60,13 +54,35 @@ impl<'a> Parts<'a> {
 impl<'a> Iterator for Parts<'a> {
     type Item = (Cow<'a, str>, &'a str);
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
+        if self.is_object
+            && let Some((name, value, rest)) = plain_member(self.rest)
+        {
+            self.rest = rest;
+            return Some((name.into(), value));
+        }
         Some(if self.is_object {
             (as_text(self.value_after(b"{,")?)?, self.value_after(b":")?)
         } else {
             ("".into(), self.value_after(b"[,")?)
         })
     }
+}
+
+/// Returns the length of the value at the start of a text.
+fn value_length(text: &str) -> Option<usize> {
+    let mut parser = Jiter::new(text.as_bytes());
+    if parser.next_skip().is_ok() {
+        return Some(parser.current_index());
+    }
+    // The faster parser has limits, and refuses half of a surrogate pair.
+    let value = <&RawValue>::deserialize(&mut serde_json::Deserializer::from_str(text));
+    Some(value.ok()?.get().len())
+}
+
+fn has_escape(text: &str) -> bool {
+    memchr::memchr(b'\\', text.as_bytes()).is_some()
 }
 
 pub(crate) fn is_json_text(text: &str) -> bool {
@@ -77,7 +93,7 @@ pub(crate) fn is_json_text(text: &str) -> bool {
 pub(crate) fn as_text(value: &str) -> Option<Cow<'_, str>> {
     match value.strip_prefix('"') {
         None => (value != "null").then_some(value.into()),
-        Some(plain) if !plain.contains('\\') => plain.strip_suffix('"').map(Cow::from),
+        Some(plain) if !has_escape(plain) => plain.strip_suffix('"').map(Cow::from),
         Some(_) => Some(
             Jiter::new(paired(value).as_bytes())
                 .next_str()

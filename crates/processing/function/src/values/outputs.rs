@@ -33,6 +33,15 @@ pub(super) enum Target {
     },
 }
 
+impl Encoding {
+    pub(super) fn check_key(&self, key: Option<&[u8]>) -> Result<(), SchemaError> {
+        match self {
+            Self::Schema(version) => version.form.check_key(key),
+            Self::Json | Self::OfInput => Ok(()),
+        }
+    }
+}
+
 /// Refuses settings for outputs that would have no effect.
 pub(super) fn check_spec(function: &str, spec: &FunctionSpec) -> Result<(), Error> {
     let refuse = |field, found: String, expected: &str| {

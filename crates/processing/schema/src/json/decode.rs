@@ -3,7 +3,8 @@
 
 use super::date;
 use super::infer::{has_zone, is_long_integer};
-use super::scan::{Cursor, DEPTH_MAX, Quoted};
+use super::plain::{Label, after, boolean_end, integer_end, number_end, string_end};
+use super::scan::{Cursor, DEPTH_MAX, Quoted, plain_float, plain_integer};
 use crate::column::{Column, Store, end};
 use crate::mismatch::{DecodeResult, Mismatch};
 use crate::shape::{FieldShape, Shape};
@@ -27,7 +28,7 @@ pub(crate) struct Plan {
 struct Entry {
     name: String,
     /// The name as a JSON string, followed by a colon.
-    label: Vec<u8>,
+    label: Label,
     required: bool,
     nullable: bool,
     value: Value,
@@ -54,7 +55,7 @@ impl Plan {
     pub(crate) fn new(fields: &[FieldShape]) -> Self {
         let entry = |field: &FieldShape| Entry {
             name: field.name.clone(),
-            label: format!("{}:", serde_json::Value::from(field.name.as_str())).into_bytes(),
+            label: Label::new(format!("{}:", serde_json::Value::from(field.name.as_str())).into()),
             required: field.required,
             nullable: field.nullable,
             value: Value::new(&field.shape),
@@ -111,9 +112,9 @@ impl Plan {
     ) -> DecodeResult<Option<usize>> {
         cursor.peek();
         if let Some(entry) = self.fields.get(hint)
-            && cursor.text[cursor.at..].starts_with(&entry.label)
+            && let Some(end) = entry.label.end(cursor.text, cursor.at)
         {
-            cursor.at += entry.label.len();
+            cursor.at = end;
             return Ok(Some(hint));
         }
         let name = cursor.string()?;
@@ -157,6 +158,12 @@ impl Plan {
         let mut found = 0;
         if !cursor.take(b'}') {
             loop {
+                let count = self.plain_members(hint, cursor, columns, row);
+                hint += count;
+                found += count;
+                if count > 0 && cursor.text[cursor.at - 1] == b'}' {
+                    break;
+                }
                 if let Some(index) = self.next_field(cursor, hint, depth)? {
                     let place = RowPosition { row, depth };
                     found += usize::from(self.member(index, cursor, columns, place)?);
@@ -173,6 +180,33 @@ impl Plan {
         } else {
             Ok(())
         }
+    }
+
+    /// Reads the members from the field `first` on, as long as they are in order and plain, each with
+    /// the comma or brace after it. Returns their number.
+    #[inline(always)]
+    fn plain_members(
+        &self,
+        first: usize,
+        cursor: &mut Cursor<'_>,
+        columns: &mut [Column],
+        row: usize,
+    ) -> usize {
+        let text = cursor.text;
+        let mut at = cursor.at;
+        let mut count = 0;
+        for (entry, column) in self.fields[first..].iter().zip(&mut columns[first..]) {
+            let Some(end) = entry.read_plain(text, at, column, row) else {
+                break;
+            };
+            at = end + 1;
+            count += 1;
+            if text[end] == b'}' {
+                break;
+            }
+        }
+        cursor.at = at;
+        count
     }
 
     /// Reads the value of a field. Returns false if the object already had a field with this name.
@@ -245,6 +279,45 @@ impl Plan {
             }
         }
         Ok(())
+    }
+}
+
+impl Entry {
+    /// Reads a member of this field with a plain value, and returns the position of the comma or
+    /// brace after it. It changes nothing if it returns `None`.
+    #[inline(always)]
+    fn read_plain(&self, text: &[u8], at: usize, column: &mut Column, row: usize) -> Option<usize> {
+        // Python and PostgreSQL write a space after each comma and colon.
+        let start = after(b' ', text, self.label.end(text, after(b' ', text, at))?);
+        let Value::Scalar(shape) = &self.value else {
+            return None;
+        };
+        let stop = match shape {
+            Shape::Text => string_end(text, start),
+            Shape::Int64 => integer_end(text, start, 18),
+            Shape::Int32 => integer_end(text, start, 9),
+            Shape::Float64 => number_end(text, start),
+            Shape::Boolean => boolean_end(text, start),
+            _ => None,
+        }?;
+        if column.len() != row || !matches!(text.get(stop), Some(b',' | b'}')) {
+            return None;
+        }
+        let json = &text[start..stop];
+        match &mut column.store {
+            Store::Nothing => {}
+            Store::Bytes { ends, data } => {
+                data.extend_from_slice(&json[1..json.len() - 1]);
+                ends.push(end(data.len()));
+            }
+            Store::I64(values) => values.push(plain_integer(json)),
+            Store::I32(values) => values.push(plain_integer(json) as i32),
+            Store::F64(values) => values.push(plain_float(json)),
+            Store::Bool(values) => values.append(json[0] == b't'),
+            _ => return None,
+        }
+        column.pushed();
+        Some(stop)
     }
 }
 

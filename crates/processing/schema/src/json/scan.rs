@@ -1,5 +1,6 @@
 //! Cursor over a JSON text. Reads tokens and skips whole values without allocating.
 
+use super::plain::next_stop;
 use crate::mismatch::{DecodeResult, Mismatch};
 
 /// Maximum nesting depth of a value.
@@ -118,12 +119,11 @@ impl<'a> Cursor<'a> {
         let start = self.at;
         let mut escaped = false;
         loop {
-            let Some(plain) = find_stop(&self.text[self.at..]) else {
-                self.at = self.text.len();
+            self.at = next_stop(self.text, self.at);
+            let Some(stop) = self.text.get(self.at) else {
                 return Err(self.syntax_error("expected the closing quote of a string"));
             };
-            self.at += plain;
-            match self.text[self.at] {
+            match stop {
                 b'"' => {
                     self.at += 1;
                     return Ok(Quoted {
@@ -264,32 +264,31 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Returns the position of the first quote, backslash or control character. It tests eight bytes at
-/// once: a subtraction sets the high bit of a byte that is too small, and its borrow can only mark
-/// later bytes by mistake.
-#[inline]
-fn find_stop(text: &[u8]) -> Option<usize> {
-    let repeated = |byte: u8| u64::from_le_bytes([byte; 8]);
-    let (words, rest) = text.as_chunks::<8>();
-    for (index, word) in words.iter().enumerate() {
-        let word = u64::from_le_bytes(*word);
-        let equals = |byte: u8| (word ^ repeated(byte)).wrapping_sub(repeated(1));
-        let marks = equals(b'"') | equals(b'\\') | word.wrapping_sub(repeated(b' '));
-        let stops = marks & !word & repeated(0x80);
-        if stops != 0 {
-            return Some(8 * index + stops.trailing_zeros() as usize / 8);
-        }
-    }
-    let is_stop = |byte: &u8| matches!(byte, b'"' | b'\\' | ..b' ');
-    Some(8 * words.len() + rest.iter().position(is_stop)?)
-}
-
 const POWERS_OF_TEN: [f64; 23] = [
     1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16,
     1e17, 1e18, 1e19, 1e20, 1e21, 1e22,
 ];
 /// Largest integer below which all integers can be represented as a float.
 const EXACT_MAX: u64 = 1 << 53;
+
+/// Returns the value of a valid number without its decimal point. It must have at most 18 digits.
+#[inline]
+pub(crate) fn plain_integer(json: &[u8]) -> i64 {
+    let digits = json.iter().filter(|byte| **byte >= b'0');
+    let value = digits.fold(0, |value, byte| 10 * value + i64::from(byte - b'0'));
+    if json[0] == b'-' { -value } else { value }
+}
+
+/// Returns the value of a valid number without an exponent.
+#[inline]
+pub(crate) fn plain_float(json: &[u8]) -> f64 {
+    // Up to 15 digits are exact in a float. A sign needs the long way for the sake of `-0.0`.
+    if json.len() > 15 || json[0] == b'-' {
+        return Cursor::new(json).number().map_or(f64::NAN, |it| it.float());
+    }
+    let places = json.iter().rev().position(|byte| *byte == b'.');
+    plain_integer(json) as f64 / POWERS_OF_TEN[places.unwrap_or(0)]
+}
 
 impl Number<'_> {
     /// Returns the number as an integer if it is one: `5`, or `5.0` and `5e3` as JSON Schema
@@ -409,18 +408,6 @@ fn hex(text: &[u8], at: usize) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_first_stop_is_found_beside_any_byte() {
-        for pair in (0..=u16::MAX).map(u16::to_le_bytes) {
-            for at in [0, 7, 12, 15, 17] {
-                let mut text = [b'a'; 19];
-                text[at..at + 2].copy_from_slice(&pair);
-                let is_stop = |byte: &u8| *byte < 0x20 || br#""\"#.contains(byte);
-                assert_eq!(find_stop(&text), text.iter().position(is_stop), "{text:?}");
-            }
-        }
-    }
 
     #[test]
     fn integers_of_any_length_match_serde() {

@@ -105,14 +105,16 @@ pub(super) struct JsonMembers {
 }
 
 impl JsonMembers {
-    /// Sets the value in `found` for each field that an object has.
-    fn read<'a>(&self, mut members: Parts<'a>, found: &mut [Option<&'a str>]) {
-        let names = || self.fields.iter().map(|field| field.name().as_str());
+    /// Sets the value in `found` for each of `names` that an object has.
+    fn read<'a>(names: &[&str], mut members: Parts<'a>, found: &mut [Option<&'a str>]) {
         while let Some((name, value)) = members.next() {
-            if let Some(index) = names().position(|wanted| wanted == name)
+            // Most other names differ in their first byte, which saves a call.
+            let first = name.as_bytes().first();
+            let is_wanted = |wanted: &&str| wanted.as_bytes().first() == first && *wanted == name;
+            if let Some(index) = names.iter().position(is_wanted)
                 && found[index].replace(value).is_none()
                 && !found.contains(&None)
-                && !names().any(|name| members.may_have(name))
+                && !members.may_have(names.iter().copied())
             {
                 return;
             }
@@ -158,11 +160,12 @@ impl ScalarUDFImpl for JsonMembers {
         let Some(values) = values.as_string_opt::<i32>() else {
             return internal_err!("json_members reads text");
         };
-        let mut columns: Vec<_> = self.fields.iter().map(|_| StringBuilder::new()).collect();
+        let names = Vec::from_iter(self.fields.iter().map(|field| field.name().as_str()));
+        let mut columns = Vec::from_iter(names.iter().map(|_| StringBuilder::new()));
         let mut found = vec![None; columns.len()];
         for json in values {
             if let Some(members) = json.and_then(Parts::of) {
-                self.read(members, &mut found);
+                Self::read(&names, members, &mut found);
             }
             for (column, value) in columns.iter_mut().zip(&mut found) {
                 column.append_option(value.take().and_then(as_text));

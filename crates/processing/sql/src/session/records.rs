@@ -17,8 +17,8 @@ use base64::engine::general_purpose::STANDARD;
 use millstream_record::Columns;
 use millstream_schema::rows::record_bytes;
 use millstream_schema::{
-    Comparison, Encoder, FREE_NUMERIC, FieldShape, IdHeader, JSON_TEXT, JsonForm, SchemaLookup,
-    SchemaType, UTC, closed_json_schema, value_subject, wire,
+    Comparison, Encoder, FREE_NUMERIC, FieldShape, IdHeader, JSON_TEXT, JsonForm, SchemaCache,
+    SchemaLookup, SchemaType, UTC, closed_json_schema, value_subject, wire,
 };
 use millstream_sql_dialect::{
     SqlState, check_distinct, interval_text, jsonb_text, parse_bytea, parse_instant, plain_digits,
@@ -78,7 +78,7 @@ pub struct RecordWriter {
     layout: Layout,
     /// Index in the layout for each column of the rows, or `None` if it is left out.
     targets: Vec<Option<usize>>,
-    form: Option<JsonForm>,
+    form: Option<Arc<JsonForm>>,
     /// Id of the schema, if it is Avro or Protobuf.
     binary_id: Option<i32>,
     /// Columns that form the record key; empty if the statement sets `_key` by name.
@@ -103,7 +103,12 @@ impl RecordWriter {
     ///
     /// # Errors
     /// The columns are not those of the topic, or its schema is not usable.
-    pub fn new(insert: &Insert, rows: &Schema, schemas: &dyn SchemaLookup) -> Result<Self, Error> {
+    pub fn new(
+        insert: &Insert,
+        rows: &Schema,
+        schemas: &dyn SchemaLookup,
+        forms: &SchemaCache,
+    ) -> Result<Self, Error> {
         let layout = Layout::for_writing(&insert.topic, schemas)?;
         let targets = if insert.columns.is_empty() {
             match_by_position(&layout, rows)
@@ -127,9 +132,7 @@ impl RecordWriter {
                 .map(|index| layout.schema.field(*index).name()),
         )?;
         let latest = schemas.latest(&value_subject(&insert.topic));
-        let form = latest
-            .as_ref()
-            .map(|latest| millstream_schema::Schema::of(latest, schemas).and_then(JsonForm::new));
+        let form = latest.clone().map(|latest| forms.compile(latest));
         let form = form.transpose().map_err(|error| Error::Schema {
             topic: insert.topic.clone(),
             reason: error.to_string(),
