@@ -27,6 +27,7 @@ pub(crate) mod number_template;
 mod pattern;
 pub(crate) mod percentile;
 pub(crate) mod quoting;
+pub(crate) mod registry;
 pub(crate) mod regular_expressions;
 pub(crate) mod sum;
 pub(crate) mod template;

@@ -55,6 +55,7 @@ pub use functions::internal::{function_parameters, internal_function};
 pub use functions::interval_text::interval_text;
 pub use functions::keys::{key_function, uuid_key};
 pub use functions::quoting::quote_ident;
+pub use functions::registry::ScalarFunctions;
 pub use functions::time_text::time_text;
 pub use functions::time_zone::session_zone;
 pub use functions::{
@@ -69,7 +70,9 @@ pub use names::output::{expr_name, item_name, result_names};
 pub use names::primary_keys::PrimaryKeys;
 pub use names::stored::{check_distinct, name_columns};
 pub use names::{JoinedColumn, resolve_names};
-pub use plan::{Planned, bind_condition, build_session, logical_plan, optimize, plan_statement};
+pub use plan::{
+    Planned, bind_condition, build_session, logical_plan, optimize, optimize_small, plan_statement,
+};
 pub use semantics::Semantics;
 pub use set_returning::call_with;
 pub use signatures::{

@@ -3,6 +3,7 @@
 use crate::{guards, subqueries};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DataFusionError, Result};
+use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::extract_leaf_expressions::PushDownLeafProjections;
@@ -12,6 +13,19 @@ use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRul
 use std::sync::Arc;
 
 const SPLIT_DISTINCT: &str = "single_distinct_aggregation_to_group_by";
+
+/// The rules that bring conditions and limits to the scans, and those without which a plan fails.
+const FOR_FEW_ROWS: [&str; 9] = [
+    "simplify_expressions",
+    "extract_equijoin_predicate",
+    "eliminate_duplicated_expr",
+    "distinct_sort_keys",
+    "eliminate_cross_join",
+    "push_down_limit",
+    "push_down_filter",
+    "sort_conditions",
+    "optimize_projections",
+];
 
 type Shared = Arc<dyn OptimizerRule + Send + Sync>;
 type Rewrite = fn(LogicalPlan, &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>>;
@@ -31,6 +45,12 @@ pub(crate) fn rules() -> Vec<Shared> {
         _ => vec![rule],
     });
     rules.collect()
+}
+
+pub(crate) fn for_few_rows(state: &SessionState) -> Vec<Shared> {
+    let rules = state.optimizers().iter();
+    let needed = rules.filter(|rule| FOR_FEW_ROWS.contains(&rule.name()));
+    needed.cloned().collect()
 }
 
 #[derive(Debug)]

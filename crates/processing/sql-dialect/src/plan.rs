@@ -12,6 +12,7 @@ use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
 use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::logical_expr::{Cast, Expr, LogicalPlan, Projection};
+use datafusion::optimizer::{Optimizer, OptimizerContext};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::planner::PlannerContext;
 use datafusion::sql::sqlparser::ast::Expr as SqlExpr;
@@ -33,6 +34,7 @@ pub fn build_session(builder: SessionStateBuilder) -> Result<SessionState> {
         .with_optimizer_rules(optimizer_rules::rules())
         .build();
     functions::register(&mut state)?;
+    crate::ScalarFunctions::share(&mut state)?;
     state.add_analyzer_rule(Arc::new(subqueries::SubqueryJoins));
     Ok(state)
 }
@@ -92,7 +94,33 @@ pub(crate) fn unbound_expression(
 
 /// Optimizes the plan of a batch query.
 pub fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
-    let optimized = state.optimize(plan)?;
+    finish(state.optimize(plan)?)
+}
+
+/// Like [`optimize`], with one pass of only the rules that a read of few rows needs. The plan must
+/// have no subquery. The result can have operators that only other rules make executable.
+pub fn optimize_small(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
+    let rules = optimizer_rules::for_few_rows(state);
+    let mut options = state.config_options().as_ref().clone();
+    options.optimizer.max_passes = 1;
+    if let LogicalPlan::Explain(_) = plan {
+        let builder = SessionStateBuilder::new_from_existing(state.clone());
+        let mut state = builder.with_optimizer_rules(rules).build();
+        *state.config_mut().options_mut() = options;
+        return optimize(&state, plan);
+    }
+    let analyzed = state
+        .analyzer()
+        .execute_and_check(plan.clone(), &options, |_, _| {})?;
+    let mut context = OptimizerContext::new_with_config_options(Arc::new(options));
+    if let Some(time) = state.execution_props().query_execution_start_time {
+        context = context.with_query_execution_start_time(time);
+    }
+    finish(Optimizer::with_rules(rules).optimize(analyzed, &context, |_, _| {})?)
+}
+
+/// Runs the passes that follow DataFusion's optimizer.
+fn finish(optimized: LogicalPlan) -> Result<LogicalPlan> {
     let optimized = optimized
         .transform_up_with_subqueries(align_recursion)?
         .data;

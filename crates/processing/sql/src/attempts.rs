@@ -1,7 +1,7 @@
 //! The attempts of a query. Until its first row, a query that fails on several nodes runs again on
 //! one, and a query that exceeds its memory runs again with the disk. All read the same offsets.
 
-use crate::engine::physical_plan;
+use crate::engine::{physical_plan, task_context};
 use crate::memory_pool::{Policy, QueryPool};
 use crate::query::Context;
 use crate::{distributed, spill};
@@ -56,7 +56,7 @@ impl Attempts {
         let (optimized, plan) =
             physical_plan(&mut self.state, &self.context, &self.logical).await?;
         if attempt == Attempt::OneNode {
-            return execute_stream(plan, self.state.task_ctx());
+            return execute_stream(plan, task_context(&self.state));
         }
         distributed::execute(&self.state, &self.context, &optimized, plan)
             .boxed()

@@ -32,7 +32,9 @@ use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::config::{Dialect, OptimizerOptions};
 use datafusion::datasource::source_as_provider;
 use datafusion::error::DataFusionError;
-use datafusion::execution::{SendableRecordBatchStream, SessionState, SessionStateBuilder};
+use datafusion::execution::{
+    SendableRecordBatchStream, SessionState, SessionStateBuilder, TaskContext,
+};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::prelude::SessionConfig;
@@ -41,9 +43,12 @@ use futures::future::{FutureExt, select};
 use millstream_lake::Lake;
 use millstream_runtime::{Compute, Runtime};
 use millstream_schema::{SchemaLookup, UTC};
-use millstream_sql_dialect::{build_session, constant_bytes_max, optimize, parse_query};
+use millstream_sql_dialect::{
+    ScalarFunctions, build_session, constant_bytes_max, optimize, parse_query,
+};
 use millstream_task::{Deployment, FunctionRunner, Topics};
 use std::any::Any;
+use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
@@ -454,10 +459,34 @@ pub(crate) fn base_session() -> Result<SessionState, DataFusionError> {
     build_session(builder)
 }
 
+/// Returns the context in which a plan runs. Only the decoder of plans and `information_schema` look
+/// up its functions, so a plan of few rows gets none.
+pub(crate) fn task_context(state: &SessionState) -> Arc<TaskContext> {
+    let (scalars, aggregates, windows) = if crate::few_rows::is_chosen(state.config_options()) {
+        Default::default()
+    } else {
+        (
+            ScalarFunctions::of(state).0.clone(),
+            state.aggregate_functions().clone(),
+            state.window_functions().clone(),
+        )
+    };
+    Arc::new(TaskContext::new(
+        None,
+        state.session_id().to_owned(),
+        state.config().clone(),
+        scalars,
+        HashMap::new(),
+        aggregates,
+        windows,
+        state.runtime_env().clone(),
+    ))
+}
+
 /// Lets the threads of a join share one hash table of up to `factor` times DataFusion's default
 /// size. This saves the repartitioning of both inputs, but all threads wait while one builds the
 /// table, so a large factor suits only few threads.
-pub(crate) fn share_hash_tables(state: &mut SessionState, factor: usize) {
+fn share_hash_tables(state: &mut SessionState, factor: usize) {
     let defaults = OptimizerOptions::default();
     let options = &mut state.config_mut().options_mut().optimizer;
     options.hash_join_single_partition_threshold =
@@ -543,7 +572,9 @@ pub(crate) async fn physical_plan(
         rows_max = (context.limits.memory_bytes_max / BYTES_PER_BATCH_ROW).clamp(1, rows_max);
     }
     let rows = (CONSTANTS_BYTES_MAX / constant_bytes_max(&optimized)?.max(1)).clamp(1, rows_max);
-    *state.config_mut() = state.config().clone().with_batch_size(rows);
+    if rows != state.config().batch_size() {
+        *state.config_mut() = state.config().clone().with_batch_size(rows);
+    }
     let mut physical = state
         .query_planner()
         .create_physical_plan(&optimized, &*state)

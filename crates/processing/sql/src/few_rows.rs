@@ -1,5 +1,5 @@
 //! Finds the queries that read *few rows*: constants, and rows of tables by their keys. Planning
-//! costs them more than their rows do. So they get one pass of the logical optimizer and a single
+//! costs them more than their rows do. So they get one pass of a few logical rules and a single
 //! stream, which needs none of DataFusion's physical rules.
 //!
 //! A wrong estimate costs only time. But each accepted operator must be valid without those rules:
@@ -10,6 +10,7 @@ use crate::topic::latest::{LatestTable, selects_keys};
 use crate::view::table::ViewTable;
 use datafusion::catalog::TableProvider;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::config::ConfigOptions;
 use datafusion::datasource::source_as_provider;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{Expr, JoinType, LogicalPlan, TableScan};
@@ -23,10 +24,7 @@ pub(crate) fn optimize(state: &mut SessionState, plan: &LogicalPlan) -> Option<L
     let mut optimized = None;
     // The operators that spill need their inputs sorted.
     if !state.runtime_env().disk_manager.tmp_files_enabled() && is_candidate(plan) {
-        let passes = &mut state.config_mut().options_mut().optimizer.max_passes;
-        let usual_passes = std::mem::replace(passes, 1);
-        let trial = millstream_sql_dialect::optimize(state, plan);
-        state.config_mut().options_mut().optimizer.max_passes = usual_passes;
+        let trial = millstream_sql_dialect::optimize_small(state, plan);
         optimized = trial.ok().filter(has_few_rows);
     }
     let options = state.config_mut().options_mut();
@@ -35,6 +33,11 @@ pub(crate) fn optimize(state: &mut SessionState, plan: &LogicalPlan) -> Option<L
         options.execution.target_partitions = 1;
     }
     optimized
+}
+
+/// Returns whether [`optimize`] has accepted the plan that has these options.
+pub(crate) const fn is_chosen(options: &ConfigOptions) -> bool {
+    !options.optimizer.enable_round_robin_repartition
 }
 
 /// Returns whether a plan is small, has no subquery, and reads only tables with a key.

@@ -56,7 +56,7 @@ pub(crate) async fn execute(
     options.sort_in_place_threshold_bytes = 0;
     let (_, plan) = physical_plan(&mut state, context, logical).await?;
     let schema = plan.schema();
-    let rows = execute_stream(plan, state.task_ctx())?
+    let rows = execute_stream(plan, crate::engine::task_context(&state))?
         .map_err(move |error| files.failure().map_or(error, DataFusionError::from));
     Ok(Box::pin(RecordBatchStreamAdapter::new(schema, rows)))
 }

@@ -308,7 +308,9 @@ fn is_built_in(state: &SessionState, name: &str) -> bool {
         || name.starts_with("pg_")
         || millstream_sql_dialect::is_built_in(name)
         || is_declared(state, name)
-        || state.scalar_functions().contains_key(name)
+        || millstream_sql_dialect::ScalarFunctions::of(state)
+            .0
+            .contains_key(name)
         || state.table_functions().contains_key(name)
 }
 

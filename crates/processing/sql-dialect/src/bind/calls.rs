@@ -7,7 +7,6 @@ use crate::signatures::{self, Code, Declared, Kind, Resolved, Signature};
 use crate::types::Type;
 use arrow::datatypes::{Field, FieldRef};
 use datafusion::common::{Result, internal_datafusion_err};
-use datafusion::execution::FunctionRegistry;
 use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
 use datafusion::logical_expr::{Expr, ReturnFieldArgs, ScalarUDF};
 use std::iter::zip;
@@ -120,7 +119,11 @@ impl Binder<'_> {
 
     /// Calls a function of the session. See [`udf_call`].
     pub(super) fn session_call(&self, name: &str, args: Vec<Value>, result: Type) -> Result<Value> {
-        udf_call(&self.state.udf(name)?, args, result)
+        udf_call(
+            &crate::ScalarFunctions::of(self.state).get(name)?,
+            args,
+            result,
+        )
     }
 }
 

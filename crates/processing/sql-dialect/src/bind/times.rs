@@ -22,7 +22,6 @@ use crate::statement::unsupported;
 use crate::types::{DURATION, INTERVAL, Type};
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::{Result, ScalarValue};
-use datafusion::execution::FunctionRegistry;
 use datafusion::logical_expr::{WindowFrame, WindowFrameBound};
 use millstream_schema::UTC;
 
@@ -207,7 +206,7 @@ fn at_zone(binder: &Binder<'_>, zone: Value, time: Value) -> Result<Value> {
         let converted = Value::literal(convert(zone, *micros)?, Type::BigInt);
         return Ok(converted.arrow_cast(kind.clone(), &kind.layout()));
     }
-    let function = binder.state.udf("timezone")?;
+    let function = crate::ScalarFunctions::of(binder.state).get("timezone")?;
     Ok(Value::of(
         function.call(vec![zone.canonical()?.expr, time.expr]),
         kind,

@@ -4,20 +4,17 @@ use super::OnDrop;
 use super::codec::Codec;
 use super::connections::Connections;
 use super::planner::{Placement, large_scans};
-use super::portable::check_portable;
 use super::wire::{Purpose, read_frame, unavailable, write_frame};
 use crate::counters::PartReport;
-use crate::engine::{base_session, share_hash_tables};
+use crate::engine::{base_session, task_context};
 use crate::query::Context;
 use crate::worker::{Link, Message, check_no_panic};
 use crate::{Error, Stats};
 use arrow::record_batch::RecordBatch;
-use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::{SendableRecordBatchStream, SessionState};
 use datafusion::logical_expr::{LogicalPlan, PlanType, StringifiedPlan};
 use datafusion::physical_plan::explain::ExplainExec;
-use datafusion::physical_plan::joins::HashJoinExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion_distributed::{DistributedExt, display_plan_ascii};
@@ -67,11 +64,11 @@ pub(crate) async fn execute(
             if let Ok(Some(text)) = coordinator.explain(&explain.plan).await {
                 plan = with_explanation(plan, text);
             }
-        } else if let Some(rows) = coordinator.start(logical, &plan).await? {
+        } else if let Some(rows) = coordinator.start(&plan).await? {
             return Ok(rows);
         }
     }
-    execute_stream(plan, state.task_ctx())
+    execute_stream(plan, task_context(state))
 }
 
 struct Coordinator<'a> {
@@ -93,7 +90,7 @@ impl Coordinator<'_> {
         }
         let codec = Codec {
             context: self.context.clone(),
-            functions: base_session()?.task_ctx(),
+            functions: task_context(&base_session()?),
         };
         Ok(Some((placement, codec)))
     }
@@ -101,18 +98,6 @@ impl Coordinator<'_> {
     async fn placement(&self, partitions: &[TopicPartition]) -> Result<Placement> {
         let answer = self.link.call("placement", Message::new(&partitions));
         Ok(answer.await?.head()?)
-    }
-
-    /// Plans joins again with the default limits for a shared hash table, because every node would
-    /// get a copy of it. A plan that is not portable can own rows, and must not be made twice.
-    async fn for_nodes(&self, logical: &LogicalPlan, plan: &Plan) -> Result<Plan> {
-        if check_portable(plan).is_err() || !plan.exists(|node| Ok(node.is::<HashJoinExec>()))? {
-            return Ok(plan.clone());
-        }
-        let mut state = self.state.clone();
-        share_hash_tables(&mut state, 1);
-        let planner = state.query_planner();
-        planner.create_physical_plan(logical, &state).await
     }
 
     async fn explain(&self, logical: &LogicalPlan) -> Result<Option<String>> {
@@ -132,7 +117,6 @@ impl Coordinator<'_> {
             };
             return Ok(Some(format!("Runs on one node: {reason}")));
         };
-        let plan = self.for_nodes(logical, &plan).await?;
         let plan = match placement.distribute(self.state, &plan, &codec).await {
             Ok((_, plan)) => plan,
             Err(error) => {
@@ -151,15 +135,10 @@ impl Coordinator<'_> {
         )))
     }
 
-    async fn start(
-        &self,
-        logical: &LogicalPlan,
-        plan: &Plan,
-    ) -> Result<Option<SendableRecordBatchStream>> {
+    async fn start(&self, plan: &Plan) -> Result<Option<SendableRecordBatchStream>> {
         let Some((mut placement, codec)) = self.place(plan).await? else {
             return Ok(None);
         };
-        let plan = &self.for_nodes(logical, plan).await?;
         let mut staged = placement.distribute(self.state, plan, &codec).await;
         if staged.is_err() {
             return Ok(None);

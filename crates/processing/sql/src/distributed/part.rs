@@ -39,7 +39,7 @@ pub(crate) async fn serve_part(
         tasks: tasks.clone(),
         codec: Codec {
             context: context.clone(),
-            functions: state.task_ctx(),
+            functions: crate::engine::task_context(&state),
         },
     };
     let service = &engine.distribution.service;

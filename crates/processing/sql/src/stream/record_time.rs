@@ -10,7 +10,7 @@ use crate::windows::ticks;
 use arrow::array::{Array, AsArray, Int64Array, RecordBatch};
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::Result;
-use datafusion::execution::{FunctionRegistry, SessionState};
+use datafusion::execution::SessionState;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, LogicalPlan, LogicalPlanBuilder, Volatility, cast, create_udf, lit,
 };
@@ -85,10 +85,12 @@ pub(super) fn plan(
                 given.clone(),
                 DataType::Timestamp(TimeUnit::Microsecond, None),
             );
-            state.udf("timezone")?.call(vec![
-                lit(zone.map_or("UTC", millstream_sql_dialect::session_zone)),
-                local,
-            ])
+            millstream_sql_dialect::ScalarFunctions::of(state)
+                .get("timezone")?
+                .call(vec![
+                    lit(zone.map_or("UTC", millstream_sql_dialect::session_zone)),
+                    local,
+                ])
         }
         other => {
             let reason = format!(

@@ -124,7 +124,7 @@ impl PhysicalOptimizerRule for KeepSorts {
 }
 
 /// A rule that is not applied to plans with an operator for which `skips` is true, nor to those of
-/// [`crate::few_rows`], which turns off the repartitioning.
+/// [`crate::few_rows`].
 #[derive(Debug)]
 struct ConditionalRule {
     rule: Rule,
@@ -137,7 +137,7 @@ impl PhysicalOptimizerRule for ConditionalRule {
         plan: Arc<dyn ExecutionPlan>,
         config: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-        if !config.optimizer.enable_round_robin_repartition
+        if crate::few_rows::is_chosen(config)
             || plan.exists(|node| Ok((self.skips)(node.as_ref())))?
         {
             Ok(plan)

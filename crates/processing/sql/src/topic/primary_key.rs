@@ -1,12 +1,12 @@
 //! The primary key of a table and the placement of its rows, which are keywords of its topic's JSON
 //! Schema.
 
+use millstream_schema::keyword::PRIMARY_KEY as COLUMNS;
 use millstream_schema::{SchemaLookup, SchemaType, value_subject};
 use millstream_task::TopicView;
 use millstream_types::SQL_TABLE;
 use serde_json::Value;
 
-const COLUMNS: &str = "millstream.primaryKey";
 const PARTITIONS: &str = "millstream.keyPartitions";
 
 /// Returns the columns of a topic's primary key, or none.

@@ -23,6 +23,9 @@ const CANCEL_TIME_MAX: Duration = Duration::from_secs(1);
 const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
 /// A worker that keeps more memory than this after a statement ends, which returns the memory.
 const IDLE_BYTES_MAX: usize = 96 << 20;
+/// A worker grows little in this time, and reading its size costs a tenth of the node's work for a
+/// small statement.
+const SIZE_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// Interval at which the room on the disk is checked while a query spills.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Shortest time between two checks of the CPU time of a call.
@@ -293,7 +296,7 @@ impl Workers {
                 () = self.runtime.clock.sleep(CANCEL_TIME_MAX) => false,
             };
         if is_idle
-            && anonymous_bytes(process.id).unwrap_or(0) <= IDLE_BYTES_MAX
+            && self.is_small(&process)
             && let Some(memory) = process.memory.upgrade()
         {
             memory.lease.set_at_rest(true);
@@ -301,6 +304,16 @@ impl Workers {
             self.idle.lock().push((now, process));
             self.has_idle.notify_one();
         }
+    }
+
+    fn is_small(&self, process: &Process) -> bool {
+        let now = self.runtime.clock.elapsed();
+        let mut measured_at = process.measured_at.lock();
+        if now < *measured_at + SIZE_CHECK_INTERVAL_MIN {
+            return true;
+        }
+        *measured_at = now;
+        anonymous_bytes(process.id).unwrap_or(0) <= IDLE_BYTES_MAX
     }
 }
 

@@ -13,6 +13,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::process::Stdio;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::process::{Child, ChildStderr, Command};
@@ -52,6 +53,8 @@ pub(super) struct Process {
     pub(super) memory: Weak<WorkerLease>,
     /// Services of the current user of the worker.
     pub(super) services: Arc<Mutex<Option<Arc<Services>>>>,
+    /// The last time at which the pool has read the size of the process.
+    pub(super) measured_at: Mutex<Duration>,
 }
 
 impl Process {
@@ -84,6 +87,7 @@ impl Process {
             id: memory.process_id,
             memory: Arc::downgrade(&memory),
             services: Arc::default(),
+            measured_at: Mutex::default(),
         };
         let holder: Weak<dyn Holder> = process.memory.clone();
         memory.lease.set_holder(holder);
@@ -131,6 +135,12 @@ fn spawn(setup: &Setup, [link, requests]: [OwnedFd; 2]) -> io::Result<Child> {
         // `malloc_trim` leaves up to 16 MiB at the end of each further arena, and an idle view must
         // be small.
         .envs((!setup.is_pooled).then_some(("MALLOC_ARENA_MAX", "1")))
+        // Planning makes thousands of small allocations, and glibc keeps only 7 of each size at hand.
+        .envs(
+            setup
+                .is_pooled
+                .then_some(("GLIBC_TUNABLES", "glibc.malloc.tcache_count=64")),
+        )
         .stdin(link)
         .stdout(requests)
         .stderr(Stdio::piped())

@@ -6,7 +6,6 @@ use super::temporal::REPEATED_MS_MAX;
 use super::time::{Time, TimeFunction};
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::{DFSchema, Result};
-use datafusion::execution::FunctionRegistry;
 use datafusion::logical_expr::{Expr, ExprSchemable, cast, lit};
 use millstream_schema::UTC;
 use serde::{Deserialize, Serialize};
@@ -57,7 +56,7 @@ impl Compiler<'_> {
         let Some(local) = &time.local else {
             return Ok(expr.clone());
         };
-        let function = self.state.udf("timezone")?;
+        let function = millstream_sql_dialect::ScalarFunctions::of(self.state).get("timezone")?;
         let convert = |time: Expr| function.call(vec![lit(local.zone.as_str()), time]);
         let zone = (!local.is_wall_time).then(|| UTC.into());
         let value = cast(
