@@ -84,6 +84,7 @@ fn render() -> String {
          difference appears. Error messages, ids, addresses, clocks and folders are not compared.\n\n\
          | API | versions | field | Millstream | reason |\n|---|---|---|---|---|\n",
     );
+    let mut above = "";
     for difference in DIFFERENCES.iter().chain(OPTIONS) {
         let differences::Difference {
             api,
@@ -92,6 +93,8 @@ fn render() -> String {
             behavior,
             reason,
         } = difference;
+        let is_repeated = std::mem::replace(&mut above, reason) == *reason;
+        let reason = if is_repeated { "as above" } else { reason };
         let _ = writeln!(
             text,
             "| `{api}` | {versions} | `{field}` | {behavior} | {reason} |"
