@@ -8,6 +8,7 @@ mod outputs;
 use crate::{Error, FunctionSpec, Input, Values};
 use batch::Batch;
 use millstream_record::{BinaryColumn, Columns, Failure, Outcome};
+use millstream_schema::primary_key::{check_key, primary_key};
 use millstream_schema::{
     Error as SchemaError, IdHeader, JsonForm, Registry, SchemaCache, Validator, value_subject, wire,
 };
@@ -60,6 +61,7 @@ pub(crate) struct Codec {
     /// Schemas of the deploy, by topic.
     deployed: BTreeMap<String, Version>,
     outputs: Vec<Target>,
+    output_topics: Vec<String>,
     /// Set if outputs with the schemas of the inputs can be made from stored records.
     rewrites_from_state: bool,
     /// Set for a dry run: outputs are checked but stay JSON, and no schema is registered.
@@ -85,6 +87,7 @@ impl Codec {
             inputs: Vec::new(),
             deployed: BTreeMap::new(),
             outputs: Vec::new(),
+            output_topics: Vec::new(),
             rewrites_from_state: false,
             is_preview: false,
         };
@@ -164,6 +167,12 @@ impl Codec {
                 None => self.encoding(&self.outputs[output.topic]).await,
             };
             let encoding = encoding.map_err(|error| self.failure(&error))?;
+            let name = output.name.as_deref();
+            let name = name.or(self.output_topics.get(output.topic).map(String::as_str));
+            let key = match (name, &encoding) {
+                (Some(name), Encoding::Schema(_)) => primary_key(name, self.registry.as_ref()),
+                _ => Vec::new(),
+            };
             let texts = &output.records.values;
             let mut values = BinaryColumn::with_capacity(texts.len(), texts.data().len());
             for (at, (json, index)) in texts.iter().zip(&output.inputs).enumerate() {
@@ -172,7 +181,7 @@ impl Codec {
                     batch.check_losses(value, Some(json))?;
                 }
                 let encoded = json.map(|json| batch.encode(&encoding, value, json));
-                let checked = encoding.check_key(output.records.keys.get(at));
+                let checked = check_key(&key, output.records.keys.get(at));
                 let value: Option<Cow<'_, [u8]>> = checked.and(encoded.transpose()).unwrap_or_else(|error| {
                     failed.entry(*index).or_insert_with(|| {
                         format!("its output can't be encoded: {error}; correct the function or the schema")

@@ -274,7 +274,7 @@ impl Decoder {
         }
     }
 
-    /// `is_ascii` saves the check of the encoding, if the caller has made it for many values at once.
+    /// Appends a value to the columns. With `is_ascii`, the caller has checked its encoding.
     fn row(&mut self, value: Option<&[u8]>, row: usize, is_ascii: bool) -> DecodeResult {
         let Some(value) = value else {
             self.columns.iter_mut().for_each(Column::push_null);

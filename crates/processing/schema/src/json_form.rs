@@ -1,9 +1,7 @@
 //! Converts values of a schema to JSON text and back, for functions, sinks and the HTTP API.
 
 use crate::avro::Resolution;
-use crate::keyword::PRIMARY_KEY;
 use crate::schema::{Body, Schema};
-use crate::text::Json;
 use crate::{Error, Validator, wire};
 use std::borrow::Cow;
 
@@ -154,32 +152,6 @@ impl JsonForm {
         self.validator.check_payload(payload)
     }
 
-    /// Checks that a record's key has the columns of the schema's primary key, if it has one. Under
-    /// any other key, different rows could replace each other.
-    ///
-    /// # Errors
-    /// `Mismatch`, with the expected columns.
-    pub fn check_key(&self, key: Option<&[u8]>) -> Result<(), Error> {
-        let Body::Json(parsed) = &self.schema.body else {
-            return Ok(());
-        };
-        let listed = parsed.root.get(PRIMARY_KEY).map_or(&[][..], Json::items);
-        let columns = Vec::from_iter(listed.iter().filter_map(Json::as_str));
-        if columns.is_empty() {
-            return Ok(());
-        }
-        let key = String::from_utf8_lossy(key.unwrap_or(b"null"));
-        let object = Json::parse(&key).unwrap_or(Json::Null);
-        let names = object.members().iter().map(|(name, _)| name.as_str());
-        if names.eq(columns.iter().copied()) {
-            return Ok(());
-        }
-        let reason = format!(
-            "its key is {key:.100}, expected a JSON object with the table's primary key {columns:?}, in that order"
-        );
-        Err(Error::Mismatch { reason })
-    }
-
     /// Encodes JSON text. For a JSON Schema the result is the text itself, after validation.
     ///
     /// # Errors
@@ -247,22 +219,6 @@ mod tests {
         );
         let tagged = round_trip(&form, r#"{"user":"ada","amount":1,"note":{"string":"x"}}"#);
         assert!(tagged.contains(r#""note":"x""#), "{tagged}");
-    }
-
-    #[test]
-    fn a_key_must_have_the_columns_of_the_primary_key() {
-        let table = |key| form(SchemaType::Json, &format!(r#"{{"{PRIMARY_KEY}":{key}}}"#));
-        let keyed = table(r#"["shop","id"]"#);
-        assert!(keyed.check_key(Some(br#"{"shop":"a","id":1}"#)).is_ok());
-        let others = [r#"{"id":1}"#, r#"{"id":1,"shop":"a"}"#, "1", "a", ""];
-        for key in others
-            .map(|it| Some(it.as_bytes()))
-            .into_iter()
-            .chain([None])
-        {
-            assert!(keyed.check_key(key).is_err(), "{key:?}");
-            assert!(table("[]").check_key(key).is_ok());
-        }
     }
 
     #[test]

@@ -18,8 +18,6 @@ pub const NATIVE: &str = "millstream.native";
 pub const SCALE: &str = "millstream.scale";
 /// Keyword of a stream's or view's schema whose structs come from an inferred schema.
 pub const SAMPLED: &str = "millstream.sampled";
-/// The columns of the key of a table that SQL has created. The list is empty without a key.
-pub const PRIMARY_KEY: &str = "millstream.primaryKey";
 /// Keyword of a view's schema with the Arrow types of columns or their items, which its readers
 /// restore. A logical type does not determine them: a time is text if a database has printed it.
 const LAYOUTS: &str = "millstream.types";

@@ -27,6 +27,7 @@ pub mod layout;
 mod memory;
 mod misfits;
 mod mismatch;
+pub mod primary_key;
 mod protobuf;
 mod registered;
 mod registry;

@@ -5,8 +5,9 @@ use crate::column::Column;
 use crate::json::decode::Plan;
 use crate::json::metered::{Metered, MeteredNode, within};
 use crate::json::scan::Cursor;
+use crate::primary_key::PRIMARY_KEY;
 use crate::schema::{Body, Schema};
-use crate::{Error, FieldShape, decimal, json, keyword, wire};
+use crate::{Error, FieldShape, decimal, json, wire};
 use serde_json::Value;
 
 /// Number of accesses to a JSON value that are allowed for its check, and in addition for each of
@@ -98,7 +99,7 @@ impl Validator {
 
 impl Columns {
     fn of(schema: &Schema) -> Option<Self> {
-        let keywords = [decimal::KEYWORD, keyword::PRIMARY_KEY];
+        let keywords = [decimal::KEYWORD, PRIMARY_KEY];
         if !keywords.iter().any(|it| schema.text().contains(it)) {
             return None;
         }
@@ -207,7 +208,7 @@ mod tests {
         ];
         for (data_type, fitting, other) in columns {
             let table = arrow::datatypes::Schema::new(vec![Field::new("a", data_type, true)]);
-            let keyword = format!(r#"{{"{}":[],"#, keyword::PRIMARY_KEY);
+            let keyword = format!(r#"{{"{PRIMARY_KEY}":[],"#);
             let text = crate::json_schema("t", &table).replacen('{', &keyword, 1);
             let validator = validator(SchemaType::Json, &text);
             let check = |value| validator.check(format!(r#"{{"a":{value}}}"#).as_bytes());

@@ -92,8 +92,8 @@ mod tests {
     use super::*;
     use datafusion::execution::SessionStateBuilder;
 
-    /// Each query registers all functions again in random order, so an alias could bring back a
-    /// replaced function.
+    /// A session that is built from another registers its functions again in random order, so an
+    /// alias could bring back a replaced function.
     #[test]
     fn no_alias_leads_to_a_replaced_function() {
         let mut state = SessionStateBuilder::new_with_default_features().build();

@@ -462,23 +462,17 @@ pub(crate) fn base_session() -> Result<SessionState, DataFusionError> {
 /// Returns the context in which a plan runs. Only the decoder of plans and `information_schema` look
 /// up its functions, so a plan of few rows gets none.
 pub(crate) fn task_context(state: &SessionState) -> Arc<TaskContext> {
-    let (scalars, aggregates, windows) = if crate::few_rows::is_chosen(state.config_options()) {
-        Default::default()
-    } else {
-        (
-            ScalarFunctions::of(state).0.clone(),
-            state.aggregate_functions().clone(),
-            state.window_functions().clone(),
-        )
-    };
+    if !crate::few_rows::is_chosen(state.config_options()) {
+        return ScalarFunctions::task_context(state);
+    }
     Arc::new(TaskContext::new(
         None,
         state.session_id().to_owned(),
         state.config().clone(),
-        scalars,
         HashMap::new(),
-        aggregates,
-        windows,
+        HashMap::new(),
+        HashMap::new(),
+        HashMap::new(),
         state.runtime_env().clone(),
     ))
 }

@@ -3,7 +3,7 @@
 //! stream, which needs none of DataFusion's physical rules.
 //!
 //! A wrong estimate costs only time. But each accepted operator must be valid without those rules:
-//! it must have one partition, and must not need sorted input.
+//! it must have one partition, and must not need sorted input or a rewrite.
 
 use crate::limits::BATCH_ROWS_MAX;
 use crate::topic::latest::{LatestTable, selects_keys};
@@ -13,7 +13,7 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::config::ConfigOptions;
 use datafusion::datasource::source_as_provider;
 use datafusion::execution::SessionState;
-use datafusion::logical_expr::{Expr, JoinType, LogicalPlan, TableScan};
+use datafusion::logical_expr::{Expr, JoinType, LogicalPlan, Sort, TableScan};
 use std::any::Any;
 
 /// A larger plan is not tried, because a failed trial wastes a pass.
@@ -46,7 +46,7 @@ fn is_candidate(plan: &LogicalPlan) -> bool {
     let visited = plan.apply_with_subqueries(|node| {
         operators += 1;
         let is_possible = match node {
-            LogicalPlan::Subquery(_) => false,
+            LogicalPlan::Subquery(_) | LogicalPlan::Distinct(_) => false,
             LogicalPlan::TableScan(scan) => has_key(scan),
             _ => true,
         };
@@ -62,10 +62,14 @@ fn is_candidate(plan: &LogicalPlan) -> bool {
 fn has_few_rows(plan: &LogicalPlan) -> bool {
     use LogicalPlan as P;
     let is_few = |rows: Option<usize>| rows.is_some_and(|rows| rows <= BATCH_ROWS_MAX);
-    let is_ordered = |part: &Expr| {
-        Ok(matches!(part, Expr::AggregateFunction(call) if !call.params.order_by.is_empty()))
+    let needs_rules = |part: &Expr| {
+        Ok(matches!(part, Expr::AggregateFunction(call)
+            if call.params.distinct || !call.params.order_by.is_empty()))
     };
     match plan {
+        P::Sort(Sort { fetch: Some(0), .. }) | P::TableScan(TableScan { fetch: Some(0), .. }) => {
+            false
+        }
         P::Values(_) | P::EmptyRelation(_) => true,
         P::TableScan(scan) => first_key_column(plan).is_some_and(|key| {
             let key = [key];
@@ -91,7 +95,7 @@ fn has_few_rows(plan: &LogicalPlan) -> bool {
         }
         P::Aggregate(aggregate) => {
             let mut calls = aggregate.aggr_expr.iter();
-            !calls.any(|call| call.exists(is_ordered).unwrap_or(true))
+            !calls.any(|call| call.exists(needs_rules).unwrap_or(true))
                 && has_few_rows(&aggregate.input)
         }
         P::Projection(_)

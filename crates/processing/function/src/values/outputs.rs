@@ -33,15 +33,6 @@ pub(super) enum Target {
     },
 }
 
-impl Encoding {
-    pub(super) fn check_key(&self, key: Option<&[u8]>) -> Result<(), SchemaError> {
-        match self {
-            Self::Schema(version) => version.form.check_key(key),
-            Self::Json | Self::OfInput => Ok(()),
-        }
-    }
-}
-
 /// Refuses settings for outputs that would have no effect.
 pub(super) fn check_spec(function: &str, spec: &FunctionSpec) -> Result<(), Error> {
     let refuse = |field, found: String, expected: &str| {
@@ -90,6 +81,7 @@ pub(super) fn check_spec(function: &str, spec: &FunctionSpec) -> Result<(), Erro
 impl Codec {
     pub(super) fn open_task(&mut self, spec: &FunctionSpec) -> Result<(), Error> {
         self.inputs.clone_from(&spec.inputs);
+        self.output_topics.clone_from(&spec.outputs);
         for (topic, &id) in &spec.schema_ids {
             let form = self.cache.by_id(id).map_err(|_| {
                 self.unusable(topic, format!("schema {id} or one of its references was deleted; deploy the function again"))

@@ -294,7 +294,7 @@ impl Entry {
         };
         let stop = match shape {
             Shape::Text => string_end(text, start),
-            Shape::Int64 => integer_end(text, start, 18),
+            Shape::Int64 => integer_end(text, start, 16),
             Shape::Int32 => integer_end(text, start, 9),
             Shape::Float64 => number_end(text, start),
             Shape::Boolean => boolean_end(text, start),

@@ -2,7 +2,7 @@
 //! hundreds of names with it. So the session has them in an extension, which all copies share.
 
 use datafusion::common::{Result, plan_datafusion_err};
-use datafusion::execution::{FunctionRegistry, SessionState};
+use datafusion::execution::{FunctionRegistry, SessionState, TaskContext};
 use datafusion::logical_expr::ScalarUDF;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,6 +25,21 @@ impl ScalarFunctions {
     pub fn get(&self, name: &str) -> Result<Arc<ScalarUDF>> {
         let function = self.0.get(name).cloned();
         function.ok_or_else(|| plan_datafusion_err!("the session has no function {name}"))
+    }
+
+    /// Replaces `SessionState::task_ctx`, whose context would lack these functions.
+    #[must_use]
+    pub fn task_context(state: &SessionState) -> Arc<TaskContext> {
+        Arc::new(TaskContext::new(
+            None,
+            state.session_id().to_owned(),
+            state.config().clone(),
+            Self::of(state).0.clone(),
+            HashMap::new(),
+            state.aggregate_functions().clone(),
+            state.window_functions().clone(),
+            state.runtime_env().clone(),
+        ))
     }
 
     /// Moves the registered functions of a session into its extension.

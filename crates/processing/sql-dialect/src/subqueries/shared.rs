@@ -169,7 +169,7 @@ impl Run {
             .await?;
         Ok(Self {
             schema: physical.schema(),
-            batches: collect(physical, state.task_ctx())
+            batches: collect(physical, crate::ScalarFunctions::task_context(state))
                 .map_err(Arc::new)
                 .boxed()
                 .shared(),

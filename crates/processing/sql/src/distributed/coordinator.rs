@@ -173,7 +173,7 @@ impl Coordinator<'_> {
             .set_distributed_channel_resolver(connections);
         let schema = plan.schema();
         let running = Running {
-            rows: execute_stream(plan, state.task_ctx())?,
+            rows: execute_stream(plan, task_context(&state))?,
             parts,
             has_rows: false,
             context: self.context.clone(),

@@ -1,21 +1,15 @@
 //! The primary key of a table and the placement of its rows, which are keywords of its topic's JSON
 //! Schema.
 
-use millstream_schema::keyword::PRIMARY_KEY as COLUMNS;
-use millstream_schema::{SchemaLookup, SchemaType, value_subject};
+use millstream_schema::SchemaLookup;
+use millstream_schema::primary_key::{PRIMARY_KEY as COLUMNS, keyword};
 use millstream_task::TopicView;
 use millstream_types::SQL_TABLE;
 use serde_json::Value;
 
-const PARTITIONS: &str = "millstream.keyPartitions";
+pub use millstream_schema::primary_key::primary_key;
 
-/// Returns the columns of a topic's primary key, or none.
-#[must_use]
-pub fn primary_key(topic: &str, schemas: &dyn SchemaLookup) -> Vec<String> {
-    keyword(topic, COLUMNS, schemas)
-        .and_then(|columns| serde_json::from_value(columns).ok())
-        .unwrap_or_default()
-}
+const PARTITIONS: &str = "millstream.keyPartitions";
 
 /// Returns the number of partitions with which a table with a primary key was created.
 pub(crate) fn key_partitions(topic: &str, schemas: &dyn SchemaLookup) -> Option<i32> {
@@ -44,24 +38,4 @@ pub(crate) fn with_primary_key(schema: &str, columns: &[String], partitions: i32
     };
     let columns = Value::from(columns.to_vec());
     schema.replacen('{', &format!("{{\"{COLUMNS}\":{columns},{placement}"), 1)
-}
-
-/// Reads a keyword from the newest version that has it, because the serializers of producers
-/// register schemas without it.
-fn keyword(topic: &str, name: &str, schemas: &dyn SchemaLookup) -> Option<Value> {
-    let subject = value_subject(topic);
-    let mut found = schemas.latest(&subject)?;
-    if !found.text.contains(name) {
-        if found.version == 1 || found.schema_type != SchemaType::Json {
-            return None;
-        }
-        found = schemas
-            .version_ids(&subject)
-            .into_iter()
-            .rev()
-            .filter_map(|(version, _)| schemas.by_version(&subject, version))
-            .find(|earlier| earlier.text.contains(name))?;
-    }
-    let schema: Value = serde_json::from_str(&found.text).ok()?;
-    schema.get(name).cloned()
 }
