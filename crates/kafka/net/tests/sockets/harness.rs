@@ -83,6 +83,8 @@ impl Node {
         change: impl FnOnce(&mut ListenerConfig),
         answer: impl Fn(Arc<State>, Bytes) -> BoxFuture<'static, Answer> + Send + Sync + 'static,
     ) -> Self {
+        // As a node does. Some tests have 2,000 sockets.
+        millstream_os::raise_file_limit().expect("the soft limit can rise");
         let mut config = ListenerConfig::new("TEST", "127.0.0.1:0");
         change(&mut config);
         let state = Arc::new(State::default());
