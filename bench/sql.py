@@ -66,7 +66,6 @@ OTHERS = {
     "table, LIMIT 10": "SELECT count(who) FROM (SELECT * FROM t LIMIT 10) AS first",
     "view, ANY of three keys": "SELECT * FROM v WHERE id = ANY(%(ids)s)",
     "view, BETWEEN": "SELECT * FROM v WHERE id BETWEEN %(id)s AND %(next)s",
-    "DELETE of one key": "DELETE FROM t WHERE id = %(id)s",
 }
 # The end of a row's name, and pgbench's protocol.
 PROTOCOLS = {"": "prepared", ", values in the text": "simple"}
@@ -179,7 +178,7 @@ def measure_by_key(node, database, args):
     table = results.Comparison("Queries by key", f"PostgreSQL {theirs.info.server_version // 10_000}")
     pairs = []
 
-    def add(name, sql, protocols=PROTOCOLS):
+    def add(name, sql, protocols=PROTOCOLS, is_in_mean=True):
         for suffix, protocol in protocols.items():
             # The first round builds the index. Its other text makes it draw other keys.
             repeat(connections, sql + " ", protocol == "prepared", args)
@@ -187,19 +186,22 @@ def measure_by_key(node, database, args):
             *medians, runs = repeat(connections, sql, protocol == "prepared", args)
             remark = f"{1000 * (broker.family_cpu_s(pid) - begin) / runs:.2f} CPU ms"
             table.add(name + suffix, "ms", *medians, remark=remark + ("; PostgreSQL without fsync" if not sql.startswith("SELECT") else ""))
-            pairs.append((*medians, name + suffix))
+            if is_in_mean:
+                pairs.append((*medians, name + suffix))
 
     for name, sql in BY_KEY.items():
         add(name, sql)
     for suffix, protocol in PROTOCOLS.items():
         table.add(f"view, one key, {CLIENTS} clients{suffix}", "lookups per second", *(lookups_per_second(url, protocol, args) for url in urls))
+    # PostgreSQL's view does not follow the writes, so all reads come first.
+    for name, sql in OTHERS.items():
+        add(name, sql, {"": "prepared"}, is_in_mean=False)
     for name, sql in WRITES.items():
         add(name, sql)
+    add("DELETE of one key", "DELETE FROM t WHERE id = %(id)s", {"": "prepared"}, is_in_mean=False)
     table.add("all statements, geometric mean", "ms", *(statistics.geometric_mean(pair[side] for pair in pairs) for side in (0, 1)))
     *medians, name = max(pairs, key=lambda pair: pair[1] / pair[0])
     table.add("the statement with the worst ratio", "ms", *medians, remark=name)
-    for name, sql in OTHERS.items():
-        add(name, sql, {"": "prepared"})
 
 
 def measure_first_lookups(node, database, args):
