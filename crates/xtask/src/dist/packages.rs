@@ -12,6 +12,13 @@ const SUMMARY: &str = "Kafka-compatible streaming data platform";
 const WHEEL_TOOL: &str = "wheel==0.45.1";
 /// PyPI refuses a larger file.
 const WHEEL_BYTES_MAX: u64 = 100_000_000;
+/// Compresses a file into a folder, and names it by its hash. Higher presets take minutes.
+const PACK_BINARY: &str = "
+import hashlib, lzma, pathlib, sys
+binary = pathlib.Path(sys.argv[1]).read_bytes()
+name = hashlib.sha256(binary).hexdigest()[:16] + '.xz'
+pathlib.Path(sys.argv[2], name).write_bytes(lzma.compress(binary, preset=2))
+";
 
 /// The inputs of all packages. Each method writes one file and returns its path.
 pub struct Release<'a> {
@@ -94,17 +101,28 @@ impl Release<'_> {
         Ok(package)
     }
 
-    /// Writes a wheel without Python code. `pip` puts the files of `scripts` on the `PATH`. The binary
-    /// has no symbols, because the wheel would be too large for PyPI.
+    /// Writes a wheel whose command unpacks and starts the binary. That has no symbols, and is an xz
+    /// file, because the wheel would otherwise be too large for PyPI.
     pub fn wheel(&self) -> Result<PathBuf, String> {
         let name = format!("millstream-{VERSION}");
         let tree = self.work.join("wheel");
-        let script = tree.join(format!("{name}.data/scripts/millstream"));
-        install(&self.binary, &script, PROGRAM)?;
-        passes(Command::new("strip").arg(&script))?;
+        // The SDK of functions has the module `millstream`.
+        let module = tree.join("millstream_binary");
+        let launcher = module.join("__init__.py");
+        install(&self.packaging("wheel.py"), &launcher, TEXT)?;
+        let stripped = self.work.join("stripped");
+        install(&self.binary, &stripped, PROGRAM)?;
+        passes(Command::new("strip").arg(&stripped))?;
+        passes(
+            Command::new("python3")
+                .args(["-c", PACK_BINARY])
+                .args([&stripped, &module]),
+        )?;
 
         let info = tree.join(format!("{name}.dist-info"));
         install(&self.licenses, &info.join("licenses"), TEXT)?;
+        let commands = "[console_scripts]\nmillstream = millstream_binary:main\n";
+        files::write(&info.join("entry_points.txt"), commands)?;
         let metadata = format!(
             "Metadata-Version: 2.1\nName: millstream\nVersion: {VERSION}\nSummary: {SUMMARY}\n\
              License: {}\nDescription-Content-Type: text/markdown\n\n{}",
