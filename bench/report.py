@@ -35,7 +35,7 @@ FIGURES = (
     Figure("search for a text in a topic", "DuckDB", "sql", "Searches in the log", "a text, with a schema"),
     Figure("lookup by key in a view", "PostgreSQL", "sql", "Queries by key", "view, one key"),
     Figure("lookups from 32 clients", "PostgreSQL", "sql", "Queries by key", "view, one key, 32 clients"),
-    Figure("replay from a bucket, up to 32 GETs", "8 parallel GETs", "cold", "Replay from the bucket", "one partition", "Tiered storage"),
+    Figure("replay from a bucket", "a download with 32 GETs at once", "cold", "Replay from the bucket", "one partition", "Tiered storage"),
     Figure("queue, single messages", "ElasticMQ", "queues", "Queues", "CPU, 1 per request"),
     Figure("queue, ten per request", "ElasticMQ", "queues", "Queues", "CPU, 10 per request"),
     Figure("link, p99 of the lag", "MirrorMaker 2", "link", "The link", "1,000 records a second: lag, p99"),
