@@ -15,7 +15,7 @@ use arrow::datatypes::{
 };
 use bytes::{BufMut, BytesMut};
 use millstream_sql_dialect::{ClientValues, Type as SqlType, value_text as text};
-use pgwire::api::Type;
+use postgres_types::Type;
 use std::ops::Range;
 
 /// Days from the Unix epoch to PostgreSQL's epoch, 2000-01-01.

@@ -16,7 +16,7 @@ use datafusion::logical_expr::{
 };
 use datafusion_pg_catalog::pg_catalog::{array_bounds_udf, quote_ident_udf};
 use millstream_sql_dialect::{declare_function, quote_ident};
-use pgwire::api::Type;
+use postgres_types::Type;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::{Hash, Hasher};

@@ -13,7 +13,7 @@ use arrow::datatypes::{DataType, FieldRef};
 use millstream_schema::UTC;
 use millstream_sql::parse_instant;
 use millstream_sql_dialect::wall_clock_text;
-use pgwire::api::Type;
+use postgres_types::Type;
 use serde_json::Value;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Equivalents of the two queries with which asyncpg looks up a type of arrays. The originals
 //! follow composite, range and domain types, which this catalog does not have.
 
-use pgwire::api::Type;
+use postgres_types::Type;
 
 const TYPES_START: &str = "WITH RECURSIVE typeinfo_tree(";
 const TYPES: &str = "SELECT oid, 'pg_catalog' AS ns, typname AS name, typtype::bytea AS kind, NULL::int AS basetype, \

@@ -12,7 +12,7 @@ use crate::values::{Column, types};
 use bytes::Bytes;
 use millstream_sql::{Parameter, parameter_count, split_statements};
 use parking_lot::Mutex;
-use pgwire::api::Type;
+use postgres_types::Type;
 use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{BindComplete, CloseComplete, ParseComplete};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes};
 use millstream_sql::Parameter;
 use millstream_sql_dialect::without_exponent;
 use millstream_sql_dialect::{ARRAY_ELEMENTS_MAX, text_array, time_text};
-use pgwire::api::Type;
+use postgres_types::Type;
 use serde_json::Value;
 
 /// Maximum precision of a decimal of 128 bits.

@@ -3,7 +3,7 @@
 use arrow::datatypes::{DataType, Field};
 use millstream_schema::FREE_NUMERIC;
 use millstream_sql_dialect::Type as SqlType;
-use pgwire::api::Type;
+use postgres_types::Type;
 
 pub(crate) struct Definition {
     pub(crate) scalar: Type,
