@@ -9,10 +9,10 @@ mod multipart;
 mod stats;
 mod store;
 
+pub use self::lru::Lru;
 pub use bucket::{Bucket, open as open_bucket, signer};
 pub use cache::{Cache, Key};
 pub use error::Error;
-pub use lru::Lru;
 pub use multipart::noted_by;
 pub use stats::{Counters, Stats};
 pub use store::{CountingStore, Created, Guard, PART_BYTES, TierStore, Upload};

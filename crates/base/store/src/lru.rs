@@ -1,30 +1,21 @@
 //! Least-recently-used eviction for entries of different sizes.
 
-use std::collections::BTreeMap;
+use lru::LruCache;
+use std::hash::Hash;
 
-/// Entries with a limit for the sum of their sizes.
+/// Entries with a limit for the sum of their sizes. `LruCache` alone limits only their number.
 pub struct Lru<K, V> {
     limit: u64,
     used: u64,
-    tick: u64,
-    entries: BTreeMap<K, Entry<V>>,
-    by_use: BTreeMap<u64, K>,
+    entries: LruCache<K, (V, u64)>,
 }
 
-struct Entry<V> {
-    tick: u64,
-    size: u64,
-    value: V,
-}
-
-impl<K: Ord + Clone, V: Clone> Lru<K, V> {
-    pub const fn new(limit: u64) -> Self {
+impl<K: Hash + Eq + Clone, V: Clone> Lru<K, V> {
+    pub fn new(limit: u64) -> Self {
         Self {
             limit,
             used: 0,
-            tick: 0,
-            entries: BTreeMap::new(),
-            by_use: BTreeMap::new(),
+            entries: LruCache::unbounded(),
         }
     }
 
@@ -33,65 +24,48 @@ impl<K: Ord + Clone, V: Clone> Lru<K, V> {
     }
 
     pub fn contains(&self, key: &K) -> bool {
-        self.entries.contains_key(key)
+        self.entries.contains(key)
     }
 
     /// Returns the value and marks it as recently used.
     pub fn get(&mut self, key: &K) -> Option<V> {
-        let entry = self.entries.get_mut(key)?;
-        self.tick += 1;
-        self.by_use.remove(&entry.tick);
-        entry.tick = self.tick;
-        self.by_use.insert(self.tick, key.clone());
-        Some(entry.value.clone())
+        self.entries.get(key).map(|(value, _)| value.clone())
     }
 
     /// Adds an entry and returns the evicted ones, including the new one if it exceeds the limit
     /// alone.
     pub fn insert(&mut self, key: K, value: V, size: u64) -> Vec<(K, V)> {
         self.remove(&key);
-        self.tick += 1;
-        self.by_use.insert(self.tick, key.clone());
-        self.entries.insert(
-            key,
-            Entry {
-                tick: self.tick,
-                size,
-                value,
-            },
-        );
+        self.entries.put(key, (value, size));
         self.used += size;
         let mut gone = Vec::new();
-        while self.used > self.limit {
-            let Some((_, key)) = self.by_use.pop_first() else {
-                break;
-            };
-            if let Some(entry) = self.entries.remove(&key) {
-                self.used -= entry.size;
-                gone.push((key, entry.value));
-            }
+        while self.used > self.limit
+            && let Some((key, (value, size))) = self.entries.pop_lru()
+        {
+            self.used -= size;
+            gone.push((key, value));
         }
         gone
     }
 
     pub fn remove(&mut self, key: &K) -> Option<V> {
-        let entry = self.entries.remove(key)?;
-        self.by_use.remove(&entry.tick);
-        self.used -= entry.size;
-        Some(entry.value)
+        let (value, size) = self.entries.pop(key)?;
+        self.used -= size;
+        Some(value)
     }
 
-    /// Removes all entries whose key satisfies `goes`.
+    /// Removes all entries whose key satisfies `goes`, and returns them in the order of their use.
     pub fn remove_where(&mut self, goes: impl Fn(&K) -> bool) -> Vec<(K, V)> {
-        let keys: Vec<K> = self
-            .entries
-            .keys()
-            .filter(|key| goes(key))
-            .cloned()
-            .collect();
-        keys.into_iter()
-            .filter_map(|key| self.remove(&key).map(|value| (key, value)))
-            .collect()
+        let mut gone = Vec::new();
+        self.entries.retain(|key, (value, size)| {
+            let is_gone = goes(key);
+            if is_gone {
+                self.used -= *size;
+                gone.push((key.clone(), value.clone()));
+            }
+            !is_gone
+        });
+        gone
     }
 }
 
@@ -109,6 +83,16 @@ mod tests {
         assert_eq!((lru.used(), lru.get(&"b")), (8, None));
         assert_eq!(lru.insert("d", 4, 11), [("a", 1), ("c", 3), ("d", 4)]);
         assert_eq!(lru.used(), 0);
+    }
+
+    #[test]
+    fn removed_entries_free_their_size() {
+        let mut lru = Lru::new(10);
+        for (key, size) in [("a", 1), ("b", 2), ("c", 4)] {
+            lru.insert(key, size, size);
+        }
+        assert_eq!(lru.remove_where(|key| *key != "b"), [("c", 4), ("a", 1)]);
+        assert_eq!((lru.used(), lru.contains(&"a")), (2, false));
     }
 
     #[test]

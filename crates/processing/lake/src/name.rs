@@ -4,7 +4,7 @@ use millstream_record::crc32c;
 use std::fmt;
 use uuid::Uuid;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Kind {
     Data,
     Deletes,
@@ -32,7 +32,7 @@ impl Kind {
 }
 
 /// `<folder>/<order>-<id>-<tail bytes>-<checksum of the tail>.<extension>`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Name {
     pub kind: Kind,
     /// Each new data file gets the next number. A delete file has the number of its data file.
