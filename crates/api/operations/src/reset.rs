@@ -5,10 +5,9 @@ use crate::groups::GroupDetail;
 use crate::position::TopicPosition;
 use millstream_task::{CommittedOffset, Error, TopicView, Topics, after_next_record};
 use millstream_types::{
-    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition,
+    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition, parse_duration_ms,
 };
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 use utoipa::ToSchema;
 
 /// Maximum number of members that an error message names.
@@ -93,8 +92,7 @@ impl Target {
         {
             return Ok(Self::Shift(shift));
         }
-        if let Some(age) = parse_age(text) {
-            let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+        if let Some(age) = parse_duration_ms(text) {
             return Ok(Self::Position(TopicPosition::Time(TimestampMs(
                 now.0.saturating_sub(age),
             ))));
@@ -106,27 +104,6 @@ impl Target {
             Error::new(ErrorKind::Invalid, message)
         })
     }
-}
-
-/// Parses `90s`, `30m`, `1h30m`, `7d` or `2w`.
-fn parse_age(text: &str) -> Option<Duration> {
-    let mut total = Duration::ZERO;
-    let mut rest = text;
-    while !rest.is_empty() {
-        let digits = rest.find(|character: char| !character.is_ascii_digit())?;
-        let number: u32 = rest[..digits].parse().ok()?;
-        let unit = match rest.as_bytes()[digits] {
-            b's' => 1,
-            b'm' => 60,
-            b'h' => 3_600,
-            b'd' => 86_400,
-            b'w' => 604_800,
-            _ => return None,
-        };
-        total += Duration::from_secs(unit) * number;
-        rest = &rest[digits + 1..];
-    }
-    (!text.is_empty()).then_some(total)
 }
 
 /// Resolves `orders` or `orders:0,2` to partitions.

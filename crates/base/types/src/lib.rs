@@ -7,6 +7,7 @@ mod beginning;
 mod causes;
 mod config;
 mod decision;
+mod duration;
 mod epoch;
 mod folder_identity;
 mod id;
@@ -23,6 +24,7 @@ pub use config::{
     TopicConfig,
 };
 pub use decision::{Now, Ticket, Waiter};
+pub use duration::parse_duration_ms;
 pub use epoch::{BrokerEpoch, ControllerEpoch, LeaderEpoch, ProducerEpoch};
 pub use folder_identity::{FolderIdentity, InvalidFolderIdentity};
 pub use id::{

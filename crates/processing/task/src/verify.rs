@@ -12,7 +12,7 @@ pub(crate) mod report;
 use crate::notes::{Note, Notes};
 use crate::{CheckReport, Error, PartReport};
 use history::History;
-use millstream_types::TimestampMs;
+use millstream_types::{TimestampMs, parse_duration_ms};
 use parking_lot::Mutex;
 use std::any::Any;
 use std::sync::{Arc, Weak};
@@ -200,21 +200,8 @@ pub fn check_interval(text: &str) -> Result<Option<Duration>, &'static str> {
     }
 }
 
-/// Parses a duration in an option, such as "500 ms", "10s" or "1 day".
+/// Parses a duration in an option, such as "500 ms" or "1h30m", of at most ten years.
 #[must_use]
 pub fn duration_ms(text: &str) -> Option<i64> {
-    let (count, unit) = text.split_at(text.find(|letter: char| !letter.is_ascii_digit())?);
-    let unit_ms = match unit.trim().to_ascii_lowercase().as_str() {
-        "ms" | "millisecond" | "milliseconds" => 1,
-        "s" | "second" | "seconds" => 1000,
-        "m" | "min" | "minute" | "minutes" => 60_000,
-        "h" | "hour" | "hours" => 3_600_000,
-        "d" | "day" | "days" => 86_400_000,
-        _ => return None,
-    };
-    count
-        .parse::<i64>()
-        .ok()?
-        .checked_mul(unit_ms)
-        .filter(|total| *total <= DURATION_MS_MAX)
+    parse_duration_ms(text).filter(|total| *total <= DURATION_MS_MAX)
 }

@@ -2,7 +2,7 @@
 //! a number since the epoch.
 
 use millstream_task::Error;
-use millstream_types::{ErrorKind, TimestampMs};
+use millstream_types::{ErrorKind, TimestampMs, parse_duration_ms};
 
 /// Numbers at or above this value are milliseconds since the epoch (from 1973), smaller ones are
 /// seconds (up to the year 5138).
@@ -41,31 +41,8 @@ fn parse_epoch(text: &str) -> Option<i64> {
 
 /// Parses an age such as `1h30m` and returns the time before `now`.
 fn parse_age(text: &str, now: TimestampMs) -> Option<i64> {
-    let mut rest = text.strip_prefix('-').unwrap_or(text);
-    let mut total: i64 = 0;
-    if rest.is_empty() {
-        return None;
-    }
-    while !rest.is_empty() {
-        let digits = rest.find(|character: char| !character.is_ascii_digit())?;
-        let number: i64 = rest[..digits].parse().ok()?;
-        let unit = &rest[digits..];
-        let letters = unit
-            .find(|character: char| character.is_ascii_digit())
-            .unwrap_or(unit.len());
-        let millis = match &unit[..letters] {
-            "ms" => 1,
-            "s" => 1_000,
-            "m" | "min" => 60_000,
-            "h" => 3_600_000,
-            "d" => 86_400_000,
-            "w" => 7 * 86_400_000,
-            _ => return None,
-        };
-        total = total.checked_add(number.checked_mul(millis)?)?;
-        rest = &unit[letters..];
-    }
-    now.0.checked_sub(total)
+    let age_ms = parse_duration_ms(text.strip_prefix('-').unwrap_or(text))?;
+    now.0.checked_sub(age_ms)
 }
 
 /// Parses RFC 3339, or a date with or without a time, which is taken as UTC.
@@ -101,6 +78,7 @@ mod tests {
             ("now", now.0),
             ("1h", now.0 - 3_600_000),
             ("-1h30m", now.0 - 5_400_000),
+            ("6 hours", now.0 - 21_600_000),
             ("250ms", now.0 - 250),
             ("1700000000", 1_700_000_000_000),
             ("1700000000123", 1_700_000_000_123),
