@@ -43,15 +43,6 @@ pub enum SettingsError {
         source_name: String,
         error: ConfigError,
     },
-    /// An earlier version had this option.
-    #[error(
-        "{source_name}: the option {name} no longer exists; remove it, and see {successor}, which replaces it"
-    )]
-    Removed {
-        source_name: String,
-        name: &'static str,
-        successor: &'static str,
-    },
     /// The file cannot be read or is not valid TOML.
     #[error("{path}: {reason}")]
     File { path: String, reason: String },

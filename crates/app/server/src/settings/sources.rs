@@ -3,6 +3,7 @@
 use super::definitions::definition;
 use super::{SettingsError, all_definitions};
 use millstream_runtime::MemorySize;
+use millstream_secret::SECRET_PREFIX;
 use millstream_types::{ConfigDef, ConfigError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -10,11 +11,6 @@ use std::path::PathBuf;
 const NODE_MEMORY: &str = "node.memory.bytes";
 /// A smaller size is meant in another unit.
 const NODE_MEMORY_BYTES_MIN: usize = 64 << 20;
-/// Options of earlier versions, each with its successor.
-const REMOVED: [(&str, &str); 2] = [
-    ("function.memory.bytes", NODE_MEMORY),
-    ("sql.memory.total.bytes", NODE_MEMORY),
-];
 
 /// Command line and environment of the process. Only the binary reads them; no other code accesses
 /// the environment.
@@ -51,10 +47,11 @@ impl Sources {
                 continue;
             };
             let name = name.to_lowercase().replace('_', ".");
-            refuse_removed(variable, &name)?;
             // Variables that are not options are ignored, because other programs use the prefix
-            // too: the CLI reads MILLSTREAM_HTTP.
-            if definition(&definitions, &name).is_some() {
+            // too: the CLI reads MILLSTREAM_HTTP. But only options are sizes, so an unknown size
+            // is refused.
+            let is_size = variable.ends_with("_BYTES") && !variable.starts_with(SECRET_PREFIX);
+            if is_size || definition(&definitions, &name).is_some() {
                 validate_and_insert(&mut given, &definitions, variable, &name, value.clone())?;
             }
         }
@@ -131,17 +128,6 @@ fn sized_values(size: MemorySize) -> [(String, String); 4] {
     .map(|(name, bytes)| (name.to_owned(), bytes.to_string()))
 }
 
-fn refuse_removed(source: &str, option: &str) -> Result<(), SettingsError> {
-    match REMOVED.into_iter().find(|(name, _)| *name == option) {
-        Some((name, successor)) => Err(SettingsError::Removed {
-            source_name: source.to_owned(),
-            name,
-            successor,
-        }),
-        None => Ok(()),
-    }
-}
-
 /// Describes a syntax error in `text`. The parser's own message quotes the line, which can contain
 /// a secret.
 #[must_use]
@@ -197,7 +183,6 @@ fn validate_and_insert(
     name: &str,
     value: String,
 ) -> Result<(), SettingsError> {
-    refuse_removed(source, name)?;
     let refused = |error| SettingsError::Config {
         source_name: source.to_owned(),
         error,
@@ -272,21 +257,33 @@ mod tests {
     }
 
     #[test]
-    fn every_source_refuses_a_removed_option_with_its_successor() {
+    fn every_source_refuses_an_unknown_size() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("millstream.toml");
-        for (name, successor) in REMOVED {
-            std::fs::write(&path, format!("{name} = 1")).unwrap();
-            let variable = format!("MILLSTREAM_{}", name.to_uppercase().replace('.', "_"));
-            let mut all = [(); 3].map(|()| Sources::default());
-            all[0].set.push(format!("{name}=1"));
-            all[1].variables.push((variable, "1".into()));
-            all[2].file = Some(path.clone());
-            for sources in all {
-                let error = sources.resolve().unwrap_err().to_string();
-                assert!(error.contains(name) && error.contains(successor), "{error}");
-            }
+        std::fs::write(&path, "function.memory.bytes = 1").unwrap();
+        let variable = "MILLSTREAM_FUNCTION_MEMORY_BYTES";
+        let mut all = [(); 3].map(|()| Sources::default());
+        all[0].set.push("function.memory.bytes=1".into());
+        all[1].variables.push((variable.into(), "1".into()));
+        all[2].file = Some(path);
+        for sources in all {
+            assert!(matches!(
+                sources.resolve(),
+                Err(SettingsError::Config { error: ConfigError::Unknown { name }, .. })
+                    if name == "function.memory.bytes"
+            ));
         }
+    }
+
+    #[test]
+    fn variables_of_clients_and_secrets_are_no_options() {
+        let names = ["MILLSTREAM_HTTP", "MILLSTREAM_SECRET_KEY_BYTES"];
+        let sources = Sources {
+            variables: Vec::from(names.map(|name| (name.to_owned(), "1".to_owned()))),
+            ..Sources::default()
+        };
+        let (_, given) = sources.resolve().unwrap();
+        assert!(given.is_empty(), "{given:?}");
     }
 
     #[test]
