@@ -55,7 +55,6 @@ pub struct Compiled {
     from_cache: bool,
     pub(crate) script: Option<Arc<str>>,
     pub(crate) wasi: bool,
-    pub(crate) wants_odd_numbers: bool,
     pub(crate) pre: InstancePre<Host>,
     pub(crate) code: Arc<Code>,
     pub(crate) engine: Arc<Shared>,
@@ -81,14 +80,12 @@ impl Compiled {
                 import: format!("{error:#}"),
                 allowed: "the interfaces of millstream:transform with exactly their types",
             })?;
-        let marker = component.get_export_index(None, imports::WANTS_ODD_NUMBERS);
         let calls = Arc::new(Semaphore::new(engine.limits.calls_max));
         Ok(Self {
             hash,
             from_cache,
             script: None,
             wasi,
-            wants_odd_numbers: marker.is_some(),
             pre,
             code,
             engine,

@@ -1,6 +1,6 @@
 //! Errors of guests and of the engine.
 
-use crate::packed::{InvalidOutput, Malformed};
+use crate::packed::InvalidOutput;
 use millstream_types::ErrorKind;
 use std::time::Duration;
 
@@ -190,11 +190,7 @@ impl Error {
             | Self::Export { .. }
             | Self::MemoryLimitTooHigh { .. }
             | Self::Settings { .. }
-            | Self::Script { .. }
-            | Self::InvalidOutput {
-                reason: InvalidOutput::Malformed(Malformed::OldStates),
-                ..
-            } => ErrorKind::Invalid,
+            | Self::Script { .. } => ErrorKind::Invalid,
             // No record is to blame, so the error policy must not skip any.
             Self::Trap { call, .. }
             | Self::Cpu { call, .. }

@@ -20,7 +20,7 @@ pub struct HttpRequest {
     pub body: Bytes,
     /// Time limit of all attempts together.
     pub timeout: Option<Duration>,
-    /// Set if the guest wants gzip unpacked. Older components do that themselves.
+    /// Set if the guest wants gzip unpacked.
     pub gunzip: bool,
 }
 

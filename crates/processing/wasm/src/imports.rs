@@ -8,9 +8,6 @@ use wasmtime::component::types::ComponentItem;
 /// Interface that a function must export.
 pub const TRANSFORM: &str = "millstream:transform/transform";
 
-/// Optional export by which a guest asks for the section `odd numbers` of the input batch.
-pub const WANTS_ODD_NUMBERS: &str = "wants-odd-numbers";
-
 /// Interfaces of the package that a function may import.
 const IMPORTS: [&str; 4] = ["sink", "logger", "http", "tables"];
 

@@ -270,7 +270,7 @@ impl Instance {
 
     fn pack(&self, records: &Columns, call: &Call<'_>) -> Result<Vec<u8>, Error> {
         let now = self.compiled.engine.runtime.clock.now();
-        let packed = pack_call(records, call, now.0, self.compiled.wants_odd_numbers);
+        let packed = pack_call(records, call, now.0);
         packed.ok_or_else(|| Error::BatchTooLarge {
             function: self.config.function.clone(),
             bytes: records.payload_bytes(),

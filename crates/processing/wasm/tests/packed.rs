@@ -209,7 +209,7 @@ fn sixteen_digits_in_a_row_are_flagged_at_every_position() {
             Some(format!("{}{}", "x".repeat(at), "7".repeat(digits)).as_bytes()),
             [],
         );
-        let packed = pack_call(&input, &Call::default(), 0, false).unwrap();
+        let packed = pack_call(&input, &Call::default(), 0).unwrap();
         assert_eq!(packed[16] & 4 != 0, digits == 16, "{digits} digits at {at}");
     }
 }
@@ -217,24 +217,8 @@ fn sixteen_digits_in_a_row_are_flagged_at_every_position() {
 #[test]
 fn digits_of_several_values_are_not_flagged() {
     let input = columns(&vec![(0, None, Some(b"1234".to_vec()), Vec::new()); 8]);
-    let packed = pack_call(&input, &Call::default(), 0, false).unwrap();
+    let packed = pack_call(&input, &Call::default(), 0).unwrap();
     assert_eq!(packed[16] & 4, 0);
-}
-
-#[test]
-fn only_values_that_may_have_odd_numbers_are_marked() {
-    let usual = r#"0 -10 12.05 -0.5 0.000001 1234567.12345678 true "3e4" "12:00:00.000""#;
-    let odd = "-0 1.0 -12.50 1e2 1E-2 0.0000001 -0.0000001 9.000000000000001";
-    for (numbers, mark) in [(usual, 0), (odd, 1)] {
-        for number in numbers.split(' ') {
-            let values =
-                ["N", "[N,1]", "[1,\n N ]", r#"{"a":N}"#].map(|json| json.replace('N', number));
-            let input = columns(&values.map(|value| (0, None, Some(value.into()), Vec::new())));
-            let packed = pack_call(&input, &Call::default(), 0, true).unwrap();
-            assert_eq!(packed[6], 29);
-            assert!(packed.ends_with(&[mark; 4]), "{number}");
-        }
-    }
 }
 
 /// Computes the expected result without the packed format.
@@ -294,7 +278,7 @@ proptest! {
     #[test]
     fn the_sdk_reads_what_the_host_packs(records in vec(plain(), 0..30)) {
         let input = columns(&records);
-        let packed = pack_call(&input, &Call::default(), 0, false).unwrap();
+        let packed = pack_call(&input, &Call::default(), 0).unwrap();
         let batch = Batch::unpack(&packed).unwrap();
         prop_assert_eq!(batch.len(), records.len());
         for (record, (time, key, value, headers)) in batch.iter().zip(&records) {
@@ -432,7 +416,7 @@ fn several_output_batches_are_merged_in_input_order() {
 fn the_golden_bytes_of_an_input_stay() {
     let mut input = Columns::default();
     input.push(7, Some(b"k"), None, [("h", Some(&b"v"[..]))]);
-    let packed = pack_call(&input, &Call::default(), 0, false).unwrap();
+    let packed = pack_call(&input, &Call::default(), 0).unwrap();
     let table: Vec<(u32, u32)> = packed[48..168]
         .chunks(8)
         .map(|entry| {
@@ -506,7 +490,7 @@ fn counted() -> (Columns, Vec<u8>) {
         states: &[old, new, old, old],
         ..Call::default()
     };
-    let packed = pack_call(&input, &call, 1, false).unwrap();
+    let packed = pack_call(&input, &call, 1).unwrap();
     let batch = Batch::unpack(&packed).unwrap();
     let first = batch.record(0);
     assert_eq!(
@@ -568,9 +552,14 @@ fn hostile_changes_of_state_are_refused() {
         })
     );
     // The length of section 21 with only an index for each state.
-    let mut old = packed.clone();
-    old[32 + 21 * 8 + 4] /= 2;
-    assert_eq!(assemble(old, 4), Err(Malformed::OldStates.into()));
+    let mut short = packed.clone();
+    short[32 + 21 * 8 + 4] /= 2;
+    let too_short = Malformed::Length {
+        section: 21,
+        found: 12,
+        expected: 24,
+    };
+    assert_eq!(assemble(short, 4), Err(too_short.into()));
     for (at, bits) in (0..packed.len()).flat_map(|at| [(at, 1), (at, 4), (at, 0x80)]) {
         let mut mutated = packed.clone();
         mutated[at] ^= bits;

@@ -44,8 +44,6 @@ pub(super) fn javascript(folder: &Path) -> Result<Built, Error> {
     .map_err(with_advice)?;
     let path = folder.join(format!("target/{name}.js"));
     write(&path, script)?;
-    // Release 0.2 built this file. If it exists, an old command would go on deploying old code.
-    let _ = std::fs::remove_file(folder.join(format!("{name}.wasm")));
     built(path, "esbuild")
 }
 

@@ -8,17 +8,12 @@ use crate::Call;
 use millstream_record::{BinaryColumn, Columns};
 
 /// Packs records, and copies each column once. `now` is the time of a call that has none of its
-/// own. `odd_numbers` adds the section of that name.
+/// own.
 ///
 /// Returns `None` if the batch exceeds the 32-bit positions of the layout. Callers limit their
 /// batches to far less.
 #[must_use]
-pub fn pack_call(
-    records: &Columns,
-    call: &Call<'_>,
-    now: i64,
-    odd_numbers: bool,
-) -> Option<Vec<u8>> {
+pub fn pack_call(records: &Columns, call: &Call<'_>, now: i64) -> Option<Vec<u8>> {
     let count = call.states.len();
     let mut keys = BinaryColumn::with_capacity(count, count * 16);
     let mut values = BinaryColumn::with_capacity(count, count * 32);
@@ -40,7 +35,7 @@ pub fn pack_call(
         | flag(STATE_FRACTIONS, has_fractions(values.data()))
         | flag(LONG_DIGITS, any_has_long_digits(&values));
     let kinds: Vec<u8> = call.timers.iter().copied().map(u8::from).collect();
-    let mut packer = pack_records(records, flags, INPUT_SECTIONS + u16::from(odd_numbers));
+    let mut packer = pack_records(records, flags);
     packer.bytes(call.topic.as_bytes());
     packer.bytes(call.source.as_bytes());
     packer.bytes(&kinds);
@@ -54,10 +49,6 @@ pub fn pack_call(
     packer.i64s(call.watermarks);
     let partitions = call.partitions.iter().map(|index| index.cast_unsigned());
     packer.u32s(&Vec::from_iter(partitions));
-    if odd_numbers {
-        let mark = |value: Option<&[u8]>| u8::from(value.is_some_and(may_have_odd_number));
-        packer.bytes(&Vec::from_iter(records.values.iter().map(mark)));
-    }
     let mut to = packer.to;
     to[20..24].copy_from_slice(&word(count));
     to[24..28].copy_from_slice(&call.partition.to_le_bytes());
@@ -67,7 +58,7 @@ pub fn pack_call(
 }
 
 /// Writes the header and the sections of the records.
-fn pack_records(records: &Columns, flags: u32, sections: u16) -> Packer {
+fn pack_records(records: &Columns, flags: u32) -> Packer {
     let headers = records.headers.header_count();
     let flags = flags
         | flag(KEYS_ASCII, records.keys.data().is_ascii())
@@ -78,12 +69,12 @@ fn pack_records(records: &Columns, flags: u32, sections: u16) -> Packer {
         Vec::with_capacity(1024 + records.payload_bytes() + (records.len() + headers) * 32);
     to.extend_from_slice(&INPUT_MAGIC);
     to.extend_from_slice(&VERSION.to_le_bytes());
-    to.extend_from_slice(&sections.to_le_bytes());
+    to.extend_from_slice(&INPUT_SECTIONS.to_le_bytes());
     to.extend_from_slice(&word(records.len()));
     to.extend_from_slice(&word(headers));
     to.extend_from_slice(&flags.to_le_bytes());
     let entry = INPUT_HEADER;
-    to.resize(entry + usize::from(sections) * 8, 0);
+    to.resize(entry + usize::from(INPUT_SECTIONS) * 8, 0);
     let mut packer = Packer { to, entry };
     packer.i64s(&records.offsets);
     packer.i64s(&records.timestamps);
@@ -141,23 +132,6 @@ fn has_fractions(bytes: &[u8]) -> bool {
     pairs.fold(false, |found, (&first, &second)| {
         let continues = (second == b'.') | ((second | 0x20) == b'e');
         found | (first.is_ascii_digit() & continues) | ((first == b'-') & (second == b'0'))
-    })
-}
-
-/// Returns whether JSON may have a number that JavaScript prints differently. Strings are not
-/// skipped, because a needless mark only costs time.
-fn may_have_odd_number(json: &[u8]) -> bool {
-    let mut tokens = json.split(|byte| matches!(byte, b':' | b',' | b'[' | b']' | b'}'));
-    tokens.any(|token| {
-        let token = token.trim_ascii();
-        let digits = token.strip_prefix(b"-").unwrap_or(token);
-        let [b'0'..=b'9', .., last @ b'0'..=b'9'] = digits else {
-            return token == b"-0";
-        };
-        let may_change =
-            *last == b'0' || digits.len() > DIGITS_ROUNDED || digits.starts_with(b"0.000000");
-        let is_odd = |byte: &u8| matches!(byte, b'e' | b'E') || (may_change && *byte == b'.');
-        digits.iter().any(is_odd)
     })
 }
 

@@ -80,7 +80,7 @@ async fn measure(
         .unwrap();
     let events = Vec::from_iter((0..RECORDS.into()).map(event));
     let input = records(&Vec::from_iter(events.iter().map(String::as_str)));
-    let batch = pack_call(&input, call, 0, false).unwrap();
+    let batch = pack_call(&input, call, 0).unwrap();
     let before = store.get_fuel()?;
     process.call_async(&mut store, (batch,)).await?.0.unwrap();
     let fuel = (before - store.get_fuel()?) / u64::from(RECORDS);
