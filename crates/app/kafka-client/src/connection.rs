@@ -4,7 +4,7 @@ use crate::{Error, Wording};
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
 use kafka_protocol::protocol::{Request, StrBytes};
-use millstream_protocol::{decode_response, encode_request};
+use millstream_protocol::{decode_response, encode_request, supported};
 use millstream_types::ErrorKind;
 use std::collections::BTreeMap;
 use std::io;
@@ -90,8 +90,10 @@ impl Connection {
     fn version<R: Request>(&self) -> Option<i16> {
         let (broker_min, broker_max) = *self.versions.get(&R::KEY)?;
         let (used_min, used_max) = used_versions(R::KEY);
-        let version = broker_max.min(used_max).min(R::VERSIONS.max);
-        (version >= broker_min.max(used_min).max(R::VERSIONS.min)).then_some(version)
+        // The responses of later versions have no shape, and would be refused.
+        let known = supported(ApiKey::try_from(R::KEY).ok()?)?;
+        let version = broker_max.min(used_max).min(*known.end());
+        (version >= broker_min.max(used_min).max(*known.start())).then_some(version)
     }
 
     /// Sends a request and returns its response. After an error or a cancellation the connection is
@@ -186,6 +188,7 @@ fn used_versions(key: i16) -> (i16, i16) {
         // Earlier versions create missing topics.
         Ok(ApiKey::Metadata) => (4, 12),
         Ok(ApiKey::ListOffsets | ApiKey::OffsetFetch) => (2, 7),
+        Ok(ApiKey::OffsetCommit) => (0, 9),
         Ok(ApiKey::FindCoordinator) => (0, 3),
         Ok(ApiKey::DeleteTopics | ApiKey::DescribeGroups) => (0, 5),
         // Earlier versions have no default for the replication factor.
@@ -239,7 +242,9 @@ fn api_versions_failed(address: &str, error: &io::Error, is_tls: bool, wording: 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kafka_protocol::messages::{FetchRequest, MetadataRequest, ProduceRequest};
+    use kafka_protocol::messages::{
+        DeleteGroupsRequest, FetchRequest, MetadataRequest, OffsetCommitRequest, ProduceRequest,
+    };
 
     async fn open(response: &[u8]) -> Result<Connection, Error> {
         let (client, mut server) = tokio::io::duplex(1024);
@@ -292,5 +297,15 @@ mod tests {
         assert_eq!(connection.version::<ProduceRequest>(), Some(8));
         assert_eq!(connection.version::<FetchRequest>(), Some(12));
         assert_eq!(connection.version::<MetadataRequest>(), None);
+    }
+
+    #[tokio::test]
+    async fn versions_with_topic_ids_or_without_a_shape_are_not_used() {
+        let apis = [[0, 8, 0, 2, 0, 99], [0, 42, 0, 0, 0, 99]].concat();
+        let connection = open(&[&[0, 0, 0, 22, 0, 0, 0, 1, 0, 0, 0, 0, 0, 2], &apis[..]].concat())
+            .await
+            .unwrap();
+        assert_eq!(connection.version::<OffsetCommitRequest>(), Some(9));
+        assert_eq!(connection.version::<DeleteGroupsRequest>(), Some(2));
     }
 }

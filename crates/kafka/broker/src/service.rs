@@ -607,7 +607,7 @@ impl Broker {
             }
             R::ShareGroupDescribe(request) => self.share_group_describe(call, request).into(),
             R::DescribeShareGroupOffsets(request) => self
-                .describe_share_group_offsets(call, request.message)
+                .describe_share_group_offsets(call, request)
                 .await
                 .into(),
             R::AlterShareGroupOffsets(request) => {

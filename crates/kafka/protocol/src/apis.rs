@@ -7,20 +7,16 @@ use bytes::Bytes;
 use kafka_protocol::protocol::VersionRange;
 use std::ops::RangeInclusive;
 
-/// Returns the versions that both the request and the response support. `ApiKey::valid_versions` of
-/// the `kafka-protocol` crate only covers the response.
-const fn common(request: VersionRange, response: VersionRange) -> (i16, i16) {
-    let min = if request.min > response.min {
-        request.min
-    } else {
-        response.min
+/// Returns the served ones of a request's versions. The `kafka-protocol` crate also knows those of
+/// Kafka 4.4, for which we have neither shapes nor handlers.
+const fn served(api: ApiKey, known: VersionRange) -> RangeInclusive<i16> {
+    let max = match api {
+        ApiKey::ApiVersions => 4,
+        ApiKey::DeleteGroups => 2,
+        ApiKey::TxnOffsetCommit => 5,
+        _ => known.max,
     };
-    let max = if request.max < response.max {
-        request.max
-    } else {
-        response.max
-    };
-    (min, max)
+    known.min..=max
 }
 
 macro_rules! apis {
@@ -57,11 +53,10 @@ macro_rules! apis {
         /// Returns the supported versions of an API, or `None` if the API is not served.
         #[must_use]
         pub const fn supported(api: ApiKey) -> Option<RangeInclusive<i16>> {
-            let (min, max) = match api {
-                $(ApiKey::$api => common(<messages::$request as Message>::VERSIONS, <messages::$response as Message>::VERSIONS),)*
-                _ => return None,
-            };
-            Some(min..=max)
+            match api {
+                $(ApiKey::$api => Some(served(api, <messages::$request as Message>::VERSIONS)),)*
+                _ => None,
+            }
         }
 
         impl RequestKind {
@@ -210,12 +205,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_common_to_request_and_response() {
+    fn versions_are_those_of_the_request() {
         assert_eq!(supported(ApiKey::OffsetCommit), Some(2..=10));
         assert_eq!(supported(ApiKey::OffsetFetch), Some(1..=10));
         assert_eq!(supported(ApiKey::InitProducerId), Some(0..=5));
         assert_eq!(supported(ApiKey::Fetch), Some(4..=18));
         assert_eq!(supported(ApiKey::Vote), None);
+    }
+
+    #[test]
+    fn versions_of_kafka_4_4_are_not_served() {
+        assert_eq!(supported(ApiKey::ApiVersions), Some(0..=4));
+        assert_eq!(supported(ApiKey::DeleteGroups), Some(0..=2));
+        assert_eq!(supported(ApiKey::TxnOffsetCommit), Some(0..=5));
     }
 
     #[test]

@@ -13,10 +13,8 @@
 mod apis;
 mod client;
 mod error;
-mod extended;
 mod features;
 mod fetch;
-pub mod messages;
 mod request;
 mod response;
 pub mod shape;
@@ -35,7 +33,7 @@ pub use fetch::{
     Piece, ShareFetchAnswer, TopicAnswer, encode_fetch, encode_share_fetch,
 };
 pub use kafka_protocol::ResponseError;
-pub use kafka_protocol::messages::ApiKey;
+pub use kafka_protocol::messages::{self, ApiKey};
 pub use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, StrBytes};
 pub use request::{Request, decode, is_plain_produce, may_wait};
 pub use response::{encode, encode_kind};

@@ -4,7 +4,7 @@
 use crate::codes::Failure;
 use crate::service::Call;
 use kafka_protocol::messages as wire;
-use millstream_protocol::{ResponseKind, StrBytes, messages};
+use millstream_protocol::{ResponseKind, StrBytes};
 
 /// First version of JoinGroup whose protocol name can be null.
 const NULLABLE_PROTOCOL_SINCE: i16 = 7;
@@ -53,14 +53,15 @@ pub(super) fn write_txn_markers(
             });
         results.insert(marker.producer_id.0, topics.collect());
     }
-    let response = wire::WriteTxnMarkersResponse::default()
-        .with_markers(results.into_iter().map(marker_result).collect());
-    messages::WriteTxnMarkersResponse::from(response).into()
+    wire::WriteTxnMarkersResponse::default()
+        .with_markers(results.into_iter().map(marker_result).collect())
+        .into()
 }
 
 pub(super) fn describe_log_dirs(failure: &Failure) -> ResponseKind {
-    let response = wire::DescribeLogDirsResponse::default().with_error_code(failure.code.code());
-    messages::DescribeLogDirsResponse::from(response).into()
+    wire::DescribeLogDirsResponse::default()
+        .with_error_code(failure.code.code())
+        .into()
 }
 
 pub(super) fn elect_leaders(

@@ -16,7 +16,7 @@ impl Broker {
         &self,
         request: DescribeLogDirsRequest,
     ) -> DescribeLogDirsResponse {
-        let wanted = request.message.topics.map(|topics| {
+        let wanted = request.topics.map(|topics| {
             let pairs = topics.into_iter().flat_map(|topic| {
                 let name = topic.topic.to_string();
                 topic
@@ -69,9 +69,7 @@ impl Broker {
             });
         }
         // No directory is ever cordoned.
-        kafka_protocol::messages::DescribeLogDirsResponse::default()
-            .with_results(results)
-            .into()
+        DescribeLogDirsResponse::default().with_results(results)
     }
 }
 

@@ -7,14 +7,13 @@ use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
 };
 use kafka_protocol::messages::describe_share_group_offsets_response::{
-    DescribeShareGroupOffsetsResponse as Response, DescribeShareGroupOffsetsResponseGroup as Group,
+    DescribeShareGroupOffsetsResponse, DescribeShareGroupOffsetsResponseGroup as Group,
     DescribeShareGroupOffsetsResponsePartition as Partition,
     DescribeShareGroupOffsetsResponseTopic as Topic,
 };
 use millstream_group::share::{ShareKey, Summary, UNKNOWN};
 use millstream_metadata::Image;
 use millstream_metadata::access::{Operation, Resource};
-use millstream_protocol::messages::DescribeShareGroupOffsetsResponse;
 use millstream_types::{PartitionIndex, TopicId, TopicPartition};
 use std::sync::Arc;
 
@@ -27,33 +26,24 @@ impl Broker {
         call: &Call<'_>,
         request: DescribeShareGroupOffsetsRequest,
     ) -> DescribeShareGroupOffsetsResponse {
-        let mut lags = Vec::new();
         let mut groups = Vec::with_capacity(request.groups.len());
         for group in request.groups {
             let id = group.group_id.clone();
-            let before = lags.len();
-            let answer = match self.share_offsets(call, group, &mut lags).await {
+            let answer = match self.share_offsets(call, group).await {
                 Ok(topics) => Group::default().with_topics(topics),
-                Err(failure) => {
-                    lags.truncate(before);
-                    Group::default()
-                        .with_error_code(failure.code.code())
-                        .with_error_message(failure.text())
-                }
+                Err(failure) => Group::default()
+                    .with_error_code(failure.code.code())
+                    .with_error_message(failure.text()),
             };
             groups.push(answer.with_group_id(id));
         }
-        DescribeShareGroupOffsetsResponse {
-            message: Response::default().with_groups(groups),
-            lags,
-        }
+        DescribeShareGroupOffsetsResponse::default().with_groups(groups)
     }
 
     async fn share_offsets(
         &self,
         call: &Call<'_>,
         group: DescribeShareGroupOffsetsRequestGroup,
-        lags: &mut Vec<i64>,
     ) -> Result<Vec<Topic>, Failure> {
         call.access.group(Operation::Describe, &group.group_id)?;
         let is_listing = group.topics.is_none();
@@ -68,7 +58,7 @@ impl Broker {
             let topic = topic.filter(|_| denied.is_none());
             let mut answers = Vec::with_capacity(partitions.len());
             for partition in partitions {
-                let (answer, lag) = match topic {
+                let answer = match topic {
                     Some(topic) => {
                         self.share_offset(ShareKey {
                             group: id.clone(),
@@ -77,15 +67,11 @@ impl Broker {
                         })
                         .await
                     }
-                    None => (
-                        denied
-                            .clone()
-                            .map_or_else(|| without_offset(partition), |it| refused(partition, it)),
-                        UNKNOWN,
-                    ),
+                    None => denied
+                        .clone()
+                        .map_or_else(|| without_offset(partition), |it| refused(partition, it)),
                 };
                 answers.push(answer);
-                lags.push(lag);
             }
             let topic = Topic::default().with_topic_id(topic.unwrap_or(TopicId::ZERO).0);
             topics.push(
@@ -124,16 +110,13 @@ impl Broker {
         Ok(requested.collect())
     }
 
-    async fn share_offset(&self, key: ShareKey) -> (Partition, i64) {
+    async fn share_offset(&self, key: ShareKey) -> Partition {
         match self.coordinator.find_share_summary(&key).await {
-            Ok(summary) => {
-                let answer = without_offset(key.partition).with_start_offset(summary.start);
-                (
-                    answer.with_leader_epoch(summary.leader_epoch),
-                    self.share_lag(&key, &summary).await,
-                )
-            }
-            Err(error) => (refused(key.partition, error.into()), UNKNOWN),
+            Ok(summary) => without_offset(key.partition)
+                .with_start_offset(summary.start)
+                .with_leader_epoch(summary.leader_epoch)
+                .with_lag(self.share_lag(&key, &summary).await),
+            Err(error) => refused(key.partition, error.into()),
         }
     }
 
@@ -158,6 +141,7 @@ fn without_offset(partition: i32) -> Partition {
     Partition::default()
         .with_partition_index(partition)
         .with_start_offset(UNKNOWN)
+        .with_lag(UNKNOWN)
 }
 
 fn refused(partition: i32, failure: Failure) -> Partition {

@@ -39,14 +39,14 @@ impl Broker {
         let isolation = isolation(request.isolation_level);
         let replica = request.replica_id.0;
         let mut topics: Vec<ListOffsetsTopicResponse> = Vec::with_capacity(request.topics.len());
-        let duplicated = duplicates(&request.message.topics);
+        let duplicated = duplicates(&request.topics);
         // Kafka validates the isolation level only if the client may describe some topic.
         let sees_none = !request
             .topics
             .iter()
             .any(|topic| call.access.can_describe(Resource::topic(&topic.name)));
         let mut reported = BTreeSet::new();
-        for topic in request.message.topics {
+        for topic in request.topics {
             let name = &topic.name;
             if (isolation.is_ok() || sees_none)
                 && let Err(failure) = call.access.topic(Operation::Describe, name)
@@ -99,9 +99,7 @@ impl Broker {
                 None => topics.push(topic_response(topic.name, partitions)),
             }
         }
-        kafka_protocol::messages::ListOffsetsResponse::default()
-            .with_topics(topics)
-            .into()
+        ListOffsetsResponse::default().with_topics(topics)
     }
 
     async fn offset_at(

@@ -35,19 +35,12 @@ impl Broker {
         call: &Call<'_>,
         request: OffsetCommitRequest,
     ) -> OffsetCommitResponse {
-        let OffsetCommitRequest {
-            message: request,
-            topic_ids,
-        } = request;
         let image = self.image();
         let mut results = TopicResults::default();
         let allowed = call.access.group(Operation::Read, &request.group_id);
-        let ids = topic_ids
-            .into_iter()
-            .map(TopicId)
-            .chain(std::iter::repeat(TopicId::ZERO));
         let mut topics = Vec::with_capacity(request.topics.len());
-        for (topic, id) in request.topics.iter().zip(ids) {
+        for topic in &request.topics {
+            let id = TopicId(topic.topic_id);
             let known = allowed.clone().and_then(|()| {
                 if call.version >= TOPIC_IDS_SINCE {
                     call.access.of_id(Operation::Read, &image, id)

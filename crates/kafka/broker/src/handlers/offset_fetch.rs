@@ -38,10 +38,9 @@ impl Broker {
         request: OffsetFetchRequest,
     ) -> OffsetFetchResponse {
         let first = request
-            .message
             .groups
             .first()
-            .map_or(&request.message.group_id, |group| &group.group_id);
+            .map_or(&request.group_id, |group| &group.group_id);
         let shutdown = self.runtime.tasks.shutdown();
         tokio::select! {
             biased;
@@ -87,7 +86,6 @@ impl Broker {
         if call.version >= BATCHED_SINCE {
             return self.batched_offsets(call, request);
         }
-        let request = request.message;
         let topics = request.topics.map(|topics| {
             let topics = topics.into_iter();
             topics
@@ -127,13 +125,8 @@ impl Broker {
 
     /// Handles the versions with several groups per request.
     fn batched_offsets(&self, call: &Call<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
-        let OffsetFetchRequest {
-            message: request,
-            topic_ids,
-        } = request;
         let image = self.image();
-        let ids = topic_ids.into_iter().chain(std::iter::repeat(Vec::new()));
-        let groups = request.groups.into_iter().zip(ids).map(|(group, ids)| {
+        let groups = request.groups.into_iter().map(|group| {
             let mut fetch = FetchRequest {
                 group: group.group_id.to_string(),
                 member: group
@@ -146,7 +139,7 @@ impl Broker {
                 return with_topic_ids(&image, self.group_offsets(call, group.group_id, fetch));
             };
             let (known, unknown) = if call.version >= TOPIC_IDS_SINCE {
-                resolve_topic_ids(&image, topics, &ids)
+                resolve_topic_ids(&image, topics)
             } else {
                 (topics, Vec::new())
             };
@@ -218,15 +211,14 @@ impl Broker {
 fn resolve_topic_ids(
     image: &Image,
     topics: Vec<OffsetFetchRequestTopics>,
-    ids: &[uuid::Uuid],
 ) -> (
     Vec<OffsetFetchRequestTopics>,
     Vec<OffsetFetchResponseTopics>,
 ) {
     let mut known = Vec::new();
     let mut unknown = Vec::new();
-    for (topic, id) in topics.into_iter().zip(ids) {
-        match image.topic(TopicId(*id)) {
+    for topic in topics {
+        match image.topic(TopicId(topic.topic_id)) {
             Some(found) => known.push(topic.with_name(TopicName(found.name.to_string().into()))),
             None => {
                 let none = without_offsets(ByTopic {
@@ -234,7 +226,8 @@ fn resolve_topic_ids(
                     partitions: topic.partition_indexes,
                 });
                 unknown.push(
-                    batched_result(none, ResponseError::UnknownTopicId.code()).with_topic_id(*id),
+                    batched_result(none, ResponseError::UnknownTopicId.code())
+                        .with_topic_id(topic.topic_id),
                 );
             }
         }

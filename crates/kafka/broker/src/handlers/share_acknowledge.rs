@@ -157,10 +157,9 @@ impl Broker {
         request: ShareAcknowledgeRequest,
     ) -> ShareAcknowledgeResponse {
         let refused = |failure: Failure| {
-            let code = failure.code.code();
-            let message =
-                kafka_protocol::messages::ShareAcknowledgeResponse::default().with_error_code(code);
-            ShareAcknowledgeResponse::from(message.with_error_message(failure.text()))
+            ShareAcknowledgeResponse::default()
+                .with_error_code(failure.code.code())
+                .with_error_message(failure.text())
         };
         let member = match Member::of(
             call,
@@ -181,12 +180,9 @@ impl Broker {
         if epoch == FINAL_EPOCH {
             self.end_share_session(&member).await;
         }
-        let acquisition_lock_timeout_ms = i32::try_from(options.limits.lock_ms).unwrap_or(i32::MAX);
-        let message = self.acknowledge_response(call, acknowledged);
-        ShareAcknowledgeResponse {
-            message,
-            acquisition_lock_timeout_ms,
-        }
+        let lock_ms = i32::try_from(options.limits.lock_ms).unwrap_or(i32::MAX);
+        self.acknowledge_response(call, acknowledged)
+            .with_acquisition_lock_timeout_ms(lock_ms)
     }
 
     /// Applies all acknowledgements, and returns after they are stored.
@@ -289,7 +285,7 @@ impl Broker {
         &self,
         call: &Call<'_>,
         acknowledged: BTreeMap<Partition, Result<(), Failure>>,
-    ) -> kafka_protocol::messages::ShareAcknowledgeResponse {
+    ) -> ShareAcknowledgeResponse {
         let image = self.image();
         let mut topics = Vec::<ShareAcknowledgeTopicResponse>::new();
         let mut endpoints = BTreeMap::new();
@@ -316,7 +312,7 @@ impl Broker {
             }
         }
         let endpoints = endpoints.into_values().collect();
-        kafka_protocol::messages::ShareAcknowledgeResponse::default()
+        ShareAcknowledgeResponse::default()
             .with_responses(topics)
             .with_node_endpoints(endpoints)
     }

@@ -501,17 +501,12 @@ mod tests {
     #[test]
     fn a_lock_renewal_must_fetch_no_records() {
         for (records, is_refused) in [(0, false), (1, true), (-1, true)] {
-            let mut request = ShareFetchRequest {
-                is_renew_ack: true,
-                ..ShareFetchRequest::default()
-            };
-            let limits = &mut request.message;
-            (
-                limits.max_wait_ms,
-                limits.min_bytes,
-                limits.max_bytes,
-                limits.max_records,
-            ) = (0, 0, 0, records);
+            let request = ShareFetchRequest::default()
+                .with_is_renew_ack(true)
+                .with_max_wait_ms(0)
+                .with_min_bytes(0)
+                .with_max_bytes(0)
+                .with_max_records(records);
             let refused = check_renewal(&request).err().map(|failure| failure.code);
             assert_eq!(
                 refused,

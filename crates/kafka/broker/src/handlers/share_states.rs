@@ -76,21 +76,19 @@ impl Broker {
         call: &Call<'_>,
         request: WriteShareGroupStateRequest,
     ) -> WriteShareGroupStateResponse {
-        let WriteShareGroupStateRequest { message, complete } = request;
-        let mut complete = complete.into_iter().chain(std::iter::repeat(-1));
-        let topics = message.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.into_iter().zip(complete.by_ref());
-            (topic.topic_id, partitions.collect())
-        });
+        let topics = request
+            .topics
+            .into_iter()
+            .map(|topic| (topic.topic_id, topic.partitions));
         let results = for_each_partition(
             call,
-            &message.group_id,
+            &request.group_id,
             topics,
-            |(partition, _)| partition.partition,
-            |key, (requested, complete)| async move {
+            |partition| partition.partition,
+            |key, requested| async move {
                 check_partition_index(&key)?;
                 self.coordinator
-                    .write_share(&key, &write_state(&requested, complete)?)
+                    .write_share(&key, &write_state(&requested)?)
                     .await?;
                 self.check_share_partition(&key)
             },
@@ -105,10 +103,7 @@ impl Broker {
                 .with_topic_id(topic)
                 .with_partitions(partitions.collect())
         });
-        let results = results.collect();
-        kafka_protocol::messages::WriteShareGroupStateResponse::default()
-            .with_results(results)
-            .into()
+        WriteShareGroupStateResponse::default().with_results(results.collect())
     }
 
     /// Deletes states on request. States of deleted topics are deleted automatically.
@@ -192,14 +187,13 @@ impl Broker {
         call: &Call<'_>,
         request: ReadShareGroupStateSummaryRequest,
     ) -> ReadShareGroupStateSummaryResponse {
-        let message = request.message;
-        let topics = message
+        let topics = request
             .topics
             .into_iter()
             .map(|topic| (topic.topic_id, topic.partitions));
         let results = for_each_partition(
             call,
-            &message.group_id,
+            &request.group_id,
             topics,
             |partition| partition.partition,
             |key, _| async move {
@@ -207,16 +201,15 @@ impl Broker {
                 Ok(self.coordinator.share_summary(&key)?)
             },
         );
-        let mut complete = Vec::new();
         let results = results.await.into_iter().map(|(topic, partitions)| {
             let partitions = partitions.into_iter().map(|(partition, outcome)| {
-                complete.push(outcome.as_ref().map_or(-1, |summary| summary.complete));
                 let result = summary::PartitionResult::default().with_partition(partition);
                 match outcome {
                     Ok(summary) => result
                         .with_state_epoch(summary.state_epoch)
                         .with_leader_epoch(summary.leader_epoch)
-                        .with_start_offset(summary.start),
+                        .with_start_offset(summary.start)
+                        .with_delivery_complete_count(summary.complete),
                     Err(failure) => result
                         .with_error_code(failure.code.code())
                         .with_error_message(failure.text()),
@@ -226,10 +219,7 @@ impl Broker {
                 .with_topic_id(topic)
                 .with_partitions(partitions.collect())
         });
-        let results = results.collect();
-        let message = kafka_protocol::messages::ReadShareGroupStateSummaryResponse::default()
-            .with_results(results);
-        ReadShareGroupStateSummaryResponse { message, complete }
+        ReadShareGroupStateSummaryResponse::default().with_results(results.collect())
     }
 
     /// Checks that this broker stores the state of the share partition, and that the partition
@@ -321,10 +311,7 @@ fn refusal(failure: Option<Failure>) -> (i16, Option<StrBytes>) {
     failure.map_or((0, None), |failure| (failure.code.code(), failure.text()))
 }
 
-fn write_state(
-    requested: &write_request::PartitionData,
-    complete: i32,
-) -> Result<WriteState, Failure> {
+fn write_state(requested: &write_request::PartitionData) -> Result<WriteState, Failure> {
     let batch = |batch: &write_request::StateBatch| {
         let first = batch.first_offset;
         let last = batch.last_offset;
@@ -350,7 +337,7 @@ fn write_state(
         state_epoch: requested.state_epoch,
         leader_epoch: requested.leader_epoch,
         start: requested.start_offset,
-        complete,
+        complete: requested.delivery_complete_count,
         batches: requested
             .state_batches
             .iter()

@@ -53,7 +53,7 @@ impl Broker {
             instance: request
                 .group_instance_id
                 .map(|instance| instance.to_string()),
-            generation: request.generation_id,
+            generation: request.generation_id_or_member_epoch,
             has_member_epoch: true,
             retention_ms: None,
             topics: known

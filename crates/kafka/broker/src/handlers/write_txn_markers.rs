@@ -38,28 +38,16 @@ impl Broker {
     ) -> WriteTxnMarkersResponse {
         let mut results = Results::new();
         // Markers are written sequentially, because two markers of one producer must stay in order.
-        let versions = request
-            .transaction_versions
-            .into_iter()
-            .map(marker_version)
-            .chain(std::iter::repeat(Version::Classic));
-        for (marker, version) in request.message.markers.into_iter().zip(versions) {
-            self.write_one(call, marker, version, &mut results).await;
+        for marker in request.markers {
+            self.write_one(call, marker, &mut results).await;
         }
         let markers = results.into_iter().map(marker_result).collect();
-        kafka_protocol::messages::WriteTxnMarkersResponse::default()
-            .with_markers(markers)
-            .into()
+        WriteTxnMarkersResponse::default().with_markers(markers)
     }
 
     /// Writes a marker to its partitions in parallel.
-    async fn write_one(
-        &self,
-        call: &Call<'_>,
-        request: WritableTxnMarker,
-        version: Version,
-        results: &mut Results,
-    ) {
+    async fn write_one(&self, call: &Call<'_>, request: WritableTxnMarker, results: &mut Results) {
+        let version = marker_version(request.transaction_version);
         let marker = Marker {
             producer: ProducerId(request.producer_id.0),
             epoch: ProducerEpoch(request.producer_epoch),

@@ -19,7 +19,6 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use millstream_protocol::ResponseError;
-use millstream_protocol::messages as later;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -381,18 +380,15 @@ async fn offsets_are_committed_by_the_topics_id() {
             .with_committed_offset(5)
             .with_committed_metadata(Some("m".into()))
     };
-    let topic = || {
+    let topic = |id| {
         offset_commit_request::OffsetCommitRequestTopic::default()
+            .with_topic_id(id)
             .with_partitions(vec![partition(0), partition(9)])
     };
-    let message = OffsetCommitRequest::default()
+    let request = OffsetCommitRequest::default()
         .with_group_id(kafka_protocol::messages::GroupId("g".into()))
         .with_generation_id_or_member_epoch(-1)
-        .with_topics(vec![topic(), topic()]);
-    let request = later::OffsetCommitRequest {
-        message,
-        topic_ids: vec![node.topic_id("t"), Uuid::from_u128(9)],
-    };
+        .with_topics(vec![topic(node.topic_id("t")), topic(Uuid::from_u128(9))]);
     let codes = async || {
         let answer = node.ask(10, &request).await;
         let of = |topic: &kafka_protocol::messages::offset_commit_response::OffsetCommitResponseTopic| {

@@ -11,7 +11,6 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
 };
 use millstream_metadata::{Decision, PartitionChange, Record};
 use millstream_protocol::ResponseError as E;
-use millstream_protocol::messages as later;
 use millstream_record::split;
 use millstream_types::{LeaderEpoch, PartitionIndex, TopicId};
 use std::time::Duration;
@@ -349,10 +348,7 @@ async fn offsets_are_listed_by_time_and_by_end() {
     for (epoch, code) in [(0, 0), (7, E::UnknownLeaderEpoch.code())] {
         let mut known_by = list(waits_for_upload);
         known_by.topics[0].partitions[0].current_leader_epoch = epoch;
-        let found = node
-            .ask(11, &later::ListOffsetsRequest::from(known_by))
-            .await
-            .message;
+        let found = node.ask(11, &known_by).await;
         assert_eq!(
             (
                 found.topics[0].partitions[0].error_code,

@@ -24,7 +24,6 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use millstream_protocol::ResponseError as E;
-use millstream_protocol::messages as later;
 use millstream_types::TopicId;
 
 fn join_heartbeat(member: &str) -> ShareGroupHeartbeatRequest {
@@ -51,17 +50,14 @@ async fn offsets(node: &Node, topics: Option<Vec<i32>>) -> Vec<(i64, i64, i16)> 
         .with_group_id(group())
         .with_topics(topics.map(|all| vec![topic(all)]));
     let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![requested]);
-    let answer = node
-        .ask(1, &later::DescribeShareGroupOffsetsRequest::from(request))
-        .await;
+    let answer = node.ask(1, &request).await;
     assert_eq!(answer.groups[0].error_code, 0);
     let partitions = answer.groups[0]
         .topics
         .iter()
         .flat_map(|topic| &topic.partitions);
     partitions
-        .zip(&answer.lags)
-        .map(|(one, lag)| (one.start_offset, *lag, one.error_code))
+        .map(|one| (one.start_offset, one.lag, one.error_code))
         .collect()
 }
 

@@ -181,7 +181,7 @@ impl Node {
             .with_group_id(GroupId(GROUP.into()))
             .with_producer_id(WireProducer(producer.id))
             .with_producer_epoch(producer.epoch)
-            .with_generation_id(-1)
+            .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![topic]);
         self.ask(version, &request).await.topics[0].partitions[0].error_code
     }

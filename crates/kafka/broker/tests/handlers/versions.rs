@@ -41,7 +41,6 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Request;
 use millstream_net::{Answer, ConnectionContext, Frame, Handler};
-use millstream_protocol::messages as later;
 use millstream_protocol::{ApiKey, ResponseError, SERVED, decode_response, supported};
 
 /// Tested APIs, and requests without a response.
@@ -105,14 +104,14 @@ async fn shared(node: &Node, seen: &mut Coverage, id: uuid::Uuid) {
         let request = known::ShareFetchRequest::default()
             .with_group_id(group())
             .with_member_id(Some("m".into()));
-        later::ShareFetchRequest::from(request.with_max_bytes(1_000).with_topics(vec![topic]))
+        request.with_max_bytes(1_000).with_topics(vec![topic])
     })
     .await;
     every(node, seen, |_| {
         let request = known::ShareAcknowledgeRequest::default()
             .with_group_id(group())
             .with_member_id(Some("m".into()));
-        later::ShareAcknowledgeRequest::from(request.with_share_session_epoch(-1))
+        request.with_share_session_epoch(-1)
     })
     .await;
     every(node, seen, |_| {
@@ -141,7 +140,7 @@ async fn shared(node: &Node, seen: &mut Coverage, id: uuid::Uuid) {
         let request = known::WriteShareGroupStateRequest::default()
             .with_group_id("g".into())
             .with_topics(topics);
-        later::WriteShareGroupStateRequest::from(request)
+        request
     })
     .await;
     every(node, seen, |_| {
@@ -150,7 +149,7 @@ async fn shared(node: &Node, seen: &mut Coverage, id: uuid::Uuid) {
             .with_topic_id(id);
         let topics = vec![topic.with_partitions(vec![partition])];
         let request = known::ReadShareGroupStateSummaryRequest::default().with_group_id("g".into());
-        later::ReadShareGroupStateSummaryRequest::from(request.with_topics(topics))
+        request.with_topics(topics)
     })
     .await;
     every(node, seen, |_| {
@@ -206,7 +205,7 @@ async fn log(node: &Node, seen: &mut Coverage, id: uuid::Uuid) {
         let topic = list_offsets_request::ListOffsetsTopic::default()
             .with_name(topic_name("t"))
             .with_partitions(vec![partition]);
-        later::ListOffsetsRequest::from(ListOffsetsRequest::default().with_topics(vec![topic]))
+        ListOffsetsRequest::default().with_topics(vec![topic])
     })
     .await;
     every(node, seen, |_| {
@@ -296,7 +295,7 @@ async fn shares(node: &Node, seen: &mut Coverage) {
             describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup::default();
         let request = DescribeShareGroupOffsetsRequest::default()
             .with_groups(vec![group.with_group_id(id())]);
-        later::DescribeShareGroupOffsetsRequest::from(request)
+        request
     })
     .await;
     every(node, seen, |_| {
@@ -325,14 +324,11 @@ async fn offsets(node: &Node, seen: &mut Coverage) {
         let partition = offset_commit_request::OffsetCommitRequestPartition::default();
         let topic = offset_commit_request::OffsetCommitRequestTopic::default()
             .with_name(topic_name("t"))
+            .with_topic_id(node.topic_id("t"))
             .with_partitions(vec![partition]);
-        let message = OffsetCommitRequest::default()
+        OffsetCommitRequest::default()
             .with_group_id(id())
-            .with_topics(vec![topic]);
-        later::OffsetCommitRequest {
-            message,
-            topic_ids: vec![node.topic_id("t")],
-        }
+            .with_topics(vec![topic])
     })
     .await;
     every(node, seen, |version| match version {
@@ -343,13 +339,12 @@ async fn offsets(node: &Node, seen: &mut Coverage) {
             OffsetFetchRequest::default()
                 .with_group_id(id())
                 .with_topics(Some(vec![topic]))
-                .into()
         }
         _ => {
             let group = offset_fetch_request::OffsetFetchRequestGroup::default()
                 .with_group_id(id())
                 .with_topics(None);
-            later::OffsetFetchRequest::from(OffsetFetchRequest::default().with_groups(vec![group]))
+            OffsetFetchRequest::default().with_groups(vec![group])
         }
     })
     .await;
@@ -405,7 +400,7 @@ async fn admin(node: &Node, seen: &mut Coverage) {
     .await;
     every(node, seen, |_| DescribeClusterRequest::default()).await;
     every(node, seen, |_| {
-        later::DescribeLogDirsRequest::from(DescribeLogDirsRequest::default().with_topics(None))
+        DescribeLogDirsRequest::default().with_topics(None)
     })
     .await;
 }
@@ -560,9 +555,7 @@ async fn transactions(node: &Node, seen: &mut Coverage) {
             .with_partition_indexes(vec![0]);
         let marker =
             write_txn_markers_request::WritableTxnMarker::default().with_topics(vec![topic]);
-        later::WriteTxnMarkersRequest::from(
-            WriteTxnMarkersRequest::default().with_markers(vec![marker]),
-        )
+        WriteTxnMarkersRequest::default().with_markers(vec![marker])
     })
     .await;
     every(node, seen, |_| {

@@ -9,8 +9,6 @@ use kafka_protocol::messages::ShareFetchResponse;
 use kafka_protocol::messages::share_fetch_response::{PartitionData, ShareFetchableTopicResponse};
 
 const MESSAGE: &str = "ShareFetchResponse";
-/// Codec version for the nested structs, which are the same in later versions.
-const NESTED_VERSION: i16 = 1;
 /// Capacity reserved for the header and for each partition. It fits most of them, so the buffer
 /// rarely grows.
 const FIXED_BYTES: usize = 64;
@@ -145,8 +143,7 @@ impl ShareWriter<'_> {
             version,
             reason: error.to_string(),
         };
-        one.encode(&mut self.writer.buffer, NESTED_VERSION)
-            .map_err(failed)
+        one.encode(&mut self.writer.buffer, version).map_err(failed)
     }
 }
 
