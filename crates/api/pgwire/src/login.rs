@@ -132,7 +132,7 @@ impl Login<'_> {
         self.writer.send(&request)?;
         self.writer.flush().await?;
         match self.reader.next(LOGIN_BYTES_MAX).await? {
-            (b'p', body) => Ok(body),
+            (b'p', body) => Ok(body.freeze()),
             _ => Err(Error::protocol(
                 "the client did not answer the request to log in",
             )),

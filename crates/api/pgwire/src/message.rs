@@ -1,38 +1,47 @@
-//! Decodes the messages of a client.
+//! Decodes the messages of a client with `pgwire`, and makes the checks that it lacks.
 
 use crate::error::{Error, code};
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
+use pgwire::messages::DecodeContext;
+pub(crate) use pgwire::messages::PgWireFrontendMessage as Message;
+use std::ffi::CStr;
 
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Message {
-    Query(String),
-    Parse {
-        name: String,
-        sql: String,
-        types: Vec<u32>,
-    },
-    Bind(Bind),
-    Describe(Target),
-    /// A limit of zero stands for all rows.
-    Execute {
-        portal: String,
-        rows_max: u64,
-    },
-    Close(Target),
-    Flush,
-    Sync,
-    CopyData(Bytes),
-    CopyDone,
-    CopyFail(String),
+pub(crate) const PARSE: u8 = b'P';
+pub(crate) const QUERY: u8 = b'Q';
+pub(crate) const SYNC: u8 = b'S';
+pub(crate) const TERMINATE: u8 = b'X';
+
+/// Decodes a message after the login. The reader has checked its size.
+pub(crate) fn decode(tag: u8, body: BytesMut) -> Result<Message, Error> {
+    match tag {
+        QUERY => decode_body(body, 1).map(Message::Query),
+        PARSE => decode_body(body, 2).map(Message::Parse),
+        b'B' => decode_body(body, 2).map(Message::Bind),
+        b'D' => decode_body(body, 1).map(Message::Describe),
+        b'E' => decode_body(body, 1).map(Message::Execute),
+        b'C' => decode_body(body, 1).map(Message::Close),
+        b'd' => decode_body(body, 0).map(Message::CopyData),
+        b'c' => decode_body(body, 0).map(Message::CopyDone),
+        b'f' => decode_body(body, 1).map(Message::CopyFail),
+        b'H' => decode_body(body, 0).map(Message::Flush),
+        SYNC => decode_body(body, 0).map(Message::Sync),
+        _ => Err(Error::protocol(&format!(
+            "messages of type {:?} are not supported",
+            char::from(tag)
+        ))),
+    }
 }
 
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Bind {
-    pub(crate) portal: String,
-    pub(crate) statement: String,
-    pub(crate) value_formats: Formats,
-    pub(crate) values: Vec<Option<Bytes>>,
-    pub(crate) result_formats: Formats,
+/// Decodes a body that starts with `texts` strings. They are checked first, because `pgwire` takes a
+/// string without an end for an empty one, and replaces bytes that are not UTF-8: an INSERT would
+/// then store other text than the client sent.
+fn decode_body<M: pgwire::messages::Message>(mut body: BytesMut, texts: usize) -> Result<M, Error> {
+    let mut start = 0;
+    for _ in 0..texts {
+        start += first_text(&body[start..])?.len() + 1;
+    }
+    let length_field = body.len() + 4;
+    M::decode_body(&mut body, length_field, &DecodeContext::default()).map_err(|_| truncated())
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -41,12 +50,31 @@ pub(crate) enum Target {
     Portal(String),
 }
 
+impl Target {
+    pub(crate) fn new(kind: u8, name: Option<String>) -> Result<Self, Error> {
+        match kind {
+            b'S' => Ok(Self::Statement(name.unwrap_or_default())),
+            b'P' => Ok(Self::Portal(name.unwrap_or_default())),
+            _ => Err(Error::protocol(
+                "a message names neither a statement nor a portal",
+            )),
+        }
+    }
+}
+
 /// Format codes of values (true means binary). An empty list means text, a single code applies to
 /// all values, and otherwise each value has its own.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Formats(Vec<bool>);
 
 impl Formats {
+    pub(crate) fn new(codes: &[i16]) -> Result<Self, Error> {
+        if codes.iter().any(|code| !matches!(code, 0 | 1)) {
+            return Err(Error::protocol("a format is neither text nor binary"));
+        }
+        Ok(Self(codes.iter().map(|code| *code == 1).collect()))
+    }
+
     pub(crate) fn all(is_binary: bool) -> Self {
         Self(vec![is_binary])
     }
@@ -69,49 +97,6 @@ impl Formats {
     }
 }
 
-impl Message {
-    pub(crate) const PARSE: u8 = b'P';
-    pub(crate) const QUERY: u8 = b'Q';
-    pub(crate) const SYNC: u8 = b'S';
-    pub(crate) const TERMINATE: u8 = b'X';
-
-    pub(crate) fn decode(tag: u8, body: Bytes) -> Result<Self, Error> {
-        let body = &mut Fields(body);
-        Ok(match tag {
-            Self::QUERY => Self::Query(body.text()?),
-            Self::PARSE => Self::Parse {
-                name: body.text()?,
-                sql: body.text()?,
-                types: body.list(Fields::uint32)?,
-            },
-            b'B' => Self::Bind(Bind {
-                portal: body.text()?,
-                statement: body.text()?,
-                value_formats: body.formats()?,
-                values: body.list(Fields::value)?,
-                result_formats: body.formats()?,
-            }),
-            b'D' => Self::Describe(body.target()?),
-            b'E' => Self::Execute {
-                portal: body.text()?,
-                rows_max: body.int32()?.try_into().unwrap_or(0),
-            },
-            b'C' => Self::Close(body.target()?),
-            b'd' => Self::CopyData(body.0.clone()),
-            b'c' => Self::CopyDone,
-            b'f' => Self::CopyFail(body.text()?),
-            b'H' => Self::Flush,
-            Self::SYNC => Self::Sync,
-            _ => {
-                return Err(Error::protocol(&format!(
-                    "messages of type {:?} are not supported",
-                    char::from(tag)
-                )));
-            }
-        })
-    }
-}
-
 /// Unread fields of a message.
 pub(crate) struct Fields(pub(crate) Bytes);
 
@@ -125,18 +110,9 @@ impl Fields {
     }
 
     pub(crate) fn text(&mut self) -> Result<String, Error> {
-        let length = self
-            .0
-            .iter()
-            .position(|byte| *byte == 0)
-            .ok_or_else(truncated)?;
-        let text = String::from_utf8(self.0.split_to(length + 1)[..length].to_vec());
-        text.map_err(|_| {
-            Error::new(
-                code::NOT_IN_ENCODING,
-                "a message has text that is not UTF-8; send UTF-8",
-            )
-        })
+        let text = first_text(&self.0)?.to_owned();
+        self.0.advance(text.len() + 1);
+        Ok(text)
     }
 
     /// Reads a length-prefixed value. A negative length stands for null.
@@ -147,30 +123,17 @@ impl Fields {
             Err(_) => Ok(None),
         }
     }
+}
 
-    fn list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
-        (0..self.0.try_get_u16().map_err(|_| truncated())?)
-            .map(|_| item(self))
-            .collect()
-    }
-
-    fn formats(&mut self) -> Result<Formats, Error> {
-        let format = |fields: &mut Self| match fields.0.try_get_u16() {
-            Ok(format @ (0 | 1)) => Ok(format == 1),
-            _ => Err(Error::protocol("a format is neither text nor binary")),
-        };
-        self.list(format).map(Formats)
-    }
-
-    fn target(&mut self) -> Result<Target, Error> {
-        match self.0.try_get_u8() {
-            Ok(b'S') => self.text().map(Target::Statement),
-            Ok(b'P') => self.text().map(Target::Portal),
-            _ => Err(Error::protocol(
-                "a message names neither a statement nor a portal",
-            )),
-        }
-    }
+/// Returns the string before the first zero byte.
+fn first_text(bytes: &[u8]) -> Result<&str, Error> {
+    let text = CStr::from_bytes_until_nul(bytes).map_err(|_| truncated())?;
+    text.to_str().map_err(|_| {
+        Error::new(
+            code::NOT_IN_ENCODING,
+            "a message has text that is not UTF-8; send UTF-8",
+        )
+    })
 }
 
 fn truncated() -> Error {

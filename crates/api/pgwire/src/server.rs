@@ -3,7 +3,7 @@
 use crate::Hello;
 use crate::error::{Error, code};
 use crate::login::{Login, random};
-use crate::message::{Fields, Message};
+use crate::message::{self, Fields};
 use crate::negotiation::CANCEL_REQUEST;
 use crate::session::Session;
 use crate::settings::Settings;
@@ -131,16 +131,16 @@ impl Server {
     ) -> Result<(), Error> {
         loop {
             let (tag, body) = reader.next(MESSAGE_BYTES_MAX).await?;
-            if tag == Message::TERMINATE {
+            if tag == message::TERMINATE {
                 return Ok(());
             }
             caller
                 .require_valid_credentials()
                 .map_err(|_| login_ended())?;
-            session.is_sync_next = reader.next_tag() == Some(Message::SYNC);
+            session.is_sync_next = reader.next_tag() == Some(message::SYNC);
             let timeout = session.statement_timeout();
             let handle = async {
-                if matches!(tag, Message::QUERY | Message::PARSE) {
+                if matches!(tag, message::QUERY | message::PARSE) {
                     self.statements.other_nodes().catch_up().await;
                 }
                 session.handle(tag, body).await

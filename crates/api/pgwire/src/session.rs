@@ -18,12 +18,12 @@ use self::statement::Statement;
 use self::transfer::Upload;
 use crate::catalog::PostgresFrontend;
 use crate::error::{Error, code};
-use crate::message::{Formats, Message};
+use crate::message::{self, Formats, Message, Target};
 use crate::search_path::SearchPath;
 use crate::settings::{SavedSettings, Settings};
 use crate::values::Column;
 use crate::wire::Writer;
-use bytes::Bytes;
+use bytes::BytesMut;
 use millstream_sql::{Command, Outcome, Parameter, Request, split_statements};
 use millstream_statements::{Connection, Savepoint, Transaction};
 use pgwire::messages::extendedquery::PortalSuspended;
@@ -117,25 +117,36 @@ impl<'a> Session<'a> {
 
     /// Handles one message. Dropping the future cancels its statement. [`Self::finish_message`]
     /// must follow in either case.
-    pub(crate) async fn handle(&mut self, tag: u8, body: Bytes) -> Result<(), Error> {
+    pub(crate) async fn handle(&mut self, tag: u8, body: BytesMut) -> Result<(), Error> {
         if self.is_skipping {
             return Ok(());
         }
-        let message = Message::decode(tag, body)?;
+        let message = message::decode(tag, body)?;
         if let Some(upload) = self.upload.take() {
             return self.receive(upload, message).await;
         }
         match message {
-            Message::Query(text) => self.query(&text).await,
-            Message::Parse { name, sql, types } => self.parse(name, &sql, &types).await,
+            Message::Query(query) => self.query(&query.query).await,
+            Message::Parse(parse) => {
+                let name = parse.name.unwrap_or_default();
+                self.parse(name, &parse.query, &parse.type_oids).await
+            }
             Message::Bind(bind) => self.bind(bind),
-            Message::Describe(target) => self.describe(target).await,
-            Message::Execute { portal, rows_max } => self.execute(portal, rows_max).await,
-            Message::Close(target) => self.close(&target),
-            Message::Flush => self.writer.flush().await,
-            Message::Sync => self.commit_implicit().await,
-            // A client goes on sending the data of a failed COPY.
-            Message::CopyData(_) | Message::CopyDone | Message::CopyFail(_) => Ok(()),
+            Message::Describe(describe) => {
+                let target = Target::new(describe.target_type, describe.name)?;
+                self.describe(target).await
+            }
+            Message::Execute(execute) => {
+                // Zero stands for all rows.
+                let rows_max = execute.max_rows.try_into().unwrap_or(0);
+                self.execute(execute.name.unwrap_or_default(), rows_max)
+                    .await
+            }
+            Message::Close(close) => self.close(&Target::new(close.target_type, close.name)?),
+            Message::Flush(_) => self.writer.flush().await,
+            Message::Sync(_) => self.commit_implicit().await,
+            // Only the messages of COPY remain. A client goes on sending them after a failure.
+            _ => Ok(()),
         }
     }
 
@@ -145,7 +156,7 @@ impl<'a> Session<'a> {
         tag: u8,
         handled: Result<(), Error>,
     ) -> Result<(), Error> {
-        let is_simple = tag == Message::QUERY || self.script.is_some();
+        let is_simple = tag == message::QUERY || self.script.is_some();
         match self.with_commit_outcome(handled) {
             Ok(()) => {}
             Err(error) if error.is_fatal => return Err(error),
@@ -164,7 +175,7 @@ impl<'a> Session<'a> {
             return self.writer.flush().await;
         }
         self.script = None;
-        if tag == Message::SYNC || (is_simple && !self.is_skipping) {
+        if tag == message::SYNC || (is_simple && !self.is_skipping) {
             self.is_skipping = false;
             return self.ready().await;
         }

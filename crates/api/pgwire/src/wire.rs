@@ -1,7 +1,7 @@
 //! Buffered messages in both directions. Reads and flushes are cancel safe.
 
 use crate::error::{Error, code};
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
 use pgwire::messages::Message;
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 use std::io;
@@ -48,13 +48,13 @@ pub(crate) struct Reader {
 
 impl Reader {
     /// Returns the type and the body of the next message.
-    pub(crate) async fn next(&mut self, bytes_max: usize) -> Result<(u8, Bytes), Error> {
+    pub(crate) async fn next(&mut self, bytes_max: usize) -> Result<(u8, BytesMut), Error> {
         loop {
             if let [tag, a, b, c, d, ref rest @ ..] = self.buffer[..] {
                 let length = body_length(u32::from_be_bytes([a, b, c, d]), bytes_max)?;
                 if rest.len() >= length {
                     self.buffer.advance(5);
-                    return Ok((tag, self.buffer.split_to(length).freeze()));
+                    return Ok((tag, self.buffer.split_to(length)));
                 }
             }
             self.fill().await?;

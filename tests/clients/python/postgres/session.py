@@ -73,6 +73,10 @@ whole_bind = b"\0\0\0\1\0\1\0\1\0\0\0\2ab\0\0"
 for malformed in [b"Q\x7f\xff\xff\xff", b"Q\0\0\0\1", message(b"?", b""), *(message(b"B", whole_bind[:cut]) for cut in range(len(whole_bind)))]:
     assert b"C08P01" in answer(STARTUP + malformed), malformed
 assert b"C08P01" in answer(b"GET ")
+for malformed in [message(b"Q", b"SELECT 1"), message(b"D", b""), message(b"C", b"X\0"), message(b"B", b"\0\0\0\1\0\2\0\0\0\0")]:
+    assert b"C08P01" in answer(STARTUP + malformed + end), malformed
+for latin1 in [message(b"Q", b"SELECT '\xe9'\0"), parse(b"SELECT '\xe9'")]:
+    assert b"C22021" in answer(STARTUP + latin1 + end), latin1
 assert b"C54000" in answer(STARTUP + parse(b"") + b"".join(message(b"B", b"p%d" % n + bytes(8)) for n in range(40)) + end)
 
 more = [Client(), Client()]

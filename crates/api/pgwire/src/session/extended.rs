@@ -6,15 +6,15 @@ use super::cursor::description;
 use super::statement::Statement;
 use super::{Response, Session};
 use crate::error::{Error, code};
-use crate::message::{Bind, Formats, Target};
+use crate::message::{Formats, Target};
 use crate::values::parameter::ParameterType;
 use crate::values::{Column, types};
 use bytes::Bytes;
 use millstream_sql::{Parameter, parameter_count, split_statements};
 use parking_lot::Mutex;
-use postgres_types::Type;
 use pgwire::messages::data::{NoData, ParameterDescription};
-use pgwire::messages::extendedquery::{BindComplete, CloseComplete, ParseComplete};
+use pgwire::messages::extendedquery::{Bind, BindComplete, CloseComplete, ParseComplete};
+use postgres_types::Type;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
@@ -73,13 +73,10 @@ impl Session<'_> {
     }
 
     pub(super) fn bind(&mut self, bind: Bind) -> Result<(), Error> {
-        let Bind {
-            portal,
-            statement,
-            value_formats,
-            values,
-            result_formats,
-        } = bind;
+        let value_formats = Formats::new(&bind.parameter_format_codes)?;
+        let result_formats = Formats::new(&bind.result_column_format_codes)?;
+        let values = bind.parameters;
+        let statement = bind.statement_name.unwrap_or_default();
         let prepared = self.prepared.get(&statement)?.clone();
         if values.len() != prepared.types.len() {
             let message = format!(
@@ -97,7 +94,7 @@ impl Session<'_> {
             .collect();
         let bytes = prepared.bytes + values.iter().flatten().map(Bytes::len).sum::<usize>();
         self.portals.insert(
-            portal,
+            bind.portal_name.unwrap_or_default(),
             Portal {
                 prepared,
                 value_formats,

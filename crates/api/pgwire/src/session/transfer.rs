@@ -93,13 +93,13 @@ impl Session<'_> {
     ) -> Result<(), Error> {
         let zone = self.settings.time_zone().unwrap_or(UTC).to_owned();
         match message {
-            Message::CopyData(data) => {
-                for part in data.chunks(PART_BYTES) {
+            Message::CopyData(copy) => {
+                for part in copy.data.chunks(PART_BYTES) {
                     let rows = upload.decoder.push(part)?;
                     upload.add(&rows, &zone).await?;
                 }
             }
-            Message::CopyDone => {
+            Message::CopyDone(_) => {
                 let rows = upload.decoder.finish()?;
                 upload.add(&rows, &zone).await?;
                 let count = upload.load.finish(&mut self.changes);
@@ -109,13 +109,14 @@ impl Session<'_> {
                 }
                 return self.continue_query().await;
             }
-            Message::CopyFail(reason) => {
+            Message::CopyFail(failure) => {
+                let reason = failure.message;
                 return Err(Error::new(
                     code::CANCELLED,
                     format!("the client has cancelled COPY, so no row was written: {reason}"),
                 ));
             }
-            Message::Flush | Message::Sync => {}
+            Message::Flush(_) | Message::Sync(_) => {}
             _ => {
                 return Err(Error::protocol(
                     "COPY FROM has received a message that is not its data",
