@@ -43,6 +43,7 @@ mod tokens;
 mod types;
 pub mod value_text;
 pub mod walk;
+pub mod windows;
 
 pub use as_of::as_of_versions;
 pub use bind::Targets;

@@ -454,7 +454,9 @@ pub(crate) fn base_session() -> Result<SessionState, DataFusionError> {
     session.set_extension(Arc::new(keys));
     let builder = SessionStateBuilder::new_with_default_features()
         .with_config(session)
-        .with_relation_planners(vec![Arc::new(crate::windows::WindowPlanner)])
+        .with_relation_planners(vec![Arc::new(
+            millstream_sql_dialect::windows::WindowPlanner,
+        )])
         .with_physical_optimizer_rules(physical_rules());
     build_session(builder)
 }

@@ -42,7 +42,6 @@ mod topic;
 mod uncommitted;
 mod user_function;
 mod view;
-mod windows;
 mod worker;
 
 pub use condition::{Condition, Matches};

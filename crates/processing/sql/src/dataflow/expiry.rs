@@ -2,10 +2,10 @@
 
 use super::delta::{Delta, Expression, conform};
 use super::store::NEVER;
-use crate::windows::{DAY_MS, ticks, ticks_per_second};
 use arrow::array::{ArrayRef, AsArray, Int64Array};
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::{Result, internal_err};
+use millstream_sql_dialect::windows::{DAY_MS, ticks, ticks_per_second};
 
 /// Times of a row, each with a lag in milliseconds. The row expires at the smallest `time + lag`,
 /// or never if the list is empty.

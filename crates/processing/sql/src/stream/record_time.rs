@@ -6,7 +6,6 @@
 use crate::Error;
 use crate::dataflow::ColumnTimes;
 use crate::topic::layout::TIMESTAMP;
-use crate::windows::ticks;
 use arrow::array::{Array, AsArray, Int64Array, RecordBatch};
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::Result;
@@ -19,6 +18,7 @@ use datafusion::sql::sqlparser::ast::{Select, SelectItem, Visitor};
 use millstream_schema::UTC;
 use millstream_sql_dialect::identifier;
 use millstream_sql_dialect::walk::walk;
+use millstream_sql_dialect::windows::ticks;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
 //! Rewrites plans that call `now()`, which the optimizer would replace by the time of planning.
 
-use crate::windows::LENGTH_MS_MAX;
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Result, ScalarValue, internal_err};
@@ -11,6 +10,7 @@ use datafusion::logical_expr::{
     ScalarUDFImpl, Signature, Volatility, binary_expr, lit,
 };
 use millstream_schema::UTC;
+use millstream_sql_dialect::windows::LENGTH_MS_MAX;
 use std::sync::Arc;
 
 /// Stands for the current time. It is volatile, so that the optimizer leaves it alone.

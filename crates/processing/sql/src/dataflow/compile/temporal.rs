@@ -7,13 +7,13 @@ use crate::dataflow::Emit;
 use crate::dataflow::codec::Codec;
 use crate::dataflow::operator::Operator;
 use crate::dataflow::operator::temporal::{Floor, Index, Temporal, Threshold};
-use crate::windows::{DAY_MS, interval_ms};
 use arrow::datatypes::{DataType, Field, Schema};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Expr, ExprSchemable, Operator as Sign, binary_expr, col, lit};
 use millstream_sql_dialect::unchecked_formula;
+use millstream_sql_dialect::windows::{DAY_MS, interval_ms};
 
 const CLOCK: &str = "clock";
 /// Longest period that a local time repeats when summer time ends.

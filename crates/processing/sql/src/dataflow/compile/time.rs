@@ -10,7 +10,6 @@ use super::{Compiler, column};
 use crate::dataflow::Emit;
 use crate::dataflow::operator::Operator;
 use crate::dataflow::operator::join::Unpaired;
-use crate::windows::{DAY_MS, HopStarts, LENGTH_MS_MAX, interval_ms};
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, ScalarValue};
@@ -18,6 +17,7 @@ use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::expr_rewriter::unnormalize_col;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Operator as Arithmetic};
 use millstream_schema::UTC;
+use millstream_sql_dialect::windows::{DAY_MS, HopStarts, LENGTH_MS_MAX, interval_ms};
 
 const MONTH_MS_MAX: i64 = 31 * DAY_MS;
 /// Maximum size of a traced expression. Each projection can double it.

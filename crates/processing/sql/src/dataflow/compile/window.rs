@@ -11,7 +11,6 @@ use crate::dataflow::operator::session::Session;
 use crate::dataflow::operator::top_n::TopN;
 use crate::dataflow::operator::window_function::Ranking;
 use crate::dataflow::operator::{Grouping, Operator};
-use crate::windows::{Edge, SessionEdge, length_in};
 use arrow::datatypes::DataType;
 use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::expr::{WindowFunction, WindowFunctionParams};
@@ -19,6 +18,7 @@ use datafusion::logical_expr::{
     Expr, ExprSchemable, LogicalPlan, Operator as Comparison, Sort, SortExpr, Window,
     WindowFunctionDefinition,
 };
+use millstream_sql_dialect::windows::{Edge, SessionEdge, length_in};
 
 impl Compiler<'_> {
     pub(super) fn window(&mut self, plan: &Window, input: usize) -> Result<Compiled> {

@@ -253,7 +253,7 @@ fn add_floats(values: &ArrayRef, contributions: &[Contribution], cells: &mut [Bl
 fn add_exact(values: &ArrayRef, contributions: &[Contribution], cells: &mut [Blob]) -> Result<()> {
     let values = match values.as_primitive_opt::<Decimal128Type>() {
         Some(decimals) => decimals.clone(),
-        None => crate::windows::ticks(values)?.unary(i128::from),
+        None => millstream_sql_dialect::windows::ticks(values)?.unary(i128::from),
     };
     let mut sums: Vec<(i64, i128)> = cells.iter().map(|cell| read_exact(cell)).collect();
     for contribution in contributions {

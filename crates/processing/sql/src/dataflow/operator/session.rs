@@ -10,10 +10,10 @@ use crate::dataflow::expiry::to_milliseconds;
 use crate::dataflow::store::{
     Blob, Cursor, Direction, NEVER, Slot, Store, after_number, number, sortable, time_of,
 };
-use crate::windows::{Edge, ticks};
 use arrow::array::Int64Array;
 use arrow::datatypes::TimeUnit;
 use datafusion::common::Result;
+use millstream_sql_dialect::windows::{Edge, ticks};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 

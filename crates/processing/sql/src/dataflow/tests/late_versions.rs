@@ -217,7 +217,7 @@ async fn late_versions_do_not_pile_up_and_are_a_problem_for_a_day() {
     });
     assert!(sizes[1] <= sizes[0], "{sizes:?}");
     assert!(view.flow.status().has_missed_version_recently);
-    let end_ms = view.now_ms + crate::windows::DAY_MS;
+    let end_ms = view.now_ms + millstream_sql_dialect::windows::DAY_MS;
     // A sleeping task flushes only at these times.
     while let Some(next_ms) = view.flow.next_tick_ms() {
         assert!((view.now_ms + 1..=end_ms).contains(&next_ms));

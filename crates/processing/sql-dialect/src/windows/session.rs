@@ -41,16 +41,16 @@ pub(super) fn plan(call: Call) -> Result<LogicalPlan> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Edge {
+pub enum Edge {
     Start,
     End,
 }
 
 /// Window function over ascending times that returns the start or end of each row's session.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct SessionEdge {
-    pub(crate) edge: Edge,
-    pub(crate) gap_ms: i64,
+pub struct SessionEdge {
+    pub edge: Edge,
+    pub gap_ms: i64,
     signature: Signature,
 }
 

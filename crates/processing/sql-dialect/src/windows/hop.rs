@@ -1,6 +1,7 @@
 //! Hopping windows: a window of a fixed size starts at every multiple of the slide.
 
 use super::{Call, END, START, length_in, ticks, usage_error};
+use crate::unbound_operator;
 use arrow::array::{Int64Array, ListArray};
 use arrow::buffer::OffsetBuffer;
 use arrow::compute::cast;
@@ -11,7 +12,6 @@ use datafusion::logical_expr::{
     ColumnarValue, LogicalPlan, LogicalPlanBuilder, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
     Signature, Volatility, col, lit,
 };
-use millstream_sql_dialect::unbound_operator;
 use std::sync::Arc;
 
 /// Maximum number of windows that contain one row: a day that slides by the minute.
@@ -50,9 +50,9 @@ pub(super) fn plan(call: Call) -> Result<LogicalPlan> {
 
 /// Returns the starts of all windows that contain a time.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct HopStarts {
+pub struct HopStarts {
     slide_ms: i64,
-    pub(crate) size_ms: i64,
+    pub size_ms: i64,
     signature: Signature,
 }
 

@@ -1,9 +1,9 @@
 //! Tumbling windows: each time is in one window, which starts at a multiple of the size.
 
 use super::{Call, END, START, usage_error};
+use crate::{unbound_call, unbound_operator};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder, col, lit};
-use millstream_sql_dialect::{unbound_call, unbound_operator};
 
 pub(super) fn plan(call: Call) -> Result<LogicalPlan> {
     let size_ms = call.length_ms(0, "size")?;

@@ -8,10 +8,11 @@ mod hop;
 mod session;
 mod tumble;
 
-pub(crate) use hop::HopStarts;
-pub(crate) use session::{Edge, SessionEdge};
+pub use hop::HopStarts;
+pub use session::{Edge, SessionEdge};
 
 use crate::Error;
+use crate::{WINDOW_TIME, unbound_call};
 use arrow::array::{ArrayRef, AsArray, Int64Array};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Int64Type, TimeUnit};
@@ -21,20 +22,19 @@ use datafusion::logical_expr::planner::{
 };
 use datafusion::logical_expr::{Expr, LogicalPlan, lit};
 use datafusion::sql::sqlparser::ast::{Expr as SqlExpr, FunctionArg, FunctionArgExpr, TableFactor};
-use millstream_sql_dialect::{WINDOW_TIME, unbound_call};
 
-pub(crate) const DAY_MS: i64 = 86_400_000;
+pub const DAY_MS: i64 = 86_400_000;
 const START: &str = "window_start";
 const END: &str = "window_end";
 /// Longest window or gap. It fits into 64 bits as nanoseconds.
-pub(crate) const LENGTH_MS_MAX: i64 = 36_600 * DAY_MS;
+pub const LENGTH_MS_MAX: i64 = 36_600 * DAY_MS;
 const TUMBLE_USAGE: &str =
     "tumble(topic, time, size), such as tumble(clicks, _timestamp, INTERVAL '1 minute')";
 const HOP_USAGE: &str = "hop(topic, time, slide, size), such as hop(clicks, _timestamp, INTERVAL '1 minute', INTERVAL '1 hour')";
 const SESSION_USAGE: &str = "session(topic, time, gap, keys...), such as session(clicks, _timestamp, INTERVAL '30 minutes', user_id)";
 
 #[derive(Debug)]
-pub(crate) struct WindowPlanner;
+pub struct WindowPlanner;
 
 impl RelationPlanner for WindowPlanner {
     fn plan_relation(
@@ -139,7 +139,7 @@ impl Call {
 
 /// Returns the length of a constant interval, if it has neither months nor fractions of a
 /// millisecond.
-pub(crate) fn interval_ms(expr: &Expr) -> Option<i64> {
+pub fn interval_ms(expr: &Expr) -> Option<i64> {
     let Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(interval)), _) = expr else {
         return None;
     };
@@ -147,7 +147,7 @@ pub(crate) fn interval_ms(expr: &Expr) -> Option<i64> {
     is_fixed.then(|| i64::from(interval.days) * DAY_MS + interval.nanoseconds / 1_000_000)
 }
 
-pub(crate) const fn ticks_per_second(unit: TimeUnit) -> i64 {
+pub const fn ticks_per_second(unit: TimeUnit) -> i64 {
     match unit {
         TimeUnit::Second => 1,
         TimeUnit::Millisecond => 1_000,
@@ -157,7 +157,7 @@ pub(crate) const fn ticks_per_second(unit: TimeUnit) -> i64 {
 }
 
 /// Converts a length to the unit of a timestamp type.
-pub(crate) const fn length_in(data_type: &DataType, length_ms: i64) -> i64 {
+pub const fn length_in(data_type: &DataType, length_ms: i64) -> i64 {
     if let DataType::Timestamp(unit, _) = data_type {
         length_ms * (ticks_per_second(*unit) / 1000)
     } else {
@@ -166,7 +166,7 @@ pub(crate) const fn length_in(data_type: &DataType, length_ms: i64) -> i64 {
 }
 
 /// Returns timestamps, durations or integers as plain numbers.
-pub(crate) fn ticks(times: &ArrayRef) -> Result<Int64Array> {
+pub fn ticks(times: &ArrayRef) -> Result<Int64Array> {
     Ok(cast(times, &DataType::Int64)?
         .as_primitive::<Int64Type>()
         .clone())
