@@ -11,6 +11,7 @@ mod compile;
 mod delta;
 mod expiry;
 mod failed_rows;
+mod guest;
 pub(crate) mod late_share;
 pub(crate) mod late_versions;
 mod operator;
@@ -21,8 +22,9 @@ mod tests;
 mod watermark;
 
 pub(crate) use changes::Changes;
-pub(crate) use compile::{ColumnTimes, compile};
+pub(crate) use compile::{ColumnTimes, FindTable, RECORD_TIME, Table, compile, with_marks};
 pub(crate) use delta::conform;
+pub(crate) use guest::{Guest, service_error};
 pub(crate) use operator::float_sum::FloatSum;
 pub(crate) use operator::unnest::Unnest;
 pub(crate) use program::{Emit, Key, Options, Program, Source};
@@ -30,7 +32,6 @@ pub(crate) use store::unavailable;
 pub(crate) use watermark::{LateRow, NotedTimes};
 
 use crate::Error;
-use crate::user_function::service_error;
 use arrow::array::RecordBatch;
 use datafusion::error::DataFusionError;
 use delta::Delta;

@@ -9,9 +9,9 @@ mod javascript;
 mod syntax;
 pub(crate) mod values;
 
-pub(crate) use call::{calls_guest, is_guest_call, service_error};
 pub(crate) use javascript::Body;
 
+use crate::dataflow::Guest;
 use crate::{Access, Error, Right};
 use call::GuestCall;
 use datafusion::error::DataFusionError;
@@ -216,6 +216,7 @@ impl FunctionScope {
                 declare_sql_function(state, definition)?;
             } else {
                 let call = ScalarUDF::new_from_impl(self.open(function.clone()).await?);
+                let call = ScalarUDF::new_from_impl(Guest(call));
                 let types = function.arguments.iter().map(|(_, name)| name.as_str());
                 declare_function(state, call, Some(&Vec::from_iter(types)))?;
             }

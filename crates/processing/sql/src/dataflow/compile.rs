@@ -23,7 +23,9 @@ mod temporal;
 mod time;
 mod window;
 
-pub(crate) use published::ColumnTimes;
+pub(crate) use published::{ColumnTimes, RECORD_TIME};
+pub(crate) use result::with_marks;
+pub(crate) use scan::{FindTable, Table};
 
 use super::codec::Codec;
 use super::delta::Expression;
@@ -31,7 +33,7 @@ use super::expiry::Expiry;
 use super::operator::{Grouping, Operator};
 use super::store::RESERVED_TABLES;
 use super::{Emit, Key, Options, Program, Source};
-use crate::user_function::calls_guest;
+use crate::dataflow::guest::calls_guest;
 use arrow::datatypes::{DataType, Schema, SchemaRef};
 use datafusion::common::{DFSchema, DataFusionError, Result};
 use datafusion::execution::SessionState;
@@ -53,12 +55,14 @@ pub(crate) fn compile(
     state: &SessionState,
     plan: &LogicalPlan,
     options: Options,
+    find_table: FindTable,
 ) -> Result<Program> {
     let optimized = guests::extract_calls(optimize::optimize(state, plan)?)?;
     let optimized = grouping_sets::expand(clock::split_filters(optimized)?)?;
     let attempt = |options: Options, trusts_table_keys: bool, is_eager: bool| {
         let mut compiler = Compiler {
             state,
+            find_table,
             options,
             trusts_table_keys,
             is_eager,
@@ -123,6 +127,7 @@ type Compiled = (Operator, Properties);
 
 struct Compiler<'a> {
     state: &'a SessionState,
+    find_table: FindTable,
     options: Options,
     /// Set if the primary keys of tables count as unique.
     trusts_table_keys: bool,

@@ -11,7 +11,7 @@ use super::expiry::Expiry;
 use super::operator::{Event, Operator, Step};
 use super::program::Node;
 use super::store::{Bucket, Slot, Store, TIMES, after_number, number};
-use crate::user_function::service_error;
+use crate::dataflow::guest::service_error;
 use datafusion::common::{DataFusionError, Result};
 use millstream_task::Bisection;
 

@@ -8,11 +8,11 @@ use super::failed_rows::Lifetime;
 use super::late_versions::VersionUse;
 use super::operator::{Event, Operator, Step};
 use super::store::Store;
-use crate::topic::layout::Layout;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::logical_expr::LogicalPlan;
 use millstream_schema::keyword;
+use millstream_schema::layout::Layout;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Tests of the incremental engine. The oracle is the batch engine.
+//! Tests of the incremental engine. The oracle is DataFusion's batch query of the same records.
 
 #[cfg(target_os = "linux")]
 mod allocator;
@@ -13,4 +13,5 @@ mod nexmark;
 mod on_disk;
 mod random;
 mod suite;
+mod topics;
 mod tpch;

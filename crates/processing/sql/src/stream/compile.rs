@@ -4,7 +4,7 @@ use super::header::Header;
 use super::same_key::SameKey;
 use super::spec::StreamSpec;
 use super::{record_time, wildcard};
-use crate::dataflow::Unnest;
+use crate::dataflow::{Unnest, with_marks};
 use crate::files::lake_table::HISTORY_SUFFIX;
 use crate::query::Context;
 use crate::table_references::Purpose;
@@ -18,7 +18,6 @@ use crate::view::options::StateOptions;
 use crate::view::table::ViewTable;
 use crate::{Error, view};
 use arrow::datatypes::{Field, Schema, SchemaRef};
-use datafusion::common::DFSchema;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::datasource::source_as_provider;
 use datafusion::error::DataFusionError;
@@ -92,15 +91,6 @@ pub(crate) fn refuse_encoded(plan: &LogicalPlan) -> Result<(), Error> {
 pub(crate) fn typed_columns(result: &Schema) -> SchemaRef {
     let fields = result.fields().iter().map(|field| typed_column(field));
     Arc::new(Schema::new(Vec::from_iter(fields)))
-}
-
-/// Gives the columns that a compiled plan computes the marks of the types in its result.
-pub(crate) fn with_marks(columns: &Schema, result: &DFSchema) -> SchemaRef {
-    let mut fields = Vec::from_iter(columns.fields().iter().map(|it| it.as_ref().clone()));
-    for (field, marked) in fields.iter_mut().zip(result.fields()) {
-        field.set_metadata(marked.metadata().clone());
-    }
-    Arc::new(Schema::new(fields))
 }
 
 /// Parses and plans a `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement.

@@ -4,9 +4,9 @@
 
 use super::compile::{Program, Step};
 use super::{record_time, rekey};
+use crate::dataflow::service_error;
 use crate::topic::rows::RowBuilder;
 use crate::topic::source_columns::SourceColumns;
-use crate::user_function::service_error;
 use arrow::array::{AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::{filter, filter_record_batch};
 use async_trait::async_trait;

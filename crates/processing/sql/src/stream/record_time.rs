@@ -4,7 +4,7 @@
 //! its record like any other. The writer takes that column off before it encodes the rows.
 
 use crate::Error;
-use crate::dataflow::ColumnTimes;
+use crate::dataflow::{ColumnTimes, RECORD_TIME};
 use crate::topic::layout::TIMESTAMP;
 use arrow::array::{Array, AsArray, Int64Array, RecordBatch};
 use arrow::datatypes::{DataType, TimeUnit};
@@ -22,8 +22,6 @@ use millstream_sql_dialect::windows::ticks;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-const COLUMN: &str = "_timestamp$new";
-
 /// The timestamps that a query has set for its rows.
 pub(crate) struct RecordTimes(Option<Int64Array>);
 
@@ -37,29 +35,19 @@ impl RecordTimes {
 /// Separates the columns of the records from their timestamps.
 pub(crate) fn split(rows: &RecordBatch) -> (RecordBatch, RecordTimes) {
     let mut rows = rows.clone();
-    let index = rows.schema_ref().fields().find(COLUMN).map(|found| found.0);
+    let index = rows
+        .schema_ref()
+        .fields()
+        .find(RECORD_TIME)
+        .map(|found| found.0);
     let times = index.and_then(|index| rows.remove_column(index).as_primitive_opt().cloned());
     (rows, RecordTimes(times))
-}
-
-/// Returns the instant that an expression of the result makes the timestamp of the records.
-pub(crate) fn instant_of(expr: &Expr) -> Option<&Expr> {
-    let Expr::Alias(alias) = expr else {
-        return None;
-    };
-    let Expr::ScalarFunction(call) = alias.expr.as_ref() else {
-        return None;
-    };
-    match call.args.first().filter(|_| alias.name == COLUMN)? {
-        Expr::Cast(to_milliseconds) => Some(&to_milliseconds.expr),
-        instant => Some(instant),
-    }
 }
 
 /// Gives the event times of a stream's result the names under which its readers find them.
 pub(crate) fn rename(times: &mut ColumnTimes) {
     times.remove(TIMESTAMP);
-    let of_records = times.remove(COLUMN);
+    let of_records = times.remove(RECORD_TIME);
     times.extend(of_records.map(|time| (TIMESTAMP.to_owned(), time)));
 }
 
@@ -107,7 +95,7 @@ pub(super) fn plan(
         Volatility::Immutable,
         Arc::new(milliseconds),
     );
-    let time = function.call(vec![cast(instant, unit)]).alias(COLUMN);
+    let time = function.call(vec![cast(instant, unit)]).alias(RECORD_TIME);
     let columns = plan.schema().columns().into_iter().map(Expr::Column);
     let others = columns.filter(|column| *column != given);
     LogicalPlanBuilder::from(plan)

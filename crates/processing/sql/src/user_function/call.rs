@@ -5,10 +5,9 @@ use super::values::Types;
 use crate::Error;
 use arrow::array::{Array, ArrayRef};
 use arrow::datatypes::{DataType, FieldRef};
-use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
+    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
 use millstream_record::Columns;
 use millstream_sql_dialect::QueryBudget;
@@ -31,25 +30,6 @@ pub(super) struct GuestCall {
     types: Types,
     signature: Signature,
     guest: Arc<dyn OpenFunction>,
-}
-
-/// Returns whether an expression contains a function of `CREATE FUNCTION`.
-pub(crate) fn calls_guest(expr: &Expr) -> bool {
-    expr.exists(|expr| Ok(is_guest_call(expr))).unwrap_or(true)
-}
-
-/// Returns whether an expression is itself a call of such a function.
-pub(crate) fn is_guest_call(expr: &Expr) -> bool {
-    matches!(expr, Expr::ScalarFunction(call) if call.func.inner().is::<GuestCall>())
-}
-
-/// Returns the error of a call that no row has caused. The error policy does not apply to it.
-pub(crate) fn service_error(error: &DataFusionError) -> Option<Error> {
-    let DataFusionError::External(inner) = error.find_root() else {
-        return None;
-    };
-    let error = inner.downcast_ref::<Error>()?;
-    matches!(error, Error::Service { .. }).then(|| error.clone())
 }
 
 impl GuestCall {

@@ -11,6 +11,7 @@ use crate::stream::compile::typed_columns;
 use crate::stream::compile::{Target, logical};
 use crate::stream::header::Header;
 use crate::topic::latest::LatestTable;
+use crate::topic::table::TopicTable;
 use crate::{Engine, Error, StreamSpec};
 use arrow::array::RecordBatch;
 use datafusion::common::tree_node::TreeNodeRecursion;
@@ -244,8 +245,8 @@ fn program(
     } else if !is_view && (counts.topics == 1 || counts.only_merges()) {
         options.emit = Emit::Stream;
     }
-    let program =
-        dataflow::compile(state, plan, options).map_err(|error| context.explain(error))?;
+    let program = dataflow::compile(state, plan, options, find_table)
+        .map_err(|error| context.explain(error))?;
     if !is_view && program.has_unbounded_join() {
         let reason = "this join would keep every record of both sides for ever; use CREATE MATERIALIZED VIEW, or JOIN latest(topic), \
             or limit it in time: AND b._timestamp BETWEEN a._timestamp AND a._timestamp + INTERVAL '1 hour', WITH (lateness = '1 minute')";
@@ -261,6 +262,25 @@ fn program(
     }
     check_distinct(program.schema.fields().iter().map(|field| field.name()))?;
     Ok(program)
+}
+
+fn find_table(provider: &dyn Any) -> Option<dataflow::Table> {
+    let latest = provider.downcast_ref::<LatestTable>();
+    let view = provider.downcast_ref::<ViewTable>();
+    let table = match (latest, view) {
+        (Some(latest), _) => &latest.table,
+        (_, Some(view)) => view.table.as_ref(),
+        _ => provider.downcast_ref::<TopicTable>()?,
+    };
+    let keyed_view = view.filter(|view| view.has_key());
+    Some(dataflow::Table {
+        topic: table.topic.name.clone(),
+        layout: table.layout.clone(),
+        is_latest: latest.is_some() || keyed_view.is_some(),
+        identity: table.key_identity(),
+        view_key: keyed_view.map(|view| view.key_columns().to_vec()),
+        declared_key: table.declared_key(),
+    })
 }
 
 /// Returns the parts of a spec that determine its results.

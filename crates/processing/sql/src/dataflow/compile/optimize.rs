@@ -2,7 +2,7 @@
 //! row and the clock alone.
 
 use super::clock;
-use crate::user_function::is_guest_call;
+use crate::dataflow::guest::is_guest_call;
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::execution::SessionState;

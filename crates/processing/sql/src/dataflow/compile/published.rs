@@ -8,12 +8,14 @@ use super::{Compiler, column};
 use crate::dataflow::Emit;
 use crate::dataflow::expiry::Expiry;
 use crate::dataflow::operator::Operator;
-use crate::stream::record_time::instant_of;
 use arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// Name of the column in which a stream with `AS _timestamp` computes the time of its records.
+pub(crate) const RECORD_TIME: &str = "_timestamp$new";
 
 /// The event times of a result, by the names of their columns.
 pub(crate) type ColumnTimes = BTreeMap<String, ColumnTime>;
@@ -155,5 +157,19 @@ impl Compiler<'_> {
             return None;
         };
         self.time_of(draft.inputs[0], instant_of(&plan.expr[index])?)
+    }
+}
+
+/// Returns the instant that an expression of the result makes the timestamp of the records.
+fn instant_of(expr: &Expr) -> Option<&Expr> {
+    let Expr::Alias(alias) = expr else {
+        return None;
+    };
+    let Expr::ScalarFunction(call) = alias.expr.as_ref() else {
+        return None;
+    };
+    match call.args.first().filter(|_| alias.name == RECORD_TIME)? {
+        Expr::Cast(to_milliseconds) => Some(&to_milliseconds.expr),
+        instant => Some(instant),
     }
 }

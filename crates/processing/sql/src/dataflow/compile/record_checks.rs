@@ -5,7 +5,7 @@
 
 use super::{Compiler, DraftNode, column, unaliased};
 use crate::dataflow::delta::Expression;
-use crate::user_function::calls_guest;
+use crate::dataflow::guest::calls_guest;
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, Result};

@@ -11,7 +11,6 @@ use crate::dataflow::operator::retention::Retention;
 use crate::dataflow::operator::unique::Unique;
 use crate::dataflow::program::Node;
 use crate::dataflow::{Emit, Key, Program};
-use crate::stream::compile::with_marks;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::common::{DFSchema, Result};
 use std::sync::Arc;
@@ -312,4 +311,13 @@ fn plain_type(data_type: &DataType) -> DataType {
         DataType::Dictionary(_, value) => plain_type(value),
         other => other.clone(),
     }
+}
+
+/// Gives the columns that a compiled plan computes the marks of the types in its result.
+pub(crate) fn with_marks(columns: &Schema, result: &DFSchema) -> SchemaRef {
+    let mut fields = Vec::from_iter(columns.fields().iter().map(|it| it.as_ref().clone()));
+    for (field, marked) in fields.iter_mut().zip(result.fields()) {
+        field.set_metadata(marked.metadata().clone());
+    }
+    Arc::new(Schema::new(fields))
 }

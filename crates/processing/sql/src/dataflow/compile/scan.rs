@@ -8,16 +8,31 @@ use crate::dataflow::late_versions::VersionUse;
 use crate::dataflow::operator::Operator;
 use crate::dataflow::operator::latest::Latest;
 use crate::dataflow::operator::scan::Scan;
-use crate::topic::latest::LatestTable;
-use crate::topic::layout::{Layout, Part, Rows};
-use crate::topic::table::TopicTable;
-use crate::view::table::ViewTable;
 use datafusion::common::Result;
 use datafusion::datasource::cte_worktable::CteWorkTable;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::TableScan;
+use millstream_schema::key_identity::KeyIdentity;
+use millstream_schema::layout::{Layout, Part, Rows};
 use millstream_sql_dialect::SharedRows;
 use std::any::Any;
+use std::sync::Arc;
+
+/// Returns the table behind one of DataFusion's table providers, or `None` if it is no topic.
+pub(crate) type FindTable = fn(&dyn Any) -> Option<Table>;
+
+/// A topic as a query reads it.
+pub(crate) struct Table {
+    pub(crate) topic: String,
+    pub(crate) layout: Arc<Layout>,
+    /// Set if only the newest record of each key counts.
+    pub(crate) is_latest: bool,
+    pub(crate) identity: KeyIdentity,
+    /// Names of the key columns of a view whose rows can change.
+    pub(crate) view_key: Option<Vec<String>>,
+    /// Names of the primary key of a source's table or of `CREATE TABLE`, which its writers can break.
+    pub(crate) declared_key: Vec<String>,
+}
 
 impl Compiler<'_> {
     pub(super) fn scan(&mut self, scan: &TableScan) -> Result<Compiled> {
@@ -32,17 +47,15 @@ impl Compiler<'_> {
                 "make its outer query a materialized view of its own",
             ));
         }
-        let topic = provider
-            .as_ref()
-            .and_then(|provider| topic_of(provider.as_ref()));
-        let Some((table, is_latest)) = topic.filter(|(table, _)| table.layout.rows == Rows::Valid)
-        else {
+        let table = kind.and_then(self.find_table);
+        let Some(table) = table.filter(|table| table.layout.rows == Rows::Valid) else {
             return Err(self.refuse(
                 &format!("reading {}", scan.table_name),
                 "read topics, latest(topic) or other views",
             ));
         };
-        let source = self.source(table, is_latest);
+        let is_latest = table.is_latest;
+        let source = self.source(&table);
         let layout = &table.layout;
         let schema = scan.projected_schema.as_arrow();
         let columns = schema
@@ -62,7 +75,7 @@ impl Compiler<'_> {
             latest = Some(Latest {
                 table: self.new_table(),
                 key_column: key.name().clone(),
-                identity: table.key_identity(),
+                identity: table.identity,
                 keys,
                 rows,
                 expiry: Expiry::default(),
@@ -70,15 +83,13 @@ impl Compiler<'_> {
             self.sources[source].projection.push(index);
         }
         self.sources[source].projection.extend(&columns);
-        let of_view = provider
-            .as_ref()
-            .and_then(|provider| view_key(provider.as_ref(), scan));
+        let of_view = table.view_key.and_then(|names| positions(&names, scan));
         let mut keys: Vec<Vec<usize>> = of_view
             .or_else(|| unique_key(layout, &columns, is_latest))
             .into_iter()
             .collect();
-        if self.trusts_table_keys && is_latest {
-            keys.extend(table_key(table, scan));
+        if self.trusts_table_keys && is_latest && !table.declared_key.is_empty() {
+            keys.extend(positions(&table.declared_key, scan));
         }
         let grows_with_records = !is_latest;
         let properties = Properties {
@@ -92,8 +103,9 @@ impl Compiler<'_> {
         Ok((Operator::Scan(Scan { source, latest }), properties))
     }
 
-    fn source(&mut self, table: &TopicTable, is_latest: bool) -> usize {
-        let topic = table.topic.name.clone();
+    fn source(&mut self, table: &Table) -> usize {
+        let is_latest = table.is_latest;
+        let topic = table.topic.clone();
         let layout = table.layout.clone();
         let is_same = |source: &Source| {
             source.topic == topic
@@ -116,38 +128,10 @@ impl Compiler<'_> {
     }
 }
 
-/// Returns the topic behind a table provider, and true if only the newest record of each key
-/// counts.
-fn topic_of(provider: &dyn Any) -> Option<(&TopicTable, bool)> {
-    let latest = provider
-        .downcast_ref::<LatestTable>()
-        .map(|latest| (&latest.table, true));
-    let view = provider
-        .downcast_ref::<ViewTable>()
-        .map(|view| (view.table.as_ref(), view.has_key()));
-    latest
-        .or(view)
-        .or_else(|| Some((provider.downcast_ref::<TopicTable>()?, false)))
-}
-
-/// Returns the positions of the key columns of a view, if the scan reads them.
-fn view_key(provider: &dyn Any, scan: &TableScan) -> Option<Vec<usize>> {
-    let view = provider
-        .downcast_ref::<ViewTable>()
-        .filter(|view| view.has_key())?;
-    view.key_columns()
-        .iter()
-        .map(|name| scan.projected_schema.as_arrow().index_of(name).ok())
-        .collect()
-}
-
-/// Returns the positions of the primary key of a source's table or of `CREATE TABLE`, if the scan
-/// reads it.
-fn table_key(table: &TopicTable, scan: &TableScan) -> Option<Vec<usize>> {
-    let names = table.declared_key();
+/// Returns the positions of some columns, if the scan reads them all.
+fn positions(names: &[String], scan: &TableScan) -> Option<Vec<usize>> {
     let position = |name: &String| scan.projected_schema.as_arrow().index_of(name).ok();
-    let positions: Vec<usize> = names.iter().map(position).collect::<Option<_>>()?;
-    (!positions.is_empty()).then_some(positions)
+    names.iter().map(position).collect()
 }
 
 /// Returns the positions in `columns` that identify a row, if the scan reads them.

@@ -1,4 +1,4 @@
-//! The newest row of each key, by the rule of [`crate::topic::latest`].
+//! The newest row of each key, by the rule of `latest(topic)` in a batch query.
 //!
 //! The value of a key has one cell for each partition in which it occurs: the timestamp of the last
 //! record there, the partition, a flag that is 0 for a tombstone, and the row. A tombstone stays
@@ -16,8 +16,8 @@ use crate::dataflow::codec::Codec;
 use crate::dataflow::delta::Delta;
 use crate::dataflow::expiry::Expiry;
 use crate::dataflow::store::{Blob, NEVER, Slot, Store, after_number, number, sortable, time_of};
-use crate::topic::key_identity::KeyIdentity;
 use datafusion::common::{HashSet, Result};
+use millstream_schema::key_identity::KeyIdentity;
 use std::collections::BTreeMap;
 
 /// Number of tombstones that one call forgets, which limits the size of a transaction.

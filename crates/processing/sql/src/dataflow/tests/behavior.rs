@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 const PER_SECOND: &str =
     "SELECT date_bin(INTERVAL '1 second', _timestamp), count(*) FROM a GROUP BY 1";
 
-pub(super) async fn database() -> Database {
-    Database::new(&["a k:integer n:integer", "b k:integer n:integer", "raw"]).await
+pub(super) fn database() -> Database {
+    Database::new(&["a k:integer n:integer", "b k:integer n:integer", "raw"])
 }
 
 pub(super) async fn view(words: &str, sql: &str) -> View {
-    database().await.view(sql, options(words)).await.unwrap()
+    database().view(sql, options(words)).await.unwrap()
 }
 
 pub(super) fn row(topic: &'static str, k: i64, n: i64) -> Record {
@@ -45,7 +45,7 @@ pub(super) fn after(view: &mut View, records: &[Record]) -> Vec<String> {
 
 #[tokio::test]
 async fn unsupported_statements_name_an_alternative() {
-    let database = database().await;
+    let database = database();
     let mut failures = Vec::new();
     for line in read_lines("src/dataflow/tests/refused.txt") {
         let parts: Vec<&str> = line.split("; ").collect();
@@ -66,8 +66,8 @@ async fn unsupported_statements_name_an_alternative() {
 
 #[tokio::test]
 async fn batch_windows_include_their_start_and_exclude_their_end() {
-    let database = database().await;
-    database.append(&at(0, &[10_000, 11_000, 13_000])).await;
+    let database = database();
+    database.append(&at(0, &[10_000, 11_000, 13_000]));
     let query =
         |from: &str| format!("SELECT window_start, window_end, count(*) FROM {from} GROUP BY 1, 2");
     let hop = database
@@ -141,7 +141,7 @@ async fn missing_json_fields_are_null_and_invalid_times_are_left_out() {
 
 #[tokio::test]
 async fn only_failed_rows_fail_at_the_state_limit() {
-    let database = database().await;
+    let database = database();
     let limited = |words| Options {
         state_bytes_max: 2000,
         ..options(words)
@@ -247,7 +247,7 @@ async fn join_with_a_table_forgets_final_and_deleted_windows() {
 
 #[tokio::test]
 async fn results_are_keyed_by_their_unique_columns() {
-    let database = database().await;
+    let database = database();
     let hop = "hop(a, _timestamp, INTERVAL '1 hour', INTERVAL '2 hours')";
     for (sql, key) in [
         (
@@ -283,7 +283,6 @@ async fn fingerprint_changes_only_with_the_columns_that_are_read() {
     let mut fingerprints = Vec::new();
     for topic in ["a n:integer", "a n:integer added:string", "a n:number"] {
         let view = Database::new(&[topic])
-            .await
             .view("SELECT max(n) FROM a", options(""))
             .await
             .unwrap();

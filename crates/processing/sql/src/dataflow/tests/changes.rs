@@ -22,7 +22,7 @@ async fn a_view_has_an_error_exactly_while_its_query_fails() {
         "SELECT a.k, b.n FROM latest(a) LEFT JOIN latest(b) ON a.k = b.k AND 12 / (a.n - b.n) > 0",
     ] {
         let random = SeededRandom::new(1);
-        let database = database().await;
+        let database = database();
         let mut view = database.view(sql, options("")).await.unwrap();
         let mut fails = Vec::new();
         for (round, topic) in ["a", "b", "a"].repeat(15).into_iter().enumerate() {
@@ -30,7 +30,7 @@ async fn a_view_has_an_error_exactly_while_its_query_fails() {
                 view.move_to(Storage::Fake, 0);
             }
             let records = [(); 3].map(|()| random_row(topic, &random));
-            database.append(&records).await;
+            database.append(&records);
             let rows = after(&mut view, &records);
             view.restart();
             let rows = (view.flow.status().failed_rows == 0).then_some(rows);
@@ -61,8 +61,8 @@ async fn latest_does_not_depend_on_the_order_in_which_partitions_are_read() {
             time_ms: random.below(5) as i64,
             ..random_row("a", &random)
         });
-        let database = database().await;
-        database.append(&records).await;
+        let database = database();
+        database.append(&records);
         let mut view = database.view(sql, options("")).await.unwrap();
         if seed % 4 < 2 {
             view.move_to(Storage::Fake, 0);

@@ -11,7 +11,7 @@ fn time_ms(time: &str) -> i64 {
 }
 
 async fn view(words: &str, sql: &str, now: &str) -> View {
-    let database = Database::new(&["a n:integer"]).await;
+    let database = Database::new(&["a n:integer"]);
     let mut view = database.view(sql, options(words)).await.expect(sql);
     view.now_ms = time_ms(now);
     view.follow_partitions(1);

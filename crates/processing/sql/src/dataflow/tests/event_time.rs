@@ -8,7 +8,7 @@ use std::ops::Range;
 const KEYS: i64 = 5;
 
 async fn view(sql: &str, options: Options) -> View {
-    let mut view = database().await.view(sql, options).await.expect(sql);
+    let mut view = database().view(sql, options).await.expect(sql);
     view.follow_partitions(1);
     view
 }
@@ -80,8 +80,8 @@ async fn state_grows_with_keys_and_not_with_rows() {
 #[tokio::test]
 async fn a_backlog_on_disk_closes_in_parts() {
     let all = records("a", 0..2_000);
-    let database = database().await;
-    database.append(&all).await;
+    let database = database();
+    database.append(&all);
     for (options, sql) in statements("backlog") {
         let options = Options {
             part_bytes: 20_000,

@@ -1,18 +1,21 @@
 //! A batch engine over in-memory topics, and a view with its result and changelog.
 
+use super::topics::{Topics, find_table};
+use crate::Error;
 use crate::dataflow::{Dataflow, Emit, Input, Key, Options, Program, PushOutput, compile};
-use crate::topic::rows::RowBuilder;
-use crate::{Engine, EngineConfig, Error, Limits, NoSystem};
 use arrow::array::RecordBatch;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
+use datafusion::error::DataFusionError;
+use datafusion::execution::SessionState;
+use datafusion::physical_plan::collect;
 use millstream_local_copy::{Limits as CopyLimits, LocalCopy, Position};
 use millstream_record::Columns;
-use millstream_runtime::Runtime;
-use millstream_schema::{MemorySchemas, SchemaType, value_subject};
-use millstream_sql_dialect::{logical_plan, parse_continuous_query};
-use millstream_task::Topics;
-use millstream_task_memory::MemoryTopics;
-use serde_json::{Map, Value, json};
+use millstream_schema::rows::RowBuilder;
+use millstream_sql_dialect::{
+    ErrorContext, ScalarFunctions, explain_error, logical_plan, optimize, parse_continuous_query,
+    parse_query,
+};
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use tempfile::TempDir;
@@ -43,89 +46,60 @@ pub(super) struct Record {
     pub(super) value: Value,
 }
 
+/// Topics with their records, and the views over them.
 pub(super) struct Database {
-    topics: Arc<MemoryTopics>,
-    schemas: Arc<MemorySchemas>,
-    engine: Engine,
+    topics: Arc<Topics>,
+    state: SessionState,
 }
 
 impl Database {
     /// Creates topics from descriptions such as `orders id:integer name:string`. A topic without
     /// fields has no schema.
-    pub(super) async fn new(descriptions: &[&str]) -> Self {
-        let topics = Arc::new(MemoryTopics::new());
-        let schemas = Arc::new(MemorySchemas::new());
+    pub(super) fn new(descriptions: &[&str]) -> Self {
+        let topics = Arc::new(Topics::default());
         for description in descriptions {
             let mut words = description.split_whitespace();
             let name = words.next().unwrap();
-            topics
-                .create(name, PARTITIONS, &BTreeMap::new())
-                .await
-                .unwrap();
             let fields = words.filter_map(|word| word.split_once(':'));
-            let fields: Map<String, Value> = fields
-                .map(|(name, kind)| (name.to_owned(), property(kind)))
-                .collect();
-            if !fields.is_empty() {
-                let schema = json!({"type": "object", "properties": fields}).to_string();
-                schemas
-                    .register(&value_subject(name), SchemaType::Json, &schema, &[])
-                    .unwrap();
-            }
+            let fields = fields.map(|(name, kind)| (name.to_owned(), property(kind)));
+            topics.create(name, fields.collect());
         }
-        let runtime = Runtime::real();
-        let limits = Limits::default();
-        let config = EngineConfig {
-            topics: topics.clone(),
-            schemas: schemas.clone(),
-            system: Arc::new(NoSystem),
-            runtime,
-            limits,
-        };
-        Self {
-            topics,
-            schemas,
-            engine: Engine::new(config).unwrap(),
-        }
+        let state = topics.session();
+        Self { topics, state }
     }
 
-    pub(super) async fn append(&self, records: &[Record]) {
-        for ((topic, partition), records) in by_partition(records) {
-            let partition = self
-                .topics
-                .topic(topic)
-                .unwrap()
-                .topic_partitions()
-                .nth(partition as usize)
-                .unwrap();
-            self.topics
-                .append(partition, &columns(&records))
-                .await
-                .unwrap();
-        }
+    pub(super) fn append(&self, records: &[Record]) {
+        self.topics.append(records);
     }
 
     /// Returns the sorted rows of a batch query.
     pub(super) async fn query(&self, sql: &str) -> Result<Vec<String>, Error> {
-        let batches = self.engine.query(sql).await?.collect_all().await?;
+        let mut state = self.state.clone();
+        state.mark_start_execution();
+        let statement = parse_query(sql)?;
+        let batches = async {
+            let plan = optimize(&state, &logical_plan(&state, statement).await?)?;
+            let planner = state.query_planner();
+            let physical = planner.create_physical_plan(&plan, &state).await?;
+            collect(physical, ScalarFunctions::task_context(&state)).await
+        };
+        let batches = batches.await.map_err(explain)?;
         Ok(sorted(batches.iter().flat_map(lines).collect()))
     }
 
     pub(super) async fn view(&self, sql: &str, options: Options) -> Result<View, Error> {
-        let context = self.engine.context();
-        let state = self.engine.session(&context)?;
-        let sql = sql.to_owned();
-        let compiled = self.engine.runtime().compute.run(async move {
-            let plan = logical_plan(&state, parse_continuous_query(&sql)?).await;
-            plan.and_then(|plan| compile(&state, &plan, options))
-                .map_err(|error| context.explain(error))
-        });
-        self.start(Arc::new(compiled.await.unwrap()?))
+        let plan = logical_plan(&self.state, parse_continuous_query(sql)?).await;
+        let program = plan.and_then(|plan| compile(&self.state, &plan, options, find_table));
+        self.start(Arc::new(program.map_err(explain)?))
     }
 
     pub(super) fn start(&self, program: Arc<Program>) -> Result<View, Error> {
         let row_builders = program.sources.iter().map(|source| {
-            RowBuilder::new(&source.layout, &source.projection, self.schemas.clone())
+            RowBuilder::new(
+                &source.layout,
+                &source.projection,
+                self.topics.schemas.clone(),
+            )
         });
         let row_builders = row_builders.collect();
         let flow = Dataflow::new(program.clone())?;
@@ -406,6 +380,14 @@ fn property(kind: &str) -> Value {
     }
 }
 
+fn explain(error: DataFusionError) -> Error {
+    let context = ErrorContext {
+        tables: &Vec::new,
+        memory_bytes_max: usize::MAX,
+    };
+    explain_error(error, &context)
+}
+
 fn position() -> Position {
     Position {
         text: String::new(),
@@ -418,7 +400,7 @@ fn sorted(mut rows: Vec<String>) -> Vec<String> {
     rows
 }
 
-fn columns(records: &[Record]) -> Columns {
+pub(super) fn columns(records: &[Record]) -> Columns {
     let mut columns = Columns::default();
     for record in records {
         let value = (!record.value.is_null()).then(|| record.value.to_string());

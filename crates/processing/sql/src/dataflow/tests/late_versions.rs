@@ -56,7 +56,7 @@ async fn a_row_has_the_versions_that_were_known_when_it_became_final() {
         }
         let mode = MODES[(seed % 3) as usize];
         println!("{}: {mode}; {sql}", millstream_testing::replay_hint(seed));
-        let database = database().await;
+        let database = database();
         let mut view = start(&database, &sql, mode).await;
         if random.below(2) == 0 {
             view.move_to(Storage::Fake, 0);
@@ -88,7 +88,7 @@ async fn compare(database: &Database, mut view: View, sql: &str, random: &Seeded
             view.push(batch).unwrap();
         }
         let missed = view.flow.status().missed_versions;
-        database.append(&records).await;
+        database.append(&records);
         let answer = by_id(database.query(sql).await.unwrap());
         let is_wrong = expected.iter().any(|(id, row)| answer[id] != *row);
         assert!(missed > 0 || !is_wrong, "a missed version is not counted");
@@ -171,7 +171,7 @@ async fn a_version_is_missed_only_if_it_can_have_changed_a_final_row() {
         (&distinct, "b0=1 a7 w9 b5=2", "1", 1),
         (&next, "a7 w1000 b9=2", "NULL", 1),
     ];
-    let database = database().await;
+    let database = database();
     for (sql, script, value, missed) in cases {
         for mode in MODES {
             let mut view = start(&database, sql, mode).await;
@@ -193,7 +193,7 @@ async fn a_version_is_missed_only_if_it_can_have_changed_a_final_row() {
 #[tokio::test]
 async fn a_version_from_the_future_counts_when_its_time_comes() {
     for mode in MODES {
-        let mut view = start(&database().await, &query("b", ">="), mode).await;
+        let mut view = start(&database(), &query("b", ">="), mode).await;
         view.now_ms = 10;
         play(&mut view, "b0=1 b9000000=2 a5 a6 a7 w8");
         view.now_ms = 9_000_000;
@@ -205,7 +205,7 @@ async fn a_version_from_the_future_counts_when_its_time_comes() {
 
 #[tokio::test]
 async fn late_versions_do_not_pile_up_and_are_a_problem_for_a_day() {
-    let mut view = start(&database().await, &query("b", ">="), "final").await;
+    let mut view = start(&database(), &query("b", ">="), "final").await;
     let sizes = [1, 31].map(|first| {
         for time in (first..first + 30).map(|round| round * 10) {
             play(

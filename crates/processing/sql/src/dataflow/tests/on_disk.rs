@@ -69,7 +69,7 @@ async fn counted_size_is_close_to_the_allocated_one() {
 async fn change_the_partner_of(rows: i64, options: Options) {
     // The old and the new row have more than 40 bytes together.
     let part_rows_max = options.part_bytes / 40;
-    let mut view = database().await.view(ORDERS, options).await.unwrap();
+    let mut view = database().view(ORDERS, options).await.unwrap();
     view.move_to(Storage::Files, 0);
     after(&mut view, &[row("b", 0, 1)]);
     load(&mut view, 0..rows, 1);
@@ -137,7 +137,7 @@ async fn rows_of_a_mebibyte_work_on_disk() {
         "SELECT a.k, right(a.s || b.s, 1), length(a.s) FROM latest(a) LEFT JOIN latest(b) ON a.s = b.s",
         "SELECT right(min(s), 1), count(DISTINCT s) FROM latest(a)",
     ] {
-        let database = Database::new(&topics).await;
+        let database = Database::new(&topics);
         let mut view = database.view(sql, options("")).await.unwrap();
         view.move_to(Storage::Files, 0);
         let record = |topic, k: i64, end: &str| Record {
@@ -152,7 +152,7 @@ async fn rows_of_a_mebibyte_work_on_disk() {
             [record("b", 1, "b"), record("b", 2, "c")],
             [record("a", 2, ""), record("a", 3, "c")],
         ] {
-            database.append(&records).await;
+            database.append(&records);
             after(&mut view, &records);
             view.restart();
         }

@@ -70,10 +70,10 @@ async fn check(statement: &str, seed: u64, random: &SeededRandom) -> usize {
     let (words, sql) = statement.split_once(';').unwrap();
     let topics = TOPICS.map(|topic| format!("{topic} {FIELDS}"));
     let topics = topics.each_ref().map(String::as_str);
-    let database = Database::new(&topics).await;
+    let database = Database::new(&topics);
     let in_memory = database.view(sql, options(words)).await.unwrap();
     let rows = compare(&database, in_memory, statement, random).await;
-    let database = Database::new(&topics).await;
+    let database = Database::new(&topics);
     // Large changes come in parts, and batches with large outputs are bisected.
     let small_parts = Options {
         part_bytes: 300,
@@ -108,9 +108,7 @@ async fn compare(
         // Feed the tables first, because later table changes do not correct final windows.
         batches.sort_by_key(|batch| batch[0].topic < "t");
     }
-    database
-        .append(&feed(&mut view, &batches, random, sql))
-        .await;
+    database.append(&feed(&mut view, &batches, random, sql));
     let now = format!("to_timestamp_micros({}000)", view.now_ms);
     let mut sql = sql.replace("now()", &now);
     if let (Some(retention_ms), Some(watermark_ms)) =

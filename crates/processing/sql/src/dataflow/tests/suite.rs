@@ -11,8 +11,8 @@ pub(super) async fn check(lines: &[String], records: &[Record]) -> usize {
         .iter()
         .filter_map(|line| line.strip_prefix("topic "))
         .collect();
-    let database = Database::new(&topics).await;
-    database.append(records).await;
+    let database = Database::new(&topics);
+    database.append(records);
     let queries: Vec<(&str, &str)> = lines
         .iter()
         .filter_map(|line| line.split_once(';'))
