@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::RangeInclusive;
 
 /// The grammar of the random statements with which views are tested.
-const GRAMMAR: &str = include_str!("../../../crates/processing/sql/src/dataflow/tests/grammar.txt");
+const GRAMMAR: &str = include_str!("../../../crates/processing/dataflow/src/tests/grammar.txt");
 /// Each table with its partitions, and the rows of its large form.
 const TABLES: [(&str, u32, u32); 4] = [
     ("a", 4, 5000),

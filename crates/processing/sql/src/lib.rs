@@ -20,7 +20,6 @@ mod attempts;
 mod catalog;
 mod condition;
 mod counters;
-mod dataflow;
 mod distributed;
 mod engine;
 mod few_rows;

@@ -44,7 +44,7 @@ impl Default for Limits {
 
 /// Returns the option `state_bytes` of a view on this node, whose memory lowers the default.
 pub(crate) fn state_bytes_on(runtime: &Runtime, option: usize) -> usize {
-    if option == crate::dataflow::Options::default().state_bytes_max {
+    if option == millstream_dataflow::Options::default().state_bytes_max {
         option.min(runtime.memory.size().view_state_bytes())
     } else {
         option

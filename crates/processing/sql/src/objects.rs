@@ -1,8 +1,8 @@
 //! Streams, views and SQL functions as kinds of objects.
 
-use crate::dataflow::{late_share, late_versions};
 use crate::stream::header::Header;
 use crate::{SqlFunction, StreamSpec};
+use millstream_dataflow::{late_share, late_versions};
 use millstream_schema::keyword::view_types;
 use millstream_task::object::Flow;
 use millstream_task::object::TopicNeed::{

@@ -11,13 +11,13 @@ pub(crate) mod values;
 
 pub(crate) use javascript::Body;
 
-use crate::dataflow::Guest;
 use crate::{Access, Error, Right};
 use call::GuestCall;
 use datafusion::error::DataFusionError;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::ScalarUDF;
 use datafusion::sql::parser::Statement;
+use millstream_dataflow::Guest;
 use millstream_runtime::Compute;
 use millstream_sql_dialect::{
     Planned, SqlDefinition, Targets, declare_function, declare_sql_function, is_declared,

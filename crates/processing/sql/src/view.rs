@@ -1,4 +1,4 @@
-//! Materialized views, and streams with joins: a [`crate::dataflow`] that runs as a stateful task.
+//! Materialized views, and streams with joins: a [`millstream_dataflow`] that runs as a stateful task.
 //!
 //! A view is a deployment of kind stream. It writes its changes to a compacted topic with its name.
 //! Queries read an index of the committed records of that topic, so they never wait for the task

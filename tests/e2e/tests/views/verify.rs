@@ -457,7 +457,7 @@ fn write_records(node: &Node, topic: &str, count: u64, random: &mut Rng) {
 
 #[test]
 fn no_generated_view_raises_an_alarm() {
-    let grammar = include_str!("../../../../crates/processing/sql/src/dataflow/tests/grammar.txt");
+    let grammar = include_str!("../../../../crates/processing/dataflow/src/tests/grammar.txt");
     let grammar = grammar.replace("\n ", " ");
     let node = Node::start(&[]);
     let shop = Shop(&node);

@@ -4,7 +4,6 @@ use super::header::Header;
 use super::same_key::SameKey;
 use super::spec::StreamSpec;
 use super::{record_time, wildcard};
-use crate::dataflow::{Unnest, with_marks};
 use crate::files::lake_table::HISTORY_SUFFIX;
 use crate::query::Context;
 use crate::table_references::Purpose;
@@ -26,6 +25,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, TableScan, Volatility};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::Statement as Sql;
+use millstream_dataflow::{Unnest, with_marks};
 use millstream_schema::{Encoder, keyword};
 use millstream_sql_dialect::{
     LATEST_SUFFIX, guard_condition, guard_expression, is_encoded, name_columns,

@@ -4,7 +4,6 @@
 
 use super::compile::{Program, Step};
 use super::{record_time, rekey};
-use crate::dataflow::service_error;
 use crate::topic::rows::RowBuilder;
 use crate::topic::source_columns::SourceColumns;
 use arrow::array::{AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
@@ -12,6 +11,7 @@ use arrow::compute::{filter, filter_record_batch};
 use async_trait::async_trait;
 use datafusion::common::exec_err;
 use datafusion::error::DataFusionError;
+use millstream_dataflow::service_error;
 use millstream_record::{BinaryColumn, Columns};
 use millstream_runtime::Compute;
 use millstream_schema::SchemaLookup;

@@ -4,7 +4,6 @@
 //! its record like any other. The writer takes that column off before it encodes the rows.
 
 use crate::Error;
-use crate::dataflow::{ColumnTimes, RECORD_TIME};
 use crate::topic::layout::TIMESTAMP;
 use arrow::array::{Array, AsArray, Int64Array, RecordBatch};
 use arrow::datatypes::{DataType, TimeUnit};
@@ -15,6 +14,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{Select, SelectItem, Visitor};
+use millstream_dataflow::{ColumnTimes, RECORD_TIME};
 use millstream_schema::UTC;
 use millstream_sql_dialect::identifier;
 use millstream_sql_dialect::walk::walk;

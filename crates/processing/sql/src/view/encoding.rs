@@ -1,12 +1,12 @@
 //! Encodes the rows of a view as the keys and values of records.
 
 use super::options::RecordFormat;
-use crate::dataflow::{Changes, Key};
 use crate::{Error, StreamSpec};
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, RecordBatchOptions};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type, Schema, TimeUnit};
 use arrow::error::ArrowError;
+use millstream_dataflow::{Changes, Key};
 use millstream_record::BinaryColumn;
 use millstream_schema::{
     ColumnType, Encoder, JSON_TEXT, UTC, avro_schema, encode_avro, json_schema,

@@ -2,7 +2,6 @@
 //! the newest schema of its topic is read with that, so that a compatible change stops no view.
 
 use crate::Error;
-use crate::dataflow::Source;
 use crate::topic::layout::{Layout, Rows};
 use crate::topic::rows::{ConvertedRows, RowBuilder};
 use arrow::array::{Array, RecordBatch, RecordBatchOptions, new_null_array};
@@ -10,6 +9,7 @@ use arrow::compute::{cast, interleave};
 use arrow::datatypes::Schema;
 use arrow::error::ArrowError;
 use async_trait::async_trait;
+use millstream_dataflow::Source;
 use millstream_record::Columns;
 use millstream_schema::{FormerValues, MisfitCounts, SchemaLookup, value_subject};
 use millstream_task::{BatchDecoder, Decoded, Failure, InputPartition};

@@ -3,10 +3,10 @@
 
 use super::encoding::RowEncoder;
 use crate::Error;
-use crate::dataflow::LateRow;
 use crate::topic::layout::Layout;
 use crate::topic::rows::RowBuilder;
 use arrow::datatypes::{DataType, Field, Schema};
+use millstream_dataflow::LateRow;
 use millstream_record::Columns;
 use millstream_schema::{SchemaLookup, json_schema};
 use millstream_task::Output;

@@ -3,12 +3,14 @@
 use super::encoding::{RowEncoder, key_rows};
 use super::input_rows::{DecodedRows, InputRows, RowDecoder};
 use super::late;
-use crate::dataflow::{Changes, Dataflow, Input, Key, NotedTimes, Program, Source, unavailable};
 use crate::stream::{record_time, rekey};
 use crate::topic::source_columns::{SourceColumns, read_columns};
 use crate::{Error, StreamSpec};
 use arrow::array::RecordBatch;
 use async_trait::async_trait;
+use millstream_dataflow::{
+    Changes, Dataflow, Input, Key, NotedTimes, Program, Source, unavailable,
+};
 use millstream_local_copy::{Limits, LocalCopy, Position};
 use millstream_record::Columns;
 use millstream_schema::{SchemaLookup, key_subject};

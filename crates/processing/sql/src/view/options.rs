@@ -1,7 +1,7 @@
 //! Options in `WITH (...)` of views, and of streams with a join.
 
 use crate::Error;
-use crate::dataflow::{ColumnTimes, Emit, Options};
+use millstream_dataflow::{ColumnTimes, Emit, Options};
 use millstream_task::duration_ms;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

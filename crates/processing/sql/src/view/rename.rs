@@ -3,8 +3,8 @@
 
 use super::options::RecordFormat;
 use crate::StreamSpec;
-use crate::dataflow::Program;
 use datafusion::logical_expr::{LogicalPlan, Projection, Sort};
+use millstream_dataflow::Program;
 use millstream_schema::wire;
 use millstream_task::ColumnNames;
 

@@ -3,7 +3,7 @@
 use super::options::{RecordFormat, StateOptions};
 use super::{Audience, late};
 use crate::StreamSpec;
-use crate::dataflow::ColumnTimes;
+use millstream_dataflow::ColumnTimes;
 use millstream_schema::{Registered, SchemaLookup, SchemaType, key_subject, value_subject};
 use millstream_task::StatefulOutput;
 use millstream_types::{Offset, TopicId};

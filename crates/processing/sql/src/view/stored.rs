@@ -1,9 +1,9 @@
 //! The materialized views that an engine knows, and the services that their readers need.
 
-use crate::dataflow::ColumnTimes;
 use crate::index::Indexes;
 use crate::worker::Proxy;
 use crate::{Engine, EngineConfig, StreamSpec};
+use millstream_dataflow::ColumnTimes;
 use millstream_runtime::{Clock, Slots};
 use millstream_task::{Deployment, DeploymentSpec, Host};
 use parking_lot::Mutex;

@@ -64,7 +64,7 @@ impl Proxy {
         self.lookup(&Lookup::StreamSpec(name.to_owned())).ok()?
     }
 
-    pub(crate) fn column_times(&self, topic: &str) -> Option<crate::dataflow::ColumnTimes> {
+    pub(crate) fn column_times(&self, topic: &str) -> Option<millstream_dataflow::ColumnTimes> {
         self.lookup(&Lookup::ColumnTimes(topic.to_owned())).ok()?
     }
 

@@ -2,7 +2,6 @@
 //! view does.
 
 use super::exact_sum;
-use crate::dataflow::{Changes, Program, conform};
 use crate::engine::execute_plan;
 use crate::query::Context;
 use crate::stream::compile::{Target, logical};
@@ -15,6 +14,7 @@ use arrow::array::RecordBatch;
 use datafusion::error::DataFusionError;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
+use millstream_dataflow::{Changes, Program, conform};
 use millstream_record::Columns;
 use millstream_task::{Fetched, InputEnds, is_repeat};
 use millstream_types::{Offset, TimestampMs, TopicPartition};

@@ -1,7 +1,6 @@
 //! `sum` and `avg` of floats as a view computes them: without rounding errors. A tolerance could not
 //! cover a sum that cancels, or one that decides a condition or is part of a key.
 
-use crate::dataflow::FloatSum;
 use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::{DataType, Float64Type};
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -10,6 +9,7 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{
     Accumulator, AggregateUDF, Expr, ExprSchemable, LogicalPlan, Volatility, create_udaf,
 };
+use millstream_dataflow::FloatSum;
 use std::sync::Arc;
 
 #[derive(Debug)]
