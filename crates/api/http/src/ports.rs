@@ -35,7 +35,7 @@ pub struct Node {
     /// Access to records.
     pub topics: Arc<dyn Topics>,
     /// Dead letters that were sent again.
-    pub resends: ResendHistory,
+    pub resends: Arc<ResendHistory>,
     pub groups: Arc<dyn Groups>,
     /// Delivery state of work queues.
     pub queues: Arc<dyn Queues>,
@@ -73,6 +73,18 @@ pub struct Node {
 }
 
 impl Node {
+    #[must_use]
+    pub fn reprocessing(&self) -> millstream_reprocess::Node {
+        millstream_reprocess::Node {
+            access: self.access.clone(),
+            host: self.host.clone(),
+            topics: self.topics.clone(),
+            groups: self.groups.clone(),
+            records: self.records(),
+            resends: self.resends.clone(),
+        }
+    }
+
     pub(crate) fn records(&self) -> Records {
         Records {
             runtime: self.runtime.clone(),

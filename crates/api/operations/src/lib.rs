@@ -20,6 +20,7 @@ mod reset;
 mod schemas;
 mod staleness;
 mod tier;
+mod time;
 
 pub use cluster::{
     AlterTopic, BrokerRow, Cluster, ComputedGauges, MoveStatus, NewTopic, NodeStatus,
@@ -55,3 +56,4 @@ pub use tier::{
     BackupStatus, ColdCheck, OldTopic, RestorePlan, RestoreRequest, RestoredTopic, TierFailure,
     TierRow, Tiering,
 };
+pub use time::format_time;

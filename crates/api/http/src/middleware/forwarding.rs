@@ -5,7 +5,6 @@
 use crate::middleware::authentication;
 use crate::ports::Node;
 use crate::response::error_response;
-use crate::v1::deployments::format_time;
 use crate::v1::session;
 use crate::{aws, sqs};
 use async_trait::async_trait;
@@ -16,6 +15,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use millstream_access::Caller;
 use millstream_events::Webhook;
+use millstream_operations::format_time;
 use millstream_operations::{Components, CpuUsage};
 use millstream_task::{DeploymentKey, DeploymentKind, DeploymentSpec, Error, Host, LoggedError};
 use millstream_types::BrokerId;

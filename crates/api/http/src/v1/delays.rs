@@ -1,6 +1,6 @@
 //! Creation of delays, and their waiting records. Their other routes are those of all deployments.
 
-use super::deployments::{Deploy, deploy, deploy_doc, format_time};
+use super::deployments::{Deploy, deploy, deploy_doc};
 use crate::api::Api;
 use crate::ports::Node;
 use crate::response::{ApiResult, JsonBody};
@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::Caller;
 use millstream_events::{Delay, DelaySpec};
+use millstream_operations::format_time;
 use millstream_task::DeploymentSpec;
 use serde_json::{Value, json};
 use std::sync::Arc;

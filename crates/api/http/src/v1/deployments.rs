@@ -15,6 +15,7 @@ use axum::{Extension, Json};
 use millstream_access::{Caller, Intent, Right};
 use millstream_connect::Direction;
 use millstream_events::{DEAD_LETTER_TOPIC, RuleSpec, SYSTEM_BUS};
+use millstream_operations::format_time;
 use millstream_schema::value_subject;
 use millstream_task::function_spec::FunctionSpec;
 use millstream_task::object::{Object, RepeatFlow, skip_notice};
@@ -571,11 +572,6 @@ fn cycle_warning(node: &Node, caller: &Caller, key: &DeploymentKey) -> Option<St
     Some(format!(
         "its output returns to its input ({path}), so records loop forever unless a step drops them; pause one step if this is a mistake"
     ))
-}
-
-pub fn format_time(at: TimestampMs) -> Option<String> {
-    chrono::DateTime::from_timestamp_millis(at.0)
-        .map(|time| time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true))
 }
 
 /// Request to deploy a function, stream, connector or rule.

@@ -1,7 +1,6 @@
 //! The log and the CPU usage of a deployment. Each node keeps its own part in memory. A function has
 //! a part on every node that has run it, for a task or for another use.
 
-use super::deployments::format_time;
 use super::functions::uses;
 use crate::ports::Node;
 use crate::response::{ApiResult, not_found};
@@ -9,6 +8,7 @@ use crate::{LogRequest, NodeLog};
 use axum::Json;
 use futures::future::join_all;
 use millstream_access::{Caller, Intent};
+use millstream_operations::format_time;
 use millstream_task::{DeploymentKey, DeploymentKind, Error, LoggedError};
 use millstream_types::BrokerId;
 use serde_json::{Value, json};

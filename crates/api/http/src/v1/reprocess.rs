@@ -3,8 +3,6 @@
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
-use crate::reprocess::plan::{self, Plan, Request};
-use crate::reprocess::run::{KIND, Left, Phase, Run};
 use crate::response::{ApiResult, JsonBody, invalid, not_found};
 use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
@@ -12,6 +10,8 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Intent, Right, Target};
 use millstream_metadata::deployments::Delete;
+use millstream_reprocess::plan::{self, Plan, Request};
+use millstream_reprocess::run::{KIND, Left, Phase, Run};
 use millstream_task::Error;
 use millstream_task::object::Object;
 use millstream_types::ErrorKind;
@@ -80,7 +80,7 @@ async fn start(
         )));
     }
     let root = find(&caller, &body.name)?;
-    let all = Run::all(&node);
+    let all = Run::all(&node.reprocessing());
     let last = all.iter().find(|run| run.name == root);
     let running = last.filter(|run| run.is_active());
     let request = Request {
@@ -90,12 +90,15 @@ async fn start(
     };
     if let Some(run) = running {
         plan::check_rights(&caller, &run.scope, &run.request())?;
-        let is_blocked = run.left(&node).await?.is_some_and(|left| left.is_blocked);
+        let is_blocked = run
+            .left(&node.reprocessing())
+            .await?
+            .is_some_and(|left| left.is_blocked);
         if !is_blocked || run.phase != Phase::Replay {
             return Err(conflict(&root, "it is being reprocessed already").into());
         }
     }
-    let plan = plan::make(&node, Some(&caller), &request).await?;
+    let plan = plan::make(&node.reprocessing(), Some(&caller), &request).await?;
     let is_shared = |run: &&Run| {
         let mut members = run.scope.members.iter();
         members.any(|one| plan.scope.members.iter().any(|it| it.key == one.key))
@@ -133,10 +136,10 @@ async fn start(
     });
     run.paused.extend(plan.paused);
     if running.is_some() {
-        run.begin_cut(&node);
+        run.begin_cut(&node.reprocessing());
     }
     caller
-        .command("reprocess", target(&root), run.put(&node))
+        .command("reprocess", target(&root), run.put(&node.reprocessing()))
         .await?;
     forget_old(&node).await;
     Ok(Json(answer))
@@ -147,7 +150,7 @@ async fn list(
     Extension(caller): Extension<Caller>,
 ) -> Json<Vec<Value>> {
     let mut rows = Vec::new();
-    for run in Run::all(&node) {
+    for run in Run::all(&node.reprocessing()) {
         if !caller.may_list_id(&run.name) {
             continue;
         }
@@ -156,7 +159,7 @@ async fn list(
             is_blocked: false,
         };
         let left = run
-            .left(&node)
+            .left(&node.reprocessing())
             .await
             .unwrap_or_else(|error| Some(retrying(error.message)));
         let mut left = left.filter(|left| left.is_blocked || run.error.is_none());
@@ -187,7 +190,7 @@ async fn abandon(
     let root = find(&caller, &name)?;
     let answer = (StatusCode::ACCEPTED, Json(json!({"name": root})));
     loop {
-        let found = Run::all(&node)
+        let found = Run::all(&node.reprocessing())
             .into_iter()
             .find(|run| run.name == root && run.is_active());
         let mut run = found.ok_or_else(|| not_found(no_run(&node, &caller, &root)))?;
@@ -201,7 +204,11 @@ async fn abandon(
         }
         run.is_abandoned = true;
         match caller
-            .command("abandon reprocess", target(&root), run.put(&node))
+            .command(
+                "abandon reprocess",
+                target(&root),
+                run.put(&node.reprocessing()),
+            )
             .await
         {
             // The run has stored its next stage meanwhile.
@@ -214,7 +221,7 @@ async fn abandon(
 /// Explains why no run has the name `id`.
 fn no_run(node: &Node, caller: &Caller, id: &str) -> String {
     let has_it = |run: &Run| run.is_active() && run.scope.members.iter().any(|it| it.id == id);
-    match Run::all(node).into_iter().find(has_it) {
+    match Run::all(&node.reprocessing()).into_iter().find(has_it) {
         Some(Run { name, .. }) if caller.may_list_id(&name) => {
             format!(
                 "{id} is a member of another run: `millstream reprocess {name} --abandon` ends that"
@@ -279,7 +286,7 @@ fn describe(root: &str, plan: &Plan, losses: &BTreeSet<&str>) -> Value {
 }
 
 async fn forget_old(node: &Node) {
-    for run in Run::all(node) {
+    for run in Run::all(&node.reprocessing()) {
         if !run.is_active() && node.access.now_ms() - run.modified_ms > LISTED_MS_MIN {
             let kind = KIND.to_owned();
             // The next start tries again.

@@ -4,13 +4,13 @@ use super::objects::graph_with_queries;
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
-use crate::reprocess::run::Run;
 use crate::response::{ApiResult, JsonBody, invalid, not_found};
 use crate::route_doc::RouteDoc;
 use axum::extract::State;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_metadata::deployments::SAVED_VIEW;
+use millstream_reprocess::run::Run;
 use millstream_task::object::Object;
 use millstream_task::{DeploymentKind, Error, Step, Wait, matches_pattern};
 use millstream_types::ErrorKind;
@@ -108,7 +108,7 @@ async fn pass(node: &Node, mut wait: Wait) -> ApiResult<Vec<String>> {
             let mut members = run.scope.members.iter();
             members.any(|member| passed.iter().any(|step| step.key == member.key))
         };
-        if !Run::all(node)
+        if !Run::all(&node.reprocessing())
             .iter()
             .any(|run| run.is_active() && has_step(run))
         {

@@ -357,7 +357,8 @@ async fn reprocess(api: Arc<Api>, quorum: millstream_quorum::Handle) {
     loop {
         if quorum.controller() == Some(quorum.node_id())
             && quorum.reaches_majority()
-            && let Some(pause) = millstream_http::advance_reprocessing(&api).await
+            && let Some(pause) =
+                millstream_reprocess::advance_reprocessing(&api.reprocessing()).await
         {
             api.runtime.clock.sleep(pause).await;
             continue;

@@ -5,8 +5,8 @@
 //! too. State has no such times, and so allows no gap.
 
 use super::scope::{Part, Pipeline, Scope};
-use crate::ports::Node;
-use crate::v1::deployments::format_time;
+use crate::Node;
+use millstream_operations::format_time;
 use millstream_record::{Columns, Limits, split};
 use millstream_task::object::{Harm, Loss};
 use millstream_task::{DeploymentKey, Error, TopicView};
@@ -72,7 +72,7 @@ pub async fn losses(
         let id = part.id.as_str();
         let footprint = part.footprint;
         for topic in topics_named(node, &footprint.dead_letters) {
-            let sent = node.resends.sent(&node.records(), &topic).await?;
+            let sent = node.resends.sent(&node.records, &topic).await?;
             if let Some(input) = inputs.iter().find(|input| sent.has_target(input)) {
                 let text = format!(
                     "its dead letters were sent again, so topic/{input} has these records twice, and both count unless the new code fails on the first"

@@ -4,7 +4,7 @@
 
 use super::plan::{self, Request, is_paused};
 use super::scope::{Member, Scope};
-use crate::ports::Node;
+use crate::Node;
 use futures::future::{BoxFuture, join_all, try_join_all};
 use millstream_metadata::deployments::Put;
 use millstream_metadata::{DeploymentKey as StoredKey, DeploymentRecord};

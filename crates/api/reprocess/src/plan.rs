@@ -2,7 +2,7 @@
 
 use super::history::{self, has_table};
 use super::scope::{Member, Part, Pipeline, Scope};
-use crate::ports::Node;
+use crate::Node;
 use millstream_access::{Caller, Intent, Right};
 use millstream_operations::GroupDetail;
 use millstream_task::function_spec::FunctionSpec;

@@ -12,3 +12,19 @@ mod scope;
 mod tests;
 
 pub use run::advance_reprocessing;
+
+use millstream_access::Access;
+use millstream_operations::{Groups, Records, ResendHistory};
+use millstream_task::{Host, Topics};
+use std::sync::Arc;
+
+/// The services of a node that plans and runs use.
+pub struct Node {
+    pub access: Arc<Access>,
+    pub host: Host,
+    pub topics: Arc<dyn Topics>,
+    pub groups: Arc<dyn Groups>,
+    pub records: Records,
+    /// Dead letters that were sent again.
+    pub resends: Arc<ResendHistory>,
+}
