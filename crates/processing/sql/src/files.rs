@@ -117,3 +117,10 @@ impl DataFile {
         Ok(whole.into())
     }
 }
+
+pub(crate) fn lake_error(error: millstream_lake::Error) -> Error {
+    Error::Service {
+        kind: error.kind(),
+        message: error.to_string(),
+    }
+}

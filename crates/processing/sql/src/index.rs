@@ -16,6 +16,7 @@ mod join;
 mod key_column;
 mod progress;
 mod reader;
+mod request;
 mod rules;
 mod selection;
 mod undo;

@@ -1,6 +1,9 @@
 //! Limits of running queries.
 
+use crate::{Engine, Error};
 use millstream_runtime::Runtime;
+use millstream_task::Error as TaskError;
+use millstream_types::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -69,3 +72,32 @@ pub(crate) const SMALL_BATCH_ROWS_MAX: usize = 8192;
 pub(crate) const CONSTANTS_BYTES_MAX: usize = 16 << 20;
 /// Maximum size of a batch of results, unless a single row is larger.
 pub(crate) const RESULT_BYTES_MAX: usize = 1 << 20;
+
+/// Fails if the log of the node needs the rest of the disk.
+pub(crate) async fn check_room(engine: &Engine) -> Result<(), Error> {
+    if let Some(host) = engine.host()
+        && !host.copies().has_room().await
+    {
+        return Err(no_disk(
+            "the log needs the last tenth of the disk, at most 10 GiB; free disk space",
+        ));
+    }
+    Ok(())
+}
+
+pub(crate) fn no_disk(cause_and_remedy: &str) -> Error {
+    Error::Service {
+        kind: ErrorKind::Exhausted,
+        message: format!(
+            "the query is too large for its memory, and {cause_and_remedy}, narrow the query, or raise sql.memory.bytes"
+        ),
+    }
+}
+
+/// Returns the error that ends a restore into the memory, so that the task restores on disk.
+pub(crate) fn outgrown(bytes_max: usize) -> TaskError {
+    let message = format!(
+        "the state needs more than {bytes_max} bytes of memory, and must move to disk; to keep it in memory, raise state_bytes"
+    );
+    TaskError::new(ErrorKind::Unavailable, message)
+}

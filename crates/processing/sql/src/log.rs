@@ -7,6 +7,7 @@ use crate::view::stored::MaterializedViews;
 use crate::view::verify::batch::SeenRecords;
 use crate::{Access, Error, Right, SystemTable, SystemTables};
 use async_trait::async_trait;
+use millstream_record::{Columns, Limits, split};
 use millstream_runtime::{Claimant, Compute};
 use millstream_task::{Bounds, Error as TaskError, Fetched, TopicView, Topics};
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
@@ -268,4 +269,36 @@ impl SystemTables for SharedSystem {
             .await;
         rows.map_err(|error| TaskError::new(ErrorKind::Unavailable, error.to_string()))?
     }
+}
+
+/// Decodes a fetch that started at `from`, below the end of the partition. Returns the records and
+/// the next offset.
+///
+/// # Errors
+/// A batch is damaged, or the fetch has none.
+pub fn decode(fetched: Fetched, from: Offset) -> Result<(Columns, Offset), Error> {
+    let corrupt = |error: millstream_record::Error| Error::Service {
+        kind: error.kind(),
+        message: error.to_string(),
+    };
+    let mut records = Columns::default();
+    let mut next = from.max(fetched.bounds.log_start);
+    for bytes in fetched.batches {
+        for batch in split(bytes).map_err(corrupt)? {
+            if !batch.is_control() {
+                records
+                    .append_batch(&batch, from, &Limits::default())
+                    .map_err(corrupt)?;
+            }
+            next = next.max(batch.next_offset());
+        }
+    }
+    if next == from {
+        let message = format!("offset {from} is not readable at the moment; run the query again");
+        return Err(Error::Service {
+            kind: ErrorKind::Unavailable,
+            message,
+        });
+    }
+    Ok((records, next))
 }

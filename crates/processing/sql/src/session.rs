@@ -38,7 +38,6 @@ pub use words::{Words, quoted};
 
 use self::access::VisibleRows;
 pub(crate) use self::parameters::index as parameter_index;
-pub(crate) use self::planner::Goal;
 use self::planner::Planner;
 pub(crate) use self::show::lists_queries;
 pub(crate) use self::words::topic_of;
@@ -300,4 +299,29 @@ impl Session {
         });
         Arc::new(context)
     }
+}
+
+/// Result of planning. The goals without rows give a stream that has only a schema.
+#[derive(Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) enum Goal {
+    Rows,
+    /// Like `Rows`, and sets [`Context::lookup`].
+    RowsAndLookup,
+    Columns,
+    /// One column per parameter, with its inferred type.
+    ParameterTypes,
+    /// Columns of a new view with this name.
+    View(String),
+}
+
+/// Use of a query's result, which decides whether `*` has the metadata columns.
+#[derive(Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
+pub enum Purpose {
+    #[default]
+    Read,
+    /// The rows become records. A copy of one table keeps its keys, timestamps and headers.
+    Write,
+    /// Like `Write`, and the columns become those of a table.
+    NewTable,
+    Stream,
 }

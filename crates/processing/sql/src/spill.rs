@@ -60,24 +60,3 @@ pub(crate) async fn execute(
         .map_err(move |error| files.failure().map_or(error, DataFusionError::from));
     Ok(Box::pin(RecordBatchStreamAdapter::new(schema, rows)))
 }
-
-/// Fails if the log of the node needs the rest of the disk.
-pub(crate) async fn check_room(engine: &Engine) -> Result<(), Error> {
-    if let Some(host) = engine.host()
-        && !host.copies().has_room().await
-    {
-        return Err(no_disk(
-            "the log needs the last tenth of the disk, at most 10 GiB; free disk space",
-        ));
-    }
-    Ok(())
-}
-
-fn no_disk(cause_and_remedy: &str) -> Error {
-    Error::Service {
-        kind: ErrorKind::Exhausted,
-        message: format!(
-            "the query is too large for its memory, and {cause_and_remedy}, narrow the query, or raise sql.memory.bytes"
-        ),
-    }
-}

@@ -5,6 +5,7 @@
 use crate::Error;
 use crate::catalog::{CATALOG, PUBLIC};
 use crate::query::Context;
+use crate::session::Purpose;
 use crate::stream::wildcard::leave_out_values;
 use crate::topic::layout::{METADATA, RAW_VALUE, VALUE};
 use crate::topic::primary_key::is_declared_table;
@@ -26,18 +27,6 @@ use millstream_sql_dialect::{
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
-
-/// Use of a query's result, which decides whether `*` has the metadata columns.
-#[derive(Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
-pub enum Purpose {
-    #[default]
-    Read,
-    /// The rows become records. A copy of one table keeps its keys, timestamps and headers.
-    Write,
-    /// Like `Write`, and the columns become those of a table.
-    NewTable,
-    Stream,
-}
 
 impl Context {
     pub(crate) async fn plan(

@@ -33,3 +33,14 @@ pub use live::{KeyValue, LiveRows, LiveSnapshot, LiveView};
 pub use ownership::{ViewCreation, decide, refuse_if_read};
 pub(crate) use spec::PinnedSchemas;
 pub use spec::{OwnedSchema, StateSpec, ViewSpec};
+
+/// A message of the worker that checks a view.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(crate) enum Answer {
+    /// The message has records. All copies of a row have the number 0 in their key.
+    Rows,
+    End {
+        doubt: Option<String>,
+    },
+    Refused(String),
+}

@@ -22,6 +22,7 @@ mod outcome;
 mod pool;
 mod prefetch;
 mod process;
+mod protocol;
 mod proxy;
 mod serve;
 mod services;

@@ -4,6 +4,7 @@ use super::codec::Codec;
 use super::connections::{EXCHANGE_BUFFER_BYTES, url_of};
 use super::portable::{check_portable, check_stages};
 use super::subqueries::hoist;
+use super::wire::Placement;
 use crate::files::exec::{FileExec, Task};
 use crate::topic::exec::TopicExec;
 use async_trait::async_trait;
@@ -30,14 +31,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 type Plan = Arc<dyn ExecutionPlan>;
-
-/// The nodes of a query. Task `i` of each stage runs on `nodes[i]`.
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct Placement {
-    pub query: u64,
-    pub nodes: Vec<BrokerId>,
-    pub replicas: Vec<(TopicPartition, Vec<BrokerId>)>,
-}
 
 /// Returns the partitions that a plan reads, unless it reads fewer than `records_min` records from
 /// the scans that can be split. A scan from both ends usually stops early.

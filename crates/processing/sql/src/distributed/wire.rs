@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::worker::{Channel, Message};
 use bytes::BytesMut;
+use millstream_types::TopicPartition;
 use millstream_types::{BrokerId, ErrorKind};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -89,4 +90,12 @@ pub(super) async fn relay(
         ended = inbound => ended,
         ended = outbound => ended,
     }
+}
+
+/// The nodes of a query. Task `i` of each stage runs on `nodes[i]`.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Placement {
+    pub query: u64,
+    pub nodes: Vec<BrokerId>,
+    pub replicas: Vec<(TopicPartition, Vec<BrokerId>)>,
 }

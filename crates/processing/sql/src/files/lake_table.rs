@@ -3,7 +3,7 @@
 
 use super::columns::Origin;
 use super::exec::{Estimate, FileExec};
-use super::open::lake_error;
+use super::lake_error;
 use super::plan::{physical_filters, pushdown};
 use super::prune::{Bounds, Coverage, Offsets, may_match};
 use super::raw::RawColumns;

@@ -2,6 +2,7 @@
 
 use super::bucket::{Bucket, Buckets};
 use super::footers::Footers;
+use super::lake_error;
 use super::{DataFile, FileId, Files, OpenTable, OpenUrl, READ_BYTES_MAX};
 use crate::{Access, Error, Right};
 use async_trait::async_trait;
@@ -179,12 +180,5 @@ impl Files for OpenFiles {
                 bucket.read(object, range).await
             }
         }
-    }
-}
-
-pub(super) fn lake_error(error: millstream_lake::Error) -> Error {
-    Error::Service {
-        kind: error.kind(),
-        message: error.to_string(),
     }
 }

@@ -3,7 +3,7 @@
 
 use super::columns::Origin;
 use super::exec::{Estimate, FileExec, Task};
-use super::open::lake_error;
+use super::lake_error;
 use super::prune::{Filter, Offsets};
 use super::raw::RawColumns;
 use super::scan::FileScan;

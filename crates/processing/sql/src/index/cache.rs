@@ -4,6 +4,7 @@
 use super::entries::{Converter, Shape};
 use super::progress::Progress;
 use super::reader::{Page, Pages, Reader, Visible};
+use super::request::Request;
 use super::update::{Index, Update, copy_source};
 use super::{Selection, Waiter, internal};
 use crate::uncommitted::Tail;
@@ -56,19 +57,6 @@ struct IndexLease {
     lease: Lease,
     id: TopicId,
     indexes: Weak<Indexes>,
-}
-
-/// The rows that a query needs of a table.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Request {
-    pub(super) topic: TopicView,
-    pub(super) shape: Shape,
-    /// The option `state_bytes` of a view.
-    pub(super) state_bytes: usize,
-    /// The offsets of the statement in each partition.
-    pub(super) bounds: Vec<Bounds>,
-    pub(super) tails: Vec<Tail>,
-    pub(super) selection: Selection,
 }
 
 impl Indexes {

@@ -3,6 +3,7 @@
 
 use super::cache::Request;
 use super::entries::{BAD, Edit, Entries, Head, ROW, Row, Summary};
+use super::request::{Page, Pages};
 use super::selection::Keys;
 use super::undo::Overlay;
 use super::update::decode;
@@ -17,28 +18,6 @@ use millstream_types::{Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
-
-/// The next records of a read.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Page {
-    #[serde(skip)]
-    pub(crate) records: Columns,
-    /// The partition of each record.
-    pub(super) partitions: Vec<i32>,
-    pub(crate) is_last: bool,
-    /// Offset of the next change in each partition.
-    pub(crate) ends: Vec<Offset>,
-    /// Number of keys in the table whose last record does not fit the schema.
-    pub(super) bad_keys: u64,
-    /// Bytes that the update of the index has read from the log.
-    pub(super) bytes_read: usize,
-}
-
-/// All records of a read. A lookup needs only the first page.
-pub(crate) struct Pages {
-    pub(crate) first: Page,
-    pub(crate) rest: BoxStream<'static, Result<Page, Error>>,
-}
 
 /// The entries of a partition as one statement sees them.
 pub(super) struct Visible {
@@ -72,12 +51,6 @@ struct Run {
     key: Bytes,
     value: Bytes,
     rest: Cursor,
-}
-
-impl Pages {
-    pub(crate) fn all(self) -> impl Stream<Item = Result<Page, Error>> + Send {
-        stream::iter([Ok(self.first)]).chain(self.rest)
-    }
 }
 
 impl Entries for Visible {

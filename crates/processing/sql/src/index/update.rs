@@ -8,6 +8,7 @@ use super::reader::Visible;
 use super::undo::UndoLog;
 use crate::Error;
 use crate::limits::state_bytes_on;
+use crate::log::decode;
 use millstream_local_copy::LocalCopy;
 use millstream_record::{Columns, Limits, split};
 use millstream_task::{Bounds, Copies, Fetched, PartitionCopy, TopicCopy, TopicSource, TopicView};
@@ -381,36 +382,4 @@ pub(super) const fn copy_source(topic: TopicView, memory_bytes: usize) -> TopicS
         purpose: "index",
         memory_bytes,
     }
-}
-
-/// Decodes a fetch that started at `from`, below the end of the partition. Returns the records and
-/// the next offset.
-///
-/// # Errors
-/// A batch is damaged, or the fetch has none.
-pub fn decode(fetched: Fetched, from: Offset) -> Result<(Columns, Offset), Error> {
-    let corrupt = |error: millstream_record::Error| Error::Service {
-        kind: error.kind(),
-        message: error.to_string(),
-    };
-    let mut records = Columns::default();
-    let mut next = from.max(fetched.bounds.log_start);
-    for bytes in fetched.batches {
-        for batch in split(bytes).map_err(corrupt)? {
-            if !batch.is_control() {
-                records
-                    .append_batch(&batch, from, &Limits::default())
-                    .map_err(corrupt)?;
-            }
-            next = next.max(batch.next_offset());
-        }
-    }
-    if next == from {
-        let message = format!("offset {from} is not readable at the moment; run the query again");
-        return Err(Error::Service {
-            kind: ErrorKind::Unavailable,
-            message,
-        });
-    }
-    Ok((records, next))
 }

@@ -1,6 +1,7 @@
 //! Plans one statement of a session: parameters, the frontend's rewrites, views, and the check of
 //! the right to read.
 
+use super::Goal;
 use super::saved_views::WithViews;
 use super::{Parameter, Relations, Request, Right, Session, parameters, show, without_rule};
 use crate::catalog::CATALOG;
@@ -20,19 +21,6 @@ use datafusion::sql::sqlparser::ast::Statement as Sql;
 use millstream_sql_dialect::{Planned, check_distinct, name_columns, parse_query};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-
-/// Result of planning. The goals without rows give a stream that has only a schema.
-#[derive(Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) enum Goal {
-    Rows,
-    /// Like `Rows`, and sets [`Context::lookup`].
-    RowsAndLookup,
-    Columns,
-    /// One column per parameter, with its inferred type.
-    ParameterTypes,
-    /// Columns of a new view with this name.
-    View(String),
-}
 
 #[derive(Clone)]
 pub(super) struct Planner {

@@ -1,7 +1,7 @@
 //! Spill files. They lose their names at once, so the system frees them however the worker ends.
 //! DataFusion's own files are read by new threads, whose stacks would exceed the worker's memory.
 
-use super::no_disk;
+use crate::limits::no_disk;
 use crate::{Error, Limits};
 use bytes::Bytes;
 use datafusion::common::{Result, resources_err};

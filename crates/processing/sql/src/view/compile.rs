@@ -3,6 +3,7 @@
 
 use super::encoding::{key_rows, schema_text};
 use super::operator::DataflowOperator;
+use super::spec::definition;
 use super::spec::{PinnedSchemas, StateSpec, ViewSpec};
 use super::table::ViewTable;
 use crate::query::Context;
@@ -281,29 +282,6 @@ fn find_table(provider: &dyn Any) -> Option<dataflow::Table> {
         view_key: keyed_view.map(|view| view.key_columns().to_vec()),
         declared_key: table.declared_key(),
     })
-}
-
-/// Returns the parts of a spec that determine its results.
-pub(super) fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::Value {
-    if let Some(earlier) = &stored.continues {
-        return earlier.clone();
-    }
-    let options = &stored.options;
-    let parts = serde_json::json!([
-        spec.query,
-        options.lateness_ms,
-        options.retention_ms,
-        options.emits_final,
-        options.key,
-        stored.plain_views,
-        spec.semantics,
-        spec.functions
-    ]);
-    if spec.view.is_some() && spec.processes_repeats() {
-        serde_json::json!([parts, spec.repeats])
-    } else {
-        parts
-    }
 }
 
 impl Engine {

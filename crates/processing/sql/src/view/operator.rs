@@ -3,6 +3,7 @@
 use super::encoding::{RowEncoder, key_rows};
 use super::input_rows::{DecodedRows, InputRows, RowDecoder};
 use super::late;
+use crate::limits::outgrown;
 use crate::stream::{record_time, rekey};
 use crate::topic::source_columns::{SourceColumns, read_columns};
 use crate::{Error, StreamSpec};
@@ -321,14 +322,6 @@ pub(super) fn change_records(
         values
     };
     Ok(records)
-}
-
-/// Returns the error that ends a restore into the memory, so that the task restores on disk.
-pub(crate) fn outgrown(bytes_max: usize) -> TaskError {
-    let message = format!(
-        "the state needs more than {bytes_max} bytes of memory, and must move to disk; to keep it in memory, raise state_bytes"
-    );
-    TaskError::new(ErrorKind::Unavailable, message)
 }
 
 fn rejection(error: Error) -> Rejection {

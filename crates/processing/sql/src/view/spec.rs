@@ -225,3 +225,26 @@ impl SchemaLookup for PinnedSchemas {
         self.registry.by_version(subject, version)
     }
 }
+
+/// Returns the parts of a spec that determine its results.
+pub(crate) fn definition(spec: &StreamSpec, stored: &StateSpec) -> serde_json::Value {
+    if let Some(earlier) = &stored.continues {
+        return earlier.clone();
+    }
+    let options = &stored.options;
+    let parts = serde_json::json!([
+        spec.query,
+        options.lateness_ms,
+        options.retention_ms,
+        options.emits_final,
+        options.key,
+        stored.plain_views,
+        spec.semantics,
+        spec.functions
+    ]);
+    if spec.view.is_some() && spec.processes_repeats() {
+        serde_json::json!([parts, spec.repeats])
+    } else {
+        parts
+    }
+}

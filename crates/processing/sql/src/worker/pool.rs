@@ -390,7 +390,7 @@ impl Drop for Worker {
 pub(super) async fn guard_disk(engine: Arc<Engine>, switch: KillSwitch) {
     loop {
         engine.runtime().clock.sleep(DISK_CHECK_INTERVAL).await;
-        if let Err(error) = crate::spill::check_room(&engine).await {
+        if let Err(error) = crate::limits::check_room(&engine).await {
             return switch.kill(error);
         }
     }

@@ -2,6 +2,7 @@
 
 use super::lease::{KillSwitch, StateMemory, WorkerLease};
 use super::link::Side;
+use super::protocol::{OUT_OF_MEMORY, OUT_OF_STACK, STACK_BYTES, Setup, WORKER_COMMAND};
 use super::services::Services;
 use super::{Channel, Link, Message};
 use crate::{Error, Limits};
@@ -18,25 +19,8 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::process::{Child, ChildStderr, Command};
 
-/// First argument with which the binary must call [`crate::run_worker`].
-pub const WORKER_COMMAND: &str = "sql-worker";
-/// Stack size of a worker's threads. It exceeds the 128 MiB that compiling a schema asks for, because
-/// a second stack would count as the statement's memory.
-pub(super) const STACK_BYTES: usize = 256 << 20;
-/// Text that Rust prints before it aborts after a failed allocation.
-pub(super) const OUT_OF_MEMORY: &str = "memory allocation of";
-/// Text that Rust prints before it aborts after a stack overflow.
-pub(super) const OUT_OF_STACK: &str = "has overflowed its stack";
 const LINE_BYTES_MAX: u64 = 1_000;
 const SOCKET_BUFFER_BYTES: usize = 2 << 20;
-
-/// Second argument of a worker, as JSON.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Setup {
-    pub(super) limits: Limits,
-    /// Set for a worker that runs queries, and not a continuous statement.
-    pub(super) is_pooled: bool,
-}
 
 /// The memory with which a worker starts.
 pub(super) struct Grant {

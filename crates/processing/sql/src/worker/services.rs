@@ -5,6 +5,7 @@ use super::lease::KillSwitch;
 use super::message::malformed;
 use super::pool::guard_disk;
 use super::prefetch::answers;
+use super::protocol::{Lookup, Read};
 use super::{Channel, Message, Prefetch, encode_columns, guest};
 use crate::index::Waiter;
 use crate::query::Context;
@@ -20,43 +21,6 @@ use std::time::Duration;
 /// Time that a failed query waits for the new topic of a view.
 const NEW_TOPIC_WAIT_MAX: Duration = Duration::from_secs(5);
 const NEW_TOPIC_CHECK_INTERVAL: Duration = Duration::from_millis(10);
-
-/// A call that the node answers from memory.
-#[derive(Serialize, Deserialize)]
-pub(super) enum Lookup {
-    Topic(String),
-    Topics,
-    Retention(TopicView),
-    LatestSchema(String),
-    SchemaById(i32),
-    SchemaIdOfGuid(millstream_schema::Guid),
-    SchemaByVersion(String, i32),
-    SchemaVersions(String),
-    SavedView(String),
-    SavedViews,
-    ViewSpec(String),
-    StreamSpec(String),
-    ColumnTimes(String),
-    Function(String),
-    Component(String),
-    May(Right, String),
-    Require(Right, String),
-}
-
-/// A call that can wait. Its answer is a `Result` with the error of the port.
-#[derive(Serialize, Deserialize)]
-pub(super) enum Read {
-    Bounds(TopicPartition),
-    WholeBounds(Vec<TopicPartition>),
-    LogEnd(TopicPartition),
-    Compaction(TopicPartition),
-    Batches(TopicPartition, Offset, usize),
-    Readable(TopicPartition, Offset),
-    Changed(String, Option<TopicView>),
-    OffsetForTime(TopicPartition, TimestampMs),
-    OffsetsAfter(TopicPartition, TimestampMs),
-    System(SystemTable),
-}
 
 /// Services for one use of a worker.
 pub(super) struct Services {
@@ -98,7 +62,7 @@ impl Services {
             "read" => channel.send(self.read(request.head()?).await).await,
             "files" => self.files.serve(request, channel).await,
             "spill" => {
-                crate::spill::check_room(&self.engine).await?;
+                crate::limits::check_room(&self.engine).await?;
                 let guard = guard_disk(self.engine.clone(), self.switch.clone());
                 self.tasks.spawn_until_stopped("guard the disk", guard);
                 channel.send(Message::default()).await

@@ -6,6 +6,7 @@ use crate::engine::execute_plan;
 use crate::query::Context;
 use crate::stream::compile::{Target, logical};
 use crate::topic::layout::{Layout, Part};
+use crate::view::Answer;
 use crate::view::PinnedSchemas;
 use crate::view::operator::change_records;
 use crate::worker::{Channel, Message, check_no_panic, encode_columns};
@@ -24,16 +25,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Size at which a message with rows is complete.
 const CHUNK_BYTES: usize = 1 << 20;
-
-#[derive(Serialize, Deserialize)]
-pub(super) enum Answer {
-    /// The message has records. All copies of a row have the number 0 in their key.
-    Rows,
-    End {
-        doubt: Option<String>,
-    },
-    Refused(String),
-}
 
 /// The records that a view has processed.
 pub(crate) struct SeenRecords {

@@ -4,7 +4,7 @@
 use super::decoder::{self, DECODER, RemoteDecoder};
 use super::{Connection, PLANNED, Planned, Supervisor};
 use crate::Error;
-use crate::view::operator::outgrown;
+use crate::limits::outgrown;
 use crate::worker::columns::encode_range;
 use crate::worker::message::{malformed, put, take};
 use crate::worker::{Channel, Message, decode_columns, encode_columns, outcome};
