@@ -22,7 +22,6 @@ mod docs;
 mod files;
 mod fuzz;
 mod guests;
-mod jar;
 mod mutants;
 mod platforms;
 mod prerequisites;

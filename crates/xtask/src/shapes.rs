@@ -1,12 +1,13 @@
 //! Generates the table of Kafka's message shapes from the JSON schemas in the kafka-clients jar.
 
+use flate2::bufread::DeflateDecoder;
+use rawzip::{CompressionMethod, ZipArchive};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::fmt::Write;
-use std::fs;
 use std::path::Path;
-
-use crate::jar;
+use std::{fs, io};
 
 /// Folder of the schemas in the jar.
 const FOLDER: &str = "common/message/";
@@ -18,19 +19,10 @@ const BLOBS: &[&str] = &["ConsumerProtocolAssignment", "ConsumerProtocolSubscrip
 /// # Errors
 /// Returns the file or schema that could not be read or written.
 pub fn run(jar: &Path, table: &Path) -> Result<(), String> {
-    let bytes = fs::read(jar).map_err(|error| format!("{}: {error}", jar.display()))?;
+    let schemas = schemas(jar).map_err(|error| format!("{}: {error}", jar.display()))?;
     let mut messages = BTreeMap::new();
     let mut blobs = String::new();
-    for entry in jar::entries(&bytes)? {
-        let Some(file) = entry
-            .name
-            .strip_prefix(FOLDER)
-            .filter(|file| file.ends_with(".json"))
-        else {
-            continue;
-        };
-        let text =
-            String::from_utf8(entry.content()?).map_err(|error| format!("{file}: {error}"))?;
+    for (file, text) in schemas {
         let schema: Value = serde_json::from_str(&without_comments(&text))
             .map_err(|error| format!("{file}: {error}"))?;
         let name = word(&schema, "name").map_err(|error| format!("{file}: {error}"))?;
@@ -62,6 +54,27 @@ pub fn run(jar: &Path, table: &Path) -> Result<(), String> {
     fs::write(table, &text).map_err(|error| format!("{}: {error}", table.display()))?;
     println!("{}: {} lines", table.display(), text.lines().count());
     Ok(())
+}
+
+/// Returns the file name and the text of each schema in a jar.
+fn schemas(jar: &Path) -> Result<Vec<(String, String)>, Box<dyn Error>> {
+    let archive = ZipArchive::from_slice(fs::read(jar)?)?;
+    let mut schemas = Vec::new();
+    for header in archive.entries() {
+        let header = header?;
+        let path = String::from_utf8_lossy(header.file_path().as_bytes());
+        let Some(file) = path.strip_prefix(FOLDER).filter(|it| it.ends_with(".json")) else {
+            continue;
+        };
+        let entry = archive.get_entry(header.wayfinder())?;
+        let text = if header.compression_method() == CompressionMethod::STORE {
+            io::read_to_string(entry.verifying_reader(entry.data()))?
+        } else {
+            io::read_to_string(entry.verifying_reader(DeflateDecoder::new(entry.data())))?
+        };
+        schemas.push((file.to_owned(), text));
+    }
+    Ok(schemas)
 }
 
 /// Removes line comments, which Kafka's JSON schemas contain.
@@ -160,6 +173,15 @@ impl<'a> Message<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_invalid_jar_is_reported() {
+        let jar = tempfile::NamedTempFile::new().unwrap();
+        for content in ["PK\x05\x06", "no zip file"] {
+            fs::write(&jar, content).unwrap();
+            assert!(schemas(jar.path()).is_err(), "{content}");
+        }
+    }
 
     #[test]
     fn comments_go_and_texts_stay() {
