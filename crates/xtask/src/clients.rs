@@ -1,9 +1,9 @@
-//! Installs the Kafka clients for the end-to-end tests into a cache folder. An installation is
-//! repeated only when its requirements change or its files are gone.
+//! Installs the clients of the end-to-end tests, and the linters, into a cache folder. An installation
+//! is repeated only when its requirements change or its files are gone.
 
 use crate::command::passes;
 use crate::test::Set;
-use crate::times;
+use crate::{files, times};
 use millstream_testing::own_port;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,23 +17,7 @@ pub fn install(root: &Path, set: Set) -> Result<(), String> {
     let sources = root.join("tests/clients");
     let cache = folder()?;
     install_python(root, "python", "python")?;
-    step(
-        &cache,
-        "node",
-        "node/node_modules",
-        &read(&sources.join("node/package.json"))?,
-        || {
-            let node = cache.join("node");
-            fs::create_dir_all(&node).map_err(|error| error.to_string())?;
-            fs::copy(sources.join("node/package.json"), node.join("package.json"))
-                .map_err(|error| error.to_string())?;
-            passes(
-                Command::new("npm")
-                    .args(["install", "--no-audit", "--no-fund", "--loglevel=error"])
-                    .current_dir(&node),
-            )
-        },
-    )?;
+    install_npm("node", &sources.join("node"), &["package.json"])?;
     install_go(&cache, &sources.join("go"))?;
     install_java(root)?;
     install_programs(&cache, &sources.join("java"))?;
@@ -53,10 +37,15 @@ pub fn install(root: &Path, set: Set) -> Result<(), String> {
 /// Creates a Python environment with the `requirements.txt` of a folder of the clients, and
 /// returns its path.
 pub fn install_python(root: &Path, name: &str, source: &str) -> Result<PathBuf, String> {
+    let requirements = root.join(format!("tests/clients/{source}/requirements.txt"));
+    install_requirements(name, &requirements)
+}
+
+/// Creates a Python environment with the packages that a file lists, and returns its path.
+pub fn install_requirements(name: &str, requirements: &Path) -> Result<PathBuf, String> {
     let cache = folder()?;
     let python = cache.join(name);
-    let requirements = root.join(format!("tests/clients/{source}/requirements.txt"));
-    step(&cache, name, name, &read(&requirements)?, || {
+    step(&cache, name, name, &read(requirements)?, || {
         passes(
             Command::new("python3")
                 .args(["-m", "venv", "--clear"])
@@ -66,10 +55,31 @@ pub fn install_python(root: &Path, name: &str, source: &str) -> Result<PathBuf, 
             // Python compiles the few modules that the tests import.
             Command::new(python.join("bin/pip"))
                 .args(["install", "-q", "--no-compile", "-r"])
-                .arg(&requirements),
+                .arg(requirements),
         )
     })?;
     Ok(python)
+}
+
+/// Copies `package.json` and the other named files of `source` into a folder, installs their packages
+/// there, and returns its path.
+pub fn install_npm(name: &str, source: &Path, file_names: &[&str]) -> Result<PathBuf, String> {
+    let cache = folder()?;
+    let prefix = cache.join(name);
+    let texts = file_names.iter().map(|file| read(&source.join(file)));
+    let wanted = texts.collect::<Result<String, _>>()?;
+    let modules = format!("{name}/node_modules");
+    step(&cache, name, &modules, &wanted, || {
+        for file in file_names {
+            files::install(&source.join(file), &prefix.join(file), files::TEXT)?;
+        }
+        passes(
+            Command::new("npm")
+                .args(["install", "--no-audit", "--no-fund", "--loglevel=error"])
+                .current_dir(&prefix),
+        )
+    })?;
+    Ok(prefix)
 }
 
 /// Unpacks moto's tests of SQS, which only its source package has.
@@ -429,7 +439,7 @@ fn step(
     }
     // An interrupted installation must not count as the earlier one.
     let _ = fs::remove_file(&marker);
-    eprintln!("installing the {name} clients (once)");
+    eprintln!("installing {name} (once)");
     times::step(&format!("  install {name}"), work)?;
     fs::write(&marker, wanted).map_err(|error| format!("{}: {error}", marker.display()))
 }

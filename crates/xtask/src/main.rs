@@ -3,7 +3,7 @@
 //! - `cargo xtask test` installs what the tests need and runs them.
 //! - `cargo xtask lab` runs the tests that need root.
 //! - `cargo xtask slt` runs the files of SQL cases.
-//! - `cargo xtask lint` checks the format, and runs `tidy`, `deny` and clippy.
+//! - `cargo xtask lint` checks the format, and runs `tidy`, `deny` and the linter of each language.
 //! - `cargo xtask tidy` checks the code rules.
 //! - `cargo xtask deny` checks the licenses and sources of dependencies.
 //! - `cargo xtask docs` builds the documentation site.
@@ -22,6 +22,7 @@ mod docs;
 mod files;
 mod fuzz;
 mod guests;
+mod languages;
 mod mutants;
 mod platforms;
 mod prerequisites;
@@ -58,7 +59,11 @@ enum Step {
     /// Runs one job for `test` and `programs`.
     #[command(hide = true)]
     Supervise(supervisor::Supervisor),
-    /// Checks the format, and runs `tidy`, `deny` and clippy on all crates.
+    /// Runs the linters of one language for `lint`.
+    #[command(hide = true)]
+    Language { language: languages::Language },
+    /// Checks the format, runs `tidy`, `deny` and clippy on all crates, and the linters of other
+    /// languages on new files.
     Lint {
         #[command(flatten)]
         selection: test::Selection,
@@ -121,6 +126,7 @@ fn main() -> ExitCode {
         Step::Slt(slt) => slt.run(&root()),
         Step::Supervise(supervisor) => return supervisor.run(),
         Step::Lint { selection } => test::lint(&root(), &selection),
+        Step::Language { language } => language.lint(&root()),
         Step::Docs => docs::run(&root()),
         Step::Shapes { jar } => shapes::run(
             &jar,

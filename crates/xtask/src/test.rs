@@ -61,7 +61,13 @@ const LINTS: &[Check] = &[
     Check("format", "cargo fmt --all --check"),
     Check("tidy", "cargo xtask tidy"),
     Check("figures", "python3 bench/report.py --check"),
+    Check("shell", "cargo xtask language shell"),
+    Check("python", "cargo xtask language python"),
+    Check("javascript", "cargo xtask language javascript"),
+    Check("go", "cargo xtask language go"),
+    Check("rust-outside", "cargo xtask language rust"),
     Check("dependencies", "cargo xtask deny"),
+    Check("console", "cargo xtask language console"),
     Check(
         "clippy",
         "cargo clippy --workspace --all-targets -- -D warnings",
@@ -93,7 +99,8 @@ const LONG: &[Check] = &[
         "all-without-sql-and-functions",
         "cargo clippy --workspace --no-default-features --all-targets --exclude millstream-sql \
          --exclude millstream-sql-dialect --exclude millstream-statements --exclude millstream-pgwire \
-         --exclude millstream-live --exclude millstream-function --exclude millstream-wasm -- -D warnings",
+         --exclude millstream-dataflow --exclude millstream-live \
+         --exclude millstream-function --exclude millstream-wasm -- -D warnings",
     ),
     Check("all-macos", "cargo xtask cross aarch64-apple-darwin"),
     Check("all-arm64", "cargo xtask cross aarch64-unknown-linux-gnu"),
@@ -292,7 +299,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-million-partners",
-        "cargo test --workspace --tests dataflow::tests::on_disk -- --ignored",
+        "cargo test --workspace --tests tests::on_disk -- --ignored",
     ),
     Check(
         "all-large-changes",
@@ -300,7 +307,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-tpch",
-        "cargo test --workspace --tests dataflow::tests::tpch -- --ignored",
+        "cargo test --workspace --tests tests::tpch -- --ignored",
     ),
     Check(
         "all-snapshots",
