@@ -1,8 +1,9 @@
 //! Checks the rules that the compiler does not: dependencies between crates, their features,
-//! patches, sizes, names, links in Markdown, the list of pages, the budget of the tests, and that the
-//! engine of scripts was built from its current sources.
+//! patches, sizes, names, links in Markdown, the list of pages, the budget and the coverage of the
+//! first set, and that the engine of scripts was built from its current sources.
 
 pub mod contents;
+mod coverage;
 mod dependencies;
 mod features;
 pub mod links;
@@ -36,13 +37,16 @@ pub fn run(root: &Path) -> Result<(), String> {
     let manifest = files::read(&root.join("Cargo.toml"))?;
     let lock = files::read(&root.join("Cargo.lock"))?;
     violations.extend(patches::check(&manifest, &lock));
-    violations.extend(sources::check(&read_files(root, "rs")?));
-    violations.extend(FirstSet::read(root)?.violations());
+    let rust = read_files(root, "rs")?;
+    violations.extend(sources::check(&rust));
     let mut engine = Command::new(root.join("functions/sdk/js/engine/build.sh"));
     violations.extend(output(engine.arg("--check")).err());
     let pages = read_files(root, "md")?;
     violations.extend(links::check(root, &pages));
     violations.extend(contents::check(&pages));
+    let first_set = FirstSet::read(root)?;
+    violations.extend(first_set.violations());
+    violations.extend(coverage::check(root, &first_set, &packages, &rust, &pages));
     if violations.is_empty() {
         Ok(())
     } else {

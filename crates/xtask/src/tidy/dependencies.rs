@@ -42,7 +42,7 @@ struct Metadata {
 #[derive(Deserialize)]
 pub struct Package {
     pub name: String,
-    manifest_path: PathBuf,
+    pub manifest_path: PathBuf,
     pub dependencies: Vec<Dependency>,
 }
 
