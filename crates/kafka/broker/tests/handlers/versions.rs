@@ -137,10 +137,9 @@ async fn shared(node: &Node, seen: &mut Coverage, id: uuid::Uuid) {
         let partition = write_share_group_state_request::PartitionData::default();
         let topic = write_share_group_state_request::WriteStateData::default().with_topic_id(id);
         let topics = vec![topic.with_partitions(vec![partition])];
-        let request = known::WriteShareGroupStateRequest::default()
+        known::WriteShareGroupStateRequest::default()
             .with_group_id("g".into())
-            .with_topics(topics);
-        request
+            .with_topics(topics)
     })
     .await;
     every(node, seen, |_| {
@@ -293,9 +292,7 @@ async fn shares(node: &Node, seen: &mut Coverage) {
     every(node, seen, |_| {
         let group =
             describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup::default();
-        let request = DescribeShareGroupOffsetsRequest::default()
-            .with_groups(vec![group.with_group_id(id())]);
-        request
+        DescribeShareGroupOffsetsRequest::default().with_groups(vec![group.with_group_id(id())])
     })
     .await;
     every(node, seen, |_| {
