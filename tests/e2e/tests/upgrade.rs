@@ -2,6 +2,8 @@
 //! continue their work, and a release with other formats must refuse them. The script `upgrade.py`
 //! makes and checks their content.
 
+mod rich;
+
 use crate::bad_input::harness::assert_contains;
 use millstream_e2e::{Node, binary, run_program, run_script};
 use std::collections::BTreeMap;
@@ -73,6 +75,11 @@ fn unpack(archive: &Path, folder: &Path) {
     let mut command = Command::new("tar");
     command.arg("-xf").arg(tar.path()).arg("--no-same-owner");
     run_program(command.current_dir(folder), "");
+}
+
+fn accept_copy(data: &Path) {
+    let mut command = Command::new(binary());
+    run_program(command.args(["cluster", "accept-copy"]).arg(data), "");
 }
 
 /// Returns the time of the last change and the bytes of everything in a folder.
@@ -170,9 +177,7 @@ fn an_old_bucket_without_a_backup_is_refused_and_unchanged() {
 fn assert_continues(archive: &Path) {
     let copy = start_node(|folder| {
         unpack(archive, folder);
-        let mut command = Command::new(binary());
-        command.args(["cluster", "accept-copy"]);
-        run_program(command.arg(folder.join("data")), "");
+        accept_copy(&folder.join("data"));
     });
     run_step(&copy, "verify", &[]);
     drop(copy);
@@ -191,7 +196,8 @@ fn the_archives_of_this_minor_release_continue() {
     assert_continues(new.path());
     for entry in fs::read_dir(ARCHIVES).unwrap() {
         let archive = entry.unwrap().path();
-        if !archive.ends_with(REFUSED) {
+        let is_archive = archive.extension().is_some_and(|it| it == "zst");
+        if is_archive && !archive.ends_with(REFUSED) && !archive.ends_with(rich::ARCHIVE) {
             assert_continues(&archive);
         }
     }
@@ -214,14 +220,19 @@ fn write_archive(archive: &Path) {
     let mut node = start_node(|_| ());
     run_step(&node, "create", &[&source.kafka]);
     assert!(node.stop(), "{}", node.log());
+    let names = ["bucket", "data", "files", "project", "expected.json"];
+    pack(node.folder(), &names, archive);
+}
+
+fn pack(folder: &Path, names: &[&str], archive: &Path) {
     let mut command = Command::new("tar");
     command
         .args(["-cf", "all.tar", "--sparse", "--sort=name"])
         .args(["--owner=0", "--group=0", "--numeric-owner"])
         // Compiled functions are a large cache that fits only one binary and processor.
         .arg("--exclude=*.code")
-        .args(["bucket", "data", "files", "project", "expected.json"]);
-    run_program(command.current_dir(node.folder()), "");
-    let tar = File::open(node.folder().join("all.tar")).unwrap();
+        .args(names);
+    run_program(command.current_dir(folder), "");
+    let tar = File::open(folder.join("all.tar")).unwrap();
     fs::write(archive, zstd::encode_all(tar, 19).unwrap()).unwrap();
 }
