@@ -223,7 +223,7 @@ def source(path):
 
 def members():
     paths = http("GET /openapi.json").json()["paths"]
-    enums = re.findall(r"pub enum (?:Command|Write) {.*?\n}", source("processing/sql/src/session/command.rs"), re.S)
+    enums = re.findall(r"pub enum (?:Command|Write) {.*?\n}", source("processing/sql/src/both/session/command.rs"), re.S)
     dispatch = "".join(source(f"api/http/src/{name}.rs") for name in ("eventbridge", "sqs", "sqs/management"))
     return {
         "http": [f"{method.upper()}:{re.sub('{.*?}', '{}', path)}" for path in paths for method in paths[path]],

@@ -10,7 +10,7 @@ use datafusion::logical_expr::{
 
 /// Marks a function of `CREATE FUNCTION` in a plan.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub struct Guest(pub(crate) ScalarUDF);
+pub struct Guest(pub ScalarUDF);
 
 impl ScalarUDFImpl for Guest {
     fn name(&self) -> &str {

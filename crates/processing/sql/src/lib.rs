@@ -9,69 +9,68 @@
 //! Parquet files as far as they reach, with the same result.
 //!
 //! A *stream* or a *materialized view* is a continuous query: it runs as a deployment of the task
-//! runtime, and writes its results to a topic. A node plans and runs all SQL in *worker* processes,
-//! so that a statement that crashes or exhausts its memory cannot stop the broker.
+//! runtime, and writes its results to a topic.
+//!
+//! A file's folder tells its process, which is a safety boundary:
+//! - `worker` parses, plans and evaluates SQL. It runs in processes that can crash without harm.
+//! - `node` has the credentials, the indexes and the pool of workers, and never plans or evaluates SQL.
+//! - `both` runs in either, such as the specs and both ends of each call. Only it may use the other two.
 //!
 //! Parsing and PostgreSQL's semantics are in [`millstream_sql_dialect`], whose [`Error`] is also
 //! the error of this crate.
 
-mod admission;
-mod attempts;
-mod catalog;
-mod condition;
-mod counters;
-mod distributed;
-mod engine;
-mod few_rows;
-mod files;
-mod index;
-mod key_lookup;
-mod limits;
-mod log;
-mod memory_pool;
-pub mod objects;
-mod output;
-mod query;
-mod session;
-mod spill;
-mod stream;
-mod system;
-mod table_references;
-mod topic;
-mod uncommitted;
-mod user_function;
-mod view;
+mod both;
+mod node;
 mod worker;
 
-pub use condition::{Condition, Matches};
-pub use counters::{LeftOut, Stats};
-pub use distributed::{NodeStream, Nodes};
-pub use engine::{Engine, EngineConfig};
-pub use files::{BucketConnections, BucketKeys};
-pub use index::decode as decode_fetched;
-pub use limits::Limits;
+pub use both::calls::protocol::WORKER_COMMAND;
+pub use both::calls::spool::Spool;
+pub use both::condition::{Condition, Matches};
+pub use both::counters::{LeftOut, Stats};
+pub use both::engine::{Engine, EngineConfig};
+pub use both::limits::Limits;
+pub use both::log::decode as decode_fetched;
+pub use both::query::{QueryStream, batch_bytes};
+pub use both::session::Purpose;
+pub use both::session::access::{Access, Right};
+pub use both::session::add_columns::{AddColumns, keep_columns};
+pub use both::session::command::{
+    Command, CreateTable, CreateView, DropTable, Insert, OnExisting, Write,
+};
+pub use both::session::declaration::{QueryNames, StreamOutline, has_same_tokens, with_or_replace};
+pub use both::session::frontend::{Frontend, LoadFrontend, Relation, RelationKind, Relations};
+pub use both::session::insert_target::InsertTarget;
+pub use both::session::modify::Modify;
+pub use both::session::parameters::{Parameter, parameter_count};
+pub use both::session::records::{RecordWriter, table_schema, target_columns};
+pub use both::session::returning::Returning;
+pub use both::session::saved_views::SavedViews;
+pub use both::session::upsert::Upsert;
+pub use both::session::words::{Words, quoted};
+pub use both::session::{Request, Session};
+pub use both::stream::kind::StreamKind;
+pub use both::stream::ownership::{
+    Creation, ExistingNames, ExistingTopic, decide as decide_stream,
+};
+pub use both::stream::spec::StreamSpec;
+pub use both::system::rows::SystemTable;
+pub use both::system::{NoSystem, SystemTables, rows as system_rows};
+pub use both::topic::primary_key::is_sql_table;
+pub use both::uncommitted::{EXCLUDED, Tail, Uncommitted};
+pub use both::user_function::{SqlFunction, SqlFunctions};
+pub use both::view::audience::Audience;
+pub use both::view::follow::Follower;
+pub use both::view::health::OUT_OF_DATE;
+pub use both::view::spec::{OwnedSchema, StateSpec, ViewSpec};
+pub use millstream_schema::primary_key::primary_key;
 pub use millstream_sql_dialect::{Error, Listed, list_signatures, parse_instant, split_statements};
-pub use output::{Format, encode};
-pub use query::{QueryStream, batch_bytes};
-pub use session::{
-    Access, AddColumns, Command, CreateTable, CreateView, DropTable, Frontend, Insert,
-    InsertTarget, LoadFrontend, Modify, OnExisting, Outcome, Parameter, QueryNames, RecordWriter,
-    Relation, RelationKind, Relations, Request, Returning, Right, Rows, SavedViews, Session,
-    StreamOutline, Upsert, Words, Write, has_same_tokens, keep_columns, parameter_count, quoted,
-    table_schema, target_columns, with_or_replace,
-};
-pub use stream::{
-    Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream,
-    drop_stream_name, drops_view,
-};
-pub use system::{NoSystem, SystemTable, SystemTables, rows as system_rows};
-pub use table_references::Purpose;
-pub use topic::primary_key::{is_sql_table, primary_key};
-pub use uncommitted::{EXCLUDED, Tail, Uncommitted};
-pub use user_function::{SqlFunction, SqlFunctions};
-pub use view::health::OUT_OF_DATE;
-pub use view::{
-    Audience, Follower, KeyValue, Lineage, LiveRows, LiveSnapshot, LiveView, OwnedSchema,
-    StateSpec, ViewCreation, ViewSpec, decide as decide_view, refuse_if_read,
-};
-pub use worker::{Spool, WORKER_COMMAND, run_worker};
+pub use node::distributed::{NodeStream, Nodes};
+pub use node::drop_statement::{drop_stream_name, drops_view};
+pub use node::files::bucket::{BucketConnections, BucketKeys};
+pub use node::objects;
+pub use node::outcome::{Outcome, Rows};
+pub use node::output::{Format, encode};
+pub use node::view::consistency::Lineage;
+pub use node::view::live::{KeyValue, LiveRows, LiveSnapshot, LiveView};
+pub use node::view::ownership::{ViewCreation, decide as decide_view, refuse_if_read};
+pub use worker::serve::run_worker;

@@ -1,41 +1,20 @@
-//! Worker processes. A failed allocation or a stack overflow aborts a Rust process, and planning
-//! cannot be interrupted, so a node lets other processes of its binary parse and run SQL.
-//!
-//! ```text
-//! node                                          worker
-//! Session --> statement --- channel per call --> serve --> Session, Engine
-//! ports   <-- services  <-- channel per call --- proxy <-- ports
-//! ```
-//!
-//! An [`crate::Engine`] without [`Workers`] runs statements itself, as in a worker and in tests.
+//! Code that runs only in a worker process: all that parses, plans or evaluates SQL. It can crash or
+//! exhaust its memory without harm to the node.
 
-mod batch;
-mod columns;
-pub(crate) mod continuous;
-mod files;
-mod follow;
-mod guest;
-mod lease;
-mod link;
-mod message;
-mod outcome;
-mod pool;
-mod prefetch;
-mod process;
-mod protocol;
-mod proxy;
-mod serve;
-mod services;
-mod spool;
-pub(crate) mod statement;
-
-pub(crate) use columns::{decode_columns, encode_columns};
-pub(crate) use link::{Channel, Link};
-pub(crate) use message::{Message, put, take};
-pub(crate) use pool::{Demand, Worker, Workers};
-pub(crate) use prefetch::Prefetch;
-pub use process::WORKER_COMMAND;
-pub(crate) use proxy::Proxy;
-pub(crate) use serve::check_no_panic;
-pub use serve::run_worker;
-pub use spool::Spool;
+pub(crate) mod attempts;
+pub(crate) mod distributed;
+pub(crate) mod few_rows;
+pub(crate) mod files;
+pub(crate) mod index;
+pub(crate) mod memory_pool;
+pub(crate) mod planner;
+pub(crate) mod proxy;
+pub(crate) mod serve;
+pub(crate) mod signatures;
+pub(crate) mod spill;
+pub(crate) mod stream;
+pub(crate) mod table_references;
+pub(crate) mod topic;
+pub(crate) mod user_function;
+pub(crate) mod view;
+pub(crate) mod without_rule;

@@ -10,7 +10,7 @@ use std::io::Read;
 use std::process::{Child, Command, Stdio};
 
 const OPERATORS: &str =
-    include_str!("../../../../crates/processing/sql/src/distributed/operators.txt");
+    include_str!("../../../../crates/processing/sql/src/worker/distributed/operators.txt");
 const QUERIES: &str = include_str!("distributed/queries.sql");
 const DISTRIBUTE: &str = "sql.distributed.min.records=1";
 const RAN_AGAIN: &str = "ran again on one";

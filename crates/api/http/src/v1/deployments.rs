@@ -22,7 +22,7 @@ use millstream_task::object::{Object, RepeatFlow, skip_notice};
 use millstream_task::{
     Deployment, DeploymentKey, DeploymentKind, DeploymentSpec, DeploymentStatus, Error,
 };
-use millstream_types::{ErrorKind, TimestampMs};
+use millstream_types::ErrorKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -80,7 +80,8 @@ async fn start(
         )));
     }
     let root = find(&caller, &body.name)?;
-    let all = Run::all(&node.reprocessing());
+    let services = node.reprocessing();
+    let all = Run::all(&services);
     let last = all.iter().find(|run| run.name == root);
     let running = last.filter(|run| run.is_active());
     let request = Request {
@@ -91,14 +92,14 @@ async fn start(
     if let Some(run) = running {
         plan::check_rights(&caller, &run.scope, &run.request())?;
         let is_blocked = run
-            .left(&node.reprocessing())
+            .left(&services)
             .await?
             .is_some_and(|left| left.is_blocked);
         if !is_blocked || run.phase != Phase::Replay {
             return Err(conflict(&root, "it is being reprocessed already").into());
         }
     }
-    let plan = plan::make(&node.reprocessing(), Some(&caller), &request).await?;
+    let plan = plan::make(&services, Some(&caller), &request).await?;
     let is_shared = |run: &&Run| {
         let mut members = run.scope.members.iter();
         members.any(|one| plan.scope.members.iter().any(|it| it.key == one.key))
@@ -136,10 +137,10 @@ async fn start(
     });
     run.paused.extend(plan.paused);
     if running.is_some() {
-        run.begin_cut(&node.reprocessing());
+        run.begin_cut(&services);
     }
     caller
-        .command("reprocess", target(&root), run.put(&node.reprocessing()))
+        .command("reprocess", target(&root), run.put(&services))
         .await?;
     forget_old(&node).await;
     Ok(Json(answer))

@@ -2,7 +2,6 @@
 //! the key of the result.
 
 use super::{Compiler, DraftNode, Properties, column, nullable};
-use crate::Error;
 use crate::codec::Codec;
 use crate::expiry::Expiry;
 use crate::failed_rows::Lifetime;
@@ -10,7 +9,7 @@ use crate::operator::Operator;
 use crate::operator::retention::Retention;
 use crate::operator::unique::Unique;
 use crate::program::Node;
-use crate::{Emit, Key, Program};
+use crate::{Emit, Error, Key, Program};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::common::{DFSchema, Result};
 use std::sync::Arc;

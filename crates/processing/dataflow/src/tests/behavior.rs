@@ -1,8 +1,7 @@
 //! Behavior that a comparison with the batch engine cannot show.
 
 use super::harness::{Database, NOW_MS, Record, Storage, View, lines, options, read_lines};
-use crate::Error;
-use crate::{Key, Options};
+use crate::{Error, Key, Options};
 use serde_json::{Value, json};
 
 const PER_SECOND: &str =

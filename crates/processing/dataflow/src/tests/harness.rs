@@ -1,8 +1,7 @@
 //! A batch engine over in-memory topics, and a view with its result and changelog.
 
 use super::topics::{Topics, find_table};
-use crate::Error;
-use crate::{Dataflow, Emit, Input, Key, Options, Program, PushOutput, compile};
+use crate::{Dataflow, Emit, Error, Input, Key, Options, Program, PushOutput, compile};
 use arrow::array::RecordBatch;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::error::DataFusionError;

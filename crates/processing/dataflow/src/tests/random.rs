@@ -3,8 +3,7 @@
 //! and with its state on disk.
 
 use super::harness::{Database, Record, Storage, View, by_partition, options, read_lines};
-use crate::Error;
-use crate::{Emit, Options};
+use crate::{Emit, Error, Options};
 use futures::FutureExt;
 use millstream_runtime::{Random, SeededRandom};
 use serde_json::{Value, json};

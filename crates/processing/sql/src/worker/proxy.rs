@@ -1,9 +1,12 @@
 //! The ports of a worker's engine, as calls to the node. A worker cannot write to the log.
 
-use super::services::{Lookup, Read};
-use super::{Link, Message, Prefetch, decode_columns};
-use crate::index::{Page, Pages, Request};
-use crate::view::health::{Health, OnPartial};
+use crate::both::calls::columns::decode_columns;
+use crate::both::calls::link::Link;
+use crate::both::calls::message::Message;
+use crate::both::calls::prefetch::Prefetch;
+use crate::both::calls::protocol::{Lookup, Read};
+use crate::both::index::request::{Page, Pages, Request};
+use crate::both::view::health::{Health, OnPartial};
 use crate::{
     Access, Error, LoadFrontend, Right, SavedViews, SqlFunction, SqlFunctions, StreamSpec,
     SystemTable, SystemTables, Uncommitted,
@@ -34,7 +37,7 @@ const CACHED_MAX: usize = 100_000;
 /// so the ports without errors then find nothing.
 pub(crate) struct Proxy {
     pub(crate) link: Link,
-    pub(super) load_frontend: LoadFrontend,
+    pub(crate) load_frontend: LoadFrontend,
     /// Answers by lookup during a query. Continuous statements must see changes, and have `None`.
     cache: Mutex<Option<HashMap<Bytes, Message>>>,
     /// Time of the node at the start of the running query.
@@ -42,7 +45,7 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    pub(super) fn new(link: Link, load_frontend: LoadFrontend) -> Self {
+    pub(crate) fn new(link: Link, load_frontend: LoadFrontend) -> Self {
         Self {
             link,
             load_frontend,
@@ -69,7 +72,7 @@ impl Proxy {
     }
 
     /// Keeps answers that came with a query, each after its lookup.
-    pub(super) fn preload(&self, parts: Vec<Bytes>) {
+    pub(crate) fn preload(&self, parts: Vec<Bytes>) {
         if let Some(cache) = self.cache.lock().as_mut() {
             for [lookup, json] in parts.as_chunks::<2>().0.iter().cloned() {
                 let parts = Vec::new();
@@ -86,7 +89,7 @@ impl Proxy {
     }
 
     /// Returns whether a view has got another topic than the one that this query has found.
-    pub(super) async fn has_outdated_view(&self) -> bool {
+    pub(crate) async fn has_outdated_view(&self) -> bool {
         let found = |(lookup, answer): (&Bytes, &Message)| {
             let Lookup::Topic(name) = serde_json::from_slice(lookup).ok()? else {
                 return None;
@@ -140,7 +143,7 @@ impl Proxy {
         self.ask(Read::WholeBounds(partitions)).await
     }
 
-    pub(super) fn lookup<T: DeserializeOwned>(&self, lookup: &Lookup) -> Result<T, Error> {
+    pub(crate) fn lookup<T: DeserializeOwned>(&self, lookup: &Lookup) -> Result<T, Error> {
         let request = Message::new(lookup);
         if let Some(answer) = self
             .cache
@@ -183,7 +186,7 @@ impl Proxy {
 }
 
 /// Blocks a compute thread on a call, which the main thread completes.
-pub(super) fn wait<T>(call: impl Future<Output = T>) -> T {
+pub(crate) fn wait<T>(call: impl Future<Output = T>) -> T {
     // The surrounding task cannot yield, so tokio's budget must not apply.
     futures::executor::block_on(tokio::task::unconstrained(call))
 }

@@ -1,12 +1,13 @@
 //! The main function of a worker. Its main thread serves only the socket, so the process ends with
 //! its node even while a statement never yields.
 
-use super::lease::{LEASE_BYTES_MIN, return_unused};
-use super::link::Side;
-use super::message::malformed;
-use super::process::{OUT_OF_MEMORY, OUT_OF_STACK, STACK_BYTES, Setup};
-use super::{Channel, Link, Message, Proxy, continuous, follow, statement};
-use crate::engine::threads_max;
+use crate::both::calls::lease::{LEASE_BYTES_MIN, return_unused};
+use crate::both::calls::link::{Channel, Link, Side};
+use crate::both::calls::message::{Message, malformed};
+use crate::both::calls::protocol::{OUT_OF_MEMORY, OUT_OF_STACK, STACK_BYTES, Setup};
+use crate::both::calls::{continuous, follow, statement};
+use crate::both::engine::threads_max;
+use crate::worker::proxy::Proxy;
 use crate::{Engine, EngineConfig, Error, LoadFrontend, Session};
 use millstream_runtime::{
     Compute, Memory, MemorySize, RealDisk, Runtime, SystemClock, SystemRandom, Tasks,
@@ -82,16 +83,22 @@ async fn handle(
 ) -> Result<(), Error> {
     match name {
         "query" => statement::serve_query(session, request, channel).await,
-        "spool" => super::spool::serve(request, channel).await,
+        "spool" => crate::both::calls::spool::serve(request, channel).await,
         "statement" => statement::serve_call(session, request, channel).await,
         "follow" => follow::serve(session, request, channel).await,
-        "verify" => crate::view::verify::batch::serve(&session.engine, request, channel).await,
+        "verify" => {
+            crate::worker::view::verify_batch::serve(&session.engine, request, channel).await
+        }
         "plan" => continuous::serve_plan(session, request, channel).await,
         "operator" => continuous::stateless::serve(request, channel).await,
         "stateful operator" => continuous::stateful::serve(request, channel).await,
         "decode" => continuous::decoder::serve(request, channel).await,
-        "part" => crate::distributed::serve_part(&session.engine, request, channel).await,
-        "part connection" => crate::distributed::serve_connection(&session.engine, channel).await,
+        "part" => {
+            crate::worker::distributed::part::serve_part(&session.engine, request, channel).await
+        }
+        "part connection" => {
+            crate::worker::distributed::part::serve_connection(&session.engine, channel).await
+        }
         _ => Err(malformed(name)),
     }
 }
@@ -158,7 +165,7 @@ async fn reset(proxy: Arc<Proxy>, runtime: Runtime, compute: Handle, channel: Ch
 
 /// Saves the node its call of [`reset`] if the calling task is all that is left of a statement.
 /// Returns whether it is.
-pub(super) fn try_reset(proxy: &Proxy) -> bool {
+pub(crate) fn try_reset(proxy: &Proxy) -> bool {
     let is_last = Handle::current().metrics().num_alive_tasks() == 1;
     if is_last {
         forget_statement(proxy);

@@ -29,5 +29,6 @@ mod outputs;
 mod postgres;
 mod queries;
 mod records;
+mod rooms;
 mod searches;
 mod streams;

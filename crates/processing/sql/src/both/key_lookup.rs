@@ -1,0 +1,282 @@
+//! A *key lookup* is a query that selects plain columns of one table, and gives a parameter for
+//! each column of its key. It needs a worker only once. Values in its text count as parameters.
+//!
+//! The worker that plans it sends a [`LookupPlan`], which has positions and no expressions. The node
+//! keeps that by the statement's text, and answers later runs from the table's index. Each run
+//! compares the table's [`Definition`], and takes rights, offsets, the open transaction and the
+//! health of a view from its own context. A run that meets anything unusual goes to a worker.
+
+pub(crate) mod plan;
+
+use crate::both::catalog::{Catalog, PUBLIC};
+use crate::both::index::IndexedTable;
+use crate::both::limits::RESULT_BYTES_MAX;
+use crate::both::query::Context;
+use crate::both::session::Goal;
+use crate::both::topic::latest::LatestTable;
+use crate::both::view::health::OnPartial;
+use crate::node::lookup_operand as operand;
+use crate::{Error, Parameter, Request, Right, Session, StreamSpec, batch_bytes};
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use datafusion::catalog::CatalogProvider;
+use datafusion::sql::sqlparser::tokenizer::Token;
+use futures::TryStreamExt;
+use millstream_schema::{Registered, key_subject, value_subject};
+use millstream_sql_dialect::{PositionedToken, tokens};
+use millstream_task::TopicView;
+use parking_lot::Mutex;
+use plan::LookupPlan;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Number of lookups that a node keeps. A further one replaces an arbitrary one.
+const LOOKUPS_MAX: usize = 256;
+/// Size limit of the statement of a kept lookup, and of the schemas of its table.
+const TEXT_BYTES_MAX: usize = 32 << 10;
+
+/// The kept lookups of a node. All users share them.
+#[derive(Default)]
+pub(crate) struct KeyLookups(Mutex<HashMap<StatementKey, Arc<KeyLookup>>>);
+
+/// The parts of a request that decide the plan of a lookup.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct StatementKey {
+    /// The search path is already applied to it.
+    sql: String,
+    time_zone: Option<String>,
+    has_frontend: bool,
+}
+
+/// A lookup as its worker has planned it.
+pub(crate) struct PlannedLookup {
+    pub(crate) plan: LookupPlan,
+    pub(crate) definition: Definition,
+    pub(crate) parameter_types: SchemaRef,
+}
+
+pub(crate) struct KeyLookup {
+    planned: PlannedLookup,
+    table: IndexedTable,
+    schema: SchemaRef,
+    /// See [`crate::Frontend::findings`].
+    findings: Option<Value>,
+}
+
+/// All metadata from which the catalog derives a table.
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(crate) struct Definition {
+    topic: TopicView,
+    view: Option<StreamSpec>,
+    /// The schemas of keys and values, and those that they refer to.
+    schemas: Vec<Registered>,
+    /// An earlier version can have the primary key.
+    versions: Vec<(i32, i32)>,
+}
+
+impl StatementKey {
+    /// Returns `None` if the request cannot be a lookup.
+    pub(crate) fn of(request: &Request) -> Option<Self> {
+        let is_read = matches!(request.purpose, crate::Purpose::Read)
+            && !request.is_stored
+            && request.target.is_none();
+        (is_read && !request.parameters.is_empty() && request.sql.len() <= TEXT_BYTES_MAX).then(
+            || Self {
+                sql: request.sql.clone(),
+                time_zone: request.time_zone.clone(),
+                has_frontend: request.frontend.is_some(),
+            },
+        )
+    }
+}
+
+/// Returns the request with a parameter for each integer and plain string after `=`, or `None` if it
+/// has parameters already. Both mean the same, because the planner turns parameters into literals.
+pub(crate) fn with_parameters(request: &Request) -> Option<Request> {
+    let sql = &request.sql;
+    if !request.parameters.is_empty() || sql.len() > TEXT_BYTES_MAX || !sql.contains('=') {
+        return None;
+    }
+    let mut general = request.clone();
+    general.sql.clear();
+    let mut copied = 0;
+    let mut follows_equals = false;
+    for PositionedToken { token, offset } in tokens(sql).ok()? {
+        let value = match &token {
+            Token::Placeholder(_) => return None,
+            Token::Whitespace(_) => continue,
+            _ if !follows_equals => None,
+            Token::Number(digits, false) => digits.parse::<i64>().ok().map(Value::from),
+            Token::SingleQuotedString(text) if !text.contains('\'') => Some(text.as_str().into()),
+            _ => None,
+        };
+        follows_equals = token == Token::Eq;
+        if let Some(value) = value {
+            let rest = sql[offset..].strip_prefix(&token.to_string())?;
+            general.parameters.push(Parameter {
+                value,
+                sql_type: None,
+            });
+            general.sql += &format!("{}${} ", &sql[copied..offset], general.parameters.len());
+            copied = sql.len() - rest.len();
+        }
+    }
+    general.sql += &sql[copied..];
+    Some(general)
+}
+
+impl KeyLookups {
+    /// Returns the lookup of a statement if it is current and the caller may run it.
+    pub(crate) fn get(
+        &self,
+        key: &StatementKey,
+        session: &Session,
+        context: &Context,
+    ) -> Option<Arc<KeyLookup>> {
+        let lookup = self.0.lock().get(key)?.clone();
+        let may = |right| session.access.may(right, &lookup.table.topic.name);
+        (may(Right::Describe) && may(Right::Read) && lookup.planned.definition.is_current(context))
+            .then_some(lookup)
+    }
+
+    pub(crate) fn keep(&self, key: StatementKey, lookup: KeyLookup) {
+        let mut lookups = self.0.lock();
+        if lookups.len() >= LOOKUPS_MAX {
+            lookups.extract_if(|_, _| true).next();
+        }
+        lookups.insert(key, Arc::new(lookup));
+    }
+}
+
+impl KeyLookup {
+    /// Returns `None` if the node finds another table than the worker did.
+    pub(crate) async fn new(
+        planned: PlannedLookup,
+        schema: SchemaRef,
+        findings: Option<Value>,
+        context: Arc<Context>,
+    ) -> Option<Self> {
+        let tables = Catalog(context.clone()).schema(PUBLIC)?;
+        let provider = tables.table(&planned.plan.table).await.ok()??;
+        let table = plan::indexed(provider.as_ref())?;
+        planned.definition.is_current(&context).then_some(Self {
+            planned,
+            table,
+            schema,
+            findings,
+        })
+    }
+
+    /// Returns the whole result, or `None` if a worker must run the statement.
+    pub(crate) async fn run(
+        &self,
+        request: &Request,
+        goal: &Goal,
+        context: &Arc<Context>,
+    ) -> Result<Option<RecordBatch>, Error> {
+        context.log.require_on_referenced(Right::Read)?;
+        if let Some((frontend, findings)) = request.frontend.as_ref().zip(self.findings.clone()) {
+            frontend.set_findings(findings);
+        }
+        let schema = match goal {
+            Goal::Columns => &self.schema,
+            Goal::ParameterTypes => &self.planned.parameter_types,
+            Goal::View(_) => return Ok(None),
+            Goal::Rows | Goal::RowsAndLookup => {
+                return match self.row(&request.parameters, context).await {
+                    // The replacement of a view can delete its topic under a query.
+                    Err(_) if !self.planned.definition.is_current(context) => Ok(None),
+                    row => row,
+                };
+            }
+        };
+        Ok(Some(RecordBatch::new_empty(schema.clone())))
+    }
+
+    async fn row(
+        &self,
+        parameters: &[Parameter],
+        context: &Arc<Context>,
+    ) -> Result<Option<RecordBatch>, Error> {
+        let PlannedLookup {
+            plan,
+            parameter_types,
+            ..
+        } = &self.planned;
+        let key = operand::key(plan, &self.table.layout.schema, parameters, parameter_types);
+        let Some(selection) = key.and_then(|key| self.table.select_exactly(&key)) else {
+            return Ok(None);
+        };
+        context.fix_offsets().await?;
+        if self.table.shape.is_view {
+            let health = context
+                .view_health(&self.table.topic, OnPartial::RunQuery)
+                .await?;
+            if health.is_partial {
+                return Ok(None);
+            }
+            context.counters.warn(health.warnings);
+        } else {
+            LatestTable::check(context, &self.table.topic).await?;
+        }
+        let mut read = plan.columns.clone();
+        read.sort_unstable();
+        read.dedup();
+        let Some(mut batches) = self.table.rows(context, selection, &read).await? else {
+            return Ok(None);
+        };
+        let Some(batch) = batches.try_next().await? else {
+            return Ok(Some(RecordBatch::new_empty(self.schema.clone())));
+        };
+        // A producer can write several rows with the same key columns, which may need sorting.
+        if batch.num_rows() > 1 || batches.try_next().await?.is_some() {
+            return Ok(None);
+        }
+        let column = |wanted| {
+            batch
+                .column(read.partition_point(|one| one < wanted))
+                .clone()
+        };
+        let row = RecordBatch::try_new(
+            self.schema.clone(),
+            plan.columns.iter().map(column).collect(),
+        );
+        Ok(row.ok().filter(|row| batch_bytes(row) <= RESULT_BYTES_MAX))
+    }
+}
+
+impl Definition {
+    /// Returns `None` if the topic does not exist, or its schemas are too large.
+    pub(crate) fn of(topic: &str, context: &Context) -> Option<Self> {
+        let registry = &context.schemas;
+        let subjects = [key_subject(topic), value_subject(topic)];
+        let mut open = Vec::from_iter(subjects.iter().filter_map(|one| registry.latest(one)));
+        let mut schemas = Vec::new();
+        let mut free_bytes = TEXT_BYTES_MAX;
+        while let Some(schema) = open.pop() {
+            free_bytes = free_bytes.checked_sub(schema.text.len().max(1))?;
+            open.extend(
+                schema
+                    .references
+                    .iter()
+                    .filter_map(|one| match one.version {
+                        -1 => registry.latest(&one.subject),
+                        version => registry.by_version(&one.subject, version),
+                    }),
+            );
+            schemas.push(schema);
+        }
+        Some(Self {
+            topic: context.log.topic(topic)?,
+            view: context.materialized.spec(topic),
+            schemas,
+            versions: registry.version_ids(&subjects[1]),
+        })
+    }
+
+    fn is_current(&self, context: &Context) -> bool {
+        Self::of(&self.topic.name, context).as_ref() == Some(self)
+    }
+}

@@ -1,0 +1,312 @@
+//! Statements of one caller: queries with parameters over the topics and views that the caller may
+//! use.
+
+pub(crate) mod access;
+pub(crate) mod add_columns;
+pub(crate) mod command;
+pub(crate) mod create_function;
+pub(crate) mod declaration;
+pub(crate) mod frontend;
+pub(crate) mod insert_target;
+pub(crate) mod modify;
+pub(crate) mod parameters;
+pub(crate) mod records;
+pub(crate) mod returning;
+pub(crate) mod saved_views;
+pub(crate) mod show;
+pub(crate) mod table_columns;
+pub(crate) mod upsert;
+pub(crate) mod words;
+
+use crate::both::calls::statement::Call;
+use crate::both::query::Context;
+use crate::both::uncommitted::Overlay;
+use crate::worker::planner::Planner;
+use crate::{Engine, Error, Follower, QueryStream, StreamSpec, Tail, Uncommitted};
+use access::{Access, Right, VisibleRows};
+use arrow::datatypes::{Field, SchemaRef};
+use command::{Command, CreateView, Insert, Write};
+use frontend::Frontend;
+use futures::future::BoxFuture;
+use insert_target::InsertTarget;
+use millstream_sql_dialect::unsupported;
+use parameters::{Parameter, parameter_count};
+use saved_views::SavedViews;
+use show::lists_queries;
+use std::sync::Arc;
+
+/// One statement with the values of its parameters.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+pub struct Request {
+    pub sql: String,
+    /// Values of `$1`, `$2` and so on.
+    pub parameters: Vec<Parameter>,
+    /// Name in the IANA database; `None` for UTC.
+    pub time_zone: Option<String>,
+    pub purpose: crate::Purpose,
+    /// Set if the rows are written to a topic.
+    pub is_stored: bool,
+    /// Columns to whose types the rows are converted.
+    pub target: Option<InsertTarget>,
+    /// Partitions for which [`Session::uncommitted`] has changes.
+    pub tails: Vec<Tail>,
+    /// Queries that take the place of views in `CREATE MATERIALIZED VIEW`, by name.
+    pub inlined: std::collections::BTreeMap<String, String>,
+    #[serde(skip)]
+    pub frontend: Option<Arc<dyn Frontend>>,
+}
+
+impl Request {
+    #[must_use]
+    pub fn new(sql: impl Into<String>) -> Self {
+        Self {
+            sql: sql.into(),
+            ..Self::default()
+        }
+    }
+}
+
+/// The engine with the permissions of one caller.
+#[derive(Clone)]
+pub struct Session {
+    pub engine: Arc<Engine>,
+    pub access: Arc<dyn Access>,
+    pub views: Arc<dyn SavedViews>,
+    /// Records of the caller's open transaction.
+    pub uncommitted: Option<Arc<dyn Uncommitted>>,
+}
+
+impl Session {
+    /// Runs one statement that returns rows.
+    ///
+    /// # Errors
+    /// Those of [`Engine::query`], a missing parameter, or a topic that the caller may not read.
+    pub async fn query(&self, request: Request) -> Result<QueryStream, Error> {
+        self.start(request, Goal::Rows).await
+    }
+
+    /// Returns the columns of a query or of `RETURNING` without running it.
+    ///
+    /// # Errors
+    /// As for [`Self::query`].
+    pub async fn columns(&self, mut request: Request) -> Result<SchemaRef, Error> {
+        if let Command::Write(Write::Returning(returning)) = Command::parse(&request.sql)? {
+            self.access
+                .require(Right::Write, returning.write.table().unwrap_or_default())?;
+            request.sql = returning.query(self.engine.schemas().as_ref())?;
+        }
+        Ok(self.start(request, Goal::Columns).await?.schema())
+    }
+
+    /// Infers the types of the parameters that have none from their use. Returns a field with
+    /// the marks of its type for each parameter. Its layout is `Null` if nothing was inferred.
+    ///
+    /// # Errors
+    /// The engine cannot plan now. The errors of the statement itself are reported when it runs.
+    pub async fn parameter_types(&self, mut request: Request) -> Result<Vec<Field>, Error> {
+        let mut update = None;
+        let mut returned = None;
+        let mut command = Command::parse(&request.sql)?;
+        if let Command::Write(Write::Returning(returning)) = command {
+            returned = returning.query(self.engine.schemas().as_ref()).ok();
+            request.sql = returning.statement;
+            command = Command::Write(returning.write);
+        }
+        let insert = match command {
+            // A worker gets the whole statement.
+            Command::Write(Write::Insert(insert)) if self.engine.workers().is_none() => {
+                Some(insert)
+            }
+            Command::Write(Write::Upsert(upsert)) if self.engine.workers().is_none() => {
+                update = upsert
+                    .changed_rows(self.engine.schemas().as_ref())
+                    .ok()
+                    .flatten();
+                Some(upsert.insert)
+            }
+            Command::Write(Write::Modify(erasure)) if erasure.erased_topic().is_some() => {
+                request.sql = erasure.positions();
+                None
+            }
+            Command::Write(Write::Modify(modify))
+                if self.access.may(Right::Write, &modify.table) =>
+            {
+                modify.to_insert(self.engine.schemas().as_ref()).ok()
+            }
+            _ => None,
+        };
+        let of_insert = |insert: Insert| {
+            let may_write = self.access.may(Right::Write, &insert.topic);
+            let part = if may_write {
+                insert.request(&request)
+            } else {
+                request.clone()
+            };
+            Request {
+                sql: insert.query,
+                ..part
+            }
+        };
+        let mut parts = vec![insert.map_or_else(|| request.clone(), of_insert)];
+        parts.extend(update.map(of_insert));
+        if let Some(sql) = returned.filter(|sql| parameter_count(sql).is_ok_and(|count| count > 0))
+        {
+            parts.push(Request {
+                sql,
+                ..request.clone()
+            });
+        }
+        let mut types = vec![parameters::untyped(); request.parameters.len()];
+        for part in parts {
+            let inferred = self.start(part, Goal::ParameterTypes).await?.schema();
+            for (known, field) in types.iter_mut().zip(inferred.fields()) {
+                if known.data_type().is_null() {
+                    known.clone_from(field);
+                }
+            }
+        }
+        Ok(types)
+    }
+
+    /// Checks that the query of a new view can be planned, and that the view does not read itself.
+    ///
+    /// # Errors
+    /// As for [`Self::query`].
+    pub async fn check_view(&self, view: &CreateView) -> Result<(), Error> {
+        self.start(Request::new(&view.query), Goal::View(view.name.clone()))
+            .await
+            .map(drop)
+    }
+
+    /// Plans a stream or materialized view over topics that the caller may read.
+    ///
+    /// # Errors
+    /// Those of [`Engine::create_stream_spec`], or a missing right.
+    pub async fn create_stream_spec(&self, request: &Request) -> Result<StreamSpec, Error> {
+        if let Some(workers) = self.engine.workers() {
+            let call = Call::StreamSpec(request.clone());
+            return workers
+                .call(&self.engine, Some(self), call, None)
+                .await?
+                .head();
+        }
+        let context = self.context_in(request.time_zone.clone(), &[]);
+        context.bindings.queries.lock().clone_from(&request.inlined);
+        let spec = self
+            .engine
+            .stream_spec_in(context.clone(), &request.sql)
+            .await
+            .map_err(|error| self.without_views(error))?;
+        context
+            .log
+            .require_on_referenced(Right::Read)
+            .map(|()| spec)
+    }
+
+    /// Follows a topic or materialized view that the caller may read.
+    ///
+    /// # Errors
+    /// The query is more than a filter and projection, `position` is not one that a follower has
+    /// reported, too many clients follow changes, or a right is missing.
+    pub async fn follow(&self, query: &str, position: Option<&str>) -> Result<Follower, Error> {
+        if let Some(workers) = self.engine.workers() {
+            return workers.follow(self, query, position).await;
+        }
+        let follower = self
+            .engine
+            .follow_in(self.context(), query, position)
+            .await
+            .map_err(|error| self.without_views(error))?;
+        self.access
+            .require(Right::Read, follower.topic())
+            .map(|()| follower)
+    }
+
+    /// Explains why a continuous query does not find a view.
+    fn without_views(&self, error: Error) -> Error {
+        match error {
+            Error::UnknownTable { table, .. }
+                if self.views.query(&table).is_some()
+                    && self.access.may(Right::Describe, &table) =>
+            {
+                unsupported(
+                    &format!("reading the view {table:?} continuously"),
+                    "write its query in its place, or create a materialized view of it",
+                )
+            }
+            other => other,
+        }
+    }
+
+    /// The future is boxed to save compile time. Otherwise the compiler proves again for every
+    /// `async_trait` method above it that all of DataFusion's types are `Send`.
+    pub(crate) fn start(
+        &self,
+        request: Request,
+        goal: Goal,
+    ) -> BoxFuture<'_, Result<QueryStream, Error>> {
+        Box::pin(async move {
+            let context = self.context_in(request.time_zone.clone(), &request.tails);
+            let admission = if lists_queries(&request.sql) {
+                &self.engine.listings
+            } else {
+                &self.engine.admission
+            };
+            if let Some(workers) = self.engine.workers() {
+                let plan = workers
+                    .clone()
+                    .query(self.clone(), context.clone(), request, goal);
+                return self.engine.run(admission, context, plan).await;
+            }
+            let planner = Planner::new(self.clone(), context.clone());
+            let plan = async move { planner.start(request, goal).await };
+            self.engine.run(admission, context, plan).await
+        })
+    }
+
+    /// Creates the context of one query, without the topics and system rows that the caller may not
+    /// see.
+    pub(crate) fn context(&self) -> Arc<Context> {
+        self.context_in(None, &[])
+    }
+
+    fn context_in(&self, time_zone: Option<String>, tails: &[Tail]) -> Arc<Context> {
+        let mut context = self.engine.unshared_context();
+        context.semantics.time_zone = time_zone;
+        context.log.uncommitted = Overlay::of(tails, self.uncommitted.as_ref());
+        context.log.restrict(self.access.clone());
+        context.files = self.engine.files(Some(self.access.clone()));
+        context.functions.access = Some(self.access.clone());
+        context.bindings.saved = Some((self.views.clone(), self.access.clone()));
+        context.system = Arc::new(VisibleRows {
+            all: context.system,
+            access: self.access.clone(),
+        });
+        Arc::new(context)
+    }
+}
+
+/// Result of planning. The goals without rows give a stream that has only a schema.
+#[derive(Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) enum Goal {
+    Rows,
+    /// Like `Rows`, and sets [`Context::lookup`].
+    RowsAndLookup,
+    Columns,
+    /// One column per parameter, with its inferred type.
+    ParameterTypes,
+    /// Columns of a new view with this name.
+    View(String),
+}
+
+/// Use of a query's result, which decides whether `*` has the metadata columns.
+#[derive(Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
+pub enum Purpose {
+    #[default]
+    Read,
+    /// The rows become records. A copy of one table keeps its keys, timestamps and headers.
+    Write,
+    /// Like `Write`, and the columns become those of a table.
+    NewTable,
+    Stream,
+}

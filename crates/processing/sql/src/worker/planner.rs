@@ -1,0 +1,237 @@
+//! Plans one statement of a session: parameters, the frontend's rewrites, views, and the check of
+//! the right to read.
+
+use crate::both::catalog::CATALOG;
+use crate::both::engine::execute_plan;
+use crate::both::key_lookup::plan::LookupPlan;
+use crate::both::key_lookup::{Definition, PlannedLookup, with_parameters};
+use crate::both::query::Context;
+use crate::both::session::access::Right;
+use crate::both::session::frontend::Relations;
+use crate::both::session::parameters::Parameter;
+use crate::both::session::saved_views::WithViews;
+use crate::both::session::{Goal, Request, Session, parameters, show};
+use crate::both::view::bindings::VIEW_DEPTH_MAX;
+use crate::worker::stream::compile::refuse_encoded;
+use crate::worker::without_rule;
+use crate::{Error, Purpose};
+use arrow::datatypes::SchemaRef;
+use datafusion::error::DataFusionError;
+use datafusion::execution::{SendableRecordBatchStream, SessionState};
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::physical_plan::EmptyRecordBatchStream;
+use datafusion::sql::parser::Statement;
+use datafusion::sql::sqlparser::ast::Statement as Sql;
+use millstream_sql_dialect::{Planned, check_distinct, name_columns, parse_query};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+#[derive(Clone)]
+pub(crate) struct Planner {
+    pub(crate) session: Session,
+    pub(crate) context: Arc<Context>,
+    /// Views that are being planned, outermost first.
+    views: Vec<String>,
+    /// Set once any view was planned.
+    has_views: Arc<AtomicBool>,
+    /// Set after the check of permissions. Later lookups of tables come from `information_schema`.
+    is_planned: Arc<AtomicBool>,
+}
+
+impl Planner {
+    pub(crate) fn new(session: Session, context: Arc<Context>) -> Self {
+        Self {
+            session,
+            context,
+            views: Vec::new(),
+            has_views: Arc::default(),
+            is_planned: Arc::default(),
+        }
+    }
+
+    pub(crate) async fn start(
+        &self,
+        request: Request,
+        goal: Goal,
+    ) -> Result<SendableRecordBatchStream, Error> {
+        self.stream(request, goal)
+            .await
+            .map_err(|error| self.context.explain(error))
+    }
+
+    pub(crate) fn is_planned(&self) -> bool {
+        self.is_planned.load(Ordering::Relaxed)
+    }
+
+    /// Plans the query of a view.
+    pub(crate) async fn view(
+        &self,
+        name: &str,
+        query: &str,
+    ) -> Result<LogicalPlan, DataFusionError> {
+        let invalid = |reason: &str| {
+            Err(Error::Invalid {
+                reason: format!("the view {name:?} {reason}"),
+            }
+            .into())
+        };
+        if self.views.iter().any(|outer| outer == name) {
+            return invalid("reads itself; give the new view another name");
+        }
+        if self.views.len() >= VIEW_DEPTH_MAX {
+            return invalid(&format!(
+                "is nested in {VIEW_DEPTH_MAX} views, which is the limit; combine some of them"
+            ));
+        }
+        self.has_views.store(true, Ordering::Relaxed);
+        let mut inner = self.clone();
+        inner.views.push(name.to_owned());
+        let mut statement = parse_query(query)?;
+        standard_sql(&mut statement)
+            .map(|sql| parameters::bind(sql, &[], false))
+            .transpose()?;
+        let state = inner.state()?;
+        name_columns(&state, &mut statement).await?;
+        let plan = self.context.plan(&state, statement, Purpose::Read).await?;
+        check_distinct(plan.schema().fields().iter().map(|field| field.name()))?;
+        Ok(plan)
+    }
+
+    async fn stream(
+        &self,
+        request: Request,
+        goal: Goal,
+    ) -> Result<SendableRecordBatchStream, DataFusionError> {
+        let mut state = self.state()?;
+        if cfg!(debug_assertions) {
+            without_rule::apply(&mut state, &request.sql)?;
+        }
+        let purpose = request.purpose;
+        let plan = match &goal {
+            Goal::ParameterTypes => {
+                // The statement reports its errors when it runs.
+                let planned = self.plan(&mut state, &request, &goal).await;
+                let inferred = planned.map(|it| it.parameters).unwrap_or_default();
+                let types = parameters::types(&inferred, request.parameters.len());
+                return Ok(empty(Arc::new(types)));
+            }
+            Goal::View(name) => {
+                let plan = self.view(name, &request.sql).await?;
+                self.context.log.require_on_referenced(Right::Read)?;
+                plan
+            }
+            Goal::Rows | Goal::RowsAndLookup | Goal::Columns => {
+                self.plan(&mut state, &request, &goal).await?.plan
+            }
+        };
+        if goal == Goal::RowsAndLookup && LookupPlan::of(&plan).is_some() {
+            let lookup = self.lookup(&mut state, request).await;
+            *self.context.lookup.lock() = lookup;
+        }
+        if matches!(goal, Goal::Rows | Goal::RowsAndLookup) {
+            self.is_planned.store(true, Ordering::Relaxed);
+            return execute_plan(state, &self.context, plan, purpose).await;
+        }
+        let analyzed =
+            state
+                .analyzer()
+                .execute_and_check(plan, state.config_options(), |_, _| {})?;
+        Ok(empty(analyzed.schema().inner().clone()))
+    }
+
+    /// Plans a key lookup again without the values of its parameters.
+    async fn lookup(&self, state: &mut SessionState, request: Request) -> Option<PlannedLookup> {
+        // The definition of a lookup covers only one table, and no view or inlined function.
+        if self.has_views.load(Ordering::Relaxed)
+            || !self.context.functions.bound.lock().is_empty()
+            || self.context.log.readable.lock().len() != 1
+        {
+            return None;
+        }
+        let mut request = with_parameters(&request).unwrap_or(request);
+        request.parameters.fill(Parameter::default());
+        let planned = self
+            .plan(state, &request, &Goal::ParameterTypes)
+            .await
+            .ok()?;
+        let plan = LookupPlan::of(&planned.plan).filter(LookupPlan::has_only_parameters)?;
+        let types = parameters::types(&planned.parameters, request.parameters.len());
+        Some(PlannedLookup {
+            definition: Definition::of(&plan.topic, &self.context)?,
+            plan,
+            parameter_types: Arc::new(types),
+        })
+    }
+
+    async fn plan(
+        &self,
+        state: &mut SessionState,
+        request: &Request,
+        goal: &Goal,
+    ) -> Result<Planned, DataFusionError> {
+        let show_query = show::query(&request.sql, &self.context).await?;
+        let mut statement = parse_query(show_query.as_ref().unwrap_or(&request.sql))?;
+        if matches!(request.purpose, Purpose::NewTable) {
+            name_columns(state, &mut statement).await?;
+        }
+        let mut right = Right::Read;
+        let mut targets = None;
+        if let Some(sql) = standard_sql(&mut statement) {
+            if let Some(target) = &request.target {
+                targets = Some(target.prepare(sql, self.context.schemas.as_ref())?);
+            }
+            parameters::bind(sql, &request.parameters, *goal == Goal::ParameterTypes)?;
+            if let Some(frontend) = &request.frontend {
+                // The frontend gets a separate context, because it only describes topics and must
+                // not need the right to read them.
+                let relations = Relations(Self::new(self.session.clone(), self.session.context()));
+                frontend.prepare(sql, state, &relations).await?;
+            }
+            if matches!(sql, Sql::ExplainTable { .. } | Sql::ShowColumns { .. }) {
+                right = Right::Describe;
+            }
+        }
+        // The planner would remove the ORDER BY of a view.
+        if state
+            .resolve_table_references(&statement)?
+            .iter()
+            .any(|name| self.session.views.query(name.table()).is_some())
+        {
+            state
+                .config_mut()
+                .options_mut()
+                .sql_parser
+                .enable_subquery_sort_elimination = false;
+        }
+        let planned = self
+            .context
+            .plan_statement(state, statement, request.purpose, targets.as_ref())
+            .await?;
+        self.context.log.require_on_referenced(right)?;
+        if request.is_stored {
+            refuse_encoded(&planned.plan)?;
+        }
+        Ok(planned)
+    }
+
+    fn state(&self) -> Result<SessionState, Error> {
+        let state = self.session.engine.session(&self.context)?;
+        state
+            .catalog_list()
+            .register_catalog(CATALOG.to_owned(), Arc::new(WithViews(self.clone())));
+        Ok(state)
+    }
+}
+
+/// Returns the standard SQL in a statement of DataFusion.
+fn standard_sql(statement: &mut Statement) -> Option<&mut Sql> {
+    match statement {
+        Statement::Explain(explain) => standard_sql(&mut explain.statement),
+        Statement::Statement(sql) => Some(sql),
+        _ => None,
+    }
+}
+
+fn empty(schema: SchemaRef) -> SendableRecordBatchStream {
+    Box::pin(EmptyRecordBatchStream::new(schema))
+}
