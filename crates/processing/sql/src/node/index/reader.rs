@@ -8,7 +8,6 @@ use crate::both::index::request::{Page, Request};
 use crate::both::index::selection::Keys;
 use crate::both::limits::{BATCH_ROWS_MAX, RESULT_BYTES_MAX};
 use crate::both::log::decode;
-use futures::StreamExt;
 use millstream_local_copy::{Bytes, Snapshot, prefix_end};
 use millstream_task::{Error as TaskError, Topics, partition_of};
 use millstream_types::{Offset, TopicPartition};
