@@ -1,0 +1,19 @@
+//! The *steps* that convert stored data of an earlier release, and the *feature levels* that gate
+//! new forms.
+//!
+//! A step is a pure function on JSON or bytes. It imports no type of the product, and never changes
+//! once it is on `main`. Readers apply the steps, so no file is rewritten at a start, and a crash has
+//! nothing to damage. `docs/internals/add-an-upgrade-step.md` says how to add one.
+
+mod meaning;
+pub mod spec;
+pub mod state;
+
+pub use meaning::Meaning;
+
+/// Feature level of release 0.4.
+pub const LEVEL_OF_0_4: i16 = 2;
+/// From this level on, the state of a stream or view has a layout, and its spec names its origin.
+pub const LEVEL_OF_LAYOUTS: i16 = 3;
+/// Highest level that this version supports, and the level of a new cluster.
+pub const LEVEL_SUPPORTED: i16 = LEVEL_OF_LAYOUTS;

@@ -1,0 +1,26 @@
+//! The version of the rules by which stored SQL is planned.
+
+use serde::{Deserialize, Serialize};
+
+/// A *version of meaning*. Stored SQL keeps the version of its statement, so a release that changes
+/// an answer does so only for later versions. The default is that of SQL stored without one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Meaning(pub u16);
+
+impl Meaning {
+    /// The meaning that SQL has in release 0.4.
+    pub const FIRST: Self = Self(1);
+    /// The meaning of a new statement.
+    pub const CURRENT: Self = Self::FIRST;
+
+    #[must_use]
+    pub fn is_first(&self) -> bool {
+        *self == Self::FIRST
+    }
+}
+
+impl Default for Meaning {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
