@@ -12,7 +12,8 @@ use millstream_sql_dialect::unsupported;
 
 pub struct Codec {
     converter: RowConverter,
-    types: Vec<DataType>,
+    pub(super) types: Vec<DataType>,
+    pub(super) orders: Vec<SortOptions>,
 }
 
 impl Codec {
@@ -47,6 +48,7 @@ impl Codec {
         }
         Ok(Self {
             converter: RowConverter::new(fields)?,
+            orders: columns.iter().map(|column| column.1).collect(),
             types: columns.into_iter().map(|column| column.0).collect(),
         })
     }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// Memory that the output of one operator may take for one record, even if the state limit is lower.
 const OUTPUT_BYTES_MIN: usize = 256 << 20;
-/// Version of the entries that operators store.
+/// Version of all entries in release 0.4. Later versions are those of the layout.
 const STATE_FORMAT: u32 = 4;
 
 /// Changes that nodes have made before an event, by node.
@@ -143,8 +143,8 @@ pub struct Program {
 }
 
 impl Program {
-    /// Hash of the layout of the state. If the same statement compiles to another fingerprint, for
-    /// example after a schema change, its old state must not be restored.
+    /// Returns the hash by which release 0.4 identifies a state. It is the only proof for a state
+    /// without a [`Self::layout`], so it must never change for a query that 0.4 could store.
     pub fn fingerprint(&self) -> u64 {
         let Options {
             emit,

@@ -8,6 +8,7 @@ mod clock;
 mod event_time;
 mod harness;
 mod late_versions;
+mod layout;
 mod nexmark;
 #[cfg(target_os = "linux")]
 mod on_disk;

@@ -4,6 +4,7 @@
 use super::clock;
 use crate::guest::is_guest_call;
 use datafusion::common::Result;
+use datafusion::common::internal_datafusion_err;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
@@ -12,8 +13,37 @@ use datafusion::optimizer::Optimizer;
 use millstream_sql_dialect::unsupported;
 use std::sync::Arc;
 
-/// Rule that turns an aggregate with DISTINCT into two aggregates, which need more state than one.
-const SKIPPED_RULE: &str = "single_distinct_aggregation_to_group_by";
+/// The optimizer rules of continuous queries, in their order. They determine the layouts of stored
+/// states, so a new rule of the dialect or of DataFusion does not apply by itself.
+const RULES: [&str; 27] = [
+    "rewrite_set_comparison",
+    "optimize_unions",
+    "unions_to_filter",
+    "simplify_expressions",
+    "replace_distinct_aggregate",
+    "eliminate_join",
+    "decorrelate_predicate_subquery",
+    "join_subqueries",
+    "scalar_subquery_to_join",
+    "decorrelate_lateral_join",
+    "extract_equijoin_predicate",
+    "eliminate_duplicated_expr",
+    "distinct_sort_keys",
+    "eliminate_filter",
+    "eliminate_cross_join",
+    "eliminate_limit",
+    "propagate_empty_relation",
+    "filter_null_join_keys",
+    "eliminate_outer_join",
+    "push_down_limit",
+    "push_down_filter",
+    "eliminate_group_by_constant",
+    "sort_conditions",
+    "common_sub_expression_eliminate",
+    "extract_leaf_expressions",
+    "push_down_leaf_projections",
+    "optimize_projections",
+];
 
 pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
     let mut state = state.clone();
@@ -31,12 +61,13 @@ pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<Logic
     check(&analyzed, check_repeatable)?;
     check(&analyzed, check_single_row)?;
     let analyzed = analyzed.transform_up_with_subqueries(rename_scalars)?.data;
-    let rules = state
-        .optimizers()
-        .iter()
-        .filter(|rule| rule.name() != SKIPPED_RULE)
-        .cloned()
-        .collect();
+    let rule = |name: &&str| {
+        let found = state.optimizers().iter().find(|rule| rule.name() == *name);
+        found
+            .cloned()
+            .ok_or_else(|| internal_datafusion_err!("the optimizer lacks the rule {name}"))
+    };
+    let rules = RULES.iter().map(rule).collect::<Result<_>>()?;
     // Generated names must not depend on other queries, because they can be part of the
     // fingerprint.
     state.mark_start_execution();

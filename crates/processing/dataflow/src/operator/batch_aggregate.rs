@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 /// An aggregate whose cell is its result, followed by the accumulator's state if it is resumable.
 pub struct BatchAggregate {
-    function: Arc<AggregateFunctionExpr>,
+    pub(crate) function: Arc<AggregateFunctionExpr>,
     is_resumable: bool,
-    cells: Codec,
+    pub(crate) cells: Codec,
     /// Cell of a group without rows.
     empty: Blob,
 }

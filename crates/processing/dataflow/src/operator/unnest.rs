@@ -15,9 +15,9 @@ pub struct Unnest {
     /// Columns whose lists are replaced by their elements. Shorter lists are padded with NULL.
     pub columns: Vec<usize>,
     /// Number of nested calls, each of which removes one level of lists.
-    depth: usize,
+    pub(crate) depth: usize,
     /// Set if a row without elements stays, with NULL, as in a left join.
-    keeps_empty: bool,
+    pub(crate) keeps_empty: bool,
 }
 
 impl Unnest {

@@ -87,9 +87,15 @@ impl Database {
     }
 
     pub(super) async fn view(&self, sql: &str, options: Options) -> Result<View, Error> {
-        let plan = logical_plan(&self.state, parse_continuous_query(sql)?).await;
-        let program = plan.and_then(|plan| compile(&self.state, &plan, options, find_table));
-        self.start(Arc::new(program.map_err(explain)?))
+        let program = async |options| {
+            let plan = logical_plan(&self.state, parse_continuous_query(sql)?).await;
+            let program = plan.and_then(|plan| compile(&self.state, &plan, options, find_table));
+            program.map_err(explain)
+        };
+        let first = program(options.clone()).await?;
+        let [layout, again] = [first.layout(), program(options).await?.layout()];
+        assert_eq!(layout.text + &layout.nodes, again.text + &again.nodes);
+        self.start(Arc::new(first))
     }
 
     pub(super) fn start(&self, program: Arc<Program>) -> Result<View, Error> {
@@ -101,6 +107,8 @@ impl Database {
             )
         });
         let row_builders = row_builders.collect();
+        let layout = program.layout().text;
+        assert!(!layout.contains(" more "), "an unnamed column in {layout}");
         let flow = Dataflow::new(program.clone())?;
         let mut view = View {
             program,
